@@ -164,10 +164,10 @@ type Next = Option<(Option<String>, StepKind)>;
 struct Round<'a> {
     plan: &'a MemberPlan,
     may_stop: bool,
-    /// In a plan that was only found on the disk, one without container may have left this host since.
-    may_make: bool,
-    /// Such a plan may not know that there was data, which is lost then.
+    /// Not from an empty directory by a plan that was only found on the disk: it may not know of data that was there.
     may_start: bool,
+    /// Nor by such a plan one without container: it may have left this host since.
+    may_make: bool,
     additive: bool,
     container: Option<&'a Seen>,
     /// A second container with the same member's label: copied or renamed by hand.
@@ -191,16 +191,16 @@ impl<'a> Round<'a> {
         let mut mine: Vec<&Seen> = seen.iter().filter(|c| c.member == member.member).collect();
         mine.sort_by_key(|container| container.name != name);
         let memory = facts.memory.get(&member.member).cloned().unwrap_or_default();
-        let (is_told, is_empty) =
-            (!facts.ledger.unconfirmed, facts.gates.volumes_empty.contains(&member.member));
+        let is_told = !facts.ledger.unconfirmed;
+        let may_start = is_told || !facts.gates.volumes_empty.contains(&member.member);
         Self {
             plan: member,
             may_stop: may_stop(plan, facts.ledger),
             additive: plan.additive_only,
             container: mine.first().copied(),
             double: mine.get(1).copied(),
-            may_make: is_told || memory.had_container && !is_empty,
-            may_start: is_told || !is_empty,
+            may_start,
+            may_make: may_start && (is_told || memory.had_container),
             memory,
             ran_before: facts.ledger.started.contains(&member.member),
             first_over: member.has_data || facts.ledger.first_done.contains(&member.member),

@@ -99,18 +99,15 @@ impl Machine {
     }
 }
 
-/// Lets those run first who are ready. Tokio's own `yield_now` may take much longer: it waits until this thread has nothing
-/// else to do.
+/// Goes to the end of the queue: those run first who are ready. Tokio's own `yield_now` may take much longer: it waits until
+/// this thread has nothing else to do.
 async fn step_aside() {
-    let mut stepped = false;
-    let step = poll_fn(|context| {
-        if std::mem::replace(&mut stepped, true) {
-            return Poll::Ready(());
-        }
+    let enqueue = poll_fn(|context| {
         context.waker().wake_by_ref();
-        Poll::Pending
+        Poll::Ready(())
     });
-    step.await;
+    enqueue.await;
+    futures::pending!();
 }
 
 /// What openraft needs to know about a snapshot file.

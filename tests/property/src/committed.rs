@@ -8,7 +8,11 @@ use std::path::Path;
 /// They are missing, or cannot be written.
 #[must_use]
 pub fn committed(file: &Path, written: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
-    if std::env::var_os("MUSTER_BLESS").is_some() && !file.exists() {
+    read(file, std::env::var_os("MUSTER_BLESS").is_some(), written)
+}
+
+fn read(file: &Path, bless: bool, written: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
+    if bless && !file.exists() {
         std::fs::write(file, written()).expect("the source tree can be written");
     }
     let bytes = std::fs::read(file).unwrap_or_default();
@@ -21,12 +25,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_landed_stays_and_what_is_missing_is_noticed() {
+    fn what_is_missing_is_noticed_or_written_and_what_has_landed_stays() {
         let folder = tempfile::tempdir().unwrap();
-        let landed = folder.path().join("landed");
-        std::fs::write(&landed, "1").unwrap();
-        assert_eq!(committed(&landed, || b"2".to_vec()), b"1");
-        let missing = folder.path().join("missing");
-        assert!(std::panic::catch_unwind(|| committed(&missing, Vec::new)).is_err());
+        let file = folder.path().join("format");
+        assert!(std::panic::catch_unwind(|| read(&file, false, || b"1".to_vec())).is_err());
+        assert_eq!(read(&file, true, || b"1".to_vec()), b"1");
+        assert_eq!(read(&file, true, || b"2".to_vec()), b"1");
     }
 }

@@ -65,7 +65,7 @@ const CELLS: [(&str, [&str; 4]); 11] = [
 ];
 
 /// Faults of real containers and hosts, and the items that make them.
-const FAULTS: [(&str, &[&str]); 23] = [
+const FAULTS: [(&str, &[&str]); 24] = [
     ("a host gets another address", &["coordinator-address"]),
     (
         "the container of one member killed",
@@ -126,6 +126,7 @@ const FAULTS: [(&str, &[&str]); 23] = [
     ("a fifth of all packets between hosts lost", &["packet-loss"]),
     ("half of all packets between hosts lost", &["packet-loss-half"]),
     ("the mesh between hosts cut, shut, narrowed, or not forwarded", &["net-check"]),
+    ("WireGuard, an agent and Docker killed under an open connection", &["network-faults"]),
     (
         "hosts lost for good",
         &[

@@ -18,12 +18,25 @@ fn a_few_seeds_hold() {
 /// cold start of MariaDB that passed an emptied volume over; servers of NATS that were stopped too early, in a new service and by a
 /// leader whose clock was ahead; an update of a replicated Redis that waited for what only itself would bring; an agent whose older plan was
 /// put back, which made a member that had moved away; another one that never learned the id of the data that it had; a Redis Cluster
-/// that lost a master between its hash slots and its first meeting.
+/// that lost a master between its hash slots and its first meeting; two agents whose older plan was put back, which began on emptied volumes.
 #[test]
 fn found_seeds_hold() {
-    for seed in
-        [1242, 119_750_896_461_267, 75_597_242_198_955, 6915, 7625, 151, 282, 471, 2693, 3902, 4457, 5027]
-    {
+    for seed in [
+        1242,
+        119_750_896_461_267,
+        75_597_242_198_955,
+        6915,
+        7625,
+        151,
+        282,
+        471,
+        2693,
+        3902,
+        4457,
+        5027,
+        6725,
+        6977,
+    ] {
         assert!(run(seed, None).is_ok(), "{seed}");
     }
 }
@@ -40,7 +53,7 @@ fn one_seed_is_one_run() {
 
 /// The seed that caught each bug last; another one is looked for if it does so no more.
 const CAUGHT: [u64; 27] =
-    [3, 0, 24, 43, 7, 0, 0, 22, 9, 57, 61, 285, 116, 28, 16, 28, 28, 100, 11, 22, 2, 2, 71, 103, 3, 3, 3];
+    [11, 3, 2, 43, 7, 0, 2, 9, 9, 35, 61, 285, 20, 28, 48, 28, 28, 100, 11, 15, 2, 2, 71, 71, 3, 3, 3];
 
 #[test]
 fn every_planted_bug_is_caught() {

@@ -406,7 +406,7 @@ async fn what_one_key_leaves_unread_takes_so_much_memory_and_no_more() {
         held.push(unread(&channel).await);
     }
     let refused = call(&other, LONG).await.unwrap_err();
-    let why = "too many answers with this key are not read";
+    let why = "too many answers to this key are not read yet: end calls that hang, then try again";
     assert_eq!((refused.code(), refused.message()), (Code::ResourceExhausted, why));
     assert_eq!(code(&other, AGENT).await, Code::Ok, "a short one");
     assert_eq!(code(&world.channel(&world.client(Role::Agent)), LONG).await, Code::Ok, "another key");

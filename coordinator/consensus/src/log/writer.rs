@@ -100,9 +100,8 @@ pub(crate) struct Writer {
     spare: Option<Arc<dyn DiskFile>>,
     gauge: Arc<Gauge>,
     vote: Option<WireVote>,
-    committed: Option<WireLogId>,
     /// As the last frame says, so that its entry is on the disk, too.
-    committed_on_disk: Option<WireLogId>,
+    committed: Option<WireLogId>,
     purged: Option<WireLogId>,
 }
 
@@ -113,6 +112,8 @@ struct Group {
     done: Vec<Done>,
     newest: Option<u64>,
     queued: u64,
+    /// What is agreed on, if the disk does not say so yet.
+    committed: Option<WireLogId>,
     purge: bool,
 }
 
@@ -139,7 +140,6 @@ impl Writer {
             gauge: Arc::new(Gauge::default()),
             vote,
             committed,
-            committed_on_disk: committed,
             purged,
         };
         writer.prepare_spare();
@@ -218,10 +218,10 @@ impl Writer {
             self.collect(command, &mut group)?;
         }
         // Behind a full group some of them may still wait.
-        if group.body.len() < GROUP {
-            self.committed = committed.or(self.committed);
+        if group.body.len() < GROUP && committed != self.committed {
+            group.committed = committed;
         }
-        if group.done.is_empty() && self.committed == self.committed_on_disk {
+        if group.done.is_empty() && group.committed.is_none() {
             return Ok(!over);
         }
         self.commit(group)?;
@@ -254,9 +254,7 @@ impl Writer {
     }
 
     fn commit(&mut self, mut group: Group) -> io::Result<()> {
-        if self.committed != self.committed_on_disk
-            && let Some(id) = self.committed
-        {
+        if let Some(id) = group.committed {
             group.body = history::put(&Record::Committed(id), group.body).map_err(io::Error::other)?;
         }
         let result = if group.body.is_empty() { Ok(()) } else { self.write(&group) };
@@ -297,7 +295,7 @@ impl Writer {
         self.wait_for_space(|_| file.write_at(&bytes, offset))?;
         self.write_ahead(offset, offset + bytes.len() as u64)?;
         file.sync()?;
-        self.committed_on_disk = self.committed;
+        self.committed = group.committed.or(self.committed);
         self.tail.offset += bytes.len() as u64;
         self.tail.chain = sum;
         self.tail.newest = self.tail.newest.max(group.newest);
@@ -327,9 +325,9 @@ impl Writer {
             None => writer.allocate_spare(),
         })?;
         let header = Header { segment: self.tail.segment + 1, log: self.log, chain: self.tail.chain };
-        // The group that needs the new segment is not written yet, and may never be.
-        let committed = self.committed_on_disk;
-        let checkpoint = Record::Checkpoint { vote: self.vote, committed, purged: self.purged };
+        // Not what the group says that needs the new segment: it is not written yet, and may never be.
+        let checkpoint =
+            Record::Checkpoint { vote: self.vote, committed: self.committed, purged: self.purged };
         let (head, chain) = first_bytes(&header, &checkpoint)?;
         let file = self.spare.take().ok_or_else(|| io::Error::other("no spare segment"))?;
         self.wait_for_space(|_| file.write_at(&head, 0))?;

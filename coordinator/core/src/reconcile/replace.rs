@@ -298,7 +298,7 @@ fn kind_agrees(
         true if confirm_lost => Ok(()),
         // The reason stays last: by its end an operation knows that it waits for a host, and goes on when that is back.
         true => Err(Wait(format!(
-            "without --confirm-lost, your word that its data never comes back, it waits for {why}"
+            "say --confirm-lost if its data never comes back; without your word it waits: {why}"
         ))),
         false => Err(Wait(why)),
     }

@@ -44,8 +44,8 @@ pub fn restart(
     if kind.stops_on_purpose(facts, next.member) {
         // Others wait until it is updated. A restart does not do that, and no update begins before this operation has ended.
         let why = format!(
-            "until the update that was begun is finished, too few would serve without {}/{}: `muster service update {}` \
-             goes on with it",
+            "{}/{} is not restarted: an update was begun and not finished, and too few members would serve meanwhile; \
+             `muster service update {}` goes on with it",
             facts.name,
             next.slot,
             turn.root()

@@ -52,11 +52,11 @@ const ARRIVING: &str = "table ip arriving {
         iifname \"muster0\" icmp type echo-request ip length 805 counter
     }
 }";
-/// The same ones leave with another sender.
+/// The same ones leave with another sender, and are counted, too.
 const DEPARTING: &str = "table ip departing {
     chain echoes {
         type filter hook postrouting priority 400;
-        oifname \"muster0\" icmp type echo-request ip length 805 ip saddr set SENDER
+        oifname \"muster0\" icmp type echo-request ip length 805 ip saddr set SENDER counter
     }
 }";
 
@@ -125,14 +125,15 @@ fn asked(from: &Host, to: &Host, third: &Host) -> Result<(u64, u64)> {
     // Whether anybody answers does not matter.
     let ask = || from.exec(&["busybox", "ping", "-c", "3", "-W", "1", "-s", "777", &target]);
     ask()?;
-    let own = arrived(to)?;
+    let own = counted(to, "arriving")?;
     exec(from, &["nft", &DEPARTING.replace("SENDER", &sender)])?;
     ask()?;
-    Ok((own, arrived(to)?))
+    ensure!(counted(from, "departing")? > 0, "nothing left {} as {}", from.name(), third.name());
+    Ok((own, counted(to, "arriving")?))
 }
 
-fn arrived(host: &Host) -> Result<u64> {
-    let table = exec(host, &["nft", "list", "table", "ip", "arriving"])?;
+fn counted(host: &Host, table: &str) -> Result<u64> {
+    let table = exec(host, &["nft", "list", "table", "ip", table])?;
     let count = table.split_whitespace().skip_while(|word| *word != "packets").nth(1);
     count.context("no counter")?.parse().with_context(|| table.clone())
 }
@@ -148,7 +149,9 @@ fn killed(platform: &Platform, near: &Host, far: &Host) -> Result<Value> {
     let hosts = platform.hosts()?;
     let running = all_starts(&hosts)?;
     let open = Connection::open(near, client, server)?;
+    let device = mesh_device(far)?;
     let mesh = open.bears(MESH_BACK, || exec(far, &["sh", "-c", KILL_MESH]).map(drop)).context("the mesh")?;
+    ensure!(mesh_device(far)? != device, "{} never lost its mesh device: nothing was shown", far.name());
     let agent = open.bears(UNHARMED, || far.unit_kill("muster-agent")).context("the agent")?;
     let docker = open.bears(UNHARMED, || far.engine_kill()).context("Docker");
     // Whatever came of it.
@@ -157,6 +160,12 @@ fn killed(platform: &Platform, near: &Host, far: &Host) -> Result<Value> {
     let after = all_starts(&hosts)?;
     ensure!(after == running, "containers were started again: {running:?} became {after:?}");
     Ok(json!({ "mesh": mesh, "agent": agent, "docker": docker, "docker_again": docker_again }))
+}
+
+/// The number of the mesh device, which is another one when it was made anew.
+fn mesh_device(host: &Host) -> Result<String> {
+    let link = exec(host, &["ip", "-o", "link", "show", "muster0"])?;
+    Ok(link.split(':').next().unwrap_or_default().to_owned())
 }
 
 /// A TCP connection between two members on which something is said all the time, and comes back.

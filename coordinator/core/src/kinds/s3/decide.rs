@@ -2,7 +2,7 @@
 
 use muster_model::ids::MemberId;
 use muster_model::time::Millis;
-use muster_model::view::{Health, HealthWord, Scheduling};
+use muster_model::view::{Health, HealthWord};
 
 use super::heal;
 use super::observe::{HEALS, KNOWN_LOGIN, NEEDED, WAITING};
@@ -112,7 +112,7 @@ fn alike(service: &ServiceFacts<'_>, member: &MemberFacts) -> usize {
     service.members.iter().filter(|m| m.variant == member.variant).count()
 }
 
-/// It waits, and fewer are as it is than let each other serve: as what it is it serves nothing, and nothing is taken away with it.
+/// It waits for others like it, and there are fewer than a server needs to serve: nothing is taken away with it.
 fn lacks_company(service: &ServiceFacts<'_>, settings: &Settings, member: &MemberFacts) -> bool {
     is(member, WAITING) && alike(service, member) < settings.erasure.alike() as usize
 }
@@ -121,8 +121,7 @@ fn lacks_company(service: &ServiceFacts<'_>, settings: &Settings, member: &Membe
 ///
 /// Nobody, while one like them may still come up, or if they wait for something else.
 fn group<'a>(service: &'a ServiceFacts<'_>, settings: &Settings) -> Vec<&'a MemberFacts> {
-    let waits =
-        |m: &MemberFacts| m.current && m.seen.as_ref().is_some_and(|seen| seen.running) && is(m, WAITING);
+    let waits = |m: &MemberFacts| m.current && is(m, WAITING);
     let group: Vec<&MemberFacts> = service.members.iter().filter(|m| waits(m)).collect();
     let Some(&first) = group.first() else { return Vec::new() };
     // The others need not be alike: an update that ended half way leaves two variants, and those serve.
@@ -139,6 +138,11 @@ fn has(group: &[&MemberFacts], member: MemberId) -> bool {
     group.iter().any(|m| m.member == member)
 }
 
+/// Others wait for this one to be changed, too.
+fn joins(group: &[&MemberFacts], member: MemberId) -> bool {
+    !group.is_empty() && !has(group, member)
+}
+
 /// Without it the others that serve are enough for a write.
 fn can_spare(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
     let left = service.members.iter().filter(|m| m.member != member && parts::is_ready(m)).count();
@@ -147,8 +151,7 @@ fn can_spare(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) 
 
 /// Others wait for this one to be changed too, and until it is back too few are left for a write.
 pub fn stops_writes(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
-    let group = group(service, settings);
-    !group.is_empty() && !has(&group, member) && !can_spare(service, settings, member)
+    joins(&group(service, settings), member) && !can_spare(service, settings, member)
 }
 
 /// Who is changed next although others do not serve: some wait, the rest is too few for a write, and nothing else ends that, since no
@@ -167,8 +170,9 @@ fn follower<'a>(
     let erasure = settings.erasure;
     let drives = left.len() as u32 * erasure.drives;
     let is_last = group.len() as u32 + 1 >= erasure.alike();
-    let may_go = drives < erasure.write_quorum() && (is_last || drives < erasure.read_quorum());
-    left.into_iter().filter(|m| !group.is_empty() && may_go && !m.current).min_by_key(|m| m.slot)
+    let may_go =
+        !group.is_empty() && drives < erasure.write_quorum() && (is_last || drives < erasure.read_quorum());
+    left.into_iter().filter(|m| may_go && !m.current).min_by_key(|m| m.slot)
 }
 
 /// A member that was changed is done with when it serves, or when only more changed ones let it serve.
@@ -208,11 +212,10 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
         return UpdateStep::Wait(parts::why_not_ready(service, waiting));
     }
     let Some(next) = outdated().min_by_key(|member| member.slot) else {
-        return match group.is_empty() {
-            true => UpdateStep::Done,
-            false => {
-                UpdateStep::Wait("too few members are alike to serve, and none is left to change".to_owned())
-            }
+        // Nobody is left to become like those that wait.
+        return match group.first() {
+            Some(waiting) => UpdateStep::Wait(parts::why_not_ready(service, waiting)),
+            None => UpdateStep::Done,
         };
     };
     match may_stop(service, settings, next.member) {
@@ -245,13 +248,13 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
         return Ok(());
     }
     let group = group(service, settings);
+    let me = service.members.iter().find(|m| m.member == member);
     // Back to back: those that wait serve together with it, and none of them does before.
-    let joins = !group.is_empty() && !has(&group, member);
+    let joins = joins(&group, member);
     let excused = |m: &MemberFacts| if joins { has(&group, m.member) } else { m.member == member };
     if let Some(unready) = service.members.iter().find(|m| !parts::is_ready(m) && !excused(m)) {
         let follows = follower(service, settings, &group).is_some_and(|m| m.member == member);
-        let is_idle = |m: &MemberFacts| m.member == member && lacks_company(service, settings, m);
-        return match follows || service.members.iter().any(is_idle) {
+        return match follows || me.is_some_and(|me| lacks_company(service, settings, me)) {
             true => Ok(()),
             false => Err(Wait(parts::why_not_ready(service, unready))),
         };
@@ -270,7 +273,6 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
             return Err(Wait(format!("{}/{} started less than {seconds} s ago", service.name, other.slot)));
         }
     }
-    let me = service.members.iter().find(|m| m.member == member);
     if me.is_some_and(|me| parts::is_ready(me) && is(me, NEEDED)) {
         return Err(Wait("the server itself says that the others could not do without it".to_owned()));
     }
@@ -309,7 +311,7 @@ pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: Memb
 ///
 /// Enough for a write is enough for all that a new drive needs: servers that let it join, formatted drives, locks, whole objects.
 pub fn replaced_on_word(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
-    let is_lost = |m: &&MemberFacts| m.lost || !m.host_up && m.scheduling != Scheduling::Maintenance;
+    let is_lost = |m: &&MemberFacts| m.lost || parts::is_away(service, m, Millis(0));
     let is_whole = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
     let (lost, left): (Vec<&MemberFacts>, Vec<&MemberFacts>) = service.members.iter().partition(is_lost);
     lost.len() > 1
