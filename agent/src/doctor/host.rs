@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::finding::Finding;
 use crate::network::command::run;
 use crate::network::engine::EngineNetwork;
+use crate::network::filter::Ruleset;
 use crate::network::names::DEVICE;
 use crate::network::routes;
 
@@ -29,12 +30,13 @@ const FREE_FAIL: u64 = 5;
 
 /// `nft` and `iptables`.
 pub async fn programs() -> Vec<Finding> {
-    let nft = match run("nft", &["list", "tables"], "").await {
-        Ok(_) => Finding::ok("nftables", "usable"),
+    // Only tried: nothing is loaded by `-c`.
+    let nft = match run("nft", &["-c", "-f", "-"], &Ruleset::default().inet()).await {
+        Ok(_) => Finding::ok("nftables", "the kernel takes our rules"),
         Err(error) => Finding::fail(
             "nftables",
             error.to_string(),
-            "install the package nftables; run the doctor as root",
+            "install the package nftables, and run the doctor as root; if a rule is refused, use the distribution's own kernel",
         ),
     };
     let iptables = match run("iptables", &["-V"], "").await {

@@ -146,6 +146,7 @@ const AUDIENCE: &str = "type ipv4_addr . inet_proto . inet_service . ipv4_addr; 
 // that is closed loses its open connections too; `ct direction original` leaves answers to published ports alone. Who is shut
 // out loses its open ones as well. Link-local addresses are a provider's: there it tells any caller this server's secrets, and some
 // have their name servers there.
+// Beside ranges the protocol is `ip protocol`: for `meta l4proto` nft 1.0.6 adds a swap of one byte, which Linux 7.3 refuses.
 const INET_CHAINS: &str = r#"	chain raw {
 		type filter hook prerouting priority -310; policy accept;
 		iifname @ours accept
@@ -179,8 +180,8 @@ const INET_CHAINS: &str = r#"	chain raw {
 	}
 	chain towards_member {
 		ct status & dnat == dnat ip daddr . meta l4proto . th dport @public accept
-		iifname . ip saddr @segments iifname . ip daddr @segments ip daddr . meta l4proto . th dport . ip saddr @audience accept
-		iifname "muster0" oifname . ip saddr @segments oifname . ip daddr @segments ip daddr . meta l4proto . th dport . ip saddr @audience accept
+		iifname . ip saddr @segments iifname . ip daddr @segments ip daddr . ip protocol . th dport . ip saddr @audience accept
+		iifname "muster0" oifname . ip saddr @segments oifname . ip daddr @segments ip daddr . ip protocol . th dport . ip saddr @audience accept
 		counter drop
 	}
 	chain towards_mesh {

@@ -17,7 +17,7 @@ pub(crate) mod dark;
 pub(crate) mod dead;
 pub mod device;
 pub mod engine;
-mod filter;
+pub(crate) mod filter;
 mod filter_load;
 pub(crate) mod gone;
 mod mesh;
