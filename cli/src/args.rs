@@ -232,6 +232,15 @@ this command fail. What was run is in the audit log: keep secrets out of argumen
     /// Coordinators: list, remove
     #[command(subcommand)]
     Coordinator(CoordinatorCommand),
+    /// Who does not run a version of Muster yet, in the order in which they get it; changes nothing
+    Upgrade {
+        /// The version; without it, that of this program
+        #[arg(long, value_name = "VERSION", default_value = env!("CARGO_PKG_VERSION"))]
+        to: String,
+        /// It is an older one: coordinators come first
+        #[arg(long)]
+        back: bool,
+    },
     /// Who may do what: list, add, revoke
     #[command(subcommand)]
     Operator(OperatorCommand),

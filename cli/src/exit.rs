@@ -25,7 +25,7 @@ pub enum Exit {
     Ok,
     /// An error; nothing is promised about what was done.
     Error,
-    /// `plan`: the spec would change something.
+    /// `plan`: the spec would change something. `upgrade`: steps are left.
     Changes,
     /// A safety gate refused; nothing was done.
     Refused,

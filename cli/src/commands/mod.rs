@@ -26,6 +26,7 @@ mod service;
 mod snapshot;
 mod status;
 mod token;
+mod upgrade;
 
 use anyhow::Result;
 use clap::CommandFactory;
@@ -51,6 +52,7 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Image(command) => image::run(app, command).await,
         Command::Snapshot(command) => snapshot::run(app, command).await,
         Command::Coordinator(command) => coordinator::run(app, command).await,
+        Command::Upgrade { to, back } => upgrade::run(app, &to, back).await,
         Command::Operator(command) => operator::run(app, command).await,
         Command::Plan { file } => plan::run(app, &file).await,
         Command::Apply(args) => apply::run(app, &args).await,
