@@ -40,6 +40,20 @@ need_rust() {
 # The one build: tests, scenarios and the quickstart use its programs.
 build_programs() { (cd "$CLONE" && cargo build --release --quiet --workspace --bins); }
 
+# Optimised as for hosts, which takes ten minutes more: for what is measured, and for many seeds.
+build_dist() { (cd "$CLONE" && cargo build --profile dist --quiet -p muster-sim -p muster-agent -p muster-coordinator --bins); }
+
+# From here on agents and coordinators are those that hosts get, beside the tools of the one build.
+build_as_shipped() {
+  build_programs
+  build_dist
+  export MUSTER_BIN_DIR=$CARGO_TARGET_DIR/as-shipped
+  rm -rf "$MUSTER_BIN_DIR"
+  mkdir "$MUSTER_BIN_DIR"
+  find "$CARGO_TARGET_DIR/release" -maxdepth 1 -type f -executable -exec cp -lt "$MUSTER_BIN_DIR" {} +
+  cp -lf "$CARGO_TARGET_DIR"/dist/muster-{agent,coordinator} "$MUSTER_BIN_DIR"
+}
+
 # What the item `upgrade` begins with: programs of an earlier commit, MUSTER_EARLIER or the last one before the day of the newest.
 build_earlier() {
   local day commit source=$CARGO_TARGET_DIR/earlier

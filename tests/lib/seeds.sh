@@ -5,6 +5,8 @@
 SEEDS=$CLONE/tests/seeds.tsv
 # So many seeds are lost at most when a campaign is interrupted.
 BLOCK=250
+# From so many on, an optimised build takes less time than it saves.
+MANY=5000
 
 # sources CAMPAIGN: names the sources that decide what its seeds do, as they are now, committed or not.
 sources() {
@@ -64,11 +66,17 @@ run_seeds() {
   local program=(muster-sim --all) sources next last
   if [ "$1" = network-simulation ]; then program=(muster-cluster-sim); fi
   sources=$(sources "$1")
-  build_programs
+  local from=$MUSTER_BIN_DIR
+  if [ "$1" = simulation ] && [ $(($3 - $2)) -ge "$MANY" ]; then
+    from=$CARGO_TARGET_DIR/dist
+    build_dist
+  else
+    build_programs
+  fi
   # A copy: what is built meanwhile is not what is recorded.
   PROGRAMS=$(mktemp -d "$CARGO_TARGET_DIR/campaign.XXXXXX")
   trap 'rm -rf "$PROGRAMS"' EXIT
-  cp "$MUSTER_BIN_DIR/${program[0]}" "$PROGRAMS/"
+  cp "$from/${program[0]}" "$PROGRAMS/"
   while read -r next last < <(gap "$1" "$sources" "$2" "$3") && [ "$next" -lt "$last" ]; do
     run_block "$1" "$sources" "$next" "$last" "$PROGRAMS/${program[0]}" "${program[@]:1}"
   done

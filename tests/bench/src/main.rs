@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
 /// Muster beside its peers
 #[derive(Parser)]
@@ -36,15 +36,20 @@ enum What {
         #[arg(long, value_name = "SECONDS", default_value_t = 5)]
         seconds: u64,
     },
-    /// Memory of coordinators and length of a decision with many hosts; simulated agents with real sessions
-    Scale {
-        /// Hosts
-        #[arg(long, value_name = "COUNT", default_value_t = 36)]
-        hosts: usize,
-        /// Members on each
-        #[arg(long, value_name = "COUNT", default_value_t = 30)]
-        members: usize,
-    },
+    /// Memory of coordinators with many hosts; simulated agents with real sessions
+    Scale(Size),
+    /// Length of a decision with many hosts, and how it grows
+    Decisions(Size),
+}
+
+#[derive(Args)]
+struct Size {
+    /// Hosts
+    #[arg(long, value_name = "COUNT", default_value_t = 36)]
+    hosts: usize,
+    /// Members on each
+    #[arg(long, value_name = "COUNT", default_value_t = 30)]
+    members: usize,
 }
 
 #[tokio::main]
@@ -53,7 +58,8 @@ async fn main() -> Result<ExitCode> {
         What::Control { etcd, rounds, seconds } => {
             control::control(control::Wish { etcd, rounds, span: Duration::from_secs(seconds) }).await?
         }
-        What::Scale { hosts, members } => scale::scale(hosts, members).await?,
+        What::Scale(size) => scale::scale(size.hosts, size.members).await?,
+        What::Decisions(size) => scale::decisions(size.hosts, size.members)?,
     };
     println!("{missed} bars missed");
     Ok(if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use muster_core::apply::apply;
@@ -15,12 +15,12 @@ use muster_model::ids::{BootId, HostId, Name};
 use muster_model::observed::{EngineStatus, HostFacts, Report};
 use muster_model::time::Timestamp;
 
-use super::fleet;
+use super::{beyond, fleet};
 use muster_bench::rounds::median;
 
 const GIB: u64 = 1 << 30;
 /// Looks at the finished state.
-const LOOKS: usize = 21;
+const LOOKS: usize = 11;
 /// Rounds after which a platform that is not finished is given up.
 const ROUNDS_MAX: u64 = 4_000;
 
@@ -30,12 +30,12 @@ pub struct Paper {
     pub hosts: usize,
     /// Members that run.
     pub members: usize,
-    /// From the spec to every member running, decisions only.
-    pub filled: Duration,
-    /// Entries for that.
-    pub entries: u64,
     /// Median of a look of all reconcilers at the finished state, milliseconds.
     pub look_ms: f64,
+    /// The reconciler that takes longest, and its part of a look in percent.
+    pub slowest: (&'static str, f64),
+    /// Median of a look at the same state again, as the leader takes four times a second, milliseconds.
+    pub again_ms: f64,
     /// Median of what one host's unchanged report costs, milliseconds.
     pub report_ms: f64,
 }
@@ -57,14 +57,14 @@ impl Filling {
         self.agree(&Command::internal(what))
     }
 
-    fn host(&mut self, number: usize) -> Result<()> {
-        let id = HostId::new(format!("{number:016x}")).context("an id")?;
-        let address = Ipv4Addr::from(0x0a40_0000 + u32::try_from(number)?);
+    /// The first host, as an agent brings it in. The others are like it.
+    fn first_host(&mut self) -> Result<()> {
+        let id = beyond::host_id(1)?;
         self.enter(What::RegisterHost(HostRegistration {
             id: id.clone(),
-            name: Name::new(format!("vps-{number}"))?,
-            address: address.into(),
-            zone: format!("zone-{}", number % 3),
+            name: Name::new("vps-1")?,
+            address: Ipv4Addr::new(10, 64, 0, 1).into(),
+            zone: "zone-1".to_owned(),
             labels: BTreeMap::new(),
             key_digest: String::new(),
         }))?;
@@ -129,42 +129,52 @@ impl Filling {
 /// # Errors
 /// It cannot be filled.
 pub fn paper(hosts: usize, members: usize) -> Result<Paper> {
-    let mut filling = Filling { state: State::default(), now: 1_000_000, reported: BTreeMap::new() };
-    filling.enter(What::Init { id: "f00d".to_owned(), name: Name::new("shop")? })?;
-    for number in 1..=hosts {
-        filling.host(number)?;
-    }
-    let yaml = fleet::spec(hosts, members);
-    let parsed = muster_spec::parse(&yaml).map_err(|found| anyhow!("{found:?}"))?;
-    filling.settle()?;
-    let (began, first) = (Instant::now(), filling.state.index.0);
-    filling.enter(What::ApplySpec { spec: Arc::new(parsed.spec), yaml: Arc::from(yaml), at: None })?;
-    filling.settle()?;
-    let filled = began.elapsed();
-    let state = &filling.state;
+    let filling = filled(hosts, members)?;
+    let (state, now) = (&filling.state, Timestamp(filling.now + 100));
     let run =
         state.members.values().filter(|member| member.observed.as_ref().is_some_and(|o| o.running)).count();
     ensure!(run >= hosts * members, "{run} of {} members run", hosts * members);
-    let look = || {
-        let began = Instant::now();
-        let commands = reconcile::run(state, Timestamp(filling.now + 100));
-        (began.elapsed(), commands.len())
-    };
-    let looks: Vec<(Duration, usize)> = (0..LOOKS).map(|_| look()).collect();
-    ensure!(looks.iter().all(|(_, commands)| *commands == 0), "a finished platform is not left alone");
-    let one = HostId::new(format!("{:016x}", 1)).context("an id")?;
+    let mut each = Vec::new();
+    for (name, reconciler) in reconcile::ALL {
+        each.push((*name, timed(|| reconciler.look(state, now))?));
+    }
+    let all: f64 = each.iter().map(|(_, ms)| ms).sum();
+    let (slowest, ms) = each.into_iter().max_by(|a, b| a.1.total_cmp(&b.1)).context("a reconciler")?;
+    let one = beyond::host_id(1)?;
     let report = filling.report(&one).context("a report")?;
-    let reports = (0..LOOKS).map(|_| {
-        let began = Instant::now();
-        let changes = from_report(state, &one, &report).len();
-        (began.elapsed(), changes)
-    });
     Ok(Paper {
         hosts,
         members: run,
-        filled,
-        entries: state.index.0 - first,
-        look_ms: median(looks.iter().map(|(took, _)| took.as_secs_f64() * 1_000.0)),
-        report_ms: median(reports.map(|(took, _)| took.as_secs_f64() * 1_000.0)),
+        look_ms: timed(|| reconcile::run(state, now))?,
+        slowest: (slowest, 100.0 * ms / all),
+        again_ms: timed(|| reconcile::run_again(state, now))?,
+        report_ms: timed(|| from_report(state, &one, &report))?,
     })
+}
+
+/// Hosts and members are written into the state; rendering, starting, plans and reports are the real ones.
+fn filled(hosts: usize, members: usize) -> Result<Filling> {
+    let mut filling = Filling { state: State::default(), now: 1_000_000, reported: BTreeMap::new() };
+    filling.enter(What::Init { id: "f00d".to_owned(), name: Name::new("shop")? })?;
+    filling.first_host()?;
+    beyond::add_hosts(&mut filling.state, hosts)?;
+    let yaml = fleet::spec(hosts, members);
+    let parsed = muster_spec::parse(&yaml).map_err(|found| anyhow!("{found:?}"))?;
+    filling.settle()?;
+    filling.enter(What::ApplySpec { spec: Arc::new(parsed.spec), yaml: Arc::from(yaml), at: None })?;
+    beyond::place_all(&mut filling.state)?;
+    filling.settle()?;
+    let broken = filling.state.check();
+    ensure!(broken.is_empty(), "no platform could be like this one: {broken:?}");
+    Ok(filling)
+}
+
+/// Median time of a decision that must find nothing to do, milliseconds.
+fn timed(decide: impl Fn() -> Vec<Command>) -> Result<f64> {
+    let once = |_| {
+        let began = Instant::now();
+        ensure!(decide().is_empty(), "a finished platform is not left alone");
+        Ok(began.elapsed().as_secs_f64() * 1_000.0)
+    };
+    Ok(median((0..LOOKS).map(once).collect::<Result<Vec<f64>>>()?))
 }

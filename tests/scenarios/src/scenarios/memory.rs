@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use muster_bench::rounds::median;
+use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::images::resident;
@@ -13,10 +14,10 @@ use crate::specs;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "agent-memory",
-    what: "the agents' memory while 1,000 containers are made anew: no more in the second half than in the first",
+    what: "the memory of an agent with 30 members while it makes 1,000 containers anew: at most 15 MB, and no more in the second half than in the first",
     runs: 1,
     in_ci: false,
-    medians: &[("growth_mib", 1.0)],
+    medians: &[("growth_mb", 1.0), ("largest_mb", 15.0)],
     act: agents,
 }];
 
@@ -27,7 +28,7 @@ const OPERATIONS: usize = 1_000;
 /// Rounds in which the memory may still grow: buffers and caches find their size.
 const WARM: usize = 4;
 const SOON: Duration = Duration::from_secs(180);
-const MIB: f64 = 1_048_576.0;
+const MB: f64 = 1e6;
 
 fn app(platform: &Platform, round: usize) -> String {
     let (settings, name) = (&platform.settings, &platform.settings.app);
@@ -47,39 +48,40 @@ fn app(platform: &Platform, round: usize) -> String {
 }
 
 /// Containers of this round.
-fn made(platform: &Platform, round: usize) -> Result<usize> {
+fn made(host: &Host, round: usize) -> Result<usize> {
     let mark = format!("round {round}.");
-    let mut count = 0;
-    for host in platform.hosts()? {
-        let text = host.docker(&["ps", "--no-trunc", "--format", "{{.Command}}"], SOON)?;
-        count += text.lines().filter(|line| line.contains(&mark)).count();
-    }
-    Ok(count)
+    let text = host.docker(&["ps", "--no-trunc", "--format", "{{.Command}}"], SOON)?;
+    Ok(text.lines().filter(|line| line.contains(&mark)).count())
 }
 
+/// All members on one host: the others are only its peers in the mesh.
 fn agents(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
-    let (began, mut samples) = (Instant::now(), vec![Vec::new(); hosts.len()]);
+    let (full, others) = hosts.split_last().context("no host")?;
+    let all =
+        |verb| others.iter().try_for_each(|host| platform.cli.run(&["host", verb, host.name()]).map(drop));
+    all("cordon")?;
+    let shown = rounds(platform, full);
+    all("uncordon")?;
+    shown
+}
+
+fn rounds(platform: &Platform, host: &Host) -> Result<Value> {
+    let (began, mut samples) = (Instant::now(), Vec::new());
     let rounds = OPERATIONS.div_ceil(MEMBERS) + WARM;
     for round in 0..rounds {
         platform.apply(&app(platform, round))?;
         platform.wait_healthy(platform.settings.app.as_str(), SOON)?;
-        let made = made(platform, round)?;
-        ensure!(made == MEMBERS, "{made} of {MEMBERS} members are of round {round}");
-        for (host, samples) in hosts.iter().zip(&mut samples) {
-            #[expect(clippy::cast_precision_loss, reason = "bytes of a small program")]
-            samples.push(resident(host, "muster-agent")? as f64 / MIB);
-        }
+        let made = made(host, round)?;
+        ensure!(made == MEMBERS, "{made} of {MEMBERS} members on {} are of round {round}", host.name());
+        #[expect(clippy::cast_precision_loss, reason = "bytes of a small program")]
+        samples.push(resident(host, "muster-agent")? as f64 / MB);
     }
-    let growth = samples.iter().map(|all| {
-        let warm = all.get(WARM..).unwrap_or_default();
-        let (first, second) = warm.split_at(warm.len() / 2);
-        median(second.iter().copied()) - median(first.iter().copied())
-    });
-    let growth = growth.max_by(f64::total_cmp).context("no host")?;
-    let largest = samples.iter().flatten().copied().fold(0.0, f64::max);
+    let warm = samples.get(WARM..).unwrap_or_default();
+    let (first, second) = warm.split_at(warm.len() / 2);
     Ok(json!({
-        "operations": rounds * MEMBERS, "took_s": began.elapsed().as_secs_f64(), "growth_mib": growth,
-        "largest_mib": largest, "agents_mib": samples,
+        "operations": rounds * MEMBERS, "took_s": began.elapsed().as_secs_f64(),
+        "growth_mb": median(second.iter().copied()) - median(first.iter().copied()),
+        "largest_mb": samples.iter().copied().fold(0.0, f64::max), "agent_mb": samples,
     }))
 }
