@@ -63,6 +63,11 @@ async fn tokens_that_are_not_good_are_refused_and_noted() {
         let reused = ask_to_join(at, &good, &key(), "h2", &clock).await.expect_err("reused");
         assert!(reused.message().contains("was used already"), "{reused}");
 
+        // A good token gives nobody the place of a host that is there.
+        let second = operator.token("host", 0).await.expect("a token");
+        let usurper = ask_to_join(at, &second, &key(), "h1", &clock).await.expect_err("the name is taken");
+        assert!(usurper.message().contains("h1"), "{usurper}");
+
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let expired = ask_to_join(at, &short, &key(), "h2", &clock).await.expect_err("expired");
         assert!(expired.message().contains("has expired"), "{expired}");
