@@ -7,6 +7,7 @@ pub mod ask;
 pub mod bundle;
 pub mod diff;
 pub mod disk;
+pub mod dns;
 pub mod doctor;
 pub mod enroll;
 pub mod fault;

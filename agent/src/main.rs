@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use futures::FutureExt;
 use muster_agent::bundle;
+use muster_agent::dns::sockets;
 use muster_agent::doctor::{self, DoctorArgs};
 use muster_agent::enroll::{self, Wish};
 use muster_agent::run::{Settings, run};
@@ -53,6 +54,9 @@ enum Command {
         #[arg(long, env = "MUSTER_GOTATUN")]
         program: Option<PathBuf>,
     },
+    /// Opens a name server's sockets for the agent, which runs this in a container's network.
+    #[command(name = sockets::SUBCOMMAND, hide = true)]
+    DnsSockets,
 }
 
 #[derive(Args)]
@@ -160,6 +164,7 @@ async fn carry_out(cli: Cli) -> anyhow::Result<ExitCode> {
             return Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         Command::Uninstall(args) => uninstall::run(&args, &cli.state_dir).await?,
+        Command::DnsSockets => sockets::hand_over()?,
         Command::MeshDevice { program } => {
             telemetry::init(telemetry::Format::Human)?;
             muster_agent::network::device::serve(program).await?;

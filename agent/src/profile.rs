@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use muster_model::plan::{HostPlan, MemberPlan};
 
+use crate::dns::file_of_names;
 use crate::files::{MOUNT, single_name};
 use crate::runtime::{Bind, LABEL_PLATFORM, NewContainer};
 use crate::seen::{Seen, SeenState, container_name};
@@ -87,6 +88,7 @@ pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: b
         limits: rendered.limits.clone(),
         capabilities: rendered.capabilities.clone(),
         addresses: member.addresses.iter().map(|a| (a.network.clone(), a.address)).collect(),
+        asks_agent: file_of_names(member).is_some(),
         ports: rendered.ports.iter().filter_map(published).collect(),
         stop: rendered.stop.clone(),
     }
@@ -129,6 +131,7 @@ pub fn one_shot(
     made.name = format!("{}-task", made.name);
     made.command = command.to_vec();
     made.addresses.clear();
+    made.asks_agent = false;
     made.ports.clear();
     if let Some(image) = image {
         image.clone_into(&mut made.image);

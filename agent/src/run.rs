@@ -23,7 +23,7 @@ use crate::network::Network;
 use crate::runtime::docker::DockerEngine;
 use crate::shared::{Ours, Shared};
 use crate::volumes::Volumes;
-use crate::{fault, links, prober, renew, reset, session, worker};
+use crate::{dns, fault, links, prober, renew, reset, session, worker};
 
 /// Longest time for all tasks to end.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -83,6 +83,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("reset", OnError::Shutdown, reset::run(same(), group.clone()));
     group.spawn("session", OnError::Shutdown, session::run(same(), Arc::clone(&link), group.clone()));
     group.spawn("links", OnError::Log, links::run(same(), group.clone()));
+    group.spawn("dns", OnError::Log, dns::run(same(), record.platform_name.clone(), group.clone()));
     group.spawn("images", OnError::Log, images::run(images, group.clone()));
     group.spawn("renew", OnError::Shutdown, renew::run(link, clock, group.clone()));
     group.spawn("deleted", OnError::Log, clear(shared.volumes.clone(), group.clone()));

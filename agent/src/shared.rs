@@ -110,6 +110,8 @@ pub struct State {
     pub links: Option<Links>,
     /// Members with a task under way.
     pub tasks_under_way: BTreeSet<MemberId>,
+    /// Containers that the engine is starting, with their members; one that was just made is in no list yet.
+    pub starting: BTreeMap<String, MemberId>,
     /// Deaths heard of and steps ended so far. A look at the engine that began before the last of them is old: what it
     /// shows as stopped may have been started since, and the other way round.
     pub turns: u64,
@@ -145,6 +147,8 @@ pub struct Shared {
     pub down_wake: Notify,
     /// Rung when a drill's fault has begun.
     pub fault_wake: Notify,
+    /// Rung when the engine is told to start a container.
+    pub start_wake: Notify,
     /// Images that are offered, and those that are here.
     pub images: ImageDesk,
     /// Rung when the report may have changed.
@@ -227,6 +231,7 @@ impl Shared {
             facts: HostFacts::default(),
             links: None,
             tasks_under_way: BTreeSet::new(),
+            starting: BTreeMap::new(),
             turns: 0,
             looked: None,
             acted: BTreeMap::new(),
@@ -244,6 +249,7 @@ impl Shared {
             network_wake: Notify::new(),
             down_wake: Notify::new(),
             fault_wake: Notify::new(),
+            start_wake: Notify::new(),
             images: ImageDesk::default(),
             changed: Notify::new(),
             refuse_gone: AtomicBool::new(false),

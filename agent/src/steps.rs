@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use muster_model::ids::MemberId;
 use muster_model::observed::Refusal;
 use muster_model::plan::{HostPlan, MemberPlan};
 use muster_runtime::simulated;
@@ -51,6 +52,15 @@ pub async fn carry_out(shared: &Shared, step: &Step) -> Outcome {
     }
 }
 
+/// Says meanwhile that it starts: its name server should be there before its program.
+async fn start(shared: &Shared, member: MemberId, container: &str) -> Result<(), EngineError> {
+    shared.state().starting.insert(container.to_owned(), member);
+    shared.start_wake.notify_one();
+    let started = shared.runtime.start(container).await;
+    shared.state().starting.remove(container);
+    started
+}
+
 async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
     let runtime = shared.runtime.as_ref();
     let container = step.container.as_deref().unwrap_or_default();
@@ -67,7 +77,7 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
             let (plan, member) = planned()?;
             prepare(shared, &plan, &member)?;
             answer_for(shared, &member, false).await;
-            runtime.start(container).await?;
+            start(shared, step.member, container).await?;
         }
         StepKind::Stop { why } => {
             if let Some(guard) = guard_that_fails(shared, step).await {

@@ -11,6 +11,7 @@ use muster_model::ids::Name;
 use muster_model::network::Protocol;
 
 use super::docker::endpoint;
+use super::docker_resolvers::resolvers;
 use super::{Bind, NewContainer};
 pub(super) use crate::network::names::engine_network;
 
@@ -63,6 +64,7 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
         tmpfs: Some(tmpfs.collect()),
         mounts: Some(container.mounts.iter().map(mount).collect()),
         network_mode: Some(network.map_or_else(|| "none".to_owned(), engine_network)),
+        dns: container.asks_agent.then(resolvers).flatten(),
         port_bindings: Some(published(container)),
         // The agent alone restarts.
         restart_policy: Some(RestartPolicy {

@@ -7,6 +7,7 @@ mod docker_images;
 pub mod docker_leftovers;
 pub mod docker_networks;
 mod docker_program;
+mod docker_resolvers;
 #[cfg(any(test, feature = "fake-engine"))]
 pub mod fake;
 
@@ -72,6 +73,8 @@ pub struct NewContainer {
     pub capabilities: Vec<String>,
     /// Networks with fixed addresses; none = no network at all.
     pub addresses: Vec<(Name, Ipv4Addr)>,
+    /// Its questions for names go to the agent first.
+    pub asks_agent: bool,
     /// Published ports: inside, protocol, where on the host.
     pub ports: Vec<(u16, Protocol, SocketAddr)>,
     /// How it is stopped.

@@ -1,0 +1,114 @@
+//! The names that one member has, read from its plan. Pure.
+
+use std::net::Ipv4Addr;
+
+use muster_model::ids::MemberId;
+use muster_model::plan::{HostPlan, MemberPlan};
+use muster_model::spec::Egress;
+
+use super::ADDRESS;
+
+/// In a plan, this file holds the path of the one with the member's names.
+const POINTER: &str = "/muster/names";
+
+/// What one member is told.
+#[derive(Debug, Clone, Copy)]
+pub struct Zone<'a> {
+    /// Lines of an address and its names, as in `/etc/hosts`.
+    pub lines: &'a str,
+    /// Every name is known with this behind it, too.
+    pub domain: &'a str,
+    /// The member may ask other name servers.
+    pub leaves: bool,
+}
+
+/// The text of a member's names. Absent if it has none, or is a name server itself and needs the port.
+pub fn file_of_names(member: &MemberPlan) -> Option<&str> {
+    let rendered = &member.rendered;
+    let text = |path: &str| Some(rendered.files.iter().find(|file| file.path == path)?.content.as_str());
+    let port_is_free = rendered.ports.iter().all(|port| port.port != ADDRESS.port());
+    text(text(POINTER)?.trim_end()).filter(|_| port_is_free)
+}
+
+impl<'a> Zone<'a> {
+    /// A member that has left the plan, and still runs, has no names and is left to the next server.
+    pub fn of(plan: &'a HostPlan, member: MemberId, domain: &'a str) -> Self {
+        let Some(member) = plan.members.iter().find(|planned| planned.member == member) else {
+            return Self { lines: "", domain, leaves: true };
+        };
+        let mut open = plan.network.networks.iter().filter(|network| network.egress == Egress::Allow);
+        let leaves = open.any(|network| member.addresses.iter().any(|at| at.network == network.name));
+        Self { lines: file_of_names(member).unwrap_or_default(), domain, leaves }
+    }
+
+    /// What a name in lower case stands for; empty = it is none of ours.
+    pub fn addresses(&self, name: &str) -> Vec<Ipv4Addr> {
+        let short = name.strip_suffix(self.domain).and_then(|rest| rest.strip_suffix('.')).unwrap_or(name);
+        let address = |line: &str| {
+            let mut words = line.split_whitespace();
+            let address = words.next()?;
+            words.any(|word| word == short).then(|| address.parse().ok())?
+        };
+        self.lines.lines().filter_map(address).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_model::network::{Audience, NetworkPlan, Protocol};
+    use muster_model::plan::{FileSpec, OnChange, PortSpec};
+
+    use super::*;
+    use crate::fixtures::{member, name, plan};
+
+    fn with_files(number: u64, files: &[(&str, &str)]) -> MemberPlan {
+        let mut member = member(number);
+        member.rendered.files.extend(files.iter().map(|&(path, content)| FileSpec {
+            path: path.to_owned(),
+            content: content.to_owned(),
+            mode: 0o444,
+            on_change: OnChange::None,
+        }));
+        member
+    }
+
+    fn named(number: u64, lines: &str) -> MemberPlan {
+        with_files(number, &[(POINTER, "/etc/hosts\n"), ("/etc/hosts", lines)])
+    }
+
+    #[test]
+    fn a_member_has_its_own_names_and_not_those_of_its_neighbour() {
+        let plan = plan(1, vec![named(1, "10.0.0.1 db\n"), named(2, "10.0.0.2 cache\n"), member(3)]);
+        let zone = |number| Zone::of(&plan, MemberId(number), "shop.internal");
+        assert_eq!(zone(1).addresses("db"), [Ipv4Addr::new(10, 0, 0, 1)]);
+        assert!((2..=4).all(|other| zone(other).addresses("db").is_empty()));
+    }
+
+    #[test]
+    fn a_hosts_file_alone_asks_for_no_server_and_a_name_server_keeps_its_port() {
+        assert_eq!(file_of_names(&with_files(1, &[("/etc/hosts", "10.0.0.1 db\n")])), None);
+        let mut server = named(1, "10.0.0.1 db\n");
+        let (protocol, audience) = (Protocol::Udp, Audience::Network);
+        server.rendered.ports.push(PortSpec { port: 53, protocol, audience, publish: None, only: None });
+        assert_eq!(file_of_names(&server), None);
+    }
+
+    #[test]
+    fn only_a_network_of_its_own_lets_a_member_leave() {
+        for (network, egress, leaves) in
+            [("proxy", Egress::Allow, true), ("proxy", Egress::Deny, false), ("other", Egress::Allow, false)]
+        {
+            let mut plan = plan(1, vec![named(1, "")]);
+            plan.network.networks.push(NetworkPlan {
+                name: name(network),
+                subnet: "172.30.0.0/24".parse().unwrap(),
+                gateway: [172, 30, 0, 1].into(),
+                blocks: Vec::new(),
+                remote: Vec::new(),
+                mtu: 1370,
+                egress,
+            });
+            assert_eq!(Zone::of(&plan, MemberId(1), "shop.internal").leaves, leaves);
+        }
+    }
+}
