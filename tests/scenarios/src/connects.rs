@@ -47,10 +47,18 @@ pub fn listener_in_network_of(process: &str, port: u16) -> Result<Child> {
 /// # Errors
 /// It does not listen.
 pub fn listener_in(network: &str, port: u16) -> Result<Child> {
+    server_in(network, &[LISTEN, &port.to_string()])
+}
+
+/// Starts a hidden subcommand in such a network, and waits until it says that it is up.
+///
+/// # Errors
+/// It does not.
+pub fn server_in(network: &str, words: &[&str]) -> Result<Child> {
     let mut child = Command::new("nsenter")
         .arg(format!("--net={network}"))
         .arg(std::env::current_exe()?)
-        .args([LISTEN, &port.to_string()])
+        .args(words)
         .stdout(Stdio::piped())
         .spawn()
         .context("starting nsenter")?;
@@ -58,7 +66,7 @@ pub fn listener_in(network: &str, port: u16) -> Result<Child> {
     if let Err(error) = said.read_exact(&mut [0; 2]) {
         child.kill().ok();
         child.wait().ok();
-        return Err(error).with_context(|| format!("nobody listens on {port} in {network}"));
+        return Err(error).with_context(|| format!("{words:?} does not listen in {network}"));
     }
     Ok(child)
 }

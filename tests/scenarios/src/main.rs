@@ -5,6 +5,7 @@ mod cli;
 mod clock;
 mod connects;
 mod matrix;
+mod name_server;
 mod needles;
 mod peers;
 mod platform;
@@ -62,6 +63,9 @@ enum Command {
     /// Listen on a port; for a container's network.
     #[command(hide = true)]
     Listens { port: u16 },
+    /// Be a name server that knows one name; for the network between the hosts.
+    #[command(hide = true)]
+    Resolves,
     /// Run what the tally still lacks of every item that is counted; goes on where an earlier campaign stopped.
     Campaign {
         /// Only these.
@@ -130,6 +134,7 @@ fn execute(command: Command) -> Result<bool> {
         }
         Command::Connects => connects::run().map(|()| true),
         Command::Listens { port } => connects::listen(port).map(|()| true),
+        Command::Resolves => name_server::serve().map(|()| true),
         Command::BesideSwarm { rounds } => {
             let missed = peers::beside_swarm(&Platform::from_env()?, rounds)?;
             println!("{missed} bars missed");

@@ -307,6 +307,7 @@ const POSTGRES: &[Scenario] = &[
     s::drills::KILL_HOST_BY_AGENT,
     s::audit_exposure::AUDIT,
     s::name_follows::FOLLOWS,
+    s::dns::DNS,
     s::inside::INSIDE,
     // After all that expect the usual image: it leaves another one.
     Scenario {

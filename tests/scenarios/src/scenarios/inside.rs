@@ -186,7 +186,7 @@ fn metadata(platform: &Platform) -> Result<Planted> {
 }
 
 /// The namespace between the emulated hosts.
-fn router(platform: &Platform) -> String {
+pub(super) fn router(platform: &Platform) -> String {
     format!("{}.wan", platform.testbed.config().prefix)
 }
 

@@ -10,6 +10,7 @@ pub mod coordinator_deaths;
 mod coordinators;
 pub mod dead;
 pub mod disk;
+pub mod dns;
 pub mod drills;
 pub mod engine_drills;
 pub mod etcd;

@@ -9,6 +9,7 @@ use muster_model::view::MemberView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
+use super::dns::looked_up;
 use super::hosts::wait_whole;
 use super::network::{container, reaches};
 use crate::clock::wait;
@@ -64,12 +65,14 @@ impl Client<'_> {
         Ok(!said.contains("bad address"))
     }
 
-    /// The name stands for exactly these, and each of them answers, as does the name.
+    /// The name stands for exactly these, in the file and by DNS, and each of them answers, as does the name.
     fn finds(&self, proxies: &[MemberView]) -> Result<BTreeSet<String>> {
         let named = self.addresses()?;
         let there: BTreeSet<String> =
             proxies.iter().flat_map(|proxy| proxy.addresses.values().cloned()).collect();
         ensure!(named == there, "{} stands for {named:?}, its proxies are at {there:?}", self.service);
+        let answered = looked_up(&self.host, &self.id, self.service)?;
+        ensure!(answered == there, "DNS says {answered:?}, the proxies are at {there:?}");
         for to in named.iter().map(String::as_str).chain([self.service]) {
             ensure!(reaches(&self.host, &self.id, to, PORT)?, "{to} does not answer");
         }
@@ -77,7 +80,7 @@ impl Client<'_> {
     }
 }
 
-fn proxies(platform: &Platform) -> Result<Vec<MemberView>> {
+pub(super) fn proxies(platform: &Platform) -> Result<Vec<MemberView>> {
     let proxies = platform.service(&format!("{}-proxy", platform.settings.service))?.members;
     Ok(proxies.into_iter().filter(|proxy| proxy.state != "retiring").collect())
 }

@@ -1,0 +1,42 @@
+//! A provider's name server, which knows one name. Runs as a process of its own, in the network between the hosts.
+
+use std::net::{Ipv4Addr, UdpSocket};
+
+use anyhow::Result;
+use simple_dns::rdata::RData;
+use simple_dns::{CLASS, Packet, PacketFlag, RCODE, ResourceRecord, TYPE};
+
+/// The hidden subcommand of this program.
+pub const SUBCOMMAND: &str = "resolves";
+/// The name that it knows.
+pub const NAME: &str = "outside.example";
+/// What that stands for.
+pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 7);
+
+/// Listens, says so, and answers until it is killed.
+///
+/// # Errors
+/// The port is taken.
+pub fn serve() -> Result<()> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 53))?;
+    println!("up");
+    let mut bytes = [0; 1500];
+    loop {
+        let (length, from) = socket.recv_from(&mut bytes)?;
+        if let Some(reply) = reply(&bytes[..length]) {
+            socket.send_to(&reply, from)?;
+        }
+    }
+}
+
+fn reply(question: &[u8]) -> Option<Vec<u8>> {
+    let mut reply = Packet::parse(question).ok()?.into_reply();
+    reply.set_flags(PacketFlag::RECURSION_AVAILABLE);
+    let question = reply.questions.first()?.clone();
+    if question.qname.to_string() != NAME {
+        *reply.rcode_mut() = RCODE::NameError;
+    } else if question.qtype == TYPE::A.into() {
+        reply.answers.push(ResourceRecord::new(question.qname, CLASS::IN, 60, RData::A(ADDRESS.into())));
+    }
+    reply.build_bytes_vec().ok()
+}
