@@ -25,7 +25,7 @@ impl PartialEq for Namespace {
 }
 
 impl Namespace {
-    /// That of the container with this id; absent while no process is in it.
+    /// That of the container with this id; absent while no process is in it, or its loopback device is not up.
     pub fn of(container: &str) -> Option<Self> {
         let processes = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
         let belongs = |process: &PathBuf| {
@@ -41,7 +41,7 @@ impl Namespace {
         let (number, ours) = (file.metadata().ok()?.ino(), Path::new(OURS));
         let apart = number != number_of(ours, "net")?;
         let by_root = number_of(&process, "user") == number_of(ours, "user");
-        (apart && by_root).then_some(Self { file, number, process })
+        (apart && by_root && has_loopback(&process)).then_some(Self { file, number, process })
     }
 
     /// The process by which it was found is still in it.
@@ -53,6 +53,11 @@ impl Namespace {
     pub fn path(&self) -> String {
         format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd())
     }
+}
+
+/// A network without any address lets a socket be bound all the same, which then answers from another address for good.
+fn has_loopback(process: &Path) -> bool {
+    fs::read_to_string(process.join("net/fib_trie")).is_ok_and(|routes| routes.contains("127.0.0.1"))
 }
 
 fn number_of(process: &Path, kind: &str) -> Option<u64> {

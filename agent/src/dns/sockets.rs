@@ -84,8 +84,6 @@ pub fn hand_over() -> anyhow::Result<()> {
 
 fn bound(kind: SocketType) -> io::Result<OwnedFd> {
     let socket = rustix::net::socket_with(AddressFamily::INET, kind, SocketFlags::NONBLOCK, None)?;
-    // The loopback device of a container that starts may not be up yet.
-    sockopt::set_ip_freebind(&socket, true)?;
     // Connections of the agent before this one linger.
     sockopt::set_socket_reuseaddr(&socket, kind == SocketType::STREAM)?;
     rustix::net::bind(&socket, &ADDRESS)?;
