@@ -31,7 +31,7 @@ async fn main() -> anyhow::Result<()> {
         let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {file}"))?;
         let plan: HostNetwork = serde_json::from_str(&text).context("not a HostNetwork")?;
         let start = Instant::now();
-        let problems = network.ensure(&plan).await;
+        let problems = network.ensure(&plan, &[]).await;
         println!("pass: {} ms, {} problems", start.elapsed().as_millis(), problems.len());
         for problem in problems {
             println!("  {} [{:?}]: {}", problem.code, problem.stops, problem.text);

@@ -11,7 +11,7 @@ use muster_runtime::tasks::TaskGroup;
 
 use crate::disk::Disk;
 use crate::network::engine::NetworkEngine;
-use crate::network::{Network, Problem, Stops};
+use crate::network::{Network, Problem, Stops, egress};
 use crate::shared::{Shared, pause};
 
 /// Between two looks: flushed rules are back well within 10 s.
@@ -21,13 +21,21 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Whatever brings the host's network to the plan.
 pub trait NetworkKeeper: Send {
-    /// Brings it there; what is wrong afterwards.
-    fn ensure<'a>(&'a mut self, plan: &'a HostNetwork) -> BoxFuture<'a, Vec<Problem>>;
+    /// Brings it there, with these addresses of closed networks let out; what is wrong afterwards.
+    fn ensure<'a>(
+        &'a mut self,
+        plan: &'a HostNetwork,
+        let_out: &'a [Ipv4Addr],
+    ) -> BoxFuture<'a, Vec<Problem>>;
 }
 
 impl<E: NetworkEngine> NetworkKeeper for Network<E> {
-    fn ensure<'a>(&'a mut self, plan: &'a HostNetwork) -> BoxFuture<'a, Vec<Problem>> {
-        Box::pin(Self::ensure(self, plan))
+    fn ensure<'a>(
+        &'a mut self,
+        plan: &'a HostNetwork,
+        let_out: &'a [Ipv4Addr],
+    ) -> BoxFuture<'a, Vec<Problem>> {
+        Box::pin(Self::ensure(self, plan, let_out))
     }
 }
 
@@ -42,17 +50,17 @@ pub async fn keep_network(
 ) -> Result<(), Infallible> {
     let token = group.token();
     while !token.is_cancelled() {
-        let plan = shared.state().host.plan().map(|plan| plan.network.clone());
-        if let Some(plan) = plan {
-            token.run_until_cancelled(ensure(&shared, keeper.as_mut(), plan)).await;
+        let plan = shared.state().host.plan().map(|plan| (plan.network.clone(), egress::let_out(plan)));
+        if let Some((plan, let_out)) = plan {
+            token.run_until_cancelled(ensure(&shared, keeper.as_mut(), plan, &let_out)).await;
         }
         token.run_until_cancelled(pause(PERIOD, &shared.network_wake)).await;
     }
     Ok(())
 }
 
-async fn ensure(shared: &Shared, keeper: &mut dyn NetworkKeeper, plan: HostNetwork) {
-    let Ok(problems) = tokio::time::timeout(LIMIT, keeper.ensure(&plan)).await else {
+async fn ensure(shared: &Shared, keeper: &mut dyn NetworkKeeper, plan: HostNetwork, let_out: &[Ipv4Addr]) {
+    let Ok(problems) = tokio::time::timeout(LIMIT, keeper.ensure(&plan, let_out)).await else {
         tracing::warn!("the network could not be looked at in time");
         return;
     };

@@ -28,7 +28,7 @@ use crate::host::Host;
 use crate::images::desk::ImageDesk;
 use crate::lasting::{LASTS_MAX, What};
 use crate::ledger::{Accepted, PlanRefused};
-use crate::network::Problem;
+use crate::network::{Problem, egress};
 use crate::profile::Places;
 use crate::reset::tracker::{DownHost, Tracker};
 use crate::runtime::ContainerRuntime;
@@ -184,10 +184,11 @@ impl State {
     }
 
     /// The plan asks for the same network as the one before, which was brought about with nothing wrong.
-    fn network_stays(&self, before: Option<&HostNetwork>) -> bool {
+    fn network_stays(&self, before: Option<&HostPlan>) -> bool {
         let wanted = self.host.plan().map(|plan| &plan.network);
+        let same_exits = self.host.plan().map(egress::let_out) == before.map(egress::let_out);
         let done = self.network.as_ref().filter(|(_, problems)| problems.is_empty()).map(|(done, _)| done);
-        wanted == before && wanted == done
+        wanted == before.map(|plan| &plan.network) && wanted == done && same_exits
     }
 }
 
@@ -352,7 +353,7 @@ impl Shared {
             state.secrets = Arc::new(secrets);
             state.host.ledger.accept(plan, &self.host, &self.platform)?;
             state.conditions.remove("plan");
-            state.network_stays(before.as_ref().map(|plan| &plan.network))
+            state.network_stays(before.as_deref())
         };
         self.wake.notify_one();
         // Each pass of its task starts a dozen programs, and there is one every few seconds anyway.

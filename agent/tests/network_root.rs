@@ -52,7 +52,11 @@ async fn scenario() {
     let engine = Bridges::default();
     let mut network = Network::new(engine.clone(), "p1".to_owned(), "/dev/null".into());
     let mut plan = plan();
-    assert_eq!(codes(&network.ensure(&plan).await), ["net-docker-rules-lost"], "there is no Docker here");
+    assert_eq!(
+        codes(&network.ensure(&plan, &[]).await),
+        ["net-docker-rules-lost"],
+        "there is no Docker here"
+    );
     // As Docker does on each host; without it nobody would reach anybody in another network anyway.
     sh("echo 1 >/proc/sys/net/ipv4/ip_forward");
     let server = Member::new("mu-dbnet", SERVER, Ipv4Addr::new(172, 31, 10, 17));
@@ -70,39 +74,39 @@ async fn scenario() {
 
     sh("nft flush ruleset && iptables -F");
     assert!(client.reaches(9999), "without the filter the port answers, so the test can fail");
-    assert!(codes(&network.ensure(&plan).await).contains(&"net-filter-changed"));
+    assert!(codes(&network.ensure(&plan, &[]).await).contains(&"net-filter-changed"));
     only_what_is_listed("after a flush");
 
     // Not every kernel can have the second table.
     sh(
         "nft insert rule inet muster towards_member accept; nft insert rule bridge muster forward accept || true",
     );
-    assert!(codes(&network.ensure(&plan).await).contains(&"net-filter-changed"));
+    assert!(codes(&network.ensure(&plan, &[]).await).contains(&"net-filter-changed"));
     only_what_is_listed("after an edit");
 
     shut_out(&mut network, &mut plan, &client).await;
     address_of_its_own(&mut network, &plan).await;
 
     sh("echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables || true");
-    network.ensure(&plan).await;
+    network.ensure(&plan, &[]).await;
     only_what_is_listed("by the table of family bridge alone, or with the setting put back");
 
     plan.rules.clear();
     assert!(
-        !codes(&network.ensure(&plan).await).contains(&"net-filter-changed"),
+        !codes(&network.ensure(&plan, &[]).await).contains(&"net-filter-changed"),
         "our own change is no alarm"
     );
     assert!(!client.reaches(5432), "nobody may any more");
 
     sh("ip route add 172.31.20.0/25 dev lo");
     plan.networks.push(net("cachenet", [172, 31, 20, 0]));
-    let problems = network.ensure(&plan).await;
+    let problems = network.ensure(&plan, &[]).await;
     assert!(codes(&problems).contains(&"net-overlap"), "{problems:?}");
     assert_eq!(engine.0.lock().unwrap().len(), 2, "a network that overlaps is not made");
     assert!(!sh("nft list table inet muster").contains("172.31.20.0"), "nor is its subnet closed");
 
-    network.ensure(&HostNetwork::default()).await;
-    network.ensure(&HostNetwork::default()).await;
+    network.ensure(&HostNetwork::default(), &[]).await;
+    network.ensure(&HostNetwork::default(), &[]).await;
     let left = sh("nft list tables; iptables-save -t filter; ip -o link");
     assert!(!left.to_lowercase().contains("muster") && !left.contains("mu-dbnet"), "left behind: {left}");
 }
@@ -114,14 +118,14 @@ async fn shut_out(network: &mut Network<Bridges>, plan: &mut HostNetwork, client
     assert!(remote.reaches(5432) && client.connects(REMOTE, 7000).is_some(), "both ways, over the mesh");
     let mut open = remote.connects(SERVER, 5432).unwrap();
     plan.shut_out = vec![REMOTE];
-    network.ensure(plan).await;
+    network.ensure(plan, &[]).await;
     assert!(!remote.reaches(5432) && client.connects(REMOTE, 7000).is_none());
     open.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
     open.write_all(b"still there?").unwrap();
     assert_eq!(open.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     assert!(client.reaches(5432), "others are not concerned");
     plan.shut_out.clear();
-    network.ensure(plan).await;
+    network.ensure(plan, &[]).await;
     assert!(remote.reaches(5432), "let in again");
     sh("ip link del muster0");
 }
@@ -139,7 +143,7 @@ async fn address_of_its_own(network: &mut Network<Bridges>, plan: &HostNetwork) 
     ));
     let _listening = TcpListener::bind((own, 2222)).unwrap();
     assert!(operator.connects(own, 2222).is_none(), "the filter does not know the address yet");
-    network.ensure(plan).await;
+    network.ensure(plan, &[]).await;
     assert!(operator.connects(own, 2222).is_some(), "the host itself");
     assert!(!operator.reaches(5432), "its members");
     sh("ip link del up0");

@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 
 use muster_model::ids::MemberId;
 use muster_model::plan::{HostPlan, MemberPlan};
-use muster_model::spec::Egress;
 
 use super::ADDRESS;
+use crate::network::egress::may_leave;
 
 /// In a plan, this file holds the path of the one with the member's names.
 const POINTER: &str = "/muster/names";
@@ -36,9 +36,7 @@ impl<'a> Zone<'a> {
         let Some(member) = plan.members.iter().find(|planned| planned.member == member) else {
             return Self { lines: "", domain, leaves: true };
         };
-        let mut open = plan.network.networks.iter().filter(|network| network.egress == Egress::Allow);
-        let leaves = open.any(|network| member.addresses.iter().any(|at| at.network == network.name));
-        Self { lines: file_of_names(member).unwrap_or_default(), domain, leaves }
+        Self { lines: file_of_names(member).unwrap_or_default(), domain, leaves: may_leave(plan, member) }
     }
 
     /// What a name in lower case stands for; empty = it is none of ours.
@@ -57,6 +55,7 @@ impl<'a> Zone<'a> {
 mod tests {
     use muster_model::network::{Audience, NetworkPlan, Protocol};
     use muster_model::plan::{FileSpec, OnChange, PortSpec};
+    use muster_model::spec::Egress;
 
     use super::*;
     use crate::fixtures::{member, name, plan};

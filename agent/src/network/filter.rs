@@ -40,6 +40,8 @@ pub struct Ruleset {
     pub rules: Vec<PortRule>,
     /// Addresses with which no member deals.
     pub shut_out: Vec<Ipv4Addr>,
+    /// Addresses in closed networks that may leave all the same.
+    pub let_out: Vec<Ipv4Addr>,
 }
 
 /// A port of a member.
@@ -57,18 +59,17 @@ impl Ruleset {
     pub fn inet(&self) -> String {
         let bridges = self.segments.iter().map(|segment| quoted(&segment.bridge));
         let ours = bridges.clone().chain([quoted(DEVICE)]);
-        let inside = |segment: &&Segment| segment.egress == Egress::Allow;
-        let pair = |segment: &Segment| format!("{} . {}", quoted(&segment.bridge), segment.subnet.trunc());
-        let outward = self.segments.iter().filter(inside);
+        let pair = |(segment, net): (&Segment, Ipv4Net)| format!("{} . {net}", quoted(&segment.bridge));
+        let segments = self.segments.iter().map(|segment| (segment, segment.subnet.trunc()));
         let mut text = String::from("table inet muster {\n");
         set(&mut text, "bridges", "type ifname", bridges);
         set(&mut text, "ours", "type ifname", ours);
         let own = self.own.iter().map(Ipv4Net::to_string);
         set(&mut text, "own", "type ipv4_addr; flags interval", own);
         set(&mut text, "nets", "type ipv4_addr; flags interval", self.nets());
-        set(&mut text, "segments", "type ifname . ipv4_addr; flags interval", self.segments.iter().map(pair));
-        set(&mut text, "outward", "type ifname . ipv4_addr; flags interval", outward.clone().map(pair));
-        let outward_nets = outward.map(|segment| segment.subnet.trunc().to_string());
+        set(&mut text, "segments", "type ifname . ipv4_addr; flags interval", segments.map(pair));
+        set(&mut text, "outward", "type ifname . ipv4_addr; flags interval", self.outward().map(pair));
+        let outward_nets = self.outward().map(|(_, net)| net.to_string());
         set(&mut text, "outward_nets", "type ipv4_addr; flags interval", outward_nets);
         set(&mut text, "audience", AUDIENCE, self.audience());
         set(&mut text, "public", "type ipv4_addr . inet_proto . inet_service", self.public());
@@ -88,6 +89,18 @@ impl Ruleset {
         text.push_str(BRIDGE_CHAIN);
         text.push_str("}\n");
         text
+    }
+
+    /// The sources of each network that may leave.
+    fn outward(&self) -> impl Iterator<Item = (&Segment, Ipv4Net)> {
+        self.segments.iter().flat_map(|segment| {
+            let single = self.let_out.iter().filter(|address| segment.subnet.contains(*address));
+            let nets = match segment.egress {
+                Egress::Allow => vec![segment.subnet.trunc()],
+                Egress::Deny => single.copied().map(Ipv4Net::from).collect(),
+            };
+            nets.into_iter().map(move |net| (segment, net))
+        })
     }
 
     fn nets(&self) -> impl Iterator<Item = String> {
@@ -253,6 +266,7 @@ mod tests {
                 rule(5432, &["172.31.10.34/32"], true),
             ],
             shut_out: vec![[172, 31, 10, 66].into()],
+            let_out: vec![[172, 31, 10, 20].into()],
         }
     }
 

@@ -16,6 +16,7 @@ pub(crate) mod command;
 pub(crate) mod dark;
 pub(crate) mod dead;
 pub mod device;
+pub(crate) mod egress;
 pub mod engine;
 pub(crate) mod filter;
 mod filter_load;
@@ -27,6 +28,7 @@ pub(crate) mod routes;
 mod sysctl;
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use muster_model::network::{HostNetwork, Mesh, NetworkPlan};
@@ -69,9 +71,10 @@ impl<E: NetworkEngine> Network<E> {
     /// Brings the host to `plan` and returns what is wrong afterwards. To be called before members are started, when
     /// the plan's network changes, and every 10 s or less: what somebody flushed, edited or removed is put back.
     ///
-    /// An empty plan takes everything of ours away; a network that containers still use stays, closed.
+    /// An empty plan takes everything of ours away; a network that containers still use stays, closed. `let_out` are addresses in
+    /// closed networks that may leave all the same.
     // Safety of this order: the filter comes first, so that no bridge is ever there without it.
-    pub async fn ensure(&mut self, plan: &HostNetwork) -> Vec<Problem> {
+    pub async fn ensure(&mut self, plan: &HostNetwork, let_out: &[Ipv4Addr]) -> Vec<Problem> {
         let mut problems = Vec::new();
         let routes = match routes::read().await {
             Ok(routes) => routes,
@@ -95,7 +98,7 @@ impl<E: NetworkEngine> Network<E> {
         let segments = self.segments(plan);
         let bridges = segments.iter().map(|segment| segment.bridge.clone());
         let ours: BTreeSet<String> = bridges.chain([DEVICE.to_owned()]).collect();
-        let ruleset = ruleset(plan, segments, &routes, &ours);
+        let ruleset = ruleset(plan, let_out, segments, &routes, &ours);
         // Without the engine's word that no network is left, an empty plan must not open what may still be in use.
         if networks.is_some() || !ruleset.is_empty() {
             problems.extend(self.filter.ensure(&ruleset).await);
@@ -154,6 +157,7 @@ impl<E: NetworkEngine> Network<E> {
 /// the operator may be among it.
 fn ruleset(
     plan: &HostNetwork,
+    let_out: &[Ipv4Addr],
     mut segments: Vec<Segment>,
     routes: &[Route],
     ours: &BTreeSet<String>,
@@ -167,6 +171,7 @@ fn ruleset(
         segments,
         rules: plan.rules.clone(),
         shut_out: plan.shut_out.clone(),
+        let_out: let_out.to_vec(),
     }
 }
 

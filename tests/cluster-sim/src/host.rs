@@ -1,7 +1,7 @@
 //! A host with the real agent, whose container engine is one in memory and whose network is always as it should be.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub struct Host {
 struct Fine;
 
 impl NetworkKeeper for Fine {
-    fn ensure<'a>(&'a mut self, _: &'a HostNetwork) -> BoxFuture<'a, Vec<Problem>> {
+    fn ensure<'a>(&'a mut self, _: &'a HostNetwork, _: &'a [Ipv4Addr]) -> BoxFuture<'a, Vec<Problem>> {
         async { Vec::new() }.boxed()
     }
 }

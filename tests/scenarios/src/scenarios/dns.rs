@@ -33,7 +33,7 @@ pub const DNS: Scenario = Scenario {
 
 const WHOLE: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(60);
-/// Uses the application, in a network with egress.
+/// Uses the application, in a network with egress and in one without, whose default route Docker gives it.
 const ASKER: &str = "asker";
 /// Uses the database, and has no way out.
 const SHUT_IN: &str = "dbclient";
@@ -43,6 +43,8 @@ const STRANGER: &str = "outsider";
 const PORT: u16 = 8080;
 /// Outside names that are asked for in a row while the agent is stopped.
 const IN_A_ROW: usize = 30;
+/// Each gives the container a new network, in which the agent races with its start.
+const DEATHS: usize = 3;
 /// Docker waits so long for a name server that says nothing.
 const SILENCE: Duration = Duration::from_secs(4);
 
@@ -107,7 +109,7 @@ fn asker(service: &str) -> String {
     kind: app
     image: muster/busybox:1.35
     command: [sh, -c, \"nslookup -type=a {service} >/tmp/first; trap exit TERM; sleep 1000000 & wait\"]
-    networks: [proxy]
+    networks: [proxy, dbnet]
     uses: [{{ service: {service} }}]
     replicas: 3
     stop: {{ timeout: 1s }}
@@ -163,6 +165,10 @@ fn asked(platform: &Platform) -> Result<Value> {
     let asker = askers.first().context("no member")?;
     let by_tcp = [asker.over_tcp(service, TYPE::A)?, asker.over_tcp(service, TYPE::AAAA)?];
     ensure!(by_tcp == [(RCODE::NoError, there.len()), (RCODE::NoError, 0)], "A and AAAA by TCP: {by_tcp:?}");
+    for _ in 0..DEATHS {
+        asker.host.docker(&["kill", &asker.id], DOCKER)?;
+        wait("answers after its restart", DOCKER, || asker.is_told(service, &there))?;
+    }
     asker.host.unit_stop("muster-agent")?;
     let without = without_agent(asker, service);
     asker.host.unit_start("muster-agent")?;
