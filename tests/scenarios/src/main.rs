@@ -4,6 +4,7 @@ mod campaign;
 mod cli;
 mod clock;
 mod connects;
+mod fault_matrix;
 mod matrix;
 mod name_server;
 mod needles;
@@ -95,6 +96,12 @@ enum Command {
         #[arg(long)]
         tally: PathBuf,
     },
+    /// Each fault with the runs that made it; too few are a failure.
+    FaultMatrix {
+        /// Where runs are recorded.
+        #[arg(long)]
+        tally: PathBuf,
+    },
     /// Show one promise: raw samples, and a wrong result is a failure.
     Show {
         /// Its name.
@@ -151,10 +158,10 @@ fn execute(command: Command) -> Result<bool> {
         }
         Command::Summary { tally } => {
             let runs = tally::read(&tally)?;
-            let tables = [summary::table(&runs), summary::engines(&runs), summary::faults(&runs)];
-            println!("{}", tables.join("\n").trim_end());
+            println!("{}\n{}", summary::table(&runs), summary::engines(&runs).trim_end());
             Ok(true)
         }
+        Command::FaultMatrix { tally } => Ok(fault_matrix::show(&tally::read(&tally)?)),
         Command::Show { item, runs, tally, keep } => run::show(&item, runs, tally.as_deref(), keep),
     }
 }

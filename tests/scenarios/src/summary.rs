@@ -64,144 +64,6 @@ const CELLS: [(&str, [&str; 4]); 11] = [
     ("new passwords", ["secret-rotate", "mariadb-secret-rotate", "redis-secret-rotate", "s3-secret-rotate"]),
 ];
 
-/// Faults of real containers and hosts, and the items that make them.
-const FAULTS: [(&str, &[&str]); 24] = [
-    ("a host gets another address", &["coordinator-address"]),
-    (
-        "the container of one member killed",
-        &[
-            "kill-primary",
-            "kill-primary-held",
-            "kill-primary-alone",
-            "kill-replica",
-            "mariadb-kill-writer",
-            "mariadb-kill-member",
-            "redis-kill-master",
-            "redis-kill-master-held",
-            "redis-kill-master-quick",
-            "redis-replicated-kill",
-            "redis-replicated-held",
-            "s3-kill-member",
-        ],
-    ),
-    (
-        "several members killed at once",
-        &[
-            "full-outage",
-            "mariadb-kill-all",
-            "mariadb-kill-pair",
-            "mariadb-two-kill-all",
-            "redis-kill-all",
-            "s3-full-stop",
-        ],
-    ),
-    (
-        "a host loses power and returns",
-        &[
-            "kill-host",
-            "kill-host-agent",
-            "postgres-strict",
-            "mariadb-kill-host",
-            "mariadb-two-kill-host",
-            "redis-kill-host",
-            "s3-kill-host",
-            "s3-wide",
-        ],
-    ),
-    (
-        "a host cut off, or dark, and back",
-        &[
-            "partition",
-            "one-way-cut",
-            "host-paused",
-            "dead-host",
-            "all-engines-dark",
-            "s3-dark-compared",
-            "postgres-late-leader",
-            "postgres-rewind-failed",
-            "redis-replicated-dark",
-        ],
-    ),
-    ("one in twenty of all packets between hosts lost", &["packet-loss-light"]),
-    ("a fifth of all packets between hosts lost", &["packet-loss"]),
-    ("half of all packets between hosts lost", &["packet-loss-half"]),
-    ("the mesh between hosts cut, shut, narrowed, or not forwarded", &["net-check"]),
-    ("WireGuard, an agent and Docker killed under an open connection", &["network-faults"]),
-    (
-        "hosts lost for good",
-        &[
-            "host-lost",
-            "postgres-hosts-lost",
-            "mariadb-hosts-lost",
-            "redis-takeover",
-            "s3-replace",
-            "nats-replace",
-            "rebuild-without",
-        ],
-    ),
-    ("a host back late, when others have its place", &["all-engines-late-host", "host-remove"]),
-    ("an engine frozen", &["engine-frozen"]),
-    ("an agent away, or all coordinators", &["all-engines-silent-agent", "headless"]),
-    ("an agent, or the leading coordinator, that stands still", &["agent-frozen"]),
-    ("an agent's key taken back", &["host-revoke"]),
-    ("an agent's files put back from an older copy", &["agent-restored"]),
-    (
-        "the leading coordinator killed in the middle of a change",
-        &["rolling-update", "redis-reshard", "coordinators-killed"],
-    ),
-    (
-        "coordinators lost for good",
-        &[
-            "coordinator-replace",
-            "recover",
-            "snapshot-restore",
-            "rebuild",
-            "rebuild-without",
-            "all-engines-rebuild",
-        ],
-    ),
-    ("disks full", &["disk-pressure", "etcd-defragment"]),
-    (
-        "a member's data gone, or another's",
-        &[
-            "all-engines-volume-lost",
-            "mariadb-cold-start-volume-lost",
-            "mariadb-foreign-volume",
-            "mariadb-two-histories",
-            "redis-emptied-master",
-        ],
-    ),
-    (
-        "an image that never serves",
-        &[
-            "broken-image",
-            "postgres-rolls-back",
-            "mariadb-broken-image",
-            "redis-broken-image",
-            "redis-replicated-broken",
-            "s3-broken-image",
-            "all-engines-rolls-back",
-        ],
-    ),
-    ("packet filters flushed", &["nft-flush"]),
-    ("programs of Muster exchanged, newer and older", &["upgrade", "downgrade"]),
-];
-
-/// Faults, how often they were made, and what came of it, in Markdown.
-pub fn faults(runs: &[Run]) -> String {
-    let mut out =
-        String::from("| fault | right of all runs | acknowledged writes | lost |\n|---|---|---|---|\n");
-    for (fault, items) in FAULTS {
-        let made: Vec<&Run> = runs.iter().filter(|run| items.contains(&run.item.as_str())).collect();
-        let right: Vec<&Value> =
-            made.iter().filter(|run| run.result == "ok").map(|run| &run.samples).collect();
-        let sum = |keys: &[&str]| right.iter().filter_map(|samples| number(samples, keys)).sum::<u64>();
-        let (acked, lost) = (sum(&["acked"]), sum(&["acked_lost", "lost"]));
-        let _ = writeln!(out, "| {fault} | {} of {} | {acked} | {lost} |", right.len(), made.len());
-    }
-    out
-}
-
 /// Engines beside each other, in Markdown: the median of the longest gaps of the newest runs, all right runs, and what was lost if
 /// anything was.
 pub fn engines(runs: &[Run]) -> String {
@@ -238,7 +100,7 @@ fn gap(samples: &Value) -> Option<u64> {
 }
 
 /// The first of the keys that is a number, at the top or among what the writer saw.
-fn number(samples: &Value, keys: &[&str]) -> Option<u64> {
+pub fn number(samples: &Value, keys: &[&str]) -> Option<u64> {
     keys.iter().find_map(|key| samples[key].as_u64().or_else(|| samples["writes"][key].as_u64()))
 }
 
@@ -266,18 +128,6 @@ mod tests {
     }
 
     #[test]
-    fn runs_of_several_items_count_for_one_fault() {
-        let samples = json!({ "acked": 5, "acked_lost": 0 });
-        let runs = [
-            run("upgrade", "ok", samples.clone()),
-            run("downgrade", "ok", samples),
-            run("upgrade", "wrong", json!({})),
-        ];
-        let row = "| programs of Muster exchanged, newer and older | 2 of 3 | 10 | 0 |";
-        assert!(faults(&runs).contains(row), "{}", faults(&runs));
-    }
-
-    #[test]
     fn each_engine_has_its_column() {
         let samples = |gap| json!({ "acked": 5, "acked_lost": 0, "rto_ms": gap });
         let runs =
@@ -289,7 +139,7 @@ mod tests {
     #[test]
     fn every_cell_names_an_item() {
         let cells = CELLS.iter().flat_map(|(_, items)| items).filter(|item| !item.is_empty());
-        for item in cells.chain(FAULTS.iter().flat_map(|(_, items)| *items)) {
+        for item in cells {
             let known = crate::run::TABLES.iter().flat_map(|table| table.scenarios).any(|s| s.name == *item);
             assert!(known, "{item}");
         }
