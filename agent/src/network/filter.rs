@@ -179,8 +179,8 @@ const INET_CHAINS: &str = r#"	chain raw {
 	}
 	chain towards_member {
 		ct status & dnat == dnat ip daddr . meta l4proto . th dport @public accept
-		iifname . ip saddr @segments iifname . ip daddr @segments ip daddr . meta l4proto . th dport . ip saddr @audience accept
-		iifname "muster0" oifname . ip saddr @segments oifname . ip daddr @segments ip daddr . meta l4proto . th dport . ip saddr @audience accept
+		iifname . ip saddr @segments iifname . ip daddr @segments ip daddr . ip protocol . th dport . ip saddr @audience accept
+		iifname "muster0" oifname . ip saddr @segments oifname . ip daddr @segments ip daddr . ip protocol . th dport . ip saddr @audience accept
 		counter drop
 	}
 	chain towards_mesh {
