@@ -1,5 +1,6 @@
 //! Steps with their time, one line each, and waiting with a deadline.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -12,6 +13,12 @@ pub fn now_ms() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// A number below `end`, another one in each run. Whoever uses it tells it in the samples.
+#[must_use]
+pub fn by_chance(end: usize) -> usize {
+    RandomState::new().hash_one(()) as usize % end.max(1)
 }
 
 /// Does one step and prints a line with its time.

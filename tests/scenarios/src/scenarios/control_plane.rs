@@ -50,13 +50,16 @@ pub const SCENARIOS: &[Scenario] = &[
     super::coordinators::GROW,
     super::coordinators::ADDRESS,
     super::coordinator_deaths::KILLED,
+    super::coordinator_disks::FSYNC,
+    super::coordinator_disks::DISK,
+    super::quorum::LOST,
 ];
 
 pub(super) const WHOLE: Duration = Duration::from_secs(180);
 const SOON: Duration = Duration::from_secs(60);
 const WRITER_PORT: u16 = 9_421;
 const KEPT_PORT: u16 = 9_422;
-const DIR: &str = "/var/lib/muster/coordinator";
+pub(super) const DIR: &str = "/var/lib/muster/coordinator";
 const SNAPSHOTS: &str = "/var/lib/muster/coordinator/snapshots";
 /// Time in which a coordinator that takes others for long lost has acted on it.
 const WATCHED: Duration = Duration::from_secs(20);

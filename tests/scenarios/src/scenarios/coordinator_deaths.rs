@@ -45,7 +45,7 @@ const ENOUGH: usize = 10;
 /// Longest time until a change is refused: `muster` tries for ten seconds, and each try may take as long.
 const REFUSED: Duration = Duration::from_secs(40);
 /// By then an answer has come that was on its way when its coordinator died.
-const ON_ITS_WAY: Duration = Duration::from_secs(2);
+pub(super) const ON_ITS_WAY: Duration = Duration::from_secs(2);
 
 /// How long the host stands still: the last is longer than PostgreSQL's lock lasts without its holder.
 const PAUSES: [Duration; 3] = [BLIP, Duration::from_secs(10), Duration::from_secs(30)];
@@ -53,6 +53,17 @@ const PAUSES: [Duration; 3] = [BLIP, Duration::from_secs(10), Duration::from_sec
 const BLIP: Duration = Duration::from_secs(2);
 
 fn coordinators_killed(platform: &Platform) -> Result<Value> {
+    let (mut samples, acked) = under_changes(platform, |hosts, operator| deaths(platform, hosts, operator))?;
+    samples["acked"] = json!(acked);
+    Ok(samples)
+}
+
+/// Trouble for coordinators while an operator makes changes: each acknowledged one is there once afterwards, and what
+/// runs has not noticed. The trouble's samples, and how many changes that were.
+pub(super) fn under_changes(
+    platform: &Platform,
+    trouble: impl FnOnce(&[Host; 3], &Operator) -> Result<Value>,
+) -> Result<(Value, usize)> {
     wait_well(platform)?;
     all_vote(platform, 3)?;
     let hosts = three(platform)?;
@@ -62,21 +73,20 @@ fn coordinators_killed(platform: &Platform) -> Result<Value> {
     let operator = Operator::default();
     let shown = thread::scope(|scope| {
         scope.spawn(|| operator.work(platform, &hosts[0]));
-        let shown = deaths(platform, &hosts, &operator);
+        let shown = trouble(&hosts, &operator);
         // Whatever came of it.
         let started = platform.start_coordinators();
         operator.stops.store(true, Ordering::Relaxed);
         shown.and_then(|samples| started.map(|()| samples))
     });
-    let mut samples = shown?;
+    let samples = shown?;
     wait_well(platform)?;
     let acked = judge(platform, &operator.asked())?;
-    samples["acked"] = json!(acked);
     let after = all_starts(&hosts)?;
     ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
     let (now, _) = platform.leader(service)?;
     ensure!(now.slot == leader.slot, "the leading role moved from {} to {}", leader.slot, now.slot);
-    Ok(samples)
+    Ok((samples, acked))
 }
 
 /// The longest time without an acknowledged change for each kind of death.
@@ -100,7 +110,7 @@ fn deaths(platform: &Platform, hosts: &[Host; 3], operator: &Operator) -> Result
     }))
 }
 
-fn leading(platform: &Platform) -> Result<Host> {
+pub(super) fn leading(platform: &Platform) -> Result<Host> {
     wait("who leads", SOON, || platform.leading_coordinator())
 }
 
@@ -133,7 +143,7 @@ struct Asked {
 
 /// An operator who makes one change after the other.
 #[derive(Default)]
-struct Operator {
+pub(super) struct Operator {
     asked: Mutex<Vec<Asked>>,
     stops: AtomicBool,
 }
@@ -155,7 +165,7 @@ impl Operator {
     }
 
     /// How many changes were acknowledged since then, and how many were not.
-    fn answers(&self, since: Instant) -> (usize, usize) {
+    pub(super) fn answers(&self, since: Instant) -> (usize, usize) {
         let asked = self.asked();
         let later = asked.iter().filter(|one| one.at > since);
         let acknowledged = later.clone().filter(|one| one.index.is_ok()).count();
@@ -163,14 +173,14 @@ impl Operator {
     }
 
     /// Why a change was not acknowledged, the last time that one was not.
-    fn refusal(&self) -> Option<String> {
+    pub(super) fn refusal(&self) -> Option<String> {
         let asked = self.asked();
         let last = asked.iter().rev().find_map(|one| one.index.as_ref().err());
         last.map(|why| format!("{why:#}"))
     }
 
     /// Waits until changes are acknowledged one after the other.
-    fn goes_on(&self) -> Result<()> {
+    pub(super) fn goes_on(&self) -> Result<()> {
         let since = Instant::now();
         wait("acknowledged changes", SOON, || {
             let (acknowledged, _) = self.answers(since);
@@ -179,20 +189,20 @@ impl Operator {
         })
     }
 
-    /// Waits for the answer of a coordinator that is alone: it must be a refusal.
-    fn is_refused(&self) -> Result<()> {
+    /// Waits for the next answer of a coordinator that can agree on nothing: it must be a refusal.
+    pub(super) fn is_refused(&self) -> Result<()> {
         let since = Instant::now() + ON_ITS_WAY;
         let (acknowledged, _) = wait("the answer of one coordinator", REFUSED, || {
             let answers = self.answers(since);
             ensure!(answers != (0, 0), "none yet");
             Ok(answers)
         })?;
-        ensure!(acknowledged == 0, "one coordinator of three acknowledged a change");
+        ensure!(acknowledged == 0, "a change was acknowledged that cannot have been agreed on");
         Ok(())
     }
 
     /// Between two acknowledged changes, of which the later one came after that moment.
-    fn longest_gap(&self, since: Instant) -> Duration {
+    pub(super) fn longest_gap(&self, since: Instant) -> Duration {
         let asked = self.asked();
         let times: Vec<Instant> = asked.iter().filter(|one| one.index.is_ok()).map(|one| one.at).collect();
         let gaps = times.windows(2).filter(|pair| pair[1] > since).map(|pair| pair[1] - pair[0]);
