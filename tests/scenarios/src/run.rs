@@ -57,6 +57,7 @@ impl Table {
 pub const TABLES: &[Table] = &[
     Table { scenarios: POSTGRES, prepare: s::postgres::prepare },
     Table { scenarios: s::control_plane::SCENARIOS, prepare: s::postgres::prepare },
+    Table { scenarios: s::each_step::SCENARIOS, prepare: s::each_step::prepare },
     Table { scenarios: s::certificates::SCENARIOS, prepare: s::postgres::prepare },
     Table { scenarios: s::nats::SCENARIOS, prepare: s::nats::prepare },
     Table { scenarios: s::redis::SCENARIOS, prepare: s::redis::prepare },

@@ -12,6 +12,7 @@ mod coordinators;
 pub mod dead;
 pub mod disk;
 pub mod drills;
+pub mod each_step;
 pub mod engine_drills;
 pub mod etcd;
 mod every_dark;

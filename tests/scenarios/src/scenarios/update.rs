@@ -40,7 +40,7 @@ pub(super) fn judge_gaps(summary: &Value, most: usize) -> Result<()> {
     Ok(())
 }
 
-fn samples(summary: &Value) -> Value {
+pub(super) fn samples(summary: &Value) -> Value {
     json!({ "acked": summary["acked"], "acked_lost": summary["acked_lost_count"], "gaps": summary["gaps"], "max_gap_ms": summary["max_gap_ms"] })
 }
 
@@ -61,7 +61,7 @@ pub fn switchover(platform: &Platform) -> Result<Value> {
 }
 
 /// The spec with another image than the one in force, so that an update can be shown again and again.
-fn other_image(platform: &Platform) -> Result<PathBuf> {
+pub(super) fn other_image(platform: &Platform) -> Result<PathBuf> {
     for image in [specs::BEFORE, specs::IMAGE] {
         let path = platform.write_spec("next.yaml", &postgres::spec(platform, image)?)?;
         if platform.cli.output(&["plan", &path.to_string_lossy()])?.status.code() == Some(2) {

@@ -13,10 +13,13 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::control_plane::all_starts;
+use super::each_step::{beside, update};
 use super::together::{end, spec, wait_whole, writers};
+use super::update::{samples, writer};
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::run::Scenario;
+use crate::writer::judge_losses;
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -36,6 +39,16 @@ pub const SCENARIOS: &[Scenario] = &[
         act: downgrade,
     },
 ];
+
+/// On a platform with PostgreSQL alone, which this version made.
+pub const MIDWAY: Scenario = Scenario {
+    name: "upgrade-midway",
+    what: "while PostgreSQL gets another image under writes, the coordinators get the earlier programs, and these again: the update goes on with both and ends, nothing is lost",
+    runs: 5,
+    in_ci: false,
+    medians: &[],
+    act: midway,
+};
 
 const SOON: Duration = Duration::from_secs(60);
 /// Time in which a newer program would have started a container again.
@@ -103,8 +116,13 @@ fn exchange_agents(platform: &Platform, hosts: &[Host], programs: &Path) -> Resu
     Ok(())
 }
 
-/// The leader last.
 fn exchange_coordinators(platform: &Platform, hosts: &[Host], programs: &Path) -> Result<()> {
+    restart_coordinators(platform, hosts, programs)?;
+    wait_whole(platform).map(drop)
+}
+
+/// With these programs, the leader last.
+fn restart_coordinators(platform: &Platform, hosts: &[Host], programs: &Path) -> Result<()> {
     let leader = platform.leading_coordinator()?;
     let mut coordinators: Vec<&Host> = hosts.iter().take(3).collect();
     coordinators.sort_by_key(|host| host.name() == leader.name());
@@ -113,7 +131,7 @@ fn exchange_coordinators(platform: &Platform, hosts: &[Host], programs: &Path) -
         host.unit_restart(COORDINATOR)?;
         wait("all coordinators", SOON, || all_answer(platform))?;
     }
-    wait_whole(platform).map(drop)
+    Ok(())
 }
 
 /// A change that needs both, as an operator would make it afterwards.
@@ -166,4 +184,38 @@ fn downgrade(platform: &Platform) -> Result<Value> {
     Ok(
         json!({ "coordinators_s": coordinators_s, "all_s": all_s, "writes": writes, "restarted_between": changed }),
     )
+}
+
+fn midway(platform: &Platform) -> Result<Value> {
+    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), fs::canonicalize(earlier()?)?);
+    let same = fs::read(newer.join(COORDINATOR))? == fs::read(earlier.join(COORDINATOR))?;
+    ensure!(!same, "the earlier coordinator is this one: nothing would be shown");
+    let hosts = platform.hosts()?;
+    let writer = writer(platform, "midway")?;
+    let [down, up] = beside(
+        || update(platform),
+        |_| {
+            let there = step_after(platform, 0)
+                .and_then(|_| restart_coordinators(platform, &hosts, &earlier))
+                .and_then(|()| step_after(platform, 0))
+                .and_then(|down| Ok([down, step_after(platform, down)?]));
+            // Whatever came of it.
+            let back = restart_coordinators(platform, &hosts, &newer);
+            there.and_then(|steps| back.map(|()| steps))
+        },
+    )?;
+    let summary = writer.finish()?;
+    judge_losses(&summary, 300)?;
+    Ok(json!({ "earlier_from_step": down, "earlier_until_step": up, "writes": samples(&summary) }))
+}
+
+/// Waits until the database's update runs and has more than so many steps behind it; how many.
+fn step_after(platform: &Platform, steps: usize) -> Result<usize> {
+    wait(&format!("an update that runs, beyond step {steps}"), SOON, || {
+        let operations = platform.status()?.operations;
+        let ours = operations.iter().find(|one| one.service == platform.settings.service);
+        let ours = ours.context("none runs")?;
+        ensure!(ours.log.len() > steps, "{}", ours.step);
+        Ok(ours.log.len())
+    })
 }
