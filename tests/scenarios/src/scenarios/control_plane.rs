@@ -53,6 +53,7 @@ pub const SCENARIOS: &[Scenario] = &[
     super::coordinator_disks::FSYNC,
     super::coordinator_disks::DISK,
     super::quorum::LOST,
+    super::cloned::CLONED,
 ];
 
 pub(super) const WHOLE: Duration = Duration::from_secs(180);

@@ -5,6 +5,7 @@ pub mod audit_exposure;
 pub mod ca;
 pub mod canary;
 pub mod certificates;
+mod cloned;
 pub mod control_plane;
 pub mod coordinator_deaths;
 mod coordinator_disks;

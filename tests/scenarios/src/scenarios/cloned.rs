@@ -1,0 +1,110 @@
+//! A second machine with everything that a host has: its keys, its plan, the data of its members.
+
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::ids::Name;
+use muster_model::view::{MemberView, PlatformView};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::faults::{judge_each, starts, write_to_each};
+use super::partial_faults::{longest_pause, wait_well};
+use crate::clock::wait;
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+
+pub const CLONED: Scenario = Scenario {
+    name: "agent-cloned",
+    what: "a copy of the primary's host runs beside it at another address: status names both, the first keeps its session, the copy leaves the private network and acknowledges no row, nothing is lost",
+    runs: 5,
+    in_ci: false,
+    medians: &[],
+    act: agent_cloned,
+};
+
+const SOON: Duration = Duration::from_secs(60);
+/// Time in which the clone has started its members, and they have found the others if they can.
+const WATCHED: Duration = Duration::from_secs(20);
+const NOTICE: &str = "more than one machine has the key";
+
+fn agent_cloned(platform: &Platform) -> Result<Value> {
+    wait_well(platform)?;
+    let clone = platform.testbed.up(platform.hosts()?.len() + 1)?.pop().context("no host")?;
+    let shown = cloned(platform, &clone);
+    // Whatever came of it.
+    platform.testbed.remove(&clone)?;
+    shown
+}
+
+fn cloned(platform: &Platform, clone: &Host) -> Result<Value> {
+    let mut service = platform.service(platform.settings.service.as_str())?;
+    let (leader, host) = platform.leader(service.name.as_str())?;
+    let run = run_of(&platform.status()?, &host)?;
+    copy(&host, clone)?;
+    service.members.push(MemberView { host: Name::new(clone.name())?, ..leader.clone() });
+    let mut writers = write_to_each(platform, &service)?;
+    let second = writers.pop().context("no writer")?;
+    let begin = Instant::now();
+    ["muster-mesh", "muster-agent"].into_iter().try_for_each(|unit| clone.unit_start(unit))?;
+    let said = wait("the clone is named", SOON, || named(&platform.status()?, &host, clone, &run))?;
+    let told = begin.elapsed().as_secs_f64();
+    sleep(WATCHED);
+    wait("the host has its session still", SOON, || named(&platform.status()?, &host, clone, &run))?;
+    let (containers, doubled) = (starts(clone)?.len(), second.acknowledged()?.len());
+    let peers = exec(clone, &["wg", "show", "all", "peers"])?.lines().count();
+    second.stop()?;
+    clone.kill()?;
+    ensure!(doubled == 0, "the clone of {} acknowledged {doubled} rows", leader.slot);
+    // Whether that does harm within one run is a matter of luck.
+    ensure!(
+        peers == 0,
+        "the clone is in the private network, with {peers} peers and {containers} containers"
+    );
+    let gone = Instant::now();
+    wait("the notice goes", SOON, || {
+        let notice = notice(&platform.status()?);
+        ensure!(notice.is_none(), "{notice:?}");
+        Ok(())
+    })?;
+    let forgotten = gone.elapsed().as_secs_f64();
+    wait_well(platform)?;
+    let (now, _) = platform.leader(service.name.as_str())?;
+    let (acked, times) = judge_each(writers)?;
+    ensure!(acked > 100, "only {acked} rows acknowledged");
+    Ok(json!({
+        "said": said, "told_after_s": told, "containers_of_clone": containers, "forgotten_after_s": forgotten,
+        "moved": now.slot != leader.slot, "acked": acked, "max_gap_ms": longest_pause(&times),
+    }))
+}
+
+/// The agent's directory of a host that runs, as a backup has it. Tried again if a file went meanwhile.
+fn copy(host: &Host, clone: &Host) -> Result<()> {
+    wait("a copy", SOON, || {
+        let (from, to) = (host.dir().join("muster/agent"), clone.dir().join("muster"));
+        let out = Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]).output()?;
+        ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        Ok(())
+    })
+}
+
+/// The run of the agent that speaks for a host.
+fn run_of(status: &PlatformView, host: &Host) -> Result<String> {
+    let row = status.hosts.iter().find(|row| row.name.as_str() == host.name()).context("no host")?;
+    Ok(row.run.clone())
+}
+
+fn notice(status: &PlatformView) -> Option<String> {
+    status.notices.iter().find(|notice| notice.contains(NOTICE)).cloned()
+}
+
+/// What is said of the two, if the host's own agent has the session.
+fn named(status: &PlatformView, host: &Host, clone: &Host, run: &str) -> Result<String> {
+    let said = notice(status).with_context(|| format!("{:?}", status.notices))?;
+    let parts = [format!("{} is connected", host.address()), format!("{} is turned away", clone.address())];
+    ensure!(parts.iter().all(|part| said.contains(part)), "{said}");
+    ensure!(run_of(status, host)? == run, "another run of the agent speaks for {}", host.name());
+    Ok(said)
+}
