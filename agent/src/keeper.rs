@@ -19,6 +19,10 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// Longest time that one look may take.
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// Operators see it only if this machine gets the session after all.
+const APART: &str = "another machine was connected as this host: this one stays out of the private network and starts \
+                     no member until it has kept its session for some seconds";
+
 /// Whatever brings the host's network to the plan.
 pub trait NetworkKeeper: Send {
     /// Brings it there; what is wrong afterwards.
@@ -41,21 +45,39 @@ pub async fn keep_network(
     group: TaskGroup,
 ) -> Result<(), Infallible> {
     let token = group.token();
+    let mut turned_away = shared.turned_away.subscribe();
     while !token.is_cancelled() {
         let plan = shared.state().host.plan().map(|plan| plan.network.clone());
-        if let Some(plan) = plan {
-            token.run_until_cancelled(ensure(&shared, keeper.as_mut(), plan)).await;
+        let apart = *turned_away.borrow_and_update();
+        let round = async {
+            if let Some(plan) = plan {
+                ensure(&shared, keeper.as_mut(), plan, apart).await;
+            }
+            pause(PERIOD, &shared.network_wake).await;
+        };
+        tokio::select! {
+            biased;
+            () = token.cancelled() => {}
+            // Also in the middle of a look: a clone's first one would end in the mesh.
+            _ = turned_away.changed() => {}
+            () = round => {}
         }
-        token.run_until_cancelled(pause(PERIOD, &shared.network_wake)).await;
     }
     Ok(())
 }
 
-async fn ensure(shared: &Shared, keeper: &mut dyn NetworkKeeper, plan: HostNetwork) {
-    let Ok(problems) = tokio::time::timeout(LIMIT, keeper.ensure(&plan)).await else {
+/// A machine that is turned away stays `apart`. With the host's key it would draw the host's packets to itself, and its
+/// members would speak to the others under the names of the host's own.
+async fn ensure(shared: &Shared, keeper: &mut dyn NetworkKeeper, plan: HostNetwork, apart: bool) {
+    let alone = apart.then(|| HostNetwork { mesh: None, ..plan.clone() });
+    let look = keeper.ensure(alone.as_ref().unwrap_or(&plan));
+    let Ok(mut problems) = tokio::time::timeout(LIMIT, look).await else {
         tracing::warn!("the network could not be looked at in time");
         return;
     };
+    if apart {
+        problems.push(Problem { code: "turned-away", text: APART.to_owned(), stops: Stops::Everything });
+    }
     let conditions = problems.iter().map(Problem::condition).collect();
     let news = {
         let mut state = shared.state();

@@ -55,6 +55,9 @@ const AGAIN: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 const UNWANTED: Duration = Duration::from_secs(60);
 const REFUSED_FOR: Duration = Duration::from_secs(600);
 
+/// A session that lasts so long is this machine's alone. A clone gets one, too, whenever a new leader has not met both yet.
+const UNDISPUTED: Duration = Duration::from_secs(10);
+
 /// Most reasons that are logged between two sessions.
 const SAID_MAX: usize = 16;
 
@@ -161,7 +164,8 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
     });
     let mut readers = Readers::new(Arc::clone(shared), local.clone(), log_out);
     let programs = Programs::new(Arc::clone(shared), Arc::clone(link), local.clone());
-    let mut answered = Instant::now();
+    let began = Instant::now();
+    let mut answered = began;
     // The newest plan, while the disk refuses it: the leader has sent it, and sends it no second time.
     let mut unstored: Option<(PlanUpdate, Instant)> = None;
     loop {
@@ -184,6 +188,9 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
             Some(to_agent::Message::Ack(ack)) => {
                 if ack.sequence > 0 {
                     answered = Instant::now();
+                }
+                if began.elapsed() >= UNDISPUTED {
+                    shared.turn_away(false);
                 }
                 shared.images.leader_says(ack.quiet);
                 shared.images.leader_needs(ack.images);
@@ -230,7 +237,11 @@ async fn open(shared: &Shared, link: &Link) -> Result<Opened, End> {
     let (out, outbound) = mpsc::channel(4);
     out.try_send(said(from_agent::Message::Hello(introduction(shared, link)))).ok();
     let call = client.session(ReceiverStream::new(outbound));
-    let mut inbound = rpc::within(rpc::CALL, call).await.map_err(failed)?.into_inner();
+    let answer = rpc::within(rpc::CALL, call).await;
+    if answer.as_ref().is_err_and(|status| status.code() == Code::AlreadyExists) {
+        shared.turn_away(true);
+    }
+    let mut inbound = answer.map_err(failed)?.into_inner();
     let first = rpc::within(rpc::CALL, inbound.message()).await.map_err(failed)?;
     match first.and_then(|message| message.message) {
         Some(to_agent::Message::Welcome(welcome)) => {

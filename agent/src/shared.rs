@@ -17,7 +17,7 @@ use muster_runtime::host_bundle::Kept;
 use muster_runtime::secret::Secret;
 use muster_runtime::simulated;
 use muster_runtime::state_dir::StateError;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::ask::Target;
 use crate::bundle;
@@ -151,6 +151,8 @@ pub struct Shared {
     pub changed: Notify,
     /// Connections to a stopped member that hands over are refused by this host's packet filter.
     pub refuse_gone: AtomicBool,
+    /// The leader says that another machine has this host's key and its session.
+    pub turned_away: watch::Sender<bool>,
     /// Where all of it is stored.
     dir: PathBuf,
     store: Store,
@@ -247,6 +249,7 @@ impl Shared {
             images: ImageDesk::default(),
             changed: Notify::new(),
             refuse_gone: AtomicBool::new(false),
+            turned_away: watch::Sender::new(false),
             dir: state.to_owned(),
             store,
             secret_store,
@@ -270,6 +273,11 @@ impl Shared {
             }
             tokio::time::sleep(SILENCE_LOOK).await;
         }
+    }
+
+    /// Says whether this machine is turned away; only news wakes anybody.
+    pub fn turn_away(&self, away: bool) {
+        self.turned_away.send_if_modified(|known| std::mem::replace(known, away) != away);
     }
 
     /// What is known of dark hosts. Never held across an await.
