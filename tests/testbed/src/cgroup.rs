@@ -3,9 +3,11 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::command::poll;
 
@@ -98,8 +100,20 @@ impl Cgroups {
         Ok(())
     }
 
+    /// `sh` that joins the host's cgroups and becomes the command that follows.
+    pub fn inside(&self, top: &str, host: &str) -> Command {
+        let mut script = String::from("set -e; ");
+        for file in self.join_files(top, host) {
+            script.push_str(&format!("echo $$ > '{}'; ", file.display()));
+        }
+        script.push_str("exec \"$@\"");
+        let mut command = Command::new("sh");
+        command.args(["-c", &script, "sh"]);
+        command
+    }
+
     /// The files into which a process writes its id to be inside the host.
-    pub fn join_files(&self, top: &str, host: &str) -> Vec<PathBuf> {
+    fn join_files(&self, top: &str, host: &str) -> Vec<PathBuf> {
         let below = format!("{top}/{host}/{SYSTEM}/cgroup.procs");
         self.joined.iter().map(|tree| tree.path.join(&below)).collect()
     }
@@ -134,6 +148,15 @@ impl Cgroups {
         found.sort_unstable();
         found.dedup();
         found
+    }
+
+    /// Kills all processes below `path`, and removes it.
+    pub fn end(&self, path: &str, deadline: Duration) -> Result<()> {
+        for pid in self.processes(path).into_iter().filter_map(Pid::from_raw) {
+            // Gone meanwhile is fine.
+            let _ = kill_process(pid, Signal::KILL);
+        }
+        self.remove(path, deadline)
     }
 
     /// Removes `path` from every tree. Errors: something still lives in it after `deadline`.

@@ -114,10 +114,7 @@ impl Host {
                 .with_context(|| format!("{name} does not die"))?;
         }
         // Commands that were sent in from outside, and whatever an interrupted boot left.
-        for pid in cgroups.processes(&path) {
-            let _ = signal(pid, Signal::KILL);
-        }
-        cgroups.remove(&path, GONE)?;
+        cgroups.end(&path, GONE)?;
         wan.detach(&self.namespace(), self.index)?;
         if wan.exists() {
             wan.stall(self.address(), false)?;
@@ -158,7 +155,7 @@ impl Host {
     /// A command that will run inside as its root, with a clean environment. The caller decides about streams and end.
     pub fn command<S: AsRef<str>>(&self, words: &[S]) -> Result<Command> {
         let pid = self.require_running()?;
-        let mut command = self.inside_cgroups()?;
+        let mut command = self.cgroups()?.inside(&self.config.cgroup(), &self.name);
         command.args([
             "nsenter",
             "--target",
@@ -286,6 +283,10 @@ impl Host {
         poll(GONE, || remove_tree(&self.disk.dir).ok()).map_or_else(|| remove_tree(&self.disk.dir), Ok)
     }
 
+    pub(crate) fn index(&self) -> u8 {
+        self.index
+    }
+
     pub(crate) fn disk(&self) -> &Disk {
         &self.disk
     }
@@ -313,7 +314,7 @@ impl Host {
         let log = fs::File::create(self.disk.log_file("init"))?;
         let net = format!("--net={}", namespace_file(&self.namespace()).display());
         let mut command = Command::new("setsid");
-        let inner = self.inside_cgroups()?;
+        let inner = self.cgroups()?.inside(&self.config.cgroup(), &self.name);
         command.arg("--fork").arg(inner.get_program()).args(inner.get_args()).args(["nsenter", &net, "--"]);
         command.args(self.clean_environment());
         command.args(self.config.environment().into_iter().map(|(key, value)| format!("{key}={value}")));
@@ -334,18 +335,6 @@ impl Host {
         let up = poll(BOOT, || self.ask(Verb::Status, "").ok());
         ensure!(up.is_some(), "its supervisor does not come up; {}", self.tail("init"));
         Ok(())
-    }
-
-    /// `sh` that joins the host's cgroups and becomes the command that follows.
-    fn inside_cgroups(&self) -> Result<Command> {
-        let mut script = String::from("set -e; ");
-        for file in self.cgroups()?.join_files(&self.config.cgroup(), &self.name) {
-            script.push_str(&format!("echo $$ > '{}'; ", file.display()));
-        }
-        script.push_str("exec \"$@\"");
-        let mut command = Command::new("sh");
-        command.args(["-c", &script, "sh"]);
-        Ok(command)
     }
 
     fn clean_environment(&self) -> [String; 7] {

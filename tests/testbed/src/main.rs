@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand, ValueEnum};
-use muster_testbed::{Config, Host, Testbed, UnitState, doctor, init, leftovers};
+use muster_testbed::{BadLinks, Config, Host, Testbed, UnitState, doctor, init, leftovers};
 
 /// As `systemctl status` of a unit that does not run.
 const NOT_RUNNING: u8 = 3;
@@ -78,12 +78,23 @@ enum Verb {
         #[arg(long, requires = "other")]
         oneway: bool,
     },
-    /// End all partitions and filters
+    /// End all partitions, filters and bad links
     Heal,
     /// Lose packets that match an nftables expression, e.g. `filter meta l4proto udp`
     Filter {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         expression: Vec<String>,
+    },
+    /// Delay, reorder and duplicate packets between the hosts, e.g. `bad-links 75 50 5`
+    BadLinks {
+        /// Of each packet, on average
+        delay_ms: u32,
+        /// Up to so much more or less
+        #[arg(default_value_t = 0)]
+        jitter_ms: u32,
+        /// So many of a hundred arrive once more
+        #[arg(default_value_t = 0)]
+        duplicate_percent: u8,
     },
     /// Set the MTU of a host's uplink
     Mtu {
@@ -182,6 +193,9 @@ fn run(verb: Verb) -> Result<ExitCode> {
         }
         Verb::Heal => testbed.heal()?,
         Verb::Filter { expression } => testbed.filter(&expression.join(" "))?,
+        Verb::BadLinks { delay_ms, jitter_ms, duplicate_percent } => {
+            testbed.bad_links(BadLinks { delay_ms, jitter_ms, duplicate_percent })?;
+        }
         Verb::Mtu { host: name, mtu } => host(&name)?.mtu(mtu)?,
         Verb::Seed { archives } => {
             let done = testbed.seed(&archives.iter().map(PathBuf::as_path).collect::<Vec<&Path>>())?;

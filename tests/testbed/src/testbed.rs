@@ -14,6 +14,7 @@ use rustix::fs::{FlockOperation, flock};
 
 use crate::cgroup::Cgroups;
 use crate::config::{Config, is_hostname};
+use crate::detour::{BadLinks, Detour};
 use crate::disk::{Disk, hosts_on_disk, remove_tree};
 use crate::golden::{Golden, SCRATCH, SCRATCH_INDEX};
 use crate::host::Host;
@@ -135,14 +136,23 @@ impl Testbed {
         self.wan().filter(expression)
     }
 
-    /// Ends all partitions and filters. Paused hosts stay paused.
+    /// Delays, reorders and duplicates packets between the hosts that there are, until `heal`.
+    pub fn bad_links(&self, links: BadLinks) -> Result<()> {
+        let hosts: Vec<u8> = self.hosts()?.iter().map(Host::index).collect();
+        Detour::new(&self.config).open(links, &hosts)
+    }
+
+    /// Ends all partitions, filters and bad links. Paused hosts stay paused.
     pub fn heal(&self) -> Result<()> {
-        self.wan().heal()
+        self.wan().heal()?;
+        Detour::new(&self.config).close()
     }
 
     /// Standing faults of the network, one line each.
     pub fn faults(&self) -> Result<Vec<String>> {
-        self.wan().faults()
+        let mut faults = self.wan().faults()?;
+        faults.extend(Detour::new(&self.config).stands()?.then(|| "bad links".to_owned()));
+        Ok(faults)
     }
 
     /// Loads an image archive into every running host, one after the other: engines share the disk.
@@ -198,14 +208,7 @@ impl Testbed {
 
     /// What hosts without a disk left behind: state may have been removed by hand.
     fn end_the_rest(&self) -> Result<()> {
-        let cgroups = Cgroups::detect()?;
-        for pid in cgroups.processes(&self.config.cgroup()) {
-            if let Some(pid) = rustix::process::Pid::from_raw(pid) {
-                // Gone meanwhile is fine.
-                let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
-            }
-        }
-        cgroups.remove(&self.config.cgroup(), GONE)?;
+        Cgroups::detect()?.end(&self.config.cgroup(), GONE)?;
         let start = format!("{}-", self.config.prefix);
         for entry in fs::read_dir("/run/netns").into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();

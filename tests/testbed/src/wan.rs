@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 
 use crate::command::{checked, run};
 use crate::config::Config;
+use crate::detour::BACK;
 
 /// In a namespace of its own. No word of the run: `all` and others are words of nftables.
 const TABLE: &str = "between_hosts";
@@ -182,6 +183,7 @@ impl<'a> Wan<'a> {
         self.nft(&format!("{verb} element inet {TABLE} {set} {{ {element} }}\n"))
     }
 
+    /// What comes back from the detour was judged on its way in: chance must not have two tries at it.
     fn rules(&self) -> String {
         format!(
             "table inet {TABLE} {{\n\
@@ -192,6 +194,7 @@ impl<'a> Wan<'a> {
                chain between {{ type filter hook forward priority 0; policy accept; }}\n\
              }}\n\
              flush chain inet {TABLE} between\n\
+             add rule inet {TABLE} between iifname \"{BACK}\" accept\n\
              add rule inet {TABLE} between ip saddr @isolated drop\n\
              add rule inet {TABLE} between ip daddr @isolated drop\n\
              add rule inet {TABLE} between ip saddr @stalled drop\n\
@@ -205,7 +208,7 @@ impl<'a> Wan<'a> {
         checked(self.enter().args(["nft", "-f", "-"]), script, STEP).map(drop)
     }
 
-    fn enter(&self) -> Command {
+    pub fn enter(&self) -> Command {
         enter_namespace(&self.namespace())
     }
 }
@@ -243,11 +246,11 @@ fn set_forwarding(ns: &str, on: bool) -> Result<()> {
 }
 
 /// The router's end of a host's cable.
-fn link_of(index: u8) -> String {
+pub fn link_of(index: u8) -> String {
     format!("v{index}")
 }
 
-fn has_link(ns: Option<&str>, link: &str) -> Result<bool> {
+pub fn has_link(ns: Option<&str>, link: &str) -> Result<bool> {
     let mut command = Command::new("ip");
     if let Some(ns) = ns {
         command.args(["-n", ns]);
@@ -260,7 +263,7 @@ fn ip(arguments: &[&str]) -> Result<()> {
 }
 
 /// Deletes what `exists`. It may go away by itself meanwhile: the kernel takes dead hosts apart in the background.
-fn delete(arguments: &[&str], exists: impl Fn() -> Result<bool>) -> Result<()> {
+pub fn delete(arguments: &[&str], exists: impl Fn() -> Result<bool>) -> Result<()> {
     if !exists()? {
         return Ok(());
     }
@@ -270,7 +273,7 @@ fn delete(arguments: &[&str], exists: impl Fn() -> Result<bool>) -> Result<()> {
     }
 }
 
-fn batch(ns: Option<&str>, script: &str) -> Result<()> {
+pub fn batch(ns: Option<&str>, script: &str) -> Result<()> {
     let mut command = Command::new("ip");
     if let Some(ns) = ns {
         command.args(["-n", ns]);
