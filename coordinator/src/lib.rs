@@ -25,4 +25,5 @@ pub mod saved;
 pub mod sessions;
 pub mod standing;
 pub mod status;
+pub mod steady;
 pub mod table;

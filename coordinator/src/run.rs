@@ -39,6 +39,7 @@ use crate::rpc::control::Controls;
 use crate::rpc::identity::Identities;
 use crate::sessions::Sessions;
 use crate::standing::Lost;
+use crate::steady::{self, SteadyClock};
 use crate::{admin, leader, renew, saved, standing, table};
 use muster_runtime::spool::Spool;
 
@@ -77,8 +78,10 @@ pub struct Parts {
     pub run: String,
     /// TLS, with the keys that are pinned.
     pub tls: Arc<Tls>,
-    /// The machine's clocks.
+    /// The machine's clocks, without long steps that only this one made.
     pub clock: SharedClock,
+    /// The same, for who decides about such steps.
+    pub steady: Arc<SteadyClock>,
     /// The platform's time.
     pub time: LogTime,
     /// Tasks of the process.
@@ -132,13 +135,14 @@ pub async fn start(
         ))
         .into());
     }
-    let clock = SystemClock::shared();
-    let tls = Arc::new(home.tls(&node, Arc::clone(&clock))?);
+    let clock = Arc::new(SteadyClock::new(SystemClock::shared()));
+    let tls = Arc::new(home.tls(&node, Arc::clone(&clock) as SharedClock)?);
     standing::warn_of_foreign_address(&node);
     standing::refuse_double(home, &node, &tls).await.map_err(|error| Final(error.to_string()))?;
     let log = open(&home.path("log")).context("opening the log")?;
-    let parts = take_part(home, &node, log, &tls, &clock).await?;
+    let parts = take_part(home, &node, log, &tls, clock).await?;
     keep_time(&parts);
+    steady::start(&parts);
     let listen = wish.listen.unwrap_or_else(|| everywhere(node.advertise));
     serve(&parts, listen).await?;
     tracing::info!(%listen, node = node.node, platform = %node.platform, "serving");
@@ -195,8 +199,9 @@ async fn take_part(
     node: &NodeFile,
     (disk, snapshots): (Arc<dyn Disk>, SnapshotPolicy),
     tls: &Arc<Tls>,
-    clock: &SharedClock,
+    steady: Arc<SteadyClock>,
 ) -> Result<Parts> {
+    let clock = Arc::clone(&steady) as SharedClock;
     let config = Config {
         node_id: node.node,
         platform: node.group(),
@@ -206,7 +211,7 @@ async fn take_part(
         expect_existing: node.has_log,
     };
     let replica = Replica::default();
-    let time = LogTime::new(Arc::clone(clock), replica.clone());
+    let time = LogTime::new(Arc::clone(&clock), replica.clone());
     let stamps = time.clone();
     let consensus = Consensus::start(
         config,
@@ -221,7 +226,7 @@ async fn take_part(
     let proposer = Proposer::new(consensus.clone());
     let seal = home.seal_key()?;
     let ca_pem = home.ca_pem()?;
-    let authority = Authority::new(&ca_pem, seal, replica.clone(), proposer.clone(), Arc::clone(clock));
+    let authority = Authority::new(&ca_pem, seal, replica.clone(), proposer.clone(), Arc::clone(&clock));
     Ok(Parts {
         consensus,
         replica,
@@ -234,7 +239,8 @@ async fn take_part(
         heard: Heard::default(),
         run: random_text()?,
         tls: Arc::clone(tls),
-        clock: Arc::clone(clock),
+        clock,
+        steady,
         time,
         tasks: TaskGroup::new(),
     })
@@ -275,6 +281,7 @@ async fn serve(parts: &Parts, listen: SocketAddr) -> Result<()> {
         authority: parts.authority.clone(),
         audit: refusals,
         run: parts.run.clone(),
+        clock: Arc::clone(&parts.steady),
     };
     let agents = AgentSessions {
         consensus: parts.consensus.clone(),

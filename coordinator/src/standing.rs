@@ -50,7 +50,8 @@ pub async fn hello(endpoint: &str, key: &str, tls: &Tls) -> Answered {
     greet(endpoint, key, tls, Vec::new(), WAIT).await
 }
 
-async fn greet(endpoint: &str, key: &str, tls: &Tls, features: Vec<String>, wait: Duration) -> Answered {
+/// The same with questions, as features.
+pub async fn greet(endpoint: &str, key: &str, tls: &Tls, features: Vec<String>, wait: Duration) -> Answered {
     let (Ok(key), Ok(config)) = (key.parse::<KeyDigest>(), tls.client_config()) else {
         return Answered::Nothing;
     };

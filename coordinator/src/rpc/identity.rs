@@ -28,6 +28,7 @@ use crate::init::certificate_life;
 use crate::proposer::Proposer;
 use crate::replica::Replica;
 use crate::standing::WAIT;
+use crate::steady::SteadyClock;
 use crate::{group, status};
 
 /// What this program says that it is.
@@ -69,6 +70,8 @@ pub struct Identities {
     pub audit: Arc<dyn Audit>,
     /// Random text of this process.
     pub run: String,
+    /// Others ask it about theirs.
+    pub clock: Arc<SteadyClock>,
 }
 
 #[tonic::async_trait]
@@ -85,10 +88,10 @@ impl IdentityService for Identities {
         let state = self.replica.state();
         let platform = state.platform.as_ref();
         let no_room = self.consensus.status().disk_full.then(|| NO_ROOM.to_owned());
-        let wrong = no_room.into_iter().chain(unreached);
+        let told = no_room.into_iter().chain(unreached).chain(self.clock.confirmed(&hello.features));
         Ok(Response::new(pb::HelloReply {
             protocol,
-            features: unknown_key(&state, hello.features).into_iter().chain(wrong).collect(),
+            features: unknown_key(&state, hello.features).into_iter().chain(told).collect(),
             program: PROGRAM.to_owned(),
             platform_id: platform.map(|p| p.id.clone()).unwrap_or_default(),
             platform_name: platform.map(|p| p.name.to_string()).unwrap_or_default(),

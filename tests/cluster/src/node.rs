@@ -37,6 +37,8 @@ pub struct Node {
     pub life: Option<u64>,
     /// How its clock is moved, as faketime says it.
     pub clock: Option<&'static str>,
+    /// Has the same instead, and may change while it runs.
+    pub clock_file: Option<PathBuf>,
     log: PathBuf,
     process: Option<Child>,
 }
@@ -64,6 +66,7 @@ impl Node {
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, free_port())),
             life,
             clock: None,
+            clock_file: None,
             log: root.join(format!("{name}.log")),
             process: None,
         }
@@ -76,6 +79,9 @@ impl Node {
             command.env("MUSTER_CERTIFICATE_LIFE_S", life.to_string());
         }
         move_clock(&mut command, self.clock);
+        if let Some(file) = &self.clock_file {
+            with_faketime(&mut command).env("FAKETIME_TIMESTAMP_FILE", file).env("FAKETIME_NO_CACHE", "1");
+        }
         command
     }
 
@@ -186,12 +192,17 @@ impl Node {
     }
 }
 
-/// Moves a program's wall clock; its monotonic clock stays right, else waits hang.
+/// Moves a program's wall clock.
 pub(crate) fn move_clock(command: &mut Command, by: Option<&str>) {
-    let Some(by) = by else { return };
+    if let Some(by) = by {
+        with_faketime(command).env("FAKETIME", by);
+    }
+}
+
+/// The monotonic clock stays right, else waits hang.
+fn with_faketime(command: &mut Command) -> &mut Command {
     let library = programs::faketime().expect("only asked for where faketime is installed");
-    command.env("LD_PRELOAD", library).env("FAKETIME", by);
-    command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("NO_FAKE_STAT", "1");
+    command.env("LD_PRELOAD", library).env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("NO_FAKE_STAT", "1")
 }
 
 /// Waits for a program's end.

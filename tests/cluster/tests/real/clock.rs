@@ -1,9 +1,11 @@
-//! A platform that was off until every certificate had run out.
+//! Clocks that are set, and a platform that was off until every certificate had run out.
 
+use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
 use muster_cluster_tests::cluster::Cluster;
+use muster_cluster_tests::node::Node;
 use muster_cluster_tests::operator::Operator;
 use muster_cluster_tests::programs;
 use muster_cluster_tests::wait::{bounded, until};
@@ -43,6 +45,52 @@ async fn a_clock_that_was_ahead_lets_no_token_expire_at_once() {
             cluster.token("host").await;
         }
         cluster.join("second").await;
+    }))
+    .await;
+}
+
+/// At once: a file that is half written would be another step.
+fn set_clock(node: &Node, by: &str) {
+    let file = node.clock_file.as_ref().expect("its clock can be set");
+    let new = file.with_extension("new");
+    fs::write(&new, by).and_then(|()| fs::rename(&new, file)).expect("the folder is ours");
+}
+
+/// By how many whole hours the platform's time is ahead once a change was stamped.
+async fn hours_ahead(cluster: &Cluster) -> u64 {
+    cluster.token("host").await;
+    let at = cluster.status(cluster.leader().await).await.at.0;
+    (at + 60_000).saturating_sub(cluster.clock.now_ms()) / 3_600_000
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_step_of_a_clock_is_followed_only_with_most_coordinators() {
+    if programs::faketime().is_none() {
+        println!("\nSKIPPED: a long step of a clock: needs the package faketime");
+        return;
+    }
+    bounded(Box::pin(async {
+        let mut cluster = Cluster::three().await;
+        for node in &mut cluster.nodes {
+            assert!(node.terminate().await.success(), "{}", node.said());
+            node.clock_file = Some(node.dir.with_extension("clock"));
+            set_clock(node, "+0");
+            node.start();
+        }
+        let leader = &cluster.nodes[cluster.leader().await];
+        set_clock(leader, "+10y");
+        assert_eq!(hours_ahead(&cluster).await, 0);
+        let doubts = async || leader.said().contains("do not confirm").then_some(()).ok_or("not yet");
+        until("it has asked the others", doubts).await;
+        assert_eq!(hours_ahead(&cluster).await, 0);
+        assert!(!leader.said().contains("own certificate renewed"), "{}", leader.said());
+
+        cluster.nodes.iter().for_each(|node| set_clock(node, "+3h"));
+        until("the step of all is followed", async || match hours_ahead(&cluster).await {
+            3 => Ok(()),
+            other => Err(other),
+        })
+        .await;
     }))
     .await;
 }
