@@ -287,6 +287,7 @@ const POSTGRES: &[Scenario] = &[
     },
     s::faults::LOSS_LIGHT,
     s::faults::LOSS_HALF,
+    s::bad_links::BAD_LINKS,
     s::partial_faults::ONE_WAY,
     s::partial_faults::FROZEN,
     s::partial_faults::RESTORED,

@@ -90,7 +90,7 @@ fn renew(platform: &Platform) -> Result<Value> {
 }
 
 /// Changes what coordinators read when they start, and restarts them one by one.
-fn restarted(platform: &Platform, coordinators: &[Host], change: &str) -> Result<()> {
+pub(super) fn restarted(platform: &Platform, coordinators: &[Host], change: &str) -> Result<()> {
     coordinators.iter().try_for_each(|host| exec(host, &["sh", "-ec", change]).map(drop))?;
     for host in coordinators {
         host.unit_restart(UNIT)?;

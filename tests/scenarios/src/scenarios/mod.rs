@@ -2,6 +2,7 @@
 
 pub mod apps;
 pub mod audit_exposure;
+pub mod bad_links;
 pub mod ca;
 pub mod canary;
 pub mod certificates;
