@@ -292,6 +292,7 @@ const POSTGRES: &[Scenario] = &[
     s::partial_faults::FROZEN,
     s::partial_faults::RESTORED,
     s::coordinator_deaths::PAUSED,
+    s::clock_steps::STEPS,
     s::dead::DEAD_HOST,
     s::left::POSTGRES,
     s::postgres_modes::STRICT,

@@ -200,14 +200,20 @@ fn scheduled(host: &Host) -> Result<String> {
     })
 }
 
-/// Settings by which a coordinator's clock is a day ahead; none where faketime is not installed. Its monotonic clock stays
-/// right. It keeps no snapshots meanwhile: each would be a day old at once, and the next one due.
-fn a_day_ahead(host: &Host) -> Result<Vec<String>> {
+/// Settings by which a program's wall clock can be moved, while its monotonic one stays right; absent where faketime is not
+/// installed.
+pub(super) fn faketime(host: &Host) -> Result<Option<Vec<String>>> {
     let found = host.exec(&["sh", "-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"])?.stdout;
-    let Some(library) = found.lines().next() else { return Ok(Vec::new()) };
-    let others =
-        ["FAKETIME=+1d", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1", "MUSTER_SNAPSHOT_KEEP=0"];
-    Ok(std::iter::once(format!("LD_PRELOAD={library}")).chain(others.map(str::to_owned)).collect())
+    let others = ["FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"].map(str::to_owned);
+    Ok(found.lines().next().map(|library| [&[format!("LD_PRELOAD={library}")][..], &others].concat()))
+}
+
+/// Settings by which a coordinator's clock is a day ahead; none where faketime is not installed.
+/// It keeps no snapshots meanwhile: each would be a day old at once, and the next one due.
+fn a_day_ahead(host: &Host) -> Result<Vec<String>> {
+    let Some(mut settings) = faketime(host)? else { return Ok(Vec::new()) };
+    settings.extend(["FAKETIME=+1d", "MUSTER_SNAPSHOT_KEEP=0"].map(str::to_owned));
+    Ok(settings)
 }
 
 /// Restores a snapshot, and lets the coordinator decide alone for a while, by a clock that is a day ahead where that can be

@@ -42,13 +42,13 @@ pub fn identity(platform: &Platform) -> Result<Value> {
     Ok(json!({ "refused": refused, "audit_lines": audit.lines().count(), "wrong_role": wrong_role }))
 }
 
-fn token(platform: &Platform, role: &str, life: &str) -> Result<String> {
+pub(super) fn token(platform: &Platform, role: &str, life: &str) -> Result<String> {
     let answer: Value = platform.cli.json(&["token", role, "--life", life])?;
     Ok(answer["token"].as_str().context("no token")?.to_owned())
 }
 
-/// Joins under a state directory of its own, which is thrown away.
-fn join(platform: &Platform, host: &Host, token: &str) -> Result<()> {
+/// Joins under a state directory of its own, which is thrown away; the name that it joined as.
+pub(super) fn join(platform: &Platform, host: &Host, token: &str) -> Result<String> {
     let dir = format!("/var/lib/muster/try-{}", crate::clock::now_ms());
     let coordinator = format!("{}:{}", host.address(), platform.settings.port);
     // A name per try: the first one stays a host that never connects, and a second one must not clash with it.
@@ -67,9 +67,9 @@ fn join(platform: &Platform, host: &Host, token: &str) -> Result<()> {
         "--name",
         &name,
     ];
-    let result = exec(host, &words).map(drop);
+    let result = exec(host, &words);
     host.exec(&["rm", "-rf", &dir])?;
-    result
+    result.map(|_| name)
 }
 
 fn parts(token: &str) -> Result<Vec<&str>> {

@@ -6,6 +6,7 @@ pub mod bad_links;
 pub mod ca;
 pub mod canary;
 pub mod certificates;
+pub mod clock_steps;
 pub mod control_plane;
 pub mod coordinator_deaths;
 mod coordinators;
