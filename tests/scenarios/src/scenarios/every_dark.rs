@@ -70,7 +70,7 @@ fn leading(status: &PlatformView) -> Vec<String> {
 }
 
 /// Longest time between two acknowledged writes since then, and when it ended.
-fn longest_since(writer: &Writer, since: u64) -> Result<(u64, u64)> {
+pub(super) fn longest_since(writer: &Writer, since: u64) -> Result<(u64, u64)> {
     let all = writer.acknowledged()?;
     let pairs = all.windows(2).filter(|pair| pair[1] > since);
     pairs.map(|pair| (pair[1] - pair[0], pair[1])).max().context("nothing was written")

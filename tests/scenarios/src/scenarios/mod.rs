@@ -17,6 +17,7 @@ pub mod engine_drills;
 pub mod etcd;
 mod every_dark;
 mod every_moved;
+mod every_paused;
 mod every_undone;
 mod every_volume;
 pub mod exposure;

@@ -29,6 +29,7 @@ pub const SCENARIOS: &[Scenario] = &[
     super::every_dark::DARK,
     super::every_dark::SILENT,
     super::every_dark::LATE,
+    super::every_paused::PAUSED,
     super::every_moved::DRAIN,
     super::every_undone::UNDONE,
     super::every_volume::LOST,
