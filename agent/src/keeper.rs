@@ -76,7 +76,13 @@ pub async fn keep_network(
 
 /// A machine that is turned away stays `apart`. With the host's key it would draw the host's packets to itself, and its
 /// members would speak to the others under the names of the host's own.
-async fn ensure(shared: &Shared, keeper: &mut dyn NetworkKeeper, plan: HostNetwork, let_out: &[Ipv4Addr], apart: bool) {
+async fn ensure(
+    shared: &Shared,
+    keeper: &mut dyn NetworkKeeper,
+    plan: HostNetwork,
+    let_out: &[Ipv4Addr],
+    apart: bool,
+) {
     let alone = apart.then(|| HostNetwork { mesh: None, ..plan.clone() });
     let look = keeper.ensure(alone.as_ref().unwrap_or(&plan), let_out);
     let Ok(mut problems) = tokio::time::timeout(LIMIT, look).await else {

@@ -2,9 +2,11 @@
 
 pub mod apps;
 pub mod audit_exposure;
+pub mod bad_links;
 pub mod ca;
 pub mod canary;
 pub mod certificates;
+pub mod clock_steps;
 mod cloned;
 pub mod control_plane;
 pub mod coordinator_deaths;
@@ -19,6 +21,7 @@ pub mod engine_drills;
 pub mod etcd;
 mod every_dark;
 mod every_moved;
+mod every_paused;
 mod every_undone;
 mod every_volume;
 pub mod exposure;
