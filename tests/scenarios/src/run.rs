@@ -169,7 +169,7 @@ const POSTGRES: &[Scenario] = &[
     Scenario {
         name: "nft-flush",
         what: "every packet filter flushed at once under writes, then a firewall that drops what it does not know",
-        runs: 3,
+        runs: 5,
         in_ci: false,
         medians: &[("back_s", 10.0)],
         act: s::flush::nft_flush,
@@ -249,7 +249,7 @@ const POSTGRES: &[Scenario] = &[
     Scenario {
         name: "kill-host",
         what: "the primary's host loses power and returns",
-        runs: 5,
+        runs: 14,
         in_ci: false,
         medians: &[("rto_ms", 25_000.0), ("streams_again_s", 60.0)],
         act: s::drills::kill_host,
@@ -257,7 +257,7 @@ const POSTGRES: &[Scenario] = &[
     Scenario {
         name: "headless",
         what: "no coordinator: a replica killed, a host power-cycled, databases come back",
-        runs: 1,
+        runs: 5,
         in_ci: false,
         medians: &[],
         act: s::faults::headless,
@@ -265,7 +265,7 @@ const POSTGRES: &[Scenario] = &[
     Scenario {
         name: "engine-frozen",
         what: "dockerd of the primary's host frozen: nothing moves, status says it",
-        runs: 1,
+        runs: 5,
         in_ci: false,
         medians: &[],
         act: s::faults::engine_frozen,
@@ -281,7 +281,7 @@ const POSTGRES: &[Scenario] = &[
     Scenario {
         name: "packet-loss",
         what: "a fifth of all packets between the hosts is lost for a minute: nobody is called down, no role moves, nothing is lost",
-        runs: 3,
+        runs: 5,
         in_ci: false,
         medians: &[],
         act: s::faults::packet_loss,

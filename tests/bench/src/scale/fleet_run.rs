@@ -22,8 +22,8 @@ const REST: Duration = Duration::from_secs(30);
 pub struct Fleet {
     /// From `apply` to a status in which every service is healthy.
     pub filled: Duration,
-    /// Resident memory of each coordinator, MiB, the leader's first.
-    pub memory_mib: Vec<f64>,
+    /// Resident memory of each coordinator, MB, the leader's first.
+    pub memory_mb: Vec<f64>,
     /// The leader's share of one core while nothing changes, percent.
     pub idle_percent: f64,
 }
@@ -83,12 +83,12 @@ pub async fn run(hosts: usize, members: usize) -> Result<Fleet> {
     let before = ticks(&cluster, leader)?;
     sleep(REST).await;
     let used = ticks(&cluster, leader)? - before;
-    let mut memory_mib = vec![resident(&cluster, leader)?];
+    let mut memory_mb = vec![resident(&cluster, leader)?];
     for node in (0..cluster.nodes.len()).filter(|node| *node != leader) {
-        memory_mib.push(resident(&cluster, node)?);
+        memory_mb.push(resident(&cluster, node)?);
     }
     // The kernel counts in hundredths of a second.
-    Ok(Fleet { filled, memory_mib, idle_percent: used / REST.as_secs_f64() })
+    Ok(Fleet { filled, memory_mb, idle_percent: used / REST.as_secs_f64() })
 }
 
 fn proc(cluster: &Cluster, node: usize, file: &str) -> Result<String> {
@@ -100,7 +100,7 @@ fn resident(cluster: &Cluster, node: usize) -> Result<f64> {
     let text = proc(cluster, node, "status")?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("VmRSS")?;
     let kib: f64 = line.split_whitespace().next().context("a number")?.parse()?;
-    Ok(kib / 1024.0)
+    Ok(kib * 1024.0 / 1e6)
 }
 
 /// Processor time so far, in hundredths of a second.

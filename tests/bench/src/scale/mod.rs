@@ -11,7 +11,7 @@ use serde_json::json;
 
 /// Sizes beyond the one asked for, to see how it grows: hosts.
 const GROWTH: [usize; 4] = [100, 250, 500, 1_000];
-/// Most memory of a coordinator, MiB.
+/// Most memory of a coordinator, MB.
 const MEMORY_MAX: f64 = 40.0;
 /// Longest look at the size asked for, milliseconds.
 const LOOK_MAX: f64 = 10.0;
@@ -25,9 +25,9 @@ pub async fn scale(hosts: usize, members: usize) -> Result<usize> {
     println!(
         "{}",
         json!({ "hosts": hosts, "members": hosts * members, "filled_s": fleet.filled.as_secs_f64(),
-                "coordinators_mib": fleet.memory_mib, "leader_idle_percent_of_a_core": fleet.idle_percent })
+                "coordinators_mb": fleet.memory_mb, "leader_idle_percent_of_a_core": fleet.idle_percent })
     );
-    Ok(usize::from(fleet.memory_mib.iter().any(|mib| *mib > MEMORY_MAX)))
+    Ok(usize::from(fleet.memory_mb.iter().any(|mb| *mb > MEMORY_MAX)))
 }
 
 /// The decisions alone, at this size and at larger ones; how many bars were missed.

@@ -24,7 +24,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "coordinator-replace",
         what: "a coordinator lost for good is removed while it is down, and another joins in its place, under writes",
-        runs: 3,
+        runs: 10,
         in_ci: false,
         medians: &[],
         act: replace,
@@ -32,7 +32,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "recover",
         what: "two of three coordinators lost for good: the third goes on alone, two join anew, no container restarts",
-        runs: 3,
+        runs: 5,
         in_ci: false,
         medians: &[],
         act: recover,

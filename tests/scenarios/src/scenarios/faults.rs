@@ -20,7 +20,7 @@ use crate::writer::{Writer, connections, judge_losses};
 pub const LOSS_LIGHT: Scenario = Scenario {
     name: "packet-loss-light",
     what: "one in twenty of all packets between the hosts is lost for 30 s: no role moves, no container restarts, nothing is lost",
-    runs: 3,
+    runs: 5,
     in_ci: false,
     medians: &[],
     act: light_loss,
@@ -29,7 +29,7 @@ pub const LOSS_LIGHT: Scenario = Scenario {
 pub const LOSS_HALF: Scenario = Scenario {
     name: "packet-loss-half",
     what: "half of all packets between the hosts is lost for 20 s: whoever stops, never two writers, nothing acknowledged is lost, all well afterwards",
-    runs: 3,
+    runs: 5,
     in_ci: false,
     medians: &[],
     act: half_loss,

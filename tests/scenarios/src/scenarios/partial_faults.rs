@@ -35,7 +35,7 @@ pub const ONE_WAY: Scenario = Scenario {
 pub const FROZEN: Scenario = Scenario {
     name: "agent-frozen",
     what: "the agent of the primary's host, then the leading coordinator, stand still for 0.5 to 30 s: no role moves, no database is started again, nothing is lost",
-    runs: 3,
+    runs: 5,
     in_ci: false,
     medians: &[],
     act: agent_frozen,
@@ -44,7 +44,7 @@ pub const FROZEN: Scenario = Scenario {
 pub const RESTORED: Scenario = Scenario {
     name: "agent-restored",
     what: "an agent's own files are put back from before an update: the members of the newest plan run on, nothing is lost",
-    runs: 3,
+    runs: 5,
     in_ci: false,
     medians: &[],
     act: agent_restored,

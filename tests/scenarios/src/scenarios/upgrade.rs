@@ -53,6 +53,8 @@ pub const MIDWAY: Scenario = Scenario {
 const SOON: Duration = Duration::from_secs(60);
 /// Time in which a newer program would have started a container again.
 const WATCHED: Duration = Duration::from_secs(15);
+/// Exit code of `muster upgrade`.
+const STEPS_LEFT: i32 = 2;
 const PROGRAMS: &str = "/usr/local/lib/muster";
 const COORDINATOR: &str = "muster-coordinator";
 const AGENT: &str = "muster-agent";
@@ -102,8 +104,8 @@ fn run_of(platform: &Platform, host: &Host) -> Result<String> {
     Ok(view.with_context(|| format!("{} is not a host", host.name()))?.run)
 }
 
-fn exchange_agents(platform: &Platform, hosts: &[Host], programs: &Path) -> Result<()> {
-    for host in hosts {
+fn exchange_agents(platform: &Platform, programs: &Path) -> Result<()> {
+    for host in &in_order(platform, AGENT)? {
         let run = run_of(platform, host)?;
         install(host, programs, AGENT)?;
         host.unit_restart(AGENT)?;
@@ -116,17 +118,26 @@ fn exchange_agents(platform: &Platform, hosts: &[Host], programs: &Path) -> Resu
     Ok(())
 }
 
-fn exchange_coordinators(platform: &Platform, hosts: &[Host], programs: &Path) -> Result<()> {
-    restart_coordinators(platform, hosts, programs)?;
+fn exchange_coordinators(platform: &Platform, programs: &Path) -> Result<()> {
+    restart_coordinators(platform, programs)?;
     wait_whole(platform).map(drop)
 }
 
-/// With these programs, the leader last.
-fn restart_coordinators(platform: &Platform, hosts: &[Host], programs: &Path) -> Result<()> {
-    let leader = platform.leading_coordinator()?;
-    let mut coordinators: Vec<&Host> = hosts.iter().take(3).collect();
-    coordinators.sort_by_key(|host| host.name() == leader.name());
-    for host in coordinators {
+/// The hosts of one program, in the order that `muster upgrade` gives for a version that nobody runs.
+fn in_order(platform: &Platform, program: &str) -> Result<Vec<Host>> {
+    let out = platform.cli.output(&["-o", "json", "upgrade", "--to", "another"])?;
+    ensure!(out.status.code() == Some(STEPS_LEFT), "muster upgrade: {out:?}");
+    let steps: Vec<Value> = serde_json::from_slice(&out.stdout)?;
+    let ours = steps.iter().filter(|step| step["program"] == program);
+    let hosts = ours.map(|step| platform.testbed.host(step["host"].as_str().unwrap_or_default()));
+    let hosts = hosts.collect::<Result<Vec<Host>>>()?;
+    ensure!(hosts.len() >= 3, "{program} is left out on some hosts: {steps:?}");
+    Ok(hosts)
+}
+
+/// With these programs.
+fn restart_coordinators(platform: &Platform, programs: &Path) -> Result<()> {
+    for host in &wait("the order", SOON, || in_order(platform, COORDINATOR))? {
         install(host, programs, COORDINATOR)?;
         host.unit_restart(COORDINATOR)?;
         wait("all coordinators", SOON, || all_answer(platform))?;
@@ -149,9 +160,9 @@ fn upgrade(platform: &Platform) -> Result<Value> {
     let writers = writers(platform, hosts.first().context("no host")?)?;
     let before = all_starts(&hosts)?;
     let begin = Instant::now();
-    exchange_agents(platform, &hosts, &newer)?;
+    exchange_agents(platform, &newer)?;
     let agents_s = begin.elapsed().as_secs_f64();
-    exchange_coordinators(platform, &hosts, &newer)?;
+    exchange_coordinators(platform, &newer)?;
     let all_s = begin.elapsed().as_secs_f64();
     sleep(WATCHED);
     let after = all_starts(&hosts)?;
@@ -166,15 +177,15 @@ fn upgrade(platform: &Platform) -> Result<Value> {
 fn downgrade(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), fs::canonicalize(earlier()?)?);
-    exchange_agents(platform, &hosts, &newer)?;
-    exchange_coordinators(platform, &hosts, &newer)?;
+    exchange_agents(platform, &newer)?;
+    exchange_coordinators(platform, &newer)?;
     let changed = change(platform)?;
     let writers = writers(platform, hosts.first().context("no host")?)?;
     let before = all_starts(&hosts)?;
     let begin = Instant::now();
-    exchange_coordinators(platform, &hosts, &earlier)?;
+    exchange_coordinators(platform, &earlier)?;
     let coordinators_s = begin.elapsed().as_secs_f64();
-    exchange_agents(platform, &hosts, &earlier)?;
+    exchange_agents(platform, &earlier)?;
     let all_s = begin.elapsed().as_secs_f64();
     sleep(WATCHED);
     let after = all_starts(&hosts)?;
@@ -190,17 +201,16 @@ fn midway(platform: &Platform) -> Result<Value> {
     let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), fs::canonicalize(earlier()?)?);
     let same = fs::read(newer.join(COORDINATOR))? == fs::read(earlier.join(COORDINATOR))?;
     ensure!(!same, "the earlier coordinator is this one: nothing would be shown");
-    let hosts = platform.hosts()?;
     let writer = writer(platform, "midway")?;
     let [down, up] = beside(
         || update(platform),
         |_| {
             let there = step_after(platform, 0)
-                .and_then(|_| restart_coordinators(platform, &hosts, &earlier))
+                .and_then(|_| restart_coordinators(platform, &earlier))
                 .and_then(|()| step_after(platform, 0))
                 .and_then(|down| Ok([down, step_after(platform, down)?]));
             // Whatever came of it.
-            let back = restart_coordinators(platform, &hosts, &newer);
+            let back = restart_coordinators(platform, &newer);
             there.and_then(|steps| back.map(|()| steps))
         },
     )?;
