@@ -55,6 +55,7 @@ Operate
   image        Bring images to hosts without a registry; list them
   coordinator  Coordinators: list, remove
   snapshot     The control plane's state as a file
+  upgrade      Which agent or coordinator gets a new version next
   operator     Who may do what: list, add, revoke
   token        Let a host or coordinator join
 

@@ -30,7 +30,8 @@ pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
         let hint = "`muster coordinator ls` until all answer; one that is lost: docs/tasks/coordinators.md";
         return Err(Failure::new(Exit::Refused, why).hint(hint).into());
     }
-    let hosts = client.status(PATIENCE).await?.hosts;
+    let mut hosts = client.status(PATIENCE).await?.hosts;
+    hosts.sort_by(|one, other| one.name.cmp(&other.name));
     let steps = steps(&hosts, &group, to, back);
     if app.console.is_json() {
         app.console.json(&steps)?;
@@ -89,7 +90,7 @@ fn page(steps: &[Step], to: &str, paint: Paint) -> String {
         );
     }
     format!(
-        "{}\n\nNext, on {host}, with {program} {to} in the present folder; no container is stopped by it:\n  \
+        "{}\nNext, on {host}, with {program} {to} in the present folder; no container is stopped by it:\n  \
          install -m 755 {program} /usr/local/lib/muster/{program}.new\n  \
          mv /usr/local/lib/muster/{program}.new /usr/local/lib/muster/{program}\n  \
          systemctl restart {program}\nThen ask again.",

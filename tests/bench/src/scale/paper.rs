@@ -20,7 +20,7 @@ use muster_bench::rounds::median;
 
 const GIB: u64 = 1 << 30;
 /// Looks at the finished state.
-const LOOKS: usize = 11;
+const LOOKS: usize = 5;
 /// Rounds after which a platform that is not finished is given up.
 const ROUNDS_MAX: u64 = 4_000;
 

@@ -44,7 +44,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-kill-writer",
         what: "the member that clients write to is killed: another takes the writing",
-        runs: 5,
+        runs: 10,
         in_ci: true,
         medians: &[("max_gap_ms", 8_000.0)],
         act: kill_writer,
