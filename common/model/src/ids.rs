@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ pub struct NameError {
 /// A name of a platform, host, service, network, image and so on: `[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
-pub struct Name(String);
+pub struct Name(Arc<str>);
 
 impl Name {
     /// Checks and wraps a name.
@@ -37,11 +38,7 @@ impl Name {
             && bytes.iter().all(|b| inner(*b))
             && edge(bytes.first())
             && edge(bytes.last());
-        if good {
-            Ok(Self(value.to_owned()))
-        } else {
-            Err(NameError { value: value.chars().take(80).collect() })
-        }
+        if good { Ok(Self(value.into())) } else { Err(NameError { value: value.chars().take(80).collect() }) }
     }
 
     /// The text.
@@ -83,7 +80,7 @@ impl FromStr for Name {
 
 impl From<Name> for String {
     fn from(value: Name) -> Self {
-        value.0
+        value.as_str().to_owned()
     }
 }
 
@@ -146,14 +143,14 @@ counter!(
 /// One host, by its key: the first 16 hex digits of the SHA-256 of its public key. Never its name or address.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
-pub struct HostId(String);
+pub struct HostId(Arc<str>);
 
 impl HostId {
     /// Wraps 16 lower-case hex digits.
     pub fn new(value: impl Into<String>) -> Result<Self, NameError> {
         let value = value.into();
         if value.len() == 16 && value.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b)) {
-            Ok(Self(value))
+            Ok(Self(value.into()))
         } else {
             Err(NameError { value: value.chars().take(80).collect() })
         }
@@ -175,7 +172,7 @@ impl TryFrom<String> for HostId {
 
 impl From<HostId> for String {
     fn from(value: HostId) -> Self {
-        value.0
+        value.as_str().to_owned()
     }
 }
 

@@ -206,8 +206,14 @@ impl Rendered {
 /// SHA-256 over the JSON form, first 16 hex digits.
 #[must_use]
 pub fn hash_of<T: Serialize>(value: &T) -> String {
+    hex::encode(mark_of(value).to_be_bytes())
+}
+
+/// [`hash_of`] as a number.
+#[must_use]
+pub fn mark_of<T: Serialize>(value: &T) -> u64 {
     let json = serde_json::to_vec(value).expect("plain data always has a JSON form");
-    hex::encode(&Sha256::digest(json)[..8])
+    Sha256::digest(json).iter().take(8).fold(0, |mark, byte| mark << 8 | u64::from(*byte))
 }
 
 /// User and group ids.

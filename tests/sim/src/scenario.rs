@@ -106,7 +106,7 @@ fn history(world: &World) -> Vec<String> {
             op.status
         ));
     }
-    for (id, row) in &world.state.members {
+    for (id, row) in world.state.members.iter() {
         let image = |r: &Option<muster_core::state::Rendering>| r.as_ref().map(|r| r.rendered.image.clone());
         let observed = row.observed.as_ref().map(|o| (o.running, o.ready, o.detail.clone()));
         lines.push(format!(

@@ -35,7 +35,7 @@ impl State {
             found.push(Violation("members are not found where they are".to_owned()));
         }
         let mut slots = BTreeSet::new();
-        for (id, member) in &self.members {
+        for (id, member) in self.members.iter() {
             if member.phase == Phase::Active && !slots.insert(&member.slot) {
                 found.push(Violation(format!("two active members in slot {}", member.slot)));
             }
@@ -56,7 +56,7 @@ impl State {
 
     fn check_addresses(&self, found: &mut Vec<Violation>) {
         let mut taken = BTreeMap::new();
-        for (id, member) in &self.members {
+        for (id, member) in self.members.iter() {
             for place in &member.addresses {
                 if let Some(other) = taken.insert((&place.network, place.address), id) {
                     found.push(Violation(format!("members {other} and {id} share {}", place.address)));

@@ -1,19 +1,20 @@
 //! The members by their number, found by service and by host without a walk over all of them.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map};
-use std::ops::Deref;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Index;
+use std::sync::Arc;
 
 use muster_model::ids::{HostId, MemberId, Name};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Member;
 
-/// All members. Read as a map; written through its own methods, which keep what it is searched by.
+/// All members. Copies of a State share each row until one of them changes it.
 ///
 /// A row's service and host never change: a row is removed and another one inserted instead.
 #[derive(Debug, Clone, Default)]
 pub struct Members {
-    rows: BTreeMap<MemberId, Member>,
+    rows: BTreeMap<MemberId, Arc<Member>>,
     by_service: BTreeMap<Name, BTreeSet<MemberId>>,
     by_host: BTreeMap<HostId, BTreeSet<MemberId>>,
 }
@@ -24,7 +25,7 @@ impl Members {
         self.remove(id);
         self.by_service.entry(member.slot.service.clone()).or_default().insert(id);
         self.by_host.entry(member.host.clone()).or_default().insert(id);
-        self.rows.insert(id, member);
+        self.rows.insert(id, Arc::new(member));
     }
 
     /// Takes a member out.
@@ -32,7 +33,7 @@ impl Members {
         let member = self.rows.remove(&id)?;
         forget(&mut self.by_service, &member.slot.service, id);
         forget(&mut self.by_host, &member.host, id);
-        Some(member)
+        Some(Arc::unwrap_or_clone(member))
     }
 
     /// Takes out everybody for whom it does not hold.
@@ -46,12 +47,51 @@ impl Members {
 
     /// A row to be changed.
     pub fn get_mut(&mut self, id: MemberId) -> Option<&mut Member> {
-        self.rows.get_mut(&id)
+        self.rows.get_mut(&id).map(Arc::make_mut)
     }
 
     /// All rows, to be changed.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Member> {
-        self.rows.values_mut()
+        self.rows.values_mut().map(Arc::make_mut)
+    }
+
+    /// The row of this number.
+    #[must_use]
+    pub fn get(&self, id: &MemberId) -> Option<&Member> {
+        self.rows.get(id).map(Arc::as_ref)
+    }
+
+    /// Whether there is one.
+    #[must_use]
+    pub fn contains_key(&self, id: &MemberId) -> bool {
+        self.rows.contains_key(id)
+    }
+
+    /// All of them, the oldest first.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&MemberId, &Member)> + Clone {
+        self.rows.iter().map(|(id, row)| (id, row.as_ref()))
+    }
+
+    /// Their numbers.
+    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &MemberId> + Clone {
+        self.rows.keys()
+    }
+
+    /// Their rows.
+    pub fn values(&self) -> impl DoubleEndedIterator<Item = &Member> + Clone {
+        self.rows.values().map(Arc::as_ref)
+    }
+
+    /// How many there are.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Whether there is none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
     }
 
     /// Those of a service, whatever their phase.
@@ -65,7 +105,7 @@ impl Members {
     }
 
     fn found(&self, ids: Option<&BTreeSet<MemberId>>) -> impl Iterator<Item = (MemberId, &Member)> {
-        let rows = ids.into_iter().flatten().map(|id| (*id, self.rows.get(id)));
+        let rows = ids.into_iter().flatten().map(|id| (*id, self.get(id)));
         rows.filter_map(|(id, row)| Some((id, row?)))
     }
 
@@ -90,20 +130,11 @@ fn forget<K: Ord>(index: &mut BTreeMap<K, BTreeSet<MemberId>>, key: &K, id: Memb
     }
 }
 
-impl Deref for Members {
-    type Target = BTreeMap<MemberId, Member>;
+impl Index<&MemberId> for Members {
+    type Output = Member;
 
-    fn deref(&self) -> &Self::Target {
-        &self.rows
-    }
-}
-
-impl<'a> IntoIterator for &'a Members {
-    type Item = (&'a MemberId, &'a Member);
-    type IntoIter = btree_map::Iter<'a, MemberId, Member>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.rows.iter()
+    fn index(&self, id: &MemberId) -> &Member {
+        &self.rows[id]
     }
 }
 

@@ -45,7 +45,7 @@ fn what_agents_were_told_before_a_rest_counts_no_more_on_that_host_and_still_doe
     let before = world.state.members.clone();
     assert!(before.values().all(|member| member.told.is_some()), "{before:?}");
     world.must(What::RestHost { host: host.clone(), seen: world.state.index });
-    for (id, member) in &world.state.members {
+    for (id, member) in world.state.members.iter() {
         let told = before[id].told.filter(|_| member.host != host);
         assert_eq!(member.told, told, "{}", member.slot);
     }
