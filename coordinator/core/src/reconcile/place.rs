@@ -69,14 +69,12 @@ pub fn fill(state: &State, name: &Name, now: Timestamp) -> Option<(State, Vec<Ac
             blocks: choice.blocks,
             joins_existing: service.formed,
         };
-        let mut next = scratch.clone();
         let what = What::Service { service: name.clone(), seen: LogIndex(u64::MAX), acts: vec![act.clone()] };
         let meta = LogMeta { index: state.index, at: now };
-        if apply(&mut next, &Command::internal(what), meta).is_err() {
+        if apply(copy.get_or_insert_with(|| state.clone()), &Command::internal(what), meta).is_err() {
             break;
         }
-        copy = Some(next);
         acts.push(act);
     }
-    Some((copy?, acts))
+    copy.filter(|_| !acts.is_empty()).map(|copy| (copy, acts))
 }

@@ -114,20 +114,21 @@ pub fn choose(state: &State, service: &Name, layout: &Layout, slot: u32) -> Resu
     let planned = state.members.of(service).map(|(_, m)| m).filter(|m| m.is_planned());
     let siblings = planned.filter(|m| m.slot.index != slot).collect();
     let request = Request { state, service, row, layout, slot, siblings };
-    let mut refused = NoHost::default();
-    let mut best: Option<(Score, Choice)> = None;
-    for (id, host) in &state.hosts {
+    // Filters cost much more than scores: only hosts that would be preferred to the chosen one meet them.
+    let mut hosts: Vec<(&HostId, &Host)> = state.hosts.iter().collect();
+    hosts.sort_by_cached_key(|(id, host)| score(&request, id, host));
+    let mut unfit = BTreeMap::new();
+    for (id, host) in hosts {
         match fit(&request, id, host) {
-            Err(unfit) => refused.add(&host.name, unfit),
-            Ok(choice) => {
-                let score = score(&request, id, host);
-                if best.as_ref().is_none_or(|(present, _)| score < *present) {
-                    best = Some((score, choice));
-                }
-            }
-        }
+            Ok(choice) => return Ok(choice),
+            Err(why) => unfit.insert(id, (&host.name, why)),
+        };
     }
-    best.map(|(_, choice)| choice).ok_or(refused)
+    let mut refused = NoHost::default();
+    for (host, why) in unfit.into_values() {
+        refused.add(host, why);
+    }
+    Err(refused)
 }
 
 /// What each host is for a slot: its score, or why it cannot take it.
