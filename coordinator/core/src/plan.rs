@@ -3,47 +3,112 @@
 //! A plan is sent only when State holds the hash of exactly this content (see [`published`]): whichever coordinator
 //! leads, and whatever its version, one counter always stands for one content.
 
+mod others;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use ipnet::Ipv4Net;
 use muster_model::ids::{Generation, HostId, MemberId, Name, Revision, Slot};
 use muster_model::network::{HostNetwork, Mesh, MeshPeer, NetworkPlan};
 use muster_model::plan::{
     Act, Ask, Attachment, Guard, HostPlan, HttpAsk, MemberPlan, Once, Probe, Rendered, RespAsk, Run, S3Ask,
-    S3What, Task, TaskKind, hash_of,
+    S3What, Task, TaskKind, hash_of, mark_of,
 };
 use serde::Serialize;
 
+use self::others::Others;
 use crate::kinds::CA_SECRET;
 use crate::secrets::is_of;
-use crate::state::{Member, Phase, SecretRow, State};
+use crate::state::{Blocks, Member, Phase, SecretRow, State};
 use crate::{rules, shut_out};
 
 /// The plan of a host as it may be sent now; absent while the present content is not published yet.
 #[must_use]
 pub fn published(state: &State, host: &HostId) -> Option<HostPlan> {
-    let row = state.hosts.get(host)?;
-    let outline = outline(state, host)?;
-    if row.plan_counter == 0 || hash_of(&outline) != row.plan_hash {
-        return None;
-    }
-    let incarnation = state.platform.as_ref()?.incarnation;
-    let members = outline.members.iter().filter_map(|(id, ..)| member_plan(state, *id));
-    Some(HostPlan {
-        platform: outline.platform.to_owned(),
-        host: host.clone(),
-        generation: Generation { incarnation, counter: row.plan_counter },
-        additive_only: outline.additive_only,
-        members: members.collect(),
-        network: outline.network,
-        discard: outline.discard,
-        tasks: outline.tasks.into_iter().cloned().collect(),
-    })
+    Plans::of(state).published(host)
 }
 
-/// Hash of the content that a host's plan has now, whether published or not.
-#[must_use]
-pub fn content_hash(state: &State, host: &HostId) -> Option<String> {
-    outline(state, host).map(|outline| hash_of(&outline))
+/// The plans of all hosts at one State, with what they share.
+pub struct Plans<'a> {
+    state: &'a State,
+    peers: Others<'a, MeshPeer>,
+    /// By network.
+    blocks: BTreeMap<&'a Name, Others<'a, Ipv4Net>>,
+    /// Of the versions of secrets that were changed: a plan names secrets, but not their values.
+    secrets: u64,
+}
+
+impl<'a> Plans<'a> {
+    /// Takes time in proportion to the hosts.
+    #[must_use]
+    pub fn of(state: &'a State) -> Self {
+        let owned = |blocks: &'a Blocks| Others::new(blocks.iter().map(|(net, block)| (&block.host, *net)));
+        Self {
+            state,
+            peers: Others::new(peers(state)),
+            blocks: state.blocks.iter().map(|(name, blocks)| (name, owned(blocks))).collect(),
+            secrets: mark_of(&changed_secrets(state)),
+        }
+    }
+
+    /// Hash of the content that a host's plan has now, whether published or not.
+    #[must_use]
+    pub fn content_hash(&self, host: &HostId) -> Option<String> {
+        self.outline(host).map(|outline| hash_of(&outline))
+    }
+
+    fn published(&self, host: &HostId) -> Option<HostPlan> {
+        let state = self.state;
+        let row = state.hosts.get(host)?;
+        let mut outline = self.outline(host)?;
+        if row.plan_counter == 0 || hash_of(&outline) != row.plan_hash {
+            return None;
+        }
+        if let Some(mesh) = &mut outline.network.mesh {
+            mesh.peers = self.peers.told(host);
+        }
+        for network in &mut outline.network.networks {
+            network.remote = self.blocks.get(&network.name)?.told(host);
+        }
+        let incarnation = state.platform.as_ref()?.incarnation;
+        let members = outline.members.iter().filter_map(|(id, ..)| member_plan(state, *id));
+        Some(HostPlan {
+            platform: outline.platform.to_owned(),
+            host: host.clone(),
+            generation: Generation { incarnation, counter: row.plan_counter },
+            additive_only: outline.additive_only,
+            members: members.collect(),
+            network: outline.network,
+            discard: outline.discard,
+            tasks: outline.tasks.into_iter().cloned().collect(),
+        })
+    }
+
+    fn outline<'b>(&'b self, host: &'b HostId) -> Option<Outline<'b>> {
+        let state = self.state;
+        let active: Vec<(MemberId, &Member)> =
+            state.members_on(host).filter(|(_, member)| member.is_planned()).collect();
+        let tasks = state.tasks.values().filter(|row| row.host == *host && row.answer.is_none());
+        let network = HostNetwork {
+            mesh: mesh(state, host),
+            networks: networks(state, host),
+            rules: rules::rules(state, &active),
+            shut_out: shut_out::refused_by(state, host),
+        };
+        let remote = network.networks.iter().filter_map(|network| self.blocks.get(&network.name));
+        Some(Outline {
+            platform: &state.platform.as_ref()?.id,
+            additive_only: state.hosts.get(host)?.inventory.is_some(),
+            peers: network.mesh.is_some().then(|| self.peers.mark(host)),
+            remote: remote.map(|blocks| blocks.mark(host)).collect(),
+            network,
+            members: active.iter().filter_map(|(id, member)| line(state, *id, member)).collect(),
+            unguarded: active.iter().filter(|(_, row)| !is_guarded(state, row)).map(|(id, _)| *id).collect(),
+            discard: discarded(state, host),
+            tasks: tasks.map(|row| &row.task).collect(),
+            secrets: self.secrets,
+        })
+    }
 }
 
 /// A member's part of a plan, with the hash of its rendering instead of the text.
@@ -53,56 +118,32 @@ type Line<'a> = (MemberId, &'a Slot, Revision, String, &'a [Attachment], bool, u
 #[derive(Serialize)]
 struct Outline<'a> {
     platform: &'a str,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     additive_only: bool,
+    /// Without other hosts and their blocks: `peers` and `remote` are their marks.
     network: HostNetwork,
+    peers: Option<u64>,
+    remote: Vec<u64>,
     members: Vec<Line<'a>>,
     /// Members that are stopped without asking their guard.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     unguarded: Vec<MemberId>,
     discard: Vec<MemberId>,
     tasks: Vec<&'a Task>,
-    /// Versions of secrets that were changed: a plan names secrets, but not their values.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    secrets: BTreeMap<&'a str, u64>,
+    secrets: u64,
 }
 
-fn outline<'a>(state: &'a State, host: &'a HostId) -> Option<Outline<'a>> {
-    let platform = state.platform.as_ref()?;
-    let row = state.hosts.get(host)?;
-    let active: Vec<(MemberId, &Member)> =
-        state.members_on(host).filter(|(_, member)| member.is_planned()).collect();
-    let tasks = state.tasks.values().filter(|row| row.host == *host && row.answer.is_none());
-    let line = |(id, member): &(MemberId, &'a Member)| -> Option<Line<'a>> {
-        let rendering = member.rendering.as_ref()?;
-        let hash = rendering.content_hash();
-        let addresses = member.addresses.as_slice();
-        Some((
-            *id,
-            &member.slot,
-            rendering.revision,
-            hash,
-            addresses,
-            runs(state, member),
-            member.restarts,
-            member.has_data,
-        ))
-    };
-    Some(Outline {
-        platform: &platform.id,
-        additive_only: row.inventory.is_some(),
-        network: HostNetwork {
-            mesh: mesh(state, host),
-            networks: networks(state, host),
-            rules: rules::rules(state, &active),
-            shut_out: shut_out::refused_by(state, host),
-        },
-        members: active.iter().filter_map(line).collect(),
-        unguarded: active.iter().filter(|(_, row)| !is_guarded(state, row)).map(|(id, _)| *id).collect(),
-        discard: discarded(state, host),
-        tasks: tasks.map(|row| &row.task).collect(),
-        secrets: changed_secrets(state),
-    })
+fn line<'a>(state: &State, id: MemberId, member: &'a Member) -> Option<Line<'a>> {
+    let rendering = member.rendering.as_ref()?;
+    let (hash, runs) = (rendering.content_hash(), runs(state, member));
+    Some((
+        id,
+        &member.slot,
+        rendering.revision,
+        hash,
+        &member.addresses,
+        runs,
+        member.restarts,
+        member.has_data,
+    ))
 }
 
 /// Of the whole platform: a plan that is sent once more for another host's secret changes nothing.
@@ -150,29 +191,36 @@ fn member_plan(state: &State, id: MemberId) -> Option<MemberPlan> {
     })
 }
 
-/// The mesh; absent while the platform has one host.
+/// Every host that has told its key.
+fn peers(state: &State) -> impl Iterator<Item = (&HostId, MeshPeer)> {
+    state.hosts.iter().filter(|(_, row)| !row.facts.mesh_key.is_empty()).filter_map(|(id, row)| {
+        let peer = MeshPeer {
+            host: id.clone(),
+            public_key: row.facts.mesh_key.clone(),
+            endpoint: (row.address, state.spec()?.mesh.port).into(),
+            address: row.mesh_address,
+            blocks: state.blocks.values().flat_map(|blocks| blocks.of(id)).copied().collect(),
+        };
+        Some((id, peer))
+    })
+}
+
+/// A host's own part of the mesh; absent while the platform has one host.
 fn mesh(state: &State, host: &HostId) -> Option<Mesh> {
     if state.hosts.len() < 2 {
         return None;
     }
     let spec = &state.spec()?.mesh;
-    let others = state.hosts.iter().filter(|(id, row)| *id != host && !row.facts.mesh_key.is_empty());
-    let peers = others.map(|(id, row)| MeshPeer {
-        host: id.clone(),
-        public_key: row.facts.mesh_key.clone(),
-        endpoint: (row.address, spec.port).into(),
-        address: row.mesh_address,
-        blocks: state.blocks.values().flat_map(|blocks| blocks.of(id)).copied().collect(),
-    });
     Some(Mesh {
         address: state.hosts.get(host)?.mesh_address,
         subnet: spec.subnet,
         port: spec.port,
         mtu: spec.mtu,
-        peers: peers.collect(),
+        peers: Vec::new(),
     })
 }
 
+/// A host's own part of each network in which it has a block.
 fn networks(state: &State, host: &HostId) -> Vec<NetworkPlan> {
     let Some(spec) = state.spec() else { return Vec::new() };
     let plans = state.blocks.iter().filter_map(|(name, blocks)| {
@@ -182,7 +230,7 @@ fn networks(state: &State, host: &HostId) -> Vec<NetworkPlan> {
             subnet: network.subnet,
             gateway: state.gateway(name, host)?,
             blocks: blocks.of(host).to_vec(),
-            remote: blocks.iter().filter(|(_, block)| block.host != *host).map(|(net, _)| *net).collect(),
+            remote: Vec::new(),
             mtu: spec.mesh.mtu,
             egress: network.egress,
         })

@@ -7,7 +7,7 @@ use muster_core::certificates::{is_certificate, needed_certificates};
 use muster_core::command::{Command, What};
 use muster_core::facts::needed_secrets;
 use muster_core::liveness::{GETS_TO_KNOW, down_since, seen_since};
-use muster_core::plan::content_hash;
+use muster_core::plan::Plans;
 use muster_core::reconcile;
 use muster_core::state::State;
 use muster_model::ids::LogIndex;
@@ -116,7 +116,7 @@ impl Leader {
 /// and the next round publishes the right one.
 fn is_outdated(state: &State, command: &Command) -> bool {
     let What::PublishPlan { host, hash, .. } = &command.what else { return false };
-    content_hash(state, host).as_ref() != Some(hash)
+    Plans::of(state).content_hash(host).as_ref() != Some(hash)
 }
 
 /// A refused entry is an applied one: without a pause the log would be written at the speed of the disk.

@@ -3,14 +3,15 @@
 use muster_model::ids::MemberId;
 
 use crate::command::{Command, What};
-use crate::plan;
+use crate::plan::Plans;
 use crate::state::{Phase, State};
 
 /// One command per host whose plan's content changed. A host that is down gets its plan when it returns.
 pub fn publish(state: &State) -> Vec<Command> {
+    let plans = Plans::of(state);
     let mut commands = Vec::new();
     for (id, host) in state.hosts.iter().filter(|(_, host)| host.is_up()) {
-        let Some(hash) = plan::content_hash(state, id) else { continue };
+        let Some(hash) = plans.content_hash(id) else { continue };
         let left_out = |m: &&MemberId| {
             let phase = state.members.get(m).map(|row| &row.phase);
             matches!(phase, Some(Phase::Retiring { dropped_at: None, .. }))

@@ -92,3 +92,29 @@ fn a_host_is_told_the_names_of_the_secrets_of_its_own_members_only() {
     let known = |name: &String| name == CA_SECRET || world.state.secrets.contains_key(name);
     assert!(names.iter().all(known), "{names:?}");
 }
+
+/// Numbers of the hosts whose plans a change makes outdated.
+fn outdated_by(change: impl FnOnce(&mut State)) -> Vec<usize> {
+    let mut state = World::with_postgres().state;
+    change(&mut state);
+    (1..=3).filter(|host| plan::published(&state, &host_id(*host)).is_none()).collect()
+}
+
+#[test]
+fn what_all_plans_share_outdates_those_that_hold_it() {
+    assert_eq!(outdated_by(|_| {}), [0; 0]);
+    let moved = |state: &mut State| state.hosts.get_mut(&host_id(2)).unwrap().address = [192, 0, 2, 9].into();
+    assert_eq!(outdated_by(moved), [1, 3], "no host is its own peer");
+    let swapped = |state: &mut State| {
+        let (one, two) = (state.hosts[&host_id(1)].address, state.hosts[&host_id(2)].address);
+        state.hosts.get_mut(&host_id(1)).unwrap().address = two;
+        state.hosts.get_mut(&host_id(2)).unwrap().address = one;
+    };
+    assert_eq!(outdated_by(swapped), [1, 2, 3]);
+    // Of a host that is nobody's peer, so that only the networks tell of it.
+    let block = |state: &mut State| {
+        state.blocks.get_mut(&name("dbnet")).unwrap().give("172.31.10.240/28".parse().unwrap(), host_id(9));
+    };
+    assert_eq!(outdated_by(block), [1, 2, 3]);
+    assert_eq!(outdated_by(|state| state.secrets.values_mut().next().unwrap().version += 1), [1, 2, 3]);
+}
