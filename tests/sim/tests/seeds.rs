@@ -18,7 +18,8 @@ fn a_few_seeds_hold() {
 /// cold start of MariaDB that passed an emptied volume over; servers of NATS that were stopped too early, in a new service and by a
 /// leader whose clock was ahead; an update of a replicated Redis that waited for what only itself would bring; an agent whose older plan was
 /// put back, which made a member that had moved away; another one that never learned the id of the data that it had; a Redis Cluster
-/// that lost a master between its hash slots and its first meeting; two agents whose older plan was put back, which began on emptied volumes.
+/// that lost a master between its hash slots and its first meeting; two agents whose older plan was put back, which began on emptied volumes;
+/// an arbitrator whose update waited for a member, and kept the operator from updating that one.
 #[test]
 fn found_seeds_hold() {
     for seed in [
@@ -36,6 +37,7 @@ fn found_seeds_hold() {
         5027,
         6725,
         6977,
+        10_693,
     ] {
         assert!(run(seed, None).is_ok(), "{seed}");
     }

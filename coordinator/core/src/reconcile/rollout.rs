@@ -21,15 +21,13 @@ pub fn rollout(state: &State) -> Vec<Command> {
     .collect()
 }
 
-/// The first service with something new, in the order in which the family starts.
+/// The first service with something new, in the order in which the family starts. What comes after an owner whose update an
+/// operator stopped stays as it is: it may wait for that owner, and would keep the operator from going on with it.
 pub fn next_in_family<'a>(state: &'a State, root: &'a Name) -> Option<&'a Name> {
-    let mut family: Vec<(u8, &Name)> = state
-        .family(root)
-        .filter(|(name, service)| waits(state, name, service))
-        .map(|(name, service)| (turn_of(service), name))
-        .collect();
-    family.sort();
-    family.first().map(|(_, name)| *name)
+    let mut family: Vec<_> = state.family(root).filter(|(name, row)| has_new(state, name, row)).collect();
+    family.sort_by_key(|(name, row)| (turn_of(row), *name));
+    let (name, row) = family.into_iter().find(|(name, row)| !is_held(row) || *name == root)?;
+    (!is_held(row)).then_some(name)
 }
 
 /// Its place in the order in which a family is updated.
@@ -41,8 +39,10 @@ pub fn turn_of(service: &Service) -> u8 {
     }
 }
 
-fn waits(state: &State, name: &Name, service: &Service) -> bool {
-    service.removing.is_none()
-        && service.held != Some(service.revision)
-        && state.members_of(name).values().any(|(_, member)| member.pending.is_some())
+fn has_new(state: &State, name: &Name, service: &Service) -> bool {
+    service.removing.is_none() && state.members_of(name).values().any(|(_, member)| member.pending.is_some())
+}
+
+fn is_held(service: &Service) -> bool {
+    service.held == Some(service.revision)
 }

@@ -388,6 +388,30 @@ fn an_update_that_is_held_up_gives_way_to_one_that_comes_first() {
     assert!(ends(&look(&world)), "{:#?}", look(&world));
 }
 
+/// An arbitrator's update once waited for a member with a bad image, and had `muster service update` of that one refused.
+#[test]
+fn what_comes_after_an_update_that_was_stopped_does_not_begin() {
+    let mut world = World::with_postgres();
+    for row in world.state.members.values_mut() {
+        row.pending = row.rendering.clone();
+    }
+    let mut next_after_stop_of = |service: &str| {
+        let row = world.state.services.get_mut(&name(service)).unwrap();
+        row.held = Some(row.revision);
+        let begun = found(&world, "rollout").into_iter().filter_map(|command| match command.what {
+            What::StartOperation { service, .. } => Some(service),
+            _ => None,
+        });
+        begun.collect::<Vec<_>>()
+    };
+    assert_eq!(next_after_stop_of("pg-main-etcd"), [name("pg-main")]);
+    assert_eq!(next_after_stop_of("pg-main"), []);
+    for row in world.state.members.values_mut().filter(|row| row.is_of(&name("pg-main"))) {
+        row.pending = None;
+    }
+    assert_eq!(found(&world, "rollout").len(), 1, "the owner has nothing left to wait for");
+}
+
 /// Members that wait for something new and have not served for a minute: of a service, of a part of it with
 /// two members, and of one with a single member, which is told.
 fn waiting() -> (World, MemberId) {
