@@ -1,8 +1,11 @@
 //! Tests of the worker with an engine in memory: a fault at every call, crashes, hands of others, a frozen engine.
 
+use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt;
 
+use futures::future::BoxFuture;
 use muster_model::ids::TaskId;
+use muster_model::network::Mesh;
 use muster_model::observed::{ContainerState, TaskOutcome};
 use muster_model::plan::{
     Act, ActionSpec, Ask, FileSpec, Guard, MemberPlan, OnChange, Predicate, Probe, Task, TaskKind, UserIds,
@@ -13,6 +16,7 @@ use muster_runtime::secret::Secret;
 use super::*;
 use crate::files::{Files, SecretMap};
 use crate::fixtures::{self, PLATFORM};
+use crate::keeper::{NetworkKeeper, keep_network};
 use crate::profile;
 use crate::runtime::fake::Fake;
 use crate::seen::SeenState;
@@ -660,6 +664,44 @@ async fn a_container_that_was_made_is_not_started_while_its_networks_are_set_up(
         world.shared.state().network = network;
         assert_eq!(ended(&world.shared, &step, &made).begun.len(), follows);
     }
+}
+
+/// Tells of each look whether it was asked for a mesh.
+struct Meshes(tokio::sync::mpsc::UnboundedSender<bool>);
+
+impl NetworkKeeper for Meshes {
+    fn ensure<'a>(&'a mut self, plan: &'a HostNetwork, _: &'a [Ipv4Addr]) -> BoxFuture<'a, Vec<Problem>> {
+        self.0.send(plan.mesh.is_some()).unwrap();
+        Box::pin(async { Vec::new() })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clone_that_is_turned_away_leaves_the_mesh_and_starts_nothing() {
+    let world = World::new();
+    let mut plan = fixtures::plan(1, vec![world.member()]);
+    let (address, subnet) = ([10, 99, 0, 1].into(), "10.99.0.0/24".parse().unwrap());
+    plan.network.mesh = Some(Mesh { address, subnet, port: 51_820, mtu: 1_370, peers: Vec::new() });
+    world.accept_plan(plan).await;
+    let (tell, mut meshes) = tokio::sync::mpsc::unbounded_channel();
+    let keepers = TaskGroup::new();
+    let keeper = keep_network(Arc::clone(&world.shared), Box::new(Meshes(tell)), keepers.clone());
+    keepers.spawn("network", OnError::Log, keeper);
+    assert_eq!(meshes.recv().await, Some(true));
+    for (away, containers) in [(true, 0), (false, 1)] {
+        world.shared.turn_away(away);
+        let looked = async {
+            while world.shared.state().network.as_ref().is_none_or(|(_, found)| found.is_empty() == away) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), looked).await.expect("its keeper looks again");
+        let last = std::iter::from_fn(|| meshes.try_recv().ok()).last();
+        assert_eq!(last, Some(!away));
+        world.settle().await;
+        assert_eq!(world.engine.containers().len(), containers);
+    }
+    keepers.token().cancel();
 }
 
 /// Each pass of the network task starts a dozen programs.
