@@ -41,15 +41,20 @@ impl Proposer {
     /// # Errors
     /// See [`ChangeError`].
     pub async fn propose(&self, command: &Command) -> Result<Reply, ChangeError> {
-        answer(&self.0.propose(encode_command(command), WITHIN).await?)
+        answer(&self.0.propose(entry(command), WITHIN).await?)
     }
 
     /// The same, but only if this node leads and knows everything that was acknowledged before; `None` means
     /// that it does not, and nothing was proposed.
     pub async fn propose_as_leader(&self, command: &Command) -> Option<Result<Reply, ChangeError>> {
-        let applied = self.0.propose_as_leader(encode_command(command), WITHIN).await?;
+        let applied = self.0.propose_as_leader(entry(command), WITHIN).await?;
         Some(applied.map_err(ChangeError::from).and_then(|applied| answer(&applied)))
     }
+}
+
+/// Without spare room: the log keeps entries in memory, and bounds them by their length.
+fn entry(command: &Command) -> Box<[u8]> {
+    encode_command(command).into_boxed_slice()
 }
 
 fn answer(applied: &Applied) -> Result<Reply, ChangeError> {
