@@ -96,7 +96,9 @@ impl Oracle {
                 let served = self.has_served(other, &rendering.container_hash, row.restarts);
                 // A changed server of S3 serves only together with others like it.
                 let waits = kind.settled(&facts, other) && !row.seen().is_some_and(|seen| seen.ready);
-                if other != *member && row.started && !waits && !served {
+                // Nor would one ever that lost its directory before it first served, as in a shard of Redis without hash slots.
+                let never = row.has_lost_data() && !self.served.contains_key(&other);
+                if other != *member && row.started && !waits && !served && !never {
                     judged.0.push(format!("member {member} was taken down while {other} had not served yet"));
                 }
             }

@@ -19,7 +19,8 @@ fn a_few_seeds_hold() {
 /// leader whose clock was ahead; an update of a replicated Redis that waited for what only itself would bring; an agent whose older plan was
 /// put back, which made a member that had moved away; another one that never learned the id of the data that it had; a Redis Cluster
 /// that lost a master between its hash slots and its first meeting; two agents whose older plan was put back, which began on emptied volumes;
-/// an arbitrator whose update waited for a member, and kept the operator from updating that one.
+/// an arbitrator whose update waited for a member, and kept the operator from updating that one; the oracle, which had a restart of Redis
+/// wait for a member without directory and hash slots.
 #[test]
 fn found_seeds_hold() {
     for seed in [
@@ -38,6 +39,7 @@ fn found_seeds_hold() {
         6725,
         6977,
         10_693,
+        12_917,
     ] {
         assert!(run(seed, None).is_ok(), "{seed}");
     }
