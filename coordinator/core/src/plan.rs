@@ -34,12 +34,13 @@ pub struct Plans<'a> {
     peers: Others<'a, MeshPeer>,
     /// By network.
     blocks: BTreeMap<&'a Name, Others<'a, Ipv4Net>>,
+    shut_out: Vec<&'a Member>,
     /// Of the versions of secrets that were changed: a plan names secrets, but not their values.
     secrets: u64,
 }
 
 impl<'a> Plans<'a> {
-    /// Takes time in proportion to the hosts.
+    /// Takes time in proportion to the platform: whoever asks about many hosts keeps it.
     #[must_use]
     pub fn of(state: &'a State) -> Self {
         let owned = |blocks: &'a Blocks| Others::new(blocks.iter().map(|(net, block)| (&block.host, *net)));
@@ -47,6 +48,7 @@ impl<'a> Plans<'a> {
             state,
             peers: Others::new(peers(state)),
             blocks: state.blocks.iter().map(|(name, blocks)| (name, owned(blocks))).collect(),
+            shut_out: shut_out::members(state),
             secrets: mark_of(&changed_secrets(state)),
         }
     }
@@ -57,7 +59,9 @@ impl<'a> Plans<'a> {
         self.outline(host).map(|outline| hash_of(&outline))
     }
 
-    fn published(&self, host: &HostId) -> Option<HostPlan> {
+    /// See [`published`].
+    #[must_use]
+    pub fn published(&self, host: &HostId) -> Option<HostPlan> {
         let state = self.state;
         let row = state.hosts.get(host)?;
         let mut outline = self.outline(host)?;
@@ -93,7 +97,7 @@ impl<'a> Plans<'a> {
             mesh: mesh(state, host),
             networks: networks(state, host),
             rules: rules::rules(state, &active),
-            shut_out: shut_out::refused_by(state, host),
+            shut_out: shut_out::refused_by(state, host, &self.shut_out),
         };
         let remote = network.networks.iter().filter_map(|network| self.blocks.get(&network.name));
         Some(Outline {

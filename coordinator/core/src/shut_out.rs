@@ -4,17 +4,22 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use muster_model::ids::{HostId, MemberId, Name};
+use muster_model::ids::{HostId, MemberId};
 
 use crate::state::{Member, State};
 
-/// Addresses that a host refuses: those of the members that peers of its own members are no longer.
+/// Those that are shut out: hardly ever any.
 #[must_use]
-pub fn refused_by(state: &State, host: &HostId) -> Vec<Ipv4Addr> {
-    let services: BTreeSet<&Name> = state.members_on(host).map(|(_, member)| &member.slot.service).collect();
-    let members = services.into_iter().flat_map(|service| state.members.of(service));
-    let out = members.filter(|(_, member)| member.shut_out.is_some() && member.host != *host);
-    let addresses: BTreeSet<Ipv4Addr> = out.flat_map(|(_, member)| addresses(member)).collect();
+pub fn members(state: &State) -> Vec<&Member> {
+    state.members.values().filter(|member| member.shut_out.is_some()).collect()
+}
+
+/// Addresses that a host refuses: those of the [`members`] that peers of its own members are no longer.
+#[must_use]
+pub fn refused_by(state: &State, host: &HostId, shut_out: &[&Member]) -> Vec<Ipv4Addr> {
+    let has_peer = |member: &Member| state.members_on(host).any(|(_, own)| own.is_of(&member.slot.service));
+    let out = shut_out.iter().filter(|member| member.host != *host && has_peer(member));
+    let addresses: BTreeSet<Ipv4Addr> = out.flat_map(|member| addresses(member)).collect();
     addresses.into_iter().collect()
 }
 

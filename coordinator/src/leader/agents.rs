@@ -1,9 +1,10 @@
 //! Sends each connected agent its newest host plan, with the secrets that it names and no others.
 
+use std::cell::LazyCell;
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use muster_core::plan::{published, secret_names};
+use muster_core::plan::{Plans, secret_names};
 use muster_core::state::State;
 use muster_model::ids::{Generation, HostId};
 use muster_model::plan::{HostPlan, previous_secret};
@@ -31,6 +32,7 @@ impl Leader {
     fn send_plans(&self) {
         let state = self.parts.replica.state();
         let incarnation = state.platform.as_ref().map_or(0, |platform| platform.incarnation);
+        let plans = LazyCell::new(|| Plans::of(&state));
         for (host, session) in self.parts.sessions.views() {
             // A host that the state does not know as up is in another boot, or was just heard of: it waits.
             let row = state.hosts.get(&host);
@@ -39,7 +41,7 @@ impl Leader {
             if row.is_none_or(|row| session.sent == Generation { incarnation, counter: row.plan_counter }) {
                 continue;
             }
-            let Some(plan) = published(&state, &host) else { continue };
+            let Some(plan) = plans.published(&host) else { continue };
             if let Some(update) = self.update(&state, &host, &plan)
                 && self.parts.sessions.send(&host, to_agent::Message::Plan(update))
             {

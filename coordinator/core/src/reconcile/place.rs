@@ -51,7 +51,8 @@ pub fn fill(state: &State, name: &Name, now: Timestamp) -> Option<(State, Vec<Ac
     let layout = layout_of(name, service)?;
     let mut copy: Option<State> = None;
     let mut acts = Vec::new();
-    for slot in layout.indexes() {
+    let filled = state.members_of(name);
+    for slot in layout.indexes().into_iter().filter(|slot| !filled.contains_key(slot)) {
         let scratch = copy.as_ref().unwrap_or(state);
         if !slot_is_clear(scratch, name, slot, &layout) {
             continue;
