@@ -1,6 +1,6 @@
 //! Waits for operations and for a platform that is as its spec says, with live progress. Starts nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -260,17 +260,22 @@ fn unhealthy(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
 /// Members that serve, but as an older spec said: an update to the newest was cancelled, or has not begun.
 fn outdated(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     let ours = view.services.iter().filter(|one| belongs(&one.name, services, &view.services));
-    let line = |one: &ServiceView| {
+    let behind = |one: &ServiceView| {
         // One that leaves its slot to another is not updated any more.
         let leaves = |member: &MemberView| {
             one.members.iter().any(|other| other.slot == member.slot && other.member > member.member)
         };
         let old = |member: &&MemberView| member.ready && member.revision < one.revision && !leaves(member);
         let slots: Vec<String> = one.members.iter().filter(old).map(|old| old.slot.to_string()).collect();
-        let goes_on = format!("`muster service update {}` goes on", one.name);
-        (!slots.is_empty()).then(|| format!("{} at an older revision: {goes_on}", slots.join(", ")))
+        (!slots.is_empty()).then(|| (one.name.clone(), slots.join(", ")))
     };
-    ours.filter_map(line).collect()
+    let left: BTreeMap<Name, String> = ours.filter_map(behind).collect();
+    let line = |(name, slots): (&Name, &String)| {
+        // Its parts follow an owner by themselves; updated before it, they may wait for it.
+        let first = Some(root(name, &view.services)).filter(|owner| left.contains_key(*owner));
+        format!("{slots} at an older revision: `muster service update {}` goes on", first.unwrap_or(name))
+    };
+    left.iter().map(line).collect()
 }
 
 fn judge_revisions(view: &PlatformView, services: &BTreeSet<Name>) -> Result<()> {
@@ -359,6 +364,18 @@ mod tests {
         let error = too_late(&view, &services, Duration::from_secs(5));
         assert_eq!(exit::of(&error), Exit::Paused);
         assert!(error.to_string().contains("update 9 of pg-main"), "{error}");
+    }
+
+    #[test]
+    fn a_part_is_not_to_be_updated_before_its_owner() {
+        let mut view = sample::platform();
+        let mut advice = |behind: &str| {
+            let one = view.services.iter_mut().find(|one| one.name.as_str() == behind).unwrap();
+            one.revision = one.revision.next();
+            outdated(&view, &BTreeSet::from([sample::name("pg-main")])).join("\n")
+        };
+        assert!(advice("pg-main-etcd").contains("update pg-main-etcd`"));
+        assert_eq!(advice("pg-main").matches("update pg-main`").count(), 2);
     }
 
     #[test]
