@@ -19,8 +19,8 @@ sources() {
   esac
   mkdir -p "$CARGO_TARGET_DIR"
   rm -f "$index"
-  # A new unit test changes nothing of what a seed does.
-  paths+=(':!*tests.rs' ':!*/src/*tests/*' ':!tests/sim/tests')
+  # A new unit test changes nothing of what a seed does; random inputs go to unit tests.
+  [ "$1" = fuzz ] || paths+=(':!*tests.rs' ':!*/src/*tests/*' ':!tests/sim/tests')
   # The tree that a commit would have, by an index of our own: the real one stays as it is.
   GIT_INDEX_FILE=$index git -C "$CLONE" add -- "${paths[@]}" || return
   GIT_INDEX_FILE=$index git -C "$CLONE" write-tree | cut -c1-12

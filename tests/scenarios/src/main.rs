@@ -79,17 +79,9 @@ enum Command {
         minutes: u64,
     },
     /// Deploys, updates and faults beside Docker Swarm on engines of its own; three hosts each.
-    BesideSwarm {
-        /// Rounds; both sides in each.
-        #[arg(long, default_value_t = 7)]
-        rounds: usize,
-    },
+    BesideSwarm(peers::Rounds),
     /// The death of a PostgreSQL leader beside plain Patroni, on three hosts each.
-    BesidePatroni {
-        /// Rounds; both sides in each.
-        #[arg(long, default_value_t = 7)]
-        rounds: usize,
-    },
+    BesidePatroni(peers::Rounds),
     /// What the tally holds, as a table for the docs.
     Summary {
         /// Where runs are recorded.
@@ -142,12 +134,12 @@ fn execute(command: Command) -> Result<bool> {
         Command::Connects => connects::run().map(|()| true),
         Command::Listens { port } => connects::listen(port).map(|()| true),
         Command::Resolves => name_server::serve().map(|()| true),
-        Command::BesideSwarm { rounds } => {
+        Command::BesideSwarm(rounds) => {
             let missed = peers::beside_swarm(&Platform::from_env()?, rounds)?;
             println!("{missed} bars missed");
             Ok(missed == 0)
         }
-        Command::BesidePatroni { rounds } => {
+        Command::BesidePatroni(rounds) => {
             let missed = peers::beside_patroni(&Platform::from_env()?, rounds)?;
             println!("{missed} bars missed");
             Ok(missed == 0)

@@ -9,6 +9,7 @@ use muster_bench::rounds::{Measure, report};
 use muster_testbed::Host;
 
 use super::patroni::Patroni;
+use super::{Rounds, UNDISTURBED, tell_outage};
 use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
 use crate::specs;
@@ -23,6 +24,8 @@ const WRITER_PORT: u16 = 9_371;
 
 /// Who runs the database.
 pub trait Database {
+    /// In what is printed.
+    const NAME: &str;
     /// Its three hosts.
     fn hosts(&self) -> &[Host];
     /// Where the leader is.
@@ -62,6 +65,8 @@ impl<'a> Muster<'a> {
 }
 
 impl Database for Muster<'_> {
+    const NAME: &'static str = "muster";
+
     fn hosts(&self) -> &[Host] {
         &self.hosts
     }
@@ -92,7 +97,7 @@ enum Fault {
 }
 
 /// Milliseconds without an acknowledged row.
-fn gap(side: &impl Database, fault: Fault) -> Result<f64> {
+fn gap<D: Database>(side: &D, fault: Fault) -> Result<f64> {
     side.wait_whole()?;
     let leader = side.leader()?;
     let (victim, client) = (&side.hosts()[leader], &side.hosts()[(leader + 1) % 3]);
@@ -106,6 +111,9 @@ fn gap(side: &impl Database, fault: Fault) -> Result<f64> {
             ensure!(victim.exec(&["kill", "-9", &pid])?.success(), "it cannot be killed");
         }
         Fault::Host => victim.kill()?,
+    }
+    if fault == Fault::Container {
+        sleep(UNDISTURBED);
     }
     let acknowledged = wait("writes after the fault", LONGEST, || {
         if fault == Fault::Loop
@@ -124,8 +132,12 @@ fn gap(side: &impl Database, fault: Fault) -> Result<f64> {
         victim.wait_for_engine()?;
     }
     let near: Vec<u64> = acknowledged.into_iter().filter(|at| *at + 1_000 > begun).collect();
-    let longest = near.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max();
-    Ok(longest.context("no row before the fault")? as f64)
+    let gaps = near.windows(2).map(|pair| (pair[1].saturating_sub(pair[0]), pair[0]));
+    let (longest, from) = gaps.max().context("no row before the fault")?;
+    if fault == Fault::Container {
+        tell_outage(D::NAME, from.into(), (from + longest).into());
+    }
+    Ok(longest as f64)
 }
 
 /// First process of the host's PostgreSQL container.
@@ -139,14 +151,18 @@ fn container(host: &Host) -> Result<String> {
 ///
 /// # Errors
 /// A side does not come up, or does not come back.
-pub fn beside_patroni(platform: &Platform, rounds: usize) -> Result<usize> {
+pub fn beside_patroni(platform: &Platform, rounds: Rounds) -> Result<usize> {
+    let Rounds { count: rounds, kills_only } = rounds;
     let muster = Muster::up(platform)?;
     let plain = Patroni::up(platform)?;
-    let mut measures = [
+    let mut measures = vec![
         Measure::new("leader's container killed, no write for, ms", 0.15, false),
         Measure::new("leader's container dies at each start, no write for, ms", 0.15, false),
         Measure::new("leader's host without power, no write for, ms", 1.0, false),
     ];
+    if kills_only {
+        measures.truncate(1);
+    }
     for number in 0..rounds {
         for (measure, fault) in measures.iter_mut().zip([Fault::Container, Fault::Loop, Fault::Host]) {
             // Who comes first changes.

@@ -24,8 +24,28 @@ const MEMBERS: usize = 20;
 /// Longest of anything that is waited for.
 const LONGEST: Duration = Duration::from_secs(240);
 
+/// After a container was killed nobody is asked for so long: a command takes the processor from the restart that it asks about.
+const UNDISTURBED: Duration = Duration::from_secs(3);
+
+/// Says when a side was without a killed container, in milliseconds since the epoch: `tests/bench/flame` draws these spans.
+fn tell_outage(side: &str, from: u128, to: u128) {
+    println!("outage {side} {from} {to}");
+}
+
+/// How much is measured.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct Rounds {
+    /// Rounds; both sides in each.
+    #[arg(long = "rounds", default_value_t = 7)]
+    count: usize,
+    /// Nothing but a container that is killed once.
+    #[arg(long)]
+    kills_only: bool,
+}
+
 /// Who runs the service.
 trait Side {
+    const NAME: &str;
     fn fleet(&self) -> &Fleet;
     /// Asks for the members, all of this revision, and does not wait for them.
     fn deploy(&self, revision: usize) -> Result<()>;
@@ -39,22 +59,43 @@ trait Side {
 }
 
 /// Milliseconds, in the order of the measures.
-type Round = [f64; 4];
-
-fn round<S: Side>(side: &S, number: usize) -> Result<Round> {
+fn round(side: &impl Side, number: usize, kills_only: bool) -> Result<Vec<f64>> {
     let fleet = side.fleet();
-    let (old, new) = (2 * number, 2 * number + 1);
+    let revision = 2 * number;
     let begun = fleet.now();
-    side.deploy(old)?;
+    side.deploy(revision)?;
     let deployed = fleet.started(begun, MEMBERS)?;
-    fleet.settle(old, MEMBERS)?;
-    let begun = fleet.now();
-    side.update(new)?;
-    let updated = fleet.started(begun, MEMBERS)?;
-    fleet.settle(new, MEMBERS)?;
+    fleet.settle(revision, MEMBERS)?;
+    let mut spans = vec![restart(side, revision)?];
+    if !kills_only {
+        spans.extend([deployed, update(side, revision + 1)?, host_killed(side)?]);
+    }
+    side.remove()?;
+    fleet.settle(revision, 0)?;
+    Ok(spans.iter().map(|span| span.as_secs_f64() * 1_000.0).collect())
+}
+
+fn restart<S: Side>(side: &S, revision: usize) -> Result<Duration> {
+    let fleet = side.fleet();
     let begun = fleet.kill_one(1)?;
+    std::thread::sleep(UNDISTURBED);
     let restarted = fleet.started(begun, 1)?;
-    fleet.settle(new, MEMBERS)?;
+    tell_outage(S::NAME, begun / 1_000_000, begun / 1_000_000 + restarted.as_millis());
+    fleet.settle(revision, MEMBERS)?;
+    Ok(restarted)
+}
+
+fn update(side: &impl Side, revision: usize) -> Result<Duration> {
+    let fleet = side.fleet();
+    let begun = fleet.now();
+    side.update(revision)?;
+    let updated = fleet.started(begun, MEMBERS)?;
+    fleet.settle(revision, MEMBERS)?;
+    Ok(updated)
+}
+
+fn host_killed(side: &impl Side) -> Result<Duration> {
+    let fleet = side.fleet();
     let victim = side.victim()?;
     let moving = fleet.members(victim)?;
     ensure!(moving > 0, "nothing runs on the host that is to be killed");
@@ -64,9 +105,7 @@ fn round<S: Side>(side: &S, number: usize) -> Result<Round> {
     fleet.hosts[victim].start()?;
     fleet.hosts[victim].wait_for_engine()?;
     side.rejoined()?;
-    side.remove()?;
-    fleet.settle(new, 0)?;
-    Ok([deployed, updated, restarted, moved].map(|span| span.as_secs_f64() * 1_000.0))
+    Ok(moved)
 }
 
 /// Hosts of the other side, in a network of their own, with the images that were built. `mark` tells them from ours.
@@ -89,28 +128,32 @@ fn another_testbed(platform: &Platform, mark: char) -> Result<Testbed> {
 ///
 /// # Errors
 /// A side does not come up, or does not do what it is asked.
-pub fn beside_swarm(platform: &Platform, rounds: usize) -> Result<usize> {
+pub fn beside_swarm(platform: &Platform, rounds: Rounds) -> Result<usize> {
+    let Rounds { count: rounds, kills_only } = rounds;
     let began = Instant::now();
     let muster = Muster::up(platform)?;
     let swarm = Swarm::up(platform)?;
     println!("both sides stand after {:.0} s", began.elapsed().as_secs_f64());
-    let mut measures = [
+    let mut measures = vec![
+        Measure::new("container killed, running, ms", 0.6, false),
         Measure::new("deploy 20, all running, ms", 0.9, false),
         Measure::new("update of 20, one by one, ms", 0.5, false),
-        Measure::new("container killed, running, ms", 0.6, false),
         Measure::new("host killed, all elsewhere, ms", 1.1, false),
     ];
+    if kills_only {
+        measures.truncate(1);
+    }
     for number in 0..rounds {
         // Who comes first changes.
         let (ours, theirs) = if number % 2 == 0 {
-            let ours = round(&muster, number)?;
-            (ours, round(&swarm, number)?)
+            let ours = round(&muster, number, kills_only)?;
+            (ours, round(&swarm, number, kills_only)?)
         } else {
-            let theirs = round(&swarm, number)?;
-            (round(&muster, number)?, theirs)
+            let theirs = round(&swarm, number, kills_only)?;
+            (round(&muster, number, kills_only)?, theirs)
         };
-        for (measure, pair) in measures.iter_mut().zip(ours.into_iter().zip(theirs)) {
-            measure.pairs.push(pair);
+        for (measure, pair) in measures.iter_mut().zip(ours.iter().zip(&theirs)) {
+            measure.pairs.push((*pair.0, *pair.1));
         }
         println!("round {} of {rounds}: muster {ours:.0?}, swarm {theirs:.0?}", number + 1);
     }

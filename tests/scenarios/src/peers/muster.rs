@@ -41,6 +41,8 @@ impl<'a> Muster<'a> {
 }
 
 impl Side for Muster<'_> {
+    const NAME: &'static str = "muster";
+
     fn fleet(&self) -> &Fleet {
         &self.fleet
     }

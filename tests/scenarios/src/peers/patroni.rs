@@ -132,6 +132,8 @@ fn run<'a>(name: &'a str, volume: &'static str) -> Vec<&'a str> {
 }
 
 impl Database for Patroni {
+    const NAME: &str = "patroni";
+
     fn hosts(&self) -> &[Host] {
         &self.hosts
     }

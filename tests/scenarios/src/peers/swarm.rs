@@ -78,6 +78,8 @@ impl Swarm {
 }
 
 impl Side for Swarm {
+    const NAME: &str = "swarm";
+
     fn fleet(&self) -> &Fleet {
         &self.fleet
     }
