@@ -8,6 +8,8 @@ const RUNS: usize = 5;
 /// The same for one that tests durability, the one writer or the majority.
 const RUNS_GRAVE: usize = 20;
 const GRAVE: [u8; 3] = [1, 3, 8];
+/// Of runs before this time nobody asked how they left the platform (`shape.rs`): they are shown, and are not among those needed.
+const COMPARED_SINCE_MS: u64 = 1_798_000_891_000;
 
 /// One kind of fault.
 struct Fault {
@@ -77,14 +79,17 @@ impl Fault {
         let right: Vec<&Run> = made.iter().copied().filter(|run| run.result == "ok").collect();
         let sum = |keys: &[&str]| right.iter().filter_map(|run| number(&run.samples, keys)).sum::<u64>();
         let promises: Vec<String> = self.promises.iter().map(u8::to_string).collect();
-        let enough = right.len() >= self.needs();
+        let compared = right.iter().filter(|run| run.at_ms >= COMPARED_SINCE_MS).count();
+        let enough = compared >= self.needs();
+        let (lost, acked) = (sum(&["acked_lost", "lost"]), sum(&["acked"]));
         let cells = [
             self.what.to_owned(),
             promises.join(" "),
             format!("`{}`", self.items.join("`, `")),
             format!("{}{}", self.needs(), if enough { "" } else { " **missed**" }),
             format!("{} of {}", right.len(), made.len()),
-            format!("{} of {}", sum(&["acked_lost", "lost"]), sum(&["acked"])),
+            compared.to_string(),
+            if acked == 0 { "not summed".to_owned() } else { format!("{lost} of {acked}") },
         ];
         (format!("| {} |", cells.join(" | ")), enough)
     }
@@ -92,8 +97,10 @@ impl Fault {
 
 /// Prints the matrix in Markdown. True = every fault has its runs.
 pub fn show(runs: &[Run]) -> bool {
-    println!("| fault | promises | items | runs needed | right of all runs | writes lost |");
-    println!("|---|---|---|---|---|---|");
+    println!(
+        "| fault | promises | items | runs needed | right of all runs | of these, with the ending compared | writes lost |"
+    );
+    println!("|---|---|---|---|---|---|---|");
     let mut short = 0;
     for (line, enough) in FAULTS.iter().map(|fault| fault.row(runs)) {
         println!("{line}");
@@ -113,17 +120,18 @@ mod tests {
     #[test]
     fn right_runs_of_all_its_items_count_and_grave_promises_need_more() {
         let run = |item: &str, result: &str| Run {
+            at_ms: COMPARED_SINCE_MS,
             item: item.to_owned(),
             result: result.to_owned(),
             samples: json!({ "acked": 5, "acked_lost": 1 }),
         };
         let mut runs =
             vec![run("a", "ok"), run("a", "ok"), run("b", "ok"), run("b", "ok"), run("b", "wrong")];
-        runs.push(run("another", "ok"));
+        runs.extend([run("another", "ok"), Run { at_ms: COMPARED_SINCE_MS - 1, ..run("a", "ok") }]);
         let light = fault("f", &[9], &["a", "b"]);
         assert_eq!(
             light.row(&runs),
-            ("| f | 9 | `a`, `b` | 5 **missed** | 4 of 5 | 4 of 20 |".to_owned(), false)
+            ("| f | 9 | `a`, `b` | 5 **missed** | 5 of 6 | 4 | 5 of 25 |".to_owned(), false)
         );
         runs.push(run("a", "ok"));
         assert!(light.row(&runs).1);

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     fn run(item: &str, result: &str, samples: Value) -> Run {
-        Run { item: item.to_owned(), result: result.to_owned(), samples }
+        Run { at_ms: 0, item: item.to_owned(), result: result.to_owned(), samples }
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub fn append(path: &Path, item: &str, run: u32, samples: &Value, result: &str) 
 /// One run, as it was recorded.
 #[derive(Debug, serde::Deserialize)]
 pub struct Run {
+    /// When it ended, in milliseconds since the epoch.
+    pub at_ms: u64,
     /// What was run.
     pub item: String,
     /// `ok`, or what was wrong.
