@@ -91,6 +91,8 @@ impl Oracle {
             if let Err(why) = kind.may_stop(&facts, *member) {
                 judged.0.push(format!("member {member} was taken down although {}", why.0));
             }
+            let ordered = seen.is_some_and(|seen| !seen.refused.is_empty());
+            let on_purpose = ordered && kind.stops_on_purpose(&facts, *member);
             for (other, row) in state.members_of(service).into_values() {
                 let Some(rendering) = &row.rendering else { continue };
                 let served = self.has_served(other, &rendering.container_hash, row.restarts);
@@ -98,7 +100,10 @@ impl Oracle {
                 let waits = kind.settled(&facts, other) && !row.seen().is_some_and(|seen| seen.ready);
                 // Nor would one ever that lost its directory before it first served, as in a shard of Redis without hash slots.
                 let never = row.has_lost_data() && !self.served.contains_key(&other);
-                if other != *member && row.started && !waits && !served && !never {
+                // Both were to go by earlier orders: the other one serves on in the container before.
+                let stays =
+                    on_purpose && row.refused().is_some() && row.seen().is_some_and(|seen| seen.ready);
+                if other != *member && row.started && !waits && !served && !never && !stays {
                     judged.0.push(format!("member {member} was taken down while {other} had not served yet"));
                 }
             }

@@ -20,7 +20,7 @@ fn a_few_seeds_hold() {
 /// put back, which made a member that had moved away; another one that never learned the id of the data that it had; a Redis Cluster
 /// that lost a master between its hash slots and its first meeting; two agents whose older plan was put back, which began on emptied volumes;
 /// an arbitrator whose update waited for a member, and kept the operator from updating that one; the oracle, which had a restart of Redis
-/// wait for a member without directory and hash slots.
+/// wait for a member without directory and hash slots; an update of S3 that stood still beside two older orders.
 #[test]
 fn found_seeds_hold() {
     for seed in [
@@ -38,6 +38,7 @@ fn found_seeds_hold() {
         5027,
         6725,
         6977,
+        7710,
         10_693,
         12_917,
     ] {

@@ -11,7 +11,7 @@ use crate::apply::apply;
 use crate::command::{Act, Advance, Command, LogMeta};
 use crate::draft::Source;
 use crate::facts::{kind_of, service_facts};
-use crate::kinds::{HOST_DOWN, HOST_RESTS, Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell};
+use crate::kinds::{HOST_DOWN, HOST_RESTS, Kind, MemberFacts, ServiceFacts, UpdateStep, Wait, others_tell};
 use crate::state::{
     Host, Member, NOT_HELD, Operation, OperationKind, Outcome, Rendering, SERVED_IMAGE, State, Step,
 };
@@ -262,7 +262,7 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
         }
         UpdateStep::Recreate(member) => match kind.may_stop(facts, member) {
             Err(why) if !serves_not(turn.state, facts, member) => held_up(turn, facts, &why.0),
-            Ok(()) => match spare::may_take(turn, facts.name, member) {
+            Ok(()) => match may_take(turn, facts, kind, member) {
                 Err(why) => turn.wait(policy.deadline.0, &why.0),
                 Ok(()) => recreate(turn, facts, kind, member, policy.deadline.0),
             },
@@ -274,6 +274,21 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
         }
         UpdateStep::Switch { .. } => None,
     }
+}
+
+/// Of several that are to go by earlier orders each would wait for the others, and their guards for a server that only this one
+/// brings back: its kind stops it on purpose.
+fn may_take(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    member: MemberId,
+) -> Result<(), Wait> {
+    let ordered = refused_ones(turn.state, facts).any(|row| row.member == member);
+    if ordered && kind.stops_on_purpose(facts, member) {
+        return spare::may_take_last(turn, facts.name, member);
+    }
+    spare::may_take(turn, facts.name, member)
 }
 
 /// Why an update may not go on: what is new is a version that another member may not become. Whoever returns from an image that

@@ -21,6 +21,11 @@ pub fn may_take(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(),
     {
         return Err(Wait(ordered));
     }
+    may_take_last(turn, service, member)
+}
+
+/// The same without regard to orders that stand for other members of its service.
+pub fn may_take_last(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(), Wait> {
     if !is_last(turn.state, service, Some(member), turn.now) {
         return Ok(());
     }
