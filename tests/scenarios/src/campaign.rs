@@ -37,7 +37,7 @@ impl Campaign<'_> {
         for table in TABLES {
             let mut stands = false;
             for scenario in table.scenarios.iter().filter(|scenario| self.wants(scenario)) {
-                let missing = scenario.runs.saturating_sub(tally::right(self.tally, scenario.name)?);
+                let missing = scenario.runs.saturating_sub(tally::counted(self.tally, scenario.name)?);
                 let mut done = 0;
                 while done < missing && begin.elapsed() < self.most {
                     if !self.once(&platform, table, scenario, &mut stands)? {
@@ -77,7 +77,7 @@ impl Campaign<'_> {
             platform.testbed.down(false, false)?;
         }
         let prepared = table.ready_for(platform, scenario);
-        let run = tally::right(self.tally, scenario.name)? + 1;
+        let run = tally::counted(self.tally, scenario.name)? + 1;
         let result = prepared.and_then(|()| judged(platform, scenario));
         told(platform, scenario, (run, scenario.runs), Some(self.tally), &result)?;
         *stands = result.is_ok() && !ends_the_platform(scenario);

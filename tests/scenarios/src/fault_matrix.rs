@@ -8,8 +8,6 @@ const RUNS: usize = 5;
 /// The same for one that tests durability, the one writer or the majority.
 const RUNS_GRAVE: usize = 20;
 const GRAVE: [u8; 3] = [1, 3, 8];
-/// Of runs before this time nobody asked how they left the platform (`shape.rs`): they are shown, and are not among those needed.
-const COMPARED_SINCE_MS: u64 = 1_798_000_891_000;
 
 /// One kind of fault.
 struct Fault {
@@ -53,6 +51,8 @@ const FAULTS: &[Fault] = &[
         &["mariadb-kill-writer", "redis-kill-master", "s3-kill-member"]),
     fault("their hosts without power, dark or standing still", &[3, 6],
         &["mariadb-kill-host", "redis-kill-host", "s3-kill-host", "all-engines-dark", "all-engines-paused"]),
+    fault("the host of Galera's writer or of a Redis master cut off or standing still, with a client of its own", &[3, 6],
+        &["mariadb-partition", "mariadb-host-paused", "redis-partition", "redis-host-paused"]),
     fault("all members of a service killed at once", &[9],
         &["full-outage", "mariadb-kill-all", "mariadb-two-kill-all", "redis-kill-all", "s3-full-stop"]),
     fault("hosts lost for good", &[6, 9],
@@ -79,7 +79,7 @@ impl Fault {
         let right: Vec<&Run> = made.iter().copied().filter(|run| run.result == "ok").collect();
         let sum = |keys: &[&str]| right.iter().filter_map(|run| number(&run.samples, keys)).sum::<u64>();
         let promises: Vec<String> = self.promises.iter().map(u8::to_string).collect();
-        let compared = right.iter().filter(|run| run.at_ms >= COMPARED_SINCE_MS).count();
+        let compared = right.iter().filter(|run| run.counts()).count();
         let enough = compared >= self.needs();
         let (lost, acked) = (sum(&["acked_lost", "lost"]), sum(&["acked"]));
         let cells = [
@@ -116,6 +116,7 @@ mod tests {
 
     use super::*;
     use crate::run::TABLES;
+    use crate::tally::COMPARED_SINCE_MS;
 
     #[test]
     fn right_runs_of_all_its_items_count_and_grave_promises_need_more() {

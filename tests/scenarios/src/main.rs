@@ -17,6 +17,7 @@ mod shape;
 mod specs;
 mod summary;
 mod tally;
+mod witnesses;
 mod writer;
 
 use std::path::PathBuf;

@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 
 use crate::clock::now_ms;
 
+/// Of runs before this time nobody asked how they left the platform (`shape.rs`).
+pub const COMPARED_SINCE_MS: u64 = 1_798_000_891_000;
+
 /// Appends one run.
 ///
 /// # Errors
@@ -42,6 +45,13 @@ pub struct Run {
     pub samples: Value,
 }
 
+impl Run {
+    /// It was right, and its ending was compared to its beginning.
+    pub fn counts(&self) -> bool {
+        self.result == "ok" && self.at_ms >= COMPARED_SINCE_MS
+    }
+}
+
 /// All runs, oldest first; none where there is no file yet.
 ///
 /// # Errors
@@ -58,12 +68,12 @@ pub fn read(path: &Path) -> Result<Vec<Run>> {
     runs.collect()
 }
 
-/// How many runs of an item were right.
+/// How many runs of an item [count](Run::counts).
 ///
 /// # Errors
 /// The tally cannot be read.
-pub fn right(path: &Path, item: &str) -> Result<u32> {
-    let count = read(path)?.iter().filter(|run| run.item == item && run.result == "ok").count();
+pub fn counted(path: &Path, item: &str) -> Result<u32> {
+    let count = read(path)?.iter().filter(|run| run.item == item && run.counts()).count();
     Ok(u32::try_from(count)?)
 }
 

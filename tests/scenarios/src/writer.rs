@@ -18,7 +18,7 @@ const STEADY: Duration = Duration::from_secs(30);
 const VERIFIED: Duration = Duration::from_secs(180);
 
 /// Of every writer here.
-const WRITES_PER_SECOND: u64 = 40;
+pub const WRITES_PER_SECOND: u64 = 40;
 
 /// Two seconds of writes. An engine that answers before its replicas have an item may lose the last moments with its
 /// master. Where a replica without data is made to lead, all is lost: more than this, since no fault comes sooner.
@@ -95,6 +95,14 @@ impl Writer {
     /// # Errors
     /// The ledger cannot be read.
     pub fn acknowledged(&self) -> Result<Vec<u64>> {
+        Ok(self.writes()?.into_iter().map(|write| write.at).collect())
+    }
+
+    /// The same with who took each, and when it was sent.
+    ///
+    /// # Errors
+    /// The ledger cannot be read.
+    pub fn writes(&self) -> Result<Vec<Acknowledged>> {
         Ok(acknowledged(&exec(&self.host, &["cat", &self.ledger])?))
     }
 
@@ -195,15 +203,30 @@ pub fn verified(host: &Host, config: &str) -> Result<Value> {
     serde_json::from_str(&out.stdout).with_context(|| format!("verify said {}", out.stdout))
 }
 
-/// When the rows of a ledger were acknowledged, as far as that is known.
-fn acknowledged(ledger: &str) -> Vec<u64> {
-    let (mut sent, mut times) = (0, Vec::new());
+/// A write that was acknowledged. Times are milliseconds since 1970.
+#[derive(Debug, Clone)]
+pub struct Acknowledged {
+    /// The member, where it said who it is; else the address that was written to.
+    pub by: String,
+    /// When it was sent.
+    pub sent: u64,
+    /// When the answer was read.
+    pub at: u64,
+}
+
+/// The rows of a ledger of which it is known when they were acknowledged.
+fn acknowledged(ledger: &str) -> Vec<Acknowledged> {
+    let (mut sent, mut by, mut writes) = (0, String::new(), Vec::new());
     for line in ledger.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
-        sent = line["sent"]["at"].as_u64().unwrap_or(sent);
+        if let Some(at) = line["sent"]["at"].as_u64() {
+            let taker = ["member", "endpoint"].iter().find_map(|key| line["sent"][key].as_str());
+            (sent, by) = (at, taker.unwrap_or_default().to_owned());
+        }
         let answer = line["answer"]["at"].as_u64().filter(|_| line["answer"]["unknown"].is_null());
-        times.extend(answer.filter(|at| at.saturating_sub(sent) < READ_LATE_MS));
+        let answer = answer.filter(|at| at.saturating_sub(sent) < READ_LATE_MS);
+        writes.extend(answer.map(|at| Acknowledged { by: by.clone(), sent, at }));
     }
-    times
+    writes
 }
 
 /// A running reader.
@@ -309,7 +332,8 @@ mod tests {
         };
         let before = row(10, 14, None) + &row(20, 31_000, None);
         let after = row(31_010, 31_500, Some("closed")) + &row(31_510, 31_514, None);
-        assert_eq!(acknowledged(&(before + &after + "{\"answ")), [14, 31_514]);
+        let writes = acknowledged(&(before + &after + "{\"answ"));
+        assert_eq!(writes.iter().map(|write| write.at).collect::<Vec<_>>(), [14, 31_514]);
     }
 
     #[test]

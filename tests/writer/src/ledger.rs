@@ -13,7 +13,7 @@ use crate::engine::{Item, Outcome};
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line {
-    Sent { seq: u64, key: String, value: String, endpoint: String, at: u64 },
+    Sent { seq: u64, key: String, value: String, endpoint: String, member: Option<String>, at: u64 },
     Answer { seq: u64, at: u64, unknown: Option<String> },
 }
 
@@ -59,7 +59,7 @@ fn parse(text: &str) -> io::Result<(Entries, usize)> {
     for (number, line) in text.split_inclusive('\n').enumerate() {
         let Some(whole) = line.strip_suffix('\n') else { break };
         match serde_json::from_str(whole) {
-            Ok(Line::Sent { seq, key, value, endpoint, at }) => {
+            Ok(Line::Sent { seq, key, value, endpoint, at, .. }) => {
                 entries.insert(seq, Entry { key, value, endpoint, sent_at: at, answer: None });
             }
             Ok(Line::Answer { seq, at, unknown }) => {
@@ -95,10 +95,11 @@ impl Ledger {
         Ok((Self { file }, entries.keys().next_back().copied().unwrap_or(0)))
     }
 
-    /// Notes an item that is about to be sent.
-    pub fn sent(&mut self, item: &Item, endpoint: &str, at: u64) -> io::Result<()> {
+    /// Notes an item that is about to be sent, and to which member behind that endpoint if that is known.
+    pub fn sent(&mut self, item: &Item, endpoint: &str, member: Option<&str>, at: u64) -> io::Result<()> {
         let Item { seq, key, value } = item.clone();
-        self.append(&Line::Sent { seq, key, value, endpoint: endpoint.to_owned(), at })
+        let (endpoint, member) = (endpoint.to_owned(), member.map(str::to_owned));
+        self.append(&Line::Sent { seq, key, value, endpoint, member, at })
     }
 
     /// Notes an answer; on disk when this returns.
@@ -133,7 +134,7 @@ mod tests {
         let (mut ledger, last) = Ledger::open(&path).unwrap();
         assert_eq!(last, 0);
         for seq in 1..=3 {
-            ledger.sent(&item(seq), "a:1", 10 * seq).unwrap();
+            ledger.sent(&item(seq), "a:1", Some("m"), 10 * seq).unwrap();
         }
         ledger.answered(1, &Outcome::Acked, 12).unwrap();
         ledger.answered(2, &Outcome::Unknown("closed".to_owned()), 25).unwrap();
@@ -148,7 +149,7 @@ mod tests {
         assert_eq!(entries[&3].answer, None);
         let (mut ledger, last) = Ledger::open(&path).unwrap();
         assert_eq!(last, 3);
-        ledger.sent(&item(4), "b:1", 50).unwrap();
+        ledger.sent(&item(4), "b:1", None, 50).unwrap();
         assert_eq!(read(&path).unwrap().len(), 4);
     }
 

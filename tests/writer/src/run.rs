@@ -98,7 +98,7 @@ impl Writer<'_> {
             self.seq += 1;
             let item = item(&self.config.run, self.seq);
             self.ledger
-                .sent(&item, self.servers[server].label(), self.status.now_ms())
+                .sent(&item, self.servers[server].label(), session.member(), self.status.now_ms())
                 .context("the ledger")?;
             let outcome = session.write(&self.config.run, &item).await;
             let at = self.status.now_ms();

@@ -15,6 +15,7 @@ use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
 use crate::specs;
+use crate::witnesses::Witnesses;
 use crate::writer::{Writer, connections_of, judge_losses};
 
 /// Longest time until the service is as its spec says.
@@ -57,6 +58,8 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[("max_gap_ms", 8_000.0)],
         act: kill_host,
     },
+    super::one_writer::MARIADB_PARTITION,
+    super::one_writer::MARIADB_PAUSED,
     Scenario {
         name: "mariadb-switchover",
         what: "the writing moves by command",
@@ -231,6 +234,17 @@ pub fn writing(platform: &Platform, name: &str) -> Result<(Writer, MemberView, H
     Ok((writer, leader, at))
 }
 
+/// The members of what the service brings along in front of it.
+pub fn proxies(platform: &Platform) -> Result<Vec<MemberView>> {
+    let is_ours = |service: &ServiceView| service.owner.as_ref() == Some(&platform.settings.mariadb);
+    Ok(platform.status()?.services.into_iter().filter(is_ours).flat_map(|proxy| proxy.members).collect())
+}
+
+/// A client for each proxy. At its own address every member would take writes: nobody is given those.
+pub fn witnesses(platform: &Platform, lost: Option<&Host>) -> Result<Witnesses> {
+    Witnesses::start(platform, ("mariadb", platform.settings.mariadb.as_str()), &proxies(platform)?, lost)
+}
+
 /// Stops the writer and judges what it saw: nothing acknowledged is lost, and no gap was longer.
 pub fn judged(writer: Writer, acked_min: u64, gap_max_ms: u64) -> Result<Value> {
     sleep(Duration::from_secs(3));
@@ -272,6 +286,7 @@ fn kill_member(platform: &Platform) -> Result<Value> {
 
 fn kill_writer(platform: &Platform) -> Result<Value> {
     let (writer, leader, _) = writing(platform, "kill-writer")?;
+    let witnesses = witnesses(platform, None)?;
     kill(platform, std::slice::from_ref(&leader))?;
     let begin = Instant::now();
     let name = platform.settings.mariadb.as_str();
@@ -284,6 +299,7 @@ fn kill_writer(platform: &Platform) -> Result<Value> {
     let whole = begin.elapsed().as_secs_f64();
     let mut samples = judged(writer, 100, 12_000)?;
     samples["healthy_after_s"] = json!(whole);
+    samples["writers"] = witnesses.judge(0)?;
     samples["moved"] = json!([leader.slot.to_string(), after.slot.to_string()]);
     history(platform, &service)?;
     Ok(samples)
@@ -291,6 +307,7 @@ fn kill_writer(platform: &Platform) -> Result<Value> {
 
 fn kill_host(platform: &Platform) -> Result<Value> {
     let (writer, leader, host) = writing(platform, "kill-host")?;
+    let witnesses = witnesses(platform, Some(&host))?;
     host.kill()?;
     let name = platform.settings.mariadb.as_str();
     wait("another writer", WHOLE, || {
@@ -305,18 +322,22 @@ fn kill_host(platform: &Platform) -> Result<Value> {
     let whole = begin.elapsed().as_secs_f64();
     let mut samples = judged(writer, 100, 15_000)?;
     samples["healthy_after_return_s"] = json!(whole);
+    samples["writers"] = witnesses.judge(0)?;
     history(platform, &service)?;
     Ok(samples)
 }
 
 fn switchover(platform: &Platform) -> Result<Value> {
     let (writer, before, _) = writing(platform, "switchover")?;
+    let witnesses = witnesses(platform, None)?;
     let service = platform.settings.mariadb.as_str();
     platform.cli.run(&["--yes", "service", "switchover", service])?;
     let (after, _) = wait("a new writer", Duration::from_secs(30), || platform.leader(service))?;
     ensure!(before.slot != after.slot, "clients still write to {}", before.slot);
     healthy(platform)?;
-    judged(writer, 100, 3_000)
+    let mut samples = judged(writer, 100, 3_000)?;
+    samples["writers"] = witnesses.judge(0)?;
+    Ok(samples)
 }
 
 fn rolling_update(platform: &Platform) -> Result<Value> {

@@ -48,6 +48,7 @@ mod net_check;
 pub mod network;
 mod network_faults;
 mod on_word;
+mod one_writer;
 pub mod partial_faults;
 pub mod postgres;
 mod postgres_lost;

@@ -16,6 +16,7 @@ use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
 use crate::specs;
+use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses};
 
 /// Longest time until the service is as its spec says.
@@ -64,6 +65,8 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[("rto_ms", 8_500.0)],
         act: kill_host,
     },
+    super::one_writer::REDIS_PARTITION,
+    super::one_writer::REDIS_PAUSED,
     Scenario {
         name: "redis-secret-rotate",
         what: "all passwords change under load: both are good until every member takes the new one",
@@ -226,6 +229,12 @@ pub fn writer(platform: &Platform, run: &str) -> Result<Writer> {
     Ok(writer)
 }
 
+/// A client for each member of the first shard, which has the hash slot of a client that knows no clusters.
+pub fn witnesses(platform: &Platform, lost: Option<&Host>) -> Result<Witnesses> {
+    let first: Vec<MemberView> = members(platform)?.into_iter().filter(|member| shard(member) == 1).collect();
+    Witnesses::start(platform, ("redis", name(platform)), &first, lost)
+}
+
 fn samples(summary: &Value) -> Value {
     json!({ "acked": summary["acked"], "acked_lost": summary["acked_lost_count"], "gaps": summary["gaps"],
             "max_gap_ms": summary["max_gap_ms"], "rto_ms": summary["max_gap_ms"] })
@@ -262,9 +271,11 @@ fn create(platform: &Platform) -> Result<Value> {
 fn kill_master(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "kill")?;
     let (before, host) = master(platform)?;
+    let witnesses = witnesses(platform, None)?;
     host.docker(&["kill", &container(&host, &before)?], DOCKER)?;
     sleep(Duration::from_secs(12));
-    let samples = finish(platform, writer, 200, 20_000)?;
+    let mut samples = finish(platform, writer, 200, 20_000)?;
+    samples["writers"] = witnesses.judge(0)?;
     let (after, _) = master(platform)?;
     ensure!(before.slot == after.slot, "{} leads instead of {}: {samples}", after.slot, before.slot);
     judge_placement(&members(platform)?)?;
@@ -323,8 +334,11 @@ fn kill_host(platform: &Platform) -> Result<Value> {
     let testbed = platform.testbed.config().bin_dir.join("testbed");
     let cut = format!("{} kill {{host}}", testbed.display());
     let power = format!("{} start {{host}}", testbed.display());
+    let witnesses = witnesses(platform, Some(&master(platform)?.1))?;
     let report = drill(platform, "redis-host", &body, &["--fault-command", &cut, "--undo-command", &power])?;
-    samples_of(platform, &report)
+    let mut samples = samples_of(platform, &report)?;
+    samples["writers"] = witnesses.judge(0)?;
+    Ok(samples)
 }
 
 fn switchover(platform: &Platform) -> Result<Value> {

@@ -14,6 +14,7 @@ use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
 use crate::run::Scenario;
 use crate::specs;
+use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses, judge_losses_within};
 
 /// Longest time until the service is as its spec says.
@@ -235,12 +236,13 @@ fn kill_held(platform: &Platform) -> Result<Value> {
         name(platform)
     );
     let path = platform.write_spec("one-held.yaml", &yaml)?.to_string_lossy().into_owned();
+    let witnesses = Witnesses::start(platform, ("redis", &name(platform)), &members(platform)?, None)?;
     let report: Value = platform.cli.json(&["--yes", "drill", "run", &path])?;
     let (after, _) = master(platform)?;
     ensure!(before.slot != after.slot, "{} still leads", before.slot);
     let lost = report["lost"].as_u64().context("no losses in the report")?;
     Ok(json!({ "rto_ms": report["rto_ms"], "acked": report["writer"]["acked"], "acked_lost": lost,
-               "gaps": report["writer"]["gaps"] }))
+               "gaps": report["writer"]["gaps"], "writers": witnesses.judge(0)? }))
 }
 
 fn switchover(platform: &Platform) -> Result<Value> {

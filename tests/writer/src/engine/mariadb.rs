@@ -23,6 +23,7 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS muster_drill \
     (run VARCHAR(160), seq BIGINT, id VARCHAR(200) NOT NULL, hash VARCHAR(200) NOT NULL, \
     at TIMESTAMP(3) NOT NULL DEFAULT CURRENT_TIMESTAMP(3), PRIMARY KEY (run, seq)) ENGINE=InnoDB";
 const INSERT: &str = "INSERT INTO muster_drill (run, seq, id, hash) VALUES (?, ?, ?, ?)";
+const MEMBER: &str = "SELECT @@hostname";
 const SELECT: &str = "SELECT seq, hash FROM muster_drill WHERE run = ?";
 
 /// The servers of all connection strings.
@@ -88,7 +89,9 @@ impl Engine for Server {
         let ready = async {
             let mut connection = Conn::new(self.options.clone()).await.map_err(|error| told(&error))?;
             connection.query_drop(TABLE).await.map_err(|error| told(&error))?;
-            Ok(Box::new(MariadbSession { connection }) as Box<dyn Session>)
+            // A router may have nobody for this question, and somebody for the writes.
+            let member = connection.query_first(MEMBER).await.ok().flatten();
+            Ok(Box::new(MariadbSession { connection, member }) as Box<dyn Session>)
         };
         match timeout(READY_TIMEOUT, ready).await {
             Ok(result) => result,
@@ -100,10 +103,15 @@ impl Engine for Server {
 /// An open connection.
 struct MariadbSession {
     connection: Conn,
+    member: Option<String>,
 }
 
 #[async_trait(?Send)]
 impl Session for MariadbSession {
+    fn member(&self) -> Option<&str> {
+        self.member.as_deref()
+    }
+
     async fn write(&mut self, run: &str, item: &Item) -> Outcome {
         let insert = self.connection.exec_drop(INSERT, (run, item.seq, &item.key, &item.value));
         match timeout(INSERT_TIMEOUT, insert).await {

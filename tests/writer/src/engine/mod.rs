@@ -45,6 +45,11 @@ pub trait Engine {
 /// An open connection.
 #[async_trait(?Send)]
 pub trait Session {
+    /// What the member that answers calls itself, where a proxy hides which one it is and the engine says it.
+    fn member(&self) -> Option<&str> {
+        None
+    }
+
     /// Writes one item on its own, within two seconds. After [`Outcome::Unknown`] the connection is of no use.
     async fn write(&mut self, run: &str, item: &Item) -> Outcome;
 

@@ -1,0 +1,140 @@
+//! Who takes writes, as clients see it: one writer at each way into a Galera cluster or a Redis master's group, which cannot go on
+//! at another one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::MemberView;
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::writer::{Acknowledged, WRITES_PER_SECOND, Writer, connections_of};
+
+/// No role comes back to a member sooner: who took a write between two of another's that are so close took it beside that one.
+const BESIDE_MS: u64 = 2_000;
+const FIRST_PORT: u16 = 9_361;
+
+/// Running writers.
+pub struct Witnesses {
+    writers: Vec<Writer>,
+}
+
+impl Witnesses {
+    /// One for each of `ways`, at its address and on its host. That of a host that is going to be `lost` is on another one.
+    ///
+    /// # Errors
+    /// They do not start, or none of them writes.
+    pub fn start(
+        platform: &Platform,
+        (engine, service): (&str, &str),
+        ways: &[MemberView],
+        lost: Option<&Host>,
+    ) -> Result<Self> {
+        let stays = |way: &&MemberView| lost.is_none_or(|lost| lost.name() != way.host.as_str());
+        let other = ways.iter().find(stays).context("no way in on another host")?;
+        let urls = connections_of(platform, service, "write")?;
+        let mut writers = Vec::new();
+        for (way, port) in ways.iter().zip(FIRST_PORT..) {
+            let host = platform.testbed.host(if stays(&way) { way } else { other }.host.as_str())?;
+            let url = only_at(&urls[0], way.addresses.values().next().context("no address")?)?;
+            writers.push(Writer::of(engine, host, &format!("witness-{port}"), &[url], port)?);
+        }
+        let witnesses = Self { writers };
+        wait("writes of a witness", Duration::from_secs(30), || {
+            let count = witnesses.writes()?.len() as u64;
+            ensure!(count >= WRITES_PER_SECOND, "{count} were acknowledged");
+            Ok(())
+        })?;
+        Ok(witnesses)
+    }
+
+    /// What was acknowledged so far, in the order in which it was sent.
+    ///
+    /// # Errors
+    /// A ledger cannot be read.
+    pub fn writes(&self) -> Result<Vec<Acknowledged>> {
+        let each: Result<Vec<_>> = self.writers.iter().map(Writer::writes).collect();
+        let mut all = each?.concat();
+        all.sort_by_key(|write| write.sent);
+        Ok(all)
+    }
+
+    /// Ends them. How many writes each member took, and how many were taken beside another member.
+    ///
+    /// # Errors
+    /// More than `beside_max` were.
+    pub fn judge(mut self, beside_max: u64) -> Result<Value> {
+        self.writers.iter_mut().try_for_each(Writer::end)?;
+        let writes = self.writes()?;
+        let mut took: BTreeMap<&str, u64> = BTreeMap::new();
+        writes.iter().for_each(|write| *took.entry(&write.by).or_default() += 1);
+        let both = beside(&writes);
+        ensure!(
+            both.len() as u64 <= beside_max,
+            "{} writes were taken beside another member, at most {beside_max} may be; the first: {:?}",
+            both.len(),
+            both[0]
+        );
+        Ok(json!({ "took": took, "beside_another": both.len() }))
+    }
+}
+
+/// Writes that were sent after one that another member had acknowledged, and acknowledged before that member's next one was sent.
+/// An answer that is read late makes none: it is not known to lie between them.
+fn beside(writes: &[Acknowledged]) -> Vec<&Acknowledged> {
+    let is_between = |write: &&Acknowledged| {
+        let others = || writes.iter().filter(|other| other.by != write.by);
+        let mut before = others().filter(|one| one.at < write.sent && write.sent - one.at <= BESIDE_MS);
+        before.any(|one| {
+            others().any(|next| next.by == one.by && next.sent > write.at && next.sent - one.at <= BESIDE_MS)
+        })
+    };
+    writes.iter().filter(is_between).collect()
+}
+
+/// The connection string for one address alone, with the first one's port, as a client has it that knows no clusters.
+fn only_at(url: &str, address: &str) -> Result<String> {
+    let (login, rest) = url.rsplit_once('@').context("a connection string without login")?;
+    let (servers, path) = rest.split_once('/').context("a connection string without database")?;
+    let first = servers.split(',').next().and_then(|server| server.rsplit_once(':'));
+    let (_, port) = first.context("a connection string without port")?;
+    let database = path.split('?').next().unwrap_or_default();
+    Ok(format!("{login}@{address}:{port}/{database}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sent_of_those_beside(writes: &[(&str, u64, u64)]) -> Vec<u64> {
+        let write = |&(by, sent, at): &(&str, u64, u64)| Acknowledged { by: by.to_owned(), sent, at };
+        beside(&writes.iter().map(write).collect::<Vec<_>>()).iter().map(|write| write.sent).collect()
+    }
+
+    #[test]
+    fn two_members_that_take_turns_are_beside_each_other() {
+        let turns = [("a", 0, 2), ("b", 10, 12), ("a", 25, 27), ("b", 35, 37)];
+        assert_eq!(sent_of_those_beside(&turns), [10, 25]);
+        let woken = [("a", 0, 2), ("b", 30_000, 30_002), ("a", 30_010, 30_011), ("b", 30_025, 30_027)];
+        assert_eq!(sent_of_those_beside(&woken), [30_010]);
+    }
+
+    #[test]
+    fn a_role_that_moves_makes_no_second_writer() {
+        let quickly = [("a", 0, 2), ("b", 3, 4), ("b", 28, 29)];
+        let answer_read_late = [("a", 0, 2), ("a", 25, 40), ("b", 30, 32), ("b", 55, 57)];
+        let and_back = [("a", 0, 2), ("b", 10, 12), ("b", 5_000, 5_002), ("a", 5_010, 5_012)];
+        for writes in [&quickly[..], &answer_read_late, &and_back] {
+            assert_eq!(sent_of_those_beside(writes), [0; 0], "{writes:?}");
+        }
+    }
+
+    #[test]
+    fn a_witness_knows_one_address() {
+        let url = only_at("redis://u:p@10.0.0.1:6379,10.0.0.2:6379/0?cluster=true", "10.0.0.3");
+        assert_eq!(url.unwrap(), "redis://u:p@10.0.0.3:6379/0");
+    }
+}
