@@ -139,6 +139,30 @@ def heir(**said):
 assert heir(free=GIB) == "two" and not heir(free=GIB, leaving=True) and not heir(free=200 << 20) and not heir()
 
 
+def followed(*answers, after=0):
+    """Whether a proxy still sends writes, so many seconds after these answers (its address, yes) to /write."""
+    followers = member.Followers()
+    for address, yes in answers:
+        followers.told(address, yes, 100)
+    return followers.any(100 + after)
+
+
+YES, NO = ("a", True), ("a", False)
+assert followed(YES) and followed(YES, NO) and followed(YES, NO, YES, NO) and followed(YES, ("b", True), NO, NO)
+assert not followed(NO) and not followed(YES, NO, NO) and not followed(YES, NO, NO, NO) and not followed(YES, after=member.SILENT)
+
+
+def awaits(said, present=("one", "two"), after=0):
+    """Whether a member that got the writing so many seconds ago waits for the one before, which says this."""
+    one = object.__new__(member.Member)
+    one.name, one.peer = "one", lambda name: said
+    return not one.awaits("two", present, 100) and one.awaits("one", present, 100 + after)
+
+
+assert awaits({"writer": True}) and awaits({"followed": True}, after=60) and awaits(None)
+assert not awaits({"followed": False}) and not awaits(None, after=member.SILENT) and not awaits({"writer": True}, present=["one"])
+
+
 def first_start():
     """Of a member whose first start made its data and ended before the server had a history."""
     one = object.__new__(member.Member)
