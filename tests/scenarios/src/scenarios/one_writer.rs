@@ -37,7 +37,7 @@ pub const MARIADB_PAUSED: Scenario = Scenario {
 
 pub const REDIS_PARTITION: Scenario = Scenario {
     name: "redis-partition",
-    what: "a master's host is cut off with a client: it takes writes for `node_timeout`, and no longer beside the new master",
+    what: "a master's host is cut off with a client: it takes writes for one and a half `node_timeout` at most",
     runs: 5,
     in_ci: false,
     medians: &[],
@@ -46,7 +46,7 @@ pub const REDIS_PARTITION: Scenario = Scenario {
 
 pub const REDIS_PAUSED: Scenario = Scenario {
     name: "redis-host-paused",
-    what: "a master's host stands still with a client, and wakes up: it takes writes beside the new master for `node_timeout` at most",
+    what: "a master's host stands still with a client, and wakes up: it takes writes beside the new master for no longer than if it were cut off",
     runs: 5,
     in_ci: false,
     medians: &[],
@@ -55,10 +55,10 @@ pub const REDIS_PAUSED: Scenario = Scenario {
 
 /// By then an engine goes on without a host, on a busy machine, too.
 const LATEST: Duration = Duration::from_secs(60);
-/// Redis' default here, and a second for a master to look at its clock on a busy machine.
-const NODE_TIMEOUT_MS: u64 = 5_000 + 1_000;
+/// What `plan` says of the default `node_timeout`, and half a second for a master to look at its clock on a busy machine.
+const REDIS_ALONE_MS: u64 = 7_500 + 500;
 /// What two masters of one hash slot may acknowledge beside each other, to one witness each.
-const REDIS_BESIDE: u64 = 2 * WRITES_PER_SECOND * NODE_TIMEOUT_MS / 1_000;
+const REDIS_BESIDE: u64 = 2 * WRITES_PER_SECOND * REDIS_ALONE_MS / 1_000;
 
 #[derive(Clone, Copy)]
 enum Away {
@@ -145,7 +145,7 @@ fn shard(platform: &Platform, away: Away) -> Result<Value> {
     let writer = redis::writer(platform, "away")?;
     let (_, host) = redis::master(platform)?;
     let witnesses = redis::witnesses(platform, None)?;
-    let shown = away.show(platform, (&host, &writer), witnesses, (NODE_TIMEOUT_MS, REDIS_BESIDE))?;
+    let shown = away.show(platform, (&host, &writer), witnesses, (REDIS_ALONE_MS, REDIS_BESIDE))?;
     redis::judge_placement(&redis::members(platform)?)?;
     with_losses(shown, writer, LAST_WRITES)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, Task, TaskKind};
+use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
 use super::cluster::{self, Node, master_of, masters_by_host, nodes};
@@ -430,7 +431,8 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
             stop(host, format!("{voters} of {} masters are left, too few to elect another", settings.shards));
         }
     }
-    let timeout = muster_model::spec::Span(settings.node_timeout);
+    // Its timeout runs from its first unanswered question, and it asks each of the others only every half of one.
+    let timeout = Millis(settings.node_timeout.0 * 3 / 2);
     result.may_lose = format!(
         "acknowledged writes when a master is lost: those that its replicas had not received yet (usually the last \
          milliseconds), and those that a master took while it was cut off from the others (up to {timeout})"

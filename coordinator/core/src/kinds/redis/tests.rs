@@ -491,6 +491,13 @@ fn an_update_takes_replicas_first_and_moves_each_master_before() {
     });
 }
 
+/// On hosts one that was cut off took writes for 7 s, where 5 s were promised.
+#[test]
+fn a_master_that_is_cut_off_is_said_to_take_writes_for_one_and_a_half_timeouts() {
+    let said = judge(whole(), quietly, |facts| Redis.survivability(facts).may_lose);
+    assert!(said.ends_with("(up to 7.5s)"), "{said}");
+}
+
 #[test]
 fn what_a_host_takes_along_is_computed_from_the_placement() {
     let losses = |members: Vec<MemberFacts>| {
