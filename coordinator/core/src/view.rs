@@ -13,7 +13,7 @@ use muster_model::view::{
 use crate::detail::details;
 use crate::facts::{brake, child_peers, kind_of, layout_of, needed_secrets, peers_of, service_facts};
 use crate::kinds::Endpoint;
-use crate::reconcile::{may_start, rests, surplus_waits};
+use crate::reconcile::{held_updates, may_start, rests, surplus_waits};
 use crate::scheduler::choose;
 use crate::state::{DrillReport, Host, Member, Operation, Phase, State};
 use crate::survive::promises;
@@ -292,6 +292,9 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
             notices.push(format!("operation {id} ({}) waits for you: {}", op.kind.name(), needs.reason));
         }
     }
+    notices.extend(held_updates(state).map(|name| {
+        format!("the update of {name} was stopped, not all members are as the spec says: `muster service update {name}` goes on")
+    }));
     for host in state.hosts.values() {
         let lines = host.conditions.iter().map(|c| format!("host {}: {}: {}", host.name, c.code, c.text));
         notices.extend(lines);

@@ -18,7 +18,7 @@ const RESTARTED: Millis = Millis::seconds(10);
 
 /// At most one command per service.
 pub fn mend(state: &State, now: Timestamp) -> Vec<Command> {
-    let free = |service: &Service| service.removing.is_none() && service.held != Some(service.revision);
+    let free = |service: &Service| service.removing.is_none() && !service.is_held();
     let outdated = |name: &Name| state.members.of(name).any(|(_, row)| waits(row));
     let services = state.services.iter().filter(|(name, service)| free(service) && outdated(name));
     services

@@ -41,6 +41,7 @@ pub use operate::woken;
 pub use procedure::step_of;
 pub use replace::refusal as replace_refusal;
 pub use retire::surplus_waits;
+pub use rollout::held_updates;
 pub use start::may_start;
 #[cfg(test)]
 pub use step::Turn;

@@ -26,8 +26,17 @@ pub fn rollout(state: &State) -> Vec<Command> {
 pub fn next_in_family<'a>(state: &'a State, root: &'a Name) -> Option<&'a Name> {
     let mut family: Vec<_> = state.family(root).filter(|(name, row)| has_new(state, name, row)).collect();
     family.sort_by_key(|(name, row)| (turn_of(row), *name));
-    let (name, row) = family.into_iter().find(|(name, row)| !is_held(row) || *name == root)?;
-    (!is_held(row)).then_some(name)
+    let (name, row) = family.into_iter().find(|(name, row)| !row.is_held() || *name == root)?;
+    (!row.is_held()).then_some(name)
+}
+
+/// Services with something new that only an operator's word brings about.
+pub fn held_updates(state: &State) -> impl Iterator<Item = &Name> {
+    state
+        .services
+        .iter()
+        .filter(|(name, row)| row.is_held() && has_new(state, name, row))
+        .map(|(name, _)| name)
 }
 
 /// Its place in the order in which a family is updated.
@@ -41,8 +50,4 @@ pub fn turn_of(service: &Service) -> u8 {
 
 fn has_new(state: &State, name: &Name, service: &Service) -> bool {
     service.removing.is_none() && state.members_of(name).values().any(|(_, member)| member.pending.is_some())
-}
-
-fn is_held(service: &Service) -> bool {
-    service.held == Some(service.revision)
 }

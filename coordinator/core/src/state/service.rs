@@ -73,6 +73,12 @@ pub fn restarted_key(slot: u32) -> String {
 }
 
 impl Service {
+    /// Whether an operator stopped the update to its present revision.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.held == Some(self.revision)
+    }
+
     /// The spec of a revision, present or kept.
     #[must_use]
     pub fn spec_at(&self, revision: Revision) -> Option<&Arc<ServiceSpec>> {

@@ -412,6 +412,27 @@ fn what_comes_after_an_update_that_was_stopped_does_not_begin() {
     assert_eq!(found(&world, "rollout").len(), 1, "the owner has nothing left to wait for");
 }
 
+#[test]
+fn the_status_tells_of_an_update_that_was_stopped_while_it_has_something_left() {
+    let mut world = World::with_postgres();
+    let told = |state: &State| {
+        let view = crate::view::platform(state, &crate::view::Local::default()).unwrap();
+        view.notices.iter().filter(|line| line.contains("`muster service update pg-main` goes on")).count()
+    };
+    let stop = |state: &mut State, stopped: bool| {
+        let row = state.services.get_mut(&name("pg-main")).unwrap();
+        row.held = stopped.then_some(row.revision);
+    };
+    stop(&mut world.state, true);
+    assert_eq!(told(&world.state), 0);
+    for row in world.state.members.values_mut() {
+        row.pending = row.rendering.clone();
+    }
+    assert_eq!(told(&world.state), 1);
+    stop(&mut world.state, false);
+    assert_eq!(told(&world.state), 0);
+}
+
 /// Members that wait for something new and have not served for a minute: of a service, of a part of it with
 /// two members, and of one with a single member, which is told.
 fn waiting() -> (World, MemberId) {
