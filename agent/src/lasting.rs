@@ -2,13 +2,12 @@
 
 use std::path::PathBuf;
 
+use muster_model::plan::{Task, TaskKind};
 use muster_model::time::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Longest time that a fault may last, whatever it was asked for and whatever a clock says afterwards.
 pub const LASTS_MAX: Millis = Millis(600_000);
-/// The answer to the task goes out before the agent falls silent.
-const SILENT_AFTER: Millis = Millis(1_000);
 
 /// A fault under way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,24 +34,36 @@ pub enum What {
 }
 
 impl Lasting {
-    /// The agent says nothing.
+    /// The agent says nothing. Not before its answer has arrived, however long the kills take: until then the fault is among the
+    /// `tasks` of its plan.
     #[must_use]
-    pub fn silences(&self, now: Timestamp) -> bool {
-        self.what == What::Dark && now >= self.since.after(SILENT_AFTER) && now < self.until
+    pub fn silences(&self, now: Timestamp, tasks: &[Task]) -> bool {
+        let asked = tasks.iter().any(|task| matches!(task.what, TaskKind::KillHost { .. }));
+        self.what == What::Dark && !asked && (self.since..self.until).contains(&now)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use muster_model::ids::{MemberId, TaskId};
+
     use super::*;
 
+    const DARK: Lasting = Lasting { since: Timestamp(5_000), until: Timestamp(35_000), what: What::Dark };
+
     #[test]
-    fn a_dark_host_is_silent_from_a_second_after_its_beginning_to_its_end() {
-        let fault = Lasting { since: Timestamp(5_000), until: Timestamp(35_000), what: What::Dark };
-        assert!(!fault.silences(Timestamp(5_999)));
-        assert!(fault.silences(Timestamp(6_000)) && fault.silences(Timestamp(34_999)));
-        assert!(!fault.silences(Timestamp(35_000)));
-        let frozen = Lasting { what: What::Frozen { switch: PathBuf::new() }, ..fault };
-        assert!(!frozen.silences(Timestamp(10_000)));
+    fn a_dark_host_is_silent_from_its_beginning_to_its_end() {
+        let silent = [4_999, 5_000, 34_999, 35_000].map(|now| DARK.silences(Timestamp(now), &[]));
+        assert_eq!(silent, [false, true, true, false]);
+        let frozen = Lasting { what: What::Frozen { switch: PathBuf::new() }, ..DARK };
+        assert!(!frozen.silences(Timestamp(10_000), &[]));
+    }
+
+    /// On a busy host the kills took more than the second that was given to them, and the drill waited for its answer in vain.
+    #[test]
+    fn it_speaks_until_its_answer_has_arrived() {
+        let task = |what| Task { id: TaskId(1), member: MemberId(1), guard: None, what, timeout_ms: 30_000 };
+        assert!(!DARK.silences(Timestamp(20_000), &[task(TaskKind::KillHost { for_ms: 30_000 })]));
+        assert!(DARK.silences(Timestamp(20_000), &[task(TaskKind::Kill { hold_ms: 0 })]));
     }
 }

@@ -273,13 +273,15 @@ impl Shared {
 
     /// Waits until a drill makes this agent silent, or until it may speak.
     pub async fn until_silent(&self, silent: bool) {
-        loop {
-            let now = self.clock.now();
-            if self.state().host.ledger.faults.iter().any(|fault| fault.silences(now)) == silent {
-                return;
-            }
+        while self.is_silenced() != silent {
             tokio::time::sleep(SILENCE_LOOK).await;
         }
+    }
+
+    fn is_silenced(&self) -> bool {
+        let (now, state) = (self.clock.now(), self.state());
+        let tasks = state.host.plan().map_or(&[][..], |plan| &plan.tasks);
+        state.host.ledger.faults.iter().any(|fault| fault.silences(now, tasks))
     }
 
     /// Says whether this machine is turned away; only news wakes anybody.
