@@ -1,5 +1,7 @@
 //! Which faults are made on emulated hosts, which promises each puts to the test, and whether the tally has enough runs of it.
 
+use serde_json::Value;
+
 use crate::summary::number;
 use crate::tally::Run;
 
@@ -77,7 +79,7 @@ impl Fault {
     fn row(&self, runs: &[Run]) -> (String, bool) {
         let made: Vec<&Run> = runs.iter().filter(|run| self.items.contains(&run.item.as_str())).collect();
         let right: Vec<&Run> = made.iter().copied().filter(|run| run.result == "ok").collect();
-        let sum = |keys: &[&str]| right.iter().filter_map(|run| number(&run.samples, keys)).sum::<u64>();
+        let sum = |keys: &[&str]| right.iter().map(|run| of_all_writers(&run.samples, keys)).sum::<u64>();
         let promises: Vec<String> = self.promises.iter().map(u8::to_string).collect();
         let compared = right.iter().filter(|run| run.counts()).count();
         let enough = compared >= self.needs();
@@ -93,6 +95,12 @@ impl Fault {
         ];
         (format!("| {} |", cells.join(" | ")), enough)
     }
+}
+
+/// A count of the one writer of a run, or of its writers to each service together.
+fn of_all_writers(samples: &Value, keys: &[&str]) -> u64 {
+    let each = samples["writes"].as_object().into_iter().flat_map(|services| services.values());
+    number(samples, keys).unwrap_or_else(|| each.filter_map(|one| number(one, keys)).sum())
 }
 
 /// Prints the matrix in Markdown. True = every fault has its runs.
@@ -137,6 +145,13 @@ mod tests {
         runs.push(run("a", "ok"));
         assert!(light.row(&runs).1);
         assert!(!fault("f", &[9, 3], &["a", "b"]).row(&runs).1);
+    }
+
+    #[test]
+    fn writers_to_several_services_are_added_up() {
+        let several = json!({ "writes": { "a": { "acked": 5 }, "b": { "acked": 7 } } });
+        assert_eq!(of_all_writers(&several, &["acked"]), 12);
+        assert_eq!(of_all_writers(&json!({ "writes": { "acked": 5 } }), &["acked"]), 5);
     }
 
     #[test]
