@@ -101,8 +101,7 @@ fn only_at(url: &str, address: &str) -> Result<String> {
     let (servers, path) = rest.split_once('/').context("a connection string without database")?;
     let first = servers.split(',').next().and_then(|server| server.rsplit_once(':'));
     let (_, port) = first.context("a connection string without port")?;
-    let database = path.split('?').next().unwrap_or_default();
-    Ok(format!("{login}@{address}:{port}/{database}"))
+    Ok(format!("{login}@{address}:{port}/{}", path.replace("cluster=true", "cluster=false")))
 }
 
 #[cfg(test)]
@@ -135,6 +134,6 @@ mod tests {
     #[test]
     fn a_witness_knows_one_address() {
         let url = only_at("redis://u:p@10.0.0.1:6379,10.0.0.2:6379/0?cluster=true", "10.0.0.3");
-        assert_eq!(url.unwrap(), "redis://u:p@10.0.0.3:6379/0");
+        assert_eq!(url.unwrap(), "redis://u:p@10.0.0.3:6379/0?cluster=false");
     }
 }
