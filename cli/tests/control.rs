@@ -379,6 +379,18 @@ async fn a_context_of_another_ca_is_told_so_and_not_sent_to_look_for_a_majority(
 }
 
 #[tokio::test]
+async fn a_rotation_that_ends_between_hello_and_answer_leaves_no_former_ca_in_the_context() {
+    for words in [&["ca"][..], &["ca", "show"]] {
+        let world = World::new(1, 1).await;
+        world.rotating();
+        let (exit, _, err) = world.run(words).await;
+        assert_eq!(exit, Exit::Ok, "{err}");
+        let trusted = muster_runtime::context::Context::load(&world.context).unwrap().ca_pem;
+        assert_eq!(trusted.matches("BEGIN CERTIFICATE").count(), 1, "{words:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_host_that_takes_nothing_new_does_not_after_its_reboot_either() {
     let world = World::new(1, 1).await;
     // All is well for a while; it rests; it is back.

@@ -8,6 +8,7 @@ use muster_model::spec::Span;
 use muster_model::time::Timestamp;
 use muster_model::view::{CaView, CaWait};
 use muster_proto::control::{CaRequest, RotateCaRequest};
+use muster_runtime::certificate::CaFacts;
 
 use crate::age::{age, utc};
 use crate::app::App;
@@ -43,9 +44,17 @@ async fn print(app: &App) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
+/// The CAs, which the context has then, too. It learns them by the hello of a connection: if a rotation began or ended since, there
+/// is another one.
 async fn fetch(client: &Client, patience: Duration) -> Result<CaView> {
-    let view = client.call(patience, async |mut control| control.ca(CaRequest {}).await).await?;
-    decode(&view)
+    let ask = async || client.call(patience, async |mut control| control.ca(CaRequest {}).await).await;
+    let view: CaView = decode(&ask().await?)?;
+    let own = CaFacts::all(&client.context().ca_pem)?;
+    if own.iter().map(|ca| ca.digest.to_string()).eq(view.cas.iter().map(|ca| ca.digest.clone())) {
+        return Ok(view);
+    }
+    client.hang_up();
+    decode(&ask().await?)
 }
 
 async fn show(app: &App) -> Result<Exit> {
@@ -108,8 +117,6 @@ async fn watch(app: &App, client: &Client, within: Span) -> Result<Exit> {
         client.hang_up();
         let view = fetch(client, WATCHING).await?;
         if view.begun.is_none() {
-            client.hang_up();
-            fetch(client, WATCHING).await?;
             return done(app, &view, began.elapsed());
         }
         if began.elapsed() >= Duration::from_millis(within.0.0) {

@@ -9,8 +9,12 @@ use clap::Parser;
 use muster_cli::args::Cli;
 use muster_cli::console::{Console, Format};
 use muster_cli::exit::Exit;
+use muster_model::ca::mark;
 use muster_model::ids::Name;
-use muster_model::view::{CoordinatorDetail, EventView, GroupView, OperationView, PlanView, PlatformView};
+use muster_model::time::Timestamp;
+use muster_model::view::{
+    CaLine, CaView, CoordinatorDetail, EventView, GroupView, OperationView, PlanView, PlatformView,
+};
 use muster_proto::control::control_server::{Control, ControlServer};
 use muster_proto::control::*;
 use muster_proto::identity::identity_server::{Identity, IdentityServer};
@@ -63,6 +67,8 @@ pub struct Script {
     pub cut_off: Option<String>,
     /// Why no operation is started.
     pub refusal: Option<Status>,
+    /// What a hello says of the CAs. A rotation is done by the time that they are asked for.
+    pub ca_mark: String,
 }
 
 pub type Shared = Arc<Mutex<Script>>;
@@ -138,6 +144,14 @@ impl World {
         let long_ago = SystemClock::shared().now_ms() - 3 * LEAF_LIFE.as_millis() as u64;
         let issued = self.ca.issue(&csr, &who(Role::Admin, "ann"), LEAF_LIFE, long_ago);
         context.certificate_pem = issued.unwrap().pem;
+        context.store(&self.context).unwrap();
+    }
+
+    /// The context has followed a rotation that is about to end: it trusts the CA before, too.
+    pub fn rotating(&self) {
+        let mut context = Context::load(&self.context).unwrap();
+        context.ca_pem += Ca::create(&name("shop"), SystemClock::shared().now_ms()).unwrap().pem();
+        self.script().ca_mark = mark(&context.ca_pem);
         context.store(&self.context).unwrap();
     }
 
@@ -269,7 +283,11 @@ impl Fake {
 impl Identity for Fake {
     async fn hello(&self, request: Request<HelloRequest>) -> Answer<HelloReply> {
         assert!(request.into_inner().program.starts_with("muster "));
-        Ok(Response::new(HelloReply { protocol: 1, ..HelloReply::default() }))
+        Ok(Response::new(HelloReply {
+            protocol: 1,
+            ca: self.script().ca_mark.clone(),
+            ..HelloReply::default()
+        }))
     }
 
     async fn join(&self, _: Request<JoinRequest>) -> Answer<JoinReply> {
@@ -474,7 +492,10 @@ impl Control for Fake {
     }
 
     async fn ca(&self, _: Request<CaRequest>) -> Answer<View> {
-        Err(Status::unimplemented("no test asks for it"))
+        self.script().ca_mark = mark(self.ca.pem());
+        let (digest, long_ago) = (self.ca.digest().to_string(), Timestamp(0));
+        let cas = vec![CaLine { digest, signs: true, made: long_ago, expires: long_ago }];
+        Ok(Response::new(view(&CaView { cas, begun: None, rotated: None, waits: Vec::new() })))
     }
 
     async fn rotate_ca(&self, _: Request<RotateCaRequest>) -> Answer<Changed> {
