@@ -237,3 +237,15 @@ fn a_rest_that_was_decided_on_an_older_state_is_refused() {
     let open = world.propose(What::RestHost { host: host_id(2), seen }).unwrap_err();
     assert!(open.to_string().contains("not being prepared"), "{open}");
 }
+
+#[test]
+fn the_leader_of_nats_is_not_waited_for() {
+    let mut world = World::new(3);
+    world.apply_spec(&spec(serde_json::json!({ "bus": { "kind": "nats" } })));
+    world.run_until("it serves", |state| state.members.len() == 3 && all_ready(state));
+    world.run_for(Millis::seconds(60));
+    let first = world.state.members_of(&name("bus"))[&1].0;
+    world.state.members.get_mut(first).unwrap().observed.as_mut().unwrap().role = Some("leader".to_owned());
+    let host = host_id(number_of(&world, "bus", 1));
+    assert_eq!(maintenance_waits(&world.state, &host, false, world.now), [""; 0]);
+}

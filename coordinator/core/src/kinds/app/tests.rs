@@ -171,3 +171,19 @@ fn the_value_of_a_variable_has_at_most_32_kib() {
     assert_eq!(problems(&with(32 << 10), &[]), []);
     refused(&with((32 << 10) + 1), "env.TEXT");
 }
+
+#[test]
+fn commands_names_of_variables_and_images_have_their_limits() {
+    let with = |key: &str, value| json!({ "kind": "app", "image": "a:1", key: value }).to_string();
+    let command = |count: usize| with("command", json!(vec!["true"; count]));
+    let variable = |length: usize| with("env", json!({ "A".repeat(length): "x" }));
+    for good in [command(256), variable(128)] {
+        assert_eq!(problems(&good, &[]), []);
+    }
+    refused(&command(257), "command");
+    refused(&variable(0), "env.");
+    refused(&variable(129), &format!("env.{}", "A".repeat(80)));
+    for image in ["/app", "tëë/app"] {
+        refused(&with("image", json!(image)), "image");
+    }
+}

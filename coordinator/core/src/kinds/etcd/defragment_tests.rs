@@ -186,9 +186,9 @@ fn nothing_is_touched_while_a_member_is_missing_or_behind() {
         members[1].seen.as_mut().unwrap().caught_up = false;
         members[1].seen_since = Timestamp(since);
     };
-    let (due, step) = judge(&|members| behind(members, three.now - 2_000));
+    let (due, step) = judge(&|members| behind(members, three.now - 59_999));
     assert!(due.is_none() && matches!(step, ProcedureStep::Wait(_)), "it was blocked a moment ago: {step:?}");
-    let (_, step) = judge(&|members| behind(members, three.now - 100_000));
+    let (_, step) = judge(&|members| behind(members, three.now - 60_000));
     assert!(matches!(step, ProcedureStep::Failed(_)), "the operation holds nobody up: {step:?}");
 }
 

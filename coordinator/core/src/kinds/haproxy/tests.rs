@@ -12,6 +12,16 @@ fn members_are_rendered_as_the_golden_files_say() {
     compare("haproxy/ha-1", &scene.render(0));
 }
 
+/// A Galera writer that hands over waits until each proxy has let go of it, and knows that by counting its own refusals.
+#[test]
+fn a_member_of_galera_counts_as_many_refusals_as_a_proxy_takes() {
+    let number_after = |text: &str, words: &str| -> u32 {
+        text.split_once(words).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    let member = include_str!("../../../../../deploy/images/mariadb/muster-mariadb");
+    assert_eq!(number_after(member, "\nREFUSALS ="), number_after(include_str!("haproxy.cfg"), " fall "));
+}
+
 #[test]
 fn a_replaced_database_only_reloads_it() {
     let mut scene = child_of_postgres(r#"{"kind":"postgres"}"#, "proxy");

@@ -216,6 +216,17 @@ fn a_volume_of_another_cluster_is_left_out_on_an_operators_word_only() {
 }
 
 #[test]
+fn a_volume_without_a_history_is_of_no_other_cluster() {
+    let (service, spec) = (name("orders"), spec(HA));
+    let records = BTreeMap::from([(HISTORY.to_owned(), UUID.to_owned())]);
+    let mut facts = ServiceFacts { records: &records, ..cluster(&service, &spec, ["", "", ""]) };
+    facts.members.iter_mut().for_each(stand(false));
+    let mut answers: Vec<_> = (1..=3).map(|slot| (format!("read {slot}"), told(UUID, slot))).collect();
+    answers[2].1 = told("00000000-0000-0000-0000-000000000000", -1);
+    assert_eq!(begin_of(&Mariadb.proceed(&facts, &cold_start(), &answers)).0, "mark 2");
+}
+
+#[test]
 fn a_member_that_ends_again_and_again_keeps_the_others_down_no_longer() {
     let (service, spec) = (name("orders"), spec(HA));
     let mut facts = cluster(&service, &spec, ["", "", ""]);

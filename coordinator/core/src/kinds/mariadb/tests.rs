@@ -15,7 +15,7 @@ use crate::kinds::golden::{
     refused, running, spec,
 };
 use crate::kinds::tls::Tls;
-use crate::kinds::{Kind, ServiceFacts, UpdateStep};
+use crate::kinds::{Kind, MemberFacts, ServiceFacts, UpdateStep};
 
 pub(super) const HA: &str = r#"{"kind":"mariadb"}"#;
 const WRITTEN: &str = r#"{"kind":"mariadb","members":5,"image":"registry.example/db:11","gcache":"1GiB",
@@ -242,8 +242,12 @@ fn health_has_five_words() {
     assert_eq!(word(["", "", ""]), HealthWord::Down);
     let mut dark = cluster(&service, &spec, ["leader", "replica", "replica"]);
     dark.members[1].seen = None;
+    assert_eq!(Mariadb.health(&dark).word, HealthWord::Critical, "a majority is seen");
     dark.members[2].seen = None;
     assert_eq!(Mariadb.health(&dark).word, HealthWord::Unknown);
+    let mut five = ServiceFacts { slots: 5, ..cluster(&service, &spec, ["leader", "replica", "replica"]) };
+    five.members.push(MemberFacts { seen: five.members[2].seen.clone(), ..member(4, "replica", true) });
+    assert_eq!(Mariadb.health(&five).word, HealthWord::Degraded, "four of five bear another loss");
     let mut two = cluster(&service, &spec, ["leader", "replica", "replica"]);
     two.members[2].seen.as_mut().unwrap().system_id = Some("another".to_owned());
     let health = Mariadb.health(&two);
@@ -284,6 +288,8 @@ fn nothing_is_stopped_while_a_copy_is_under_way_or_somebody_is_missing() {
     let mut view = cluster(&service, &spec, ["leader", "replica", "replica"]);
     view.members[2].seen.as_mut().unwrap().detail = "sees 2 of 3 members".to_owned();
     assert!(Mariadb.may_stop(&view, MemberId(2)).is_err());
+    view.members[1] = member(2, "", false);
+    assert_eq!(Mariadb.may_stop(&view, MemberId(2)), Ok(()), "it is the one that is not seen");
 }
 
 #[test]
@@ -558,4 +564,17 @@ fn whoever_runs_on_until_the_new_member_serves_has_a_vote() {
     assert_eq!(Mariadb.health(&all).word, HealthWord::Critical);
     all.outgoing = vec![member(3, "replica", true)];
     assert_eq!(Mariadb.health(&all).word, HealthWord::Degraded);
+}
+
+#[test]
+fn variables_are_limited_in_number_and_in_the_length_of_their_names() {
+    let with = |names: Vec<String>| {
+        let parameters: serde_json::Map<_, _> = names.into_iter().map(|name| (name, json!(1))).collect();
+        json!({"kind": "mariadb", "parameters": parameters}).to_string()
+    };
+    let many = |count: usize| with((0..count).map(|at| format!("p{at}")).collect());
+    let long = |length: usize| with(vec!["p".repeat(length)]);
+    assert_eq!([problems(&many(200), &[]), problems(&long(63), &[])], [[], []]);
+    refused(&many(201), "parameters");
+    refused(&long(64), &format!("parameters.{}", "p".repeat(64)));
 }

@@ -56,7 +56,8 @@ fn a_server_that_does_not_answer_is_updated_before_one_that_only_waits_for_it() 
         member.seen.as_mut().unwrap().role = None;
     }
     for waits in &mut members[..2] {
-        waits.seen.as_mut().unwrap().facts.insert("waits".to_owned(), "yes".to_owned());
+        let not_whole = [("health", false, json!({"status": "unavailable"}))];
+        waits.seen = Some(Nats.interpret(&spec, &running("bus", waits.slot, waits.member.0, &not_whole)));
     }
     assert_eq!(Nats.next_update(&facts(&bus, &spec, members)), UpdateStep::Recreate(MemberId(3)));
 }
@@ -241,4 +242,15 @@ fn servers_only_come_and_only_to_several() {
 #[test]
 fn it_is_scaled_by_its_members() {
     assert_eq!(Nats.scaled(&spec(NATS), 5), Ok(("members", json!(5))));
+}
+
+#[test]
+fn two_of_three_are_a_cluster_which_then_needs_both() {
+    let (bus, spec) = (name("bus"), spec(NATS));
+    let with = |serve: [bool; 3]| {
+        facts(&bus, &spec, (1..).zip(serve).map(|(slot, serves)| member(slot, "follower", serves)).collect())
+    };
+    assert!(Nats.is_formed(&with([true, true, false])) && !Nats.is_formed(&with([true, false, false])));
+    let needed = |serve| Nats.survivability(&with(serve)).stops_writes.len();
+    assert_eq!((needed([true; 3]), needed([true, true, false])), (0, 2));
 }

@@ -179,6 +179,7 @@ fn only_a_replica_that_streams_is_ready() {
     assert!(idle.detail.contains("does not stream"), "{}", idle.detail);
     let behind = seen(replica("running", json!("streaming"), false), 100 << 20);
     assert_eq!((behind.ready, behind.caught_up), (true, false));
+    assert_eq!([good.detail.as_str(), &behind.detail], ["timeline 2", "far behind, timeline 2"]);
     assert_eq!(
         good.detail,
         seen(replica("running", json!("streaming"), true), 4_000).detail,
@@ -602,4 +603,22 @@ fn of_two_members_one_is_stopped_while_the_other_one_leads() {
     let holds = |leader: &str| guard.accept.holds(&answer(json!({ "leader": leader })));
     assert!(holds("orders-2-5"), "there is no third one to stream");
     assert!(!holds("orders-1-4"));
+}
+
+#[test]
+fn the_role_does_not_move_to_a_standby_that_is_far_behind() {
+    let (parts, mut members) = (parts(), trio());
+    members[1].seen.as_mut().unwrap().caught_up = false;
+    let why = Postgres.switchover(&service(&parts, members), None).unwrap_err().0;
+    assert!(why.contains("streams without lag"), "{why}");
+}
+
+#[test]
+fn names_of_the_service_and_of_parameters_have_their_longest() {
+    let fits = |length| Postgres.validate(&name(&"x".repeat(length)), &spec(HA), &platform(&[])).is_empty();
+    assert!(fits(40) && !fits(41));
+    let parameter = |length: usize| format!("my.{}", "p".repeat(length - 3));
+    let with = |length| json!({"kind": "postgres", "parameters": {parameter(length): 1}}).to_string();
+    assert_eq!(problems(&with(63), &[]), []);
+    refused(&with(64), &format!("parameters.{}", parameter(64)));
 }

@@ -34,6 +34,8 @@ fn the_engine_says_which_way_a_parameter_goes() {
     assert_eq!(asks(json!({"max_connections": change("93", "100"), "jit": change("on", "off")})), RAISED);
     let both = json!({"max_connections": change("107", "100"), "max_worker_processes": change("8", "16")});
     assert_eq!(asks(both), RAISED);
+    let one = json!({"max_connections": change("107", "100"), "max_worker_processes": change("8", "8")});
+    assert_eq!(asks(one), LOWERED);
 }
 
 fn asking(answers: [&str; 3]) -> Vec<MemberFacts> {

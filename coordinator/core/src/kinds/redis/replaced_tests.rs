@@ -197,3 +197,36 @@ fn a_new_shard_gets_hash_slots_only_once_its_replicas_follow() {
     members[7].seen = None;
     assert_eq!(moves(&members), "");
 }
+
+#[test]
+fn a_replica_that_is_lost_before_there_is_a_cluster_does_not_wait_for_its_master() {
+    let mut members = whole();
+    members[0].seen.as_mut().unwrap().ready = false;
+    lose(&mut members[1]);
+    let may = |formed| {
+        judge(members.clone(), quietly, |facts| {
+            Redis.may_replace(&ServiceFacts { formed, ..facts.clone() }, MemberId(12)).is_ok()
+        })
+    };
+    assert!(may(false) && !may(true));
+}
+
+#[test]
+fn a_replica_that_does_not_serve_may_be_stopped_and_no_other() {
+    let mut members = whole();
+    members[1].seen.as_mut().unwrap().ready = false;
+    let may = |id| judge(members.clone(), quietly, |facts| Redis.may_stop(facts, MemberId(id)).is_ok());
+    assert!(may(12) && !may(22));
+}
+
+#[test]
+fn a_cluster_has_failed_when_most_members_say_so() {
+    let word = |count: usize| {
+        let mut members = whole();
+        for member in &mut members[..count] {
+            member.seen.as_mut().unwrap().facts.insert("state".to_owned(), "fail".to_owned());
+        }
+        judge(members, quietly, |facts| Redis.health(facts).word)
+    };
+    assert!(word(3) != HealthWord::Down && word(4) == HealthWord::Down);
+}

@@ -101,6 +101,10 @@ fn no_drive_is_given_up_before_the_others_are_complete() {
     assert!(may(None, 2).is_err(), "never healed");
     assert_eq!(may(Some(60_000), 2), Ok(()));
     assert_eq!(may(Some(10_000), 1), Ok(()), "what it lacks itself is no reason to keep it");
+    let mut members = back_at(50_000);
+    members[2].seen = None;
+    let silent = judge(members, Some(10_000), 80_000, |facts| S3.may_replace(facts, facts.members[2].member));
+    assert_eq!(silent, Ok(()), "it completes nothing, and is only shut out next");
 }
 
 #[test]

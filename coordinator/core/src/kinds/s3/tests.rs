@@ -609,3 +609,18 @@ fn a_host_that_is_lost_while_all_are_stopped_for_a_new_login_keeps_nobody_down()
     let step = rotate::proceed(&S3, &facts, &procedure, &[]);
     assert_eq!(step, ProcedureStep::Promote(vec!["files/root".to_owned()]));
 }
+
+#[test]
+fn all_drives_of_the_hosts_that_are_left_count() {
+    let (service, spec) = (name("files"), spec(RICH));
+    let four = (1..=4).map(|slot| member(slot, "", true)).collect();
+    let losses = S3.survivability(&facts(&service, &spec, four));
+    assert!(losses.stops_writes.is_empty() && losses.stops_reads.is_empty(), "{losses:?}");
+}
+
+#[test]
+fn a_server_needs_half_a_gibibyte() {
+    let with = |memory: &str| json!({"kind": "s3", "resources": {"memory": memory}}).to_string();
+    assert_eq!(problems(&with("512MiB"), &[]), []);
+    refused(&with("511MiB"), "resources.memory");
+}

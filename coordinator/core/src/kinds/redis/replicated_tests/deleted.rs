@@ -105,3 +105,21 @@ fn who_leads_already_leads_first_where_state_knows_of_nobody() {
     let facts = ServiceFacts { slots: 3, formed: false, ..facts(&service, &spec, members) };
     assert_eq!(step(&facts, &[]), recorded("1 3"));
 }
+
+#[test]
+fn an_emptied_master_is_asked_for_its_keys_before_an_operator_is_asked_about_a_silent_replica() {
+    judge(vec![node(1, 0, ""), node(2, 0, "4 1"), dark(node(3, 1, "4 1"))], "4 1", |facts| {
+        let (_, words) = task(&step(facts, &[]));
+        assert!(words.contains(&"INFO keyspace".to_owned()), "{words:?}");
+    });
+}
+
+#[test]
+fn the_first_master_does_not_lead_before_it_has_said_that_it_has_no_term() {
+    let mut members = [1, 2, 3].map(|slot| node(slot, 0, "")).to_vec();
+    members[0].seen.as_mut().unwrap().facts.remove("term");
+    judge(members, "1 1", |facts| {
+        let step = step(&ServiceFacts { formed: false, ..facts.clone() }, &[]);
+        assert!(matches!(step, ProcedureStep::Wait(_)), "{step:?}");
+    });
+}
