@@ -1,5 +1,5 @@
-//! Who takes writes, as clients see it: one writer at each way into a Galera cluster or a Redis master's group, which cannot go on
-//! at another one.
+//! Who takes writes, as clients see it: one writer at each way into a service (a member of PostgreSQL or Redis, a proxy of
+//! Galera), which cannot go on at another one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +11,13 @@ use serde_json::{Value, json};
 
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::writer::{Acknowledged, WRITES_PER_SECOND, Writer, connections_of};
+use crate::writer::{Acknowledged, WRITES_PER_SECOND, Writer, connections_of, judge_losses};
 
 /// No role comes back to a member sooner: who took a write between two of another's that are so close took it beside that one.
 const BESIDE_MS: u64 = 2_000;
 const FIRST_PORT: u16 = 9_361;
+/// Where a member of PostgreSQL itself listens: connection strings name its proxies.
+const POSTGRES_PORT: u16 = 5_432;
 
 /// Running writers.
 pub struct Witnesses {
@@ -51,6 +53,20 @@ impl Witnesses {
         Ok(witnesses)
     }
 
+    /// One for each member of the platform's PostgreSQL.
+    ///
+    /// # Errors
+    /// They do not start, or none of them writes.
+    pub fn of_postgres(platform: &Platform, lost: Option<&Host>) -> Result<Self> {
+        let service = platform.settings.service.as_str();
+        Self::start(platform, ("postgres", service), &platform.service(service)?.members, lost)
+    }
+
+    /// Takes out that of the last way, for who judges it alone.
+    pub fn pop(&mut self) -> Option<Writer> {
+        self.writers.pop()
+    }
+
     /// What was acknowledged so far, in the order in which it was sent.
     ///
     /// # Errors
@@ -67,19 +83,42 @@ impl Witnesses {
     /// # Errors
     /// More than `beside_max` were.
     pub fn judge(mut self, beside_max: u64) -> Result<Value> {
-        self.writers.iter_mut().try_for_each(Writer::end)?;
-        let writes = self.writes()?;
+        let (writes, beside) = self.end(beside_max)?;
         let mut took: BTreeMap<&str, u64> = BTreeMap::new();
         writes.iter().for_each(|write| *took.entry(&write.by).or_default() += 1);
+        Ok(json!({ "took": took, "beside_another": beside }))
+    }
+
+    /// Ends them, where no write may be taken beside another member and none may be lost. What was acknowledged.
+    ///
+    /// # Errors
+    /// One was, or fewer than `acked_min` were acknowledged.
+    pub fn judge_lossless(mut self, acked_min: usize) -> Result<Vec<Acknowledged>> {
+        let (writes, _) = self.end(0)?;
+        self.writers.into_iter().try_for_each(|writer| judge_losses(&writer.finish()?, 0))?;
+        ensure!(writes.len() >= acked_min, "only {} rows acknowledged, {acked_min} needed", writes.len());
+        Ok(writes)
+    }
+
+    fn end(&mut self, beside_max: u64) -> Result<(Vec<Acknowledged>, usize)> {
+        self.writers.iter_mut().try_for_each(Writer::end)?;
+        let writes = self.writes()?;
         let both = beside(&writes);
+        let count = both.len();
         ensure!(
-            both.len() as u64 <= beside_max,
-            "{} writes were taken beside another member, at most {beside_max} may be; the first: {:?}",
-            both.len(),
+            count as u64 <= beside_max,
+            "{count} writes were taken beside another member, at most {beside_max} may be; the first: {:?}",
             both[0]
         );
-        Ok(json!({ "took": took, "beside_another": both.len() }))
+        Ok((writes, count))
     }
+}
+
+/// Longest time in which no member acknowledged a write, in milliseconds.
+pub fn longest_pause(writes: &[Acknowledged]) -> u64 {
+    let mut times: Vec<u64> = writes.iter().map(|write| write.at).collect();
+    times.sort_unstable();
+    times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
 /// Writes that were sent after one that another member had acknowledged, and acknowledged before that member's next one was sent.
@@ -95,10 +134,14 @@ fn beside(writes: &[Acknowledged]) -> Vec<&Acknowledged> {
     writes.iter().filter(is_between).collect()
 }
 
-/// The connection string for one address alone, with the first one's port, as a client has it that knows no clusters.
+/// The connection string for one address alone, as a client has it that knows no clusters.
 fn only_at(url: &str, address: &str) -> Result<String> {
     let (login, rest) = url.rsplit_once('@').context("a connection string without login")?;
     let (servers, path) = rest.split_once('/').context("a connection string without database")?;
+    if login.starts_with("postgres") {
+        let database = path.split('?').next().unwrap_or_default();
+        return Ok(format!("{login}@{address}:{POSTGRES_PORT}/{database}?connect_timeout=2"));
+    }
     let first = servers.split(',').next().and_then(|server| server.rsplit_once(':'));
     let (_, port) = first.context("a connection string without port")?;
     Ok(format!("{login}@{address}:{port}/{}", path.replace("cluster=true", "cluster=false")))
@@ -135,5 +178,7 @@ mod tests {
     fn a_witness_knows_one_address() {
         let url = only_at("redis://u:p@10.0.0.1:6379,10.0.0.2:6379/0?cluster=true", "10.0.0.3");
         assert_eq!(url.unwrap(), "redis://u:p@10.0.0.3:6379/0?cluster=false");
+        let url = only_at("postgresql://u:p@10.0.0.1:5000,10.0.0.2:5000/d?sslmode=verify-full", "10.0.0.3");
+        assert_eq!(url.unwrap(), "postgresql://u:p@10.0.0.3:5432/d?connect_timeout=2");
     }
 }

@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use super::certificates::restarted;
 use super::control_plane::{all_starts, three};
 use super::coordinators::all_vote;
-use super::faults::{judge_each, write_to_each};
-use super::partial_faults::{called_down, longest_pause, wait_well};
+use super::partial_faults::{called_down, wait_well};
 use crate::clock::now_ms;
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
+use crate::witnesses::{Witnesses, longest_pause};
 
 pub const BAD_LINKS: Scenario = Scenario {
     name: "bad-links",
@@ -43,14 +43,14 @@ fn bad_links(platform: &Platform) -> Result<Value> {
     let (name, hosts) = (platform.settings.service.as_str(), platform.hosts()?);
     let (leader, _) = platform.leader(name)?;
     let (before, begin) = (all_starts(&hosts)?, now_ms());
-    let writers = write_to_each(platform, &platform.service(name)?)?;
+    let witnesses = Witnesses::of_postgres(platform, None)?;
     // By the usual timings a heartbeat is given up before its answer comes: changes may be refused, and no more may come of that.
     let (usual, first) = spell(platform)?;
     let (wide, second) = with_wide_timings(platform, || spell(platform))?;
     wait_well(platform)?;
-    let (acked, times) = judge_each(writers)?;
+    let writes = witnesses.judge_lossless(2 * ROWS_MIN)?;
     let meanwhile =
-        [first, second].map(|spell| times.iter().flatten().filter(|at| spell.contains(at)).count());
+        [first, second].map(|spell| writes.iter().filter(|write| spell.contains(&write.at)).count());
     ensure!(
         meanwhile.iter().all(|rows| *rows >= ROWS_MIN),
         "only {meanwhile:?} rows acknowledged over bad links"
@@ -63,7 +63,7 @@ fn bad_links(platform: &Platform) -> Result<Value> {
     let after = all_starts(&hosts)?;
     ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
     Ok(json!({
-        "usual": usual, WIDE: wide, "acked": acked, "acked_meanwhile": meanwhile, "max_gap_ms": longest_pause(&times),
+        "usual": usual, WIDE: wide, "acked": writes.len(), "acked_meanwhile": meanwhile, "max_gap_ms": longest_pause(&writes),
     }))
 }
 

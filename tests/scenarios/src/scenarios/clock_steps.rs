@@ -13,13 +13,13 @@ use super::ca::said;
 use super::certificates::ENVIRONMENT;
 use super::control_plane::{UNIT, faketime, three, writer};
 use super::coordinators::all_vote;
-use super::faults::{judge_each, write_to_each};
 use super::identity::{join, token};
-use super::partial_faults::{called_down, databases, longest_pause, wait_well};
+use super::partial_faults::{called_down, databases, wait_well};
 use crate::cli::Cli;
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
+use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::judge_losses;
 
 pub const STEPS: Scenario = Scenario {
@@ -90,19 +90,18 @@ fn restart(platform: &Platform, primary: &Host, change: fn(&Program, &Host) -> R
 
 /// All is judged before anything is started again: nobody restarts a program after its clock was put right.
 fn under_writes(platform: &Platform, primary: &Host) -> Result<Value> {
-    let writers = write_to_each(platform, &platform.service(platform.settings.service.as_str())?)?;
+    let witnesses = Witnesses::of_postgres(platform, None)?;
     let (leader, begin) = (platform.leading_coordinator()?, now_ms());
     let coordinator = stepped(platform, &COORDINATOR, &leader)?;
     let agent = stepped(platform, &AGENT, primary)?;
     wait_well(platform)?;
     all_vote(platform, 3)?;
     let ahead_s = as_before(platform, primary)?;
-    let (acked, times) = judge_each(writers)?;
-    ensure!(acked > 200, "only {acked} rows acknowledged");
+    let writes = witnesses.judge_lossless(200)?;
     Ok(json!({
         "changes_taken": { "coordinator": coordinator, "agent": agent }, "same_host": leader.name() == primary.name(),
-        "called_down": called_down(platform, begin)?, "platform_ahead_s": ahead_s, "acked": acked,
-        "max_gap_ms": longest_pause(&times),
+        "called_down": called_down(platform, begin)?, "platform_ahead_s": ahead_s, "acked": writes.len(),
+        "max_gap_ms": longest_pause(&writes),
     }))
 }
 

@@ -10,11 +10,12 @@ use muster_model::view::{MemberView, PlatformView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::faults::{judge_each, starts, write_to_each};
-use super::partial_faults::{longest_pause, wait_well};
+use super::faults::starts;
+use super::partial_faults::wait_well;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
+use crate::witnesses::{Witnesses, longest_pause};
 
 pub const CLONED: Scenario = Scenario {
     name: "agent-cloned",
@@ -45,8 +46,9 @@ fn cloned(platform: &Platform, clone: &Host) -> Result<Value> {
     let run = run_of(&platform.status()?, &host)?;
     copy(&host, clone)?;
     service.members.push(MemberView { host: Name::new(clone.name())?, ..leader.clone() });
-    let mut writers = write_to_each(platform, &service)?;
-    let second = writers.pop().context("no writer")?;
+    let mut witnesses =
+        Witnesses::start(platform, ("postgres", service.name.as_str()), &service.members, None)?;
+    let second = witnesses.pop().context("no writer")?;
     let begin = Instant::now();
     ["muster-mesh", "muster-agent"].into_iter().try_for_each(|unit| clone.unit_start(unit))?;
     let said = wait("the clone is named", SOON, || named(&platform.status()?, &host, clone, &run))?;
@@ -72,11 +74,10 @@ fn cloned(platform: &Platform, clone: &Host) -> Result<Value> {
     let forgotten = gone.elapsed().as_secs_f64();
     wait_well(platform)?;
     let (now, _) = platform.leader(service.name.as_str())?;
-    let (acked, times) = judge_each(writers)?;
-    ensure!(acked > 100, "only {acked} rows acknowledged");
+    let writes = witnesses.judge_lossless(100)?;
     Ok(json!({
         "said": said, "told_after_s": told, "containers_of_clone": containers, "forgotten_after_s": forgotten,
-        "moved": now.slot != leader.slot, "acked": acked, "max_gap_ms": longest_pause(&times),
+        "moved": now.slot != leader.slot, "acked": writes.len(), "max_gap_ms": longest_pause(&writes),
     }))
 }
 

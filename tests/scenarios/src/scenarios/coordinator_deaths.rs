@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 
 use super::control_plane::{UNIT, all_starts, three};
 use super::coordinators::all_vote;
-use super::faults::{judge_each, write_to_each};
-use super::partial_faults::{longest_pause, wait_well};
+use super::partial_faults::wait_well;
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::run::Scenario;
+use crate::witnesses::{Witnesses, longest_pause};
 
 pub const KILLED: Scenario = Scenario {
     name: "coordinators-killed",
@@ -244,12 +244,10 @@ fn each_once(answers: &[Option<u64>], there: &[u64]) -> Result<()> {
 
 fn host_paused(platform: &Platform) -> Result<Value> {
     wait_well(platform)?;
-    let service = platform.service(platform.settings.service.as_str())?;
-    let writers = write_to_each(platform, &service)?;
+    let witnesses = Witnesses::of_postgres(platform, None)?;
     let pauses = PAUSES.iter().map(|span| pause(platform, *span)).collect::<Result<Vec<Value>>>()?;
-    let (acked, times) = judge_each(writers)?;
-    ensure!(acked > 500, "only {acked} rows acknowledged");
-    Ok(json!({ "pauses": pauses, "acked": acked, "max_gap_ms": longest_pause(&times) }))
+    let writes = witnesses.judge_lossless(500)?;
+    Ok(json!({ "pauses": pauses, "acked": writes.len(), "max_gap_ms": longest_pause(&writes) }))
 }
 
 /// Everything on the leader's host stands still, and nobody reaches it; what became of the leading role.

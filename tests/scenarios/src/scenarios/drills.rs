@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::faults::{judge_each, write_without};
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::run::Scenario;
+use crate::witnesses::Witnesses;
 
 /// Longest time until a service is whole again after a drill.
 const WHOLE: Duration = Duration::from_secs(120);
@@ -100,9 +100,9 @@ pub fn kill_primary_held(platform: &Platform) -> Result<Value> {
 /// writes through the proxies, which would hide a second primary: each member is written to at its own address, too.
 pub fn kill_host(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
-    let members = platform.wait_healthy(service, WHOLE)?;
+    platform.wait_healthy(service, WHOLE)?;
     let (_, lost) = platform.leader(service)?;
-    let writers = write_without(platform, &members, Some(&lost))?;
+    let witnesses = Witnesses::of_postgres(platform, Some(&lost))?;
     let body = "fault: kill-host\nwrites_per_second: 40\nwarmup: 8s\nobserve: 120s\nthresholds: { rto: 60s, lost: 0 }\n";
     let file = file(platform, "kill-host", body)?;
     let testbed = platform.testbed.config().bin_dir.join("testbed");
@@ -117,8 +117,7 @@ pub fn kill_host(platform: &Platform) -> Result<Value> {
     platform.wait_healthy(service, WHOLE)?;
     // The undo command has booted the host when the drill's command returns: this is the time after that.
     samples["streams_again_s"] = json!(begin.elapsed().as_secs_f64());
-    let (acked, _) = judge_each(writers)?;
-    samples["acked_at_members"] = json!(acked);
+    samples["acked_at_members"] = json!(witnesses.judge_lossless(300)?.len());
     Ok(samples)
 }
 

@@ -5,16 +5,17 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use muster_model::view::{MemberView, ServiceView};
+use muster_model::view::MemberView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::control_plane::all_starts;
 use super::network::container;
-use super::partial_faults::{called_down, longest_pause, wait_well};
+use super::partial_faults::{called_down, wait_well};
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
+use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::{Writer, connections, judge_losses};
 
 pub const LOSS_LIGHT: Scenario = Scenario {
@@ -64,7 +65,7 @@ pub fn headless(platform: &Platform) -> Result<Value> {
     let (killed_host, cycled_host) =
         (platform.testbed.host(killed.host.as_str())?, platform.testbed.host(cycled.host.as_str())?);
     let untouched = starts(&leader_host)?;
-    let writers = write_without(platform, &service, Some(&cycled_host))?;
+    let witnesses = Witnesses::of_postgres(platform, Some(&cycled_host))?;
     let back = without_coordinators(platform, (&killed_host, killed), (&cycled_host, cycled));
     platform.start_coordinators()?;
     let back = back?;
@@ -75,10 +76,9 @@ pub fn headless(platform: &Platform) -> Result<Value> {
         "untouched containers were restarted on {}",
         leader_host.name()
     );
-    let (acked, times) = judge_each(writers)?;
-    ensure!(acked > 500, "only {acked} rows acknowledged");
+    let writes = witnesses.judge_lossless(500)?;
     Ok(json!({
-        "all_back_after_s": back, "untouched": untouched.len(), "acked": acked, "max_gap_ms": longest_pause(&times),
+        "all_back_after_s": back, "untouched": untouched.len(), "acked": writes.len(), "max_gap_ms": longest_pause(&writes),
     }))
 }
 
@@ -160,9 +160,9 @@ pub(super) const MISSED: Duration = Duration::from_secs(15);
 /// The primary's host is cut off for a minute, with one writer per member at its own address, on the member's host.
 pub fn partition(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
-    let service = platform.wait_healthy(name, WHOLE)?;
+    platform.wait_healthy(name, WHOLE)?;
     let (leader, cut) = platform.leader(name)?;
-    let writers = write_to_each(platform, &service)?;
+    let witnesses = Witnesses::of_postgres(platform, None)?;
     let coordinator = platform.leading_coordinator()?;
     let begin = Instant::now();
     platform.testbed.isolate(&cut)?;
@@ -181,12 +181,13 @@ pub fn partition(platform: &Platform) -> Result<Value> {
     let ready = begin.elapsed().as_secs_f64();
     platform.wait_healthy(name, Duration::from_secs(60))?;
     let healthy = begin.elapsed().as_secs_f64();
-    let (acked, times) = judge_each(writers)?;
-    let members = times.iter().filter(|times| !times.is_empty()).count();
-    ensure!(members >= 2, "only {members} members ever acknowledged: nothing was shown");
-    ensure!(acked > 500, "only {acked} rows acknowledged");
+    let writes = witnesses.judge_lossless(500)?;
+    ensure!(
+        writes.iter().any(|write| write.by != writes[0].by),
+        "only one member ever acknowledged: nothing was shown"
+    );
     Ok(json!({
-        "old_leader": leader.slot.to_string(), "acked": acked, "host_ready_s": ready, "healthy_s": healthy,
+        "old_leader": leader.slot.to_string(), "acked": writes.len(), "host_ready_s": ready, "healthy_s": healthy,
         "coordinator_led_alone": coordinator.name() == cut.name(), "change_s": changed, "minority_said": refused,
     }))
 }
@@ -206,42 +207,6 @@ fn refused_alone(platform: &Platform, host: &Host) -> Result<String> {
     let said = host.exec_within(&words, Duration::from_secs(30))?;
     ensure!(!said.success(), "{} alone acknowledged a change: {}", host.name(), said.stdout);
     Ok(said.stderr.lines().next().unwrap_or_default().to_owned())
-}
-
-/// One writer for each member, at its own address and on its host: none can go on with another member.
-pub fn write_to_each(platform: &Platform, service: &ServiceView) -> Result<Vec<Writer>> {
-    write_without(platform, service, None)
-}
-
-/// The same where a host loses power, and a writer on it with it: its member is written to from another one's host.
-pub fn write_without(platform: &Platform, service: &ServiceView, lost: Option<&Host>) -> Result<Vec<Writer>> {
-    let stays = |member: &&MemberView| lost.is_none_or(|lost| lost.name() != member.host.as_str());
-    let other = service.members.iter().find(stays).context("no member on another host")?;
-    let login = connections(platform, "write")?.into_iter().next().context("no connection string")?;
-    let mut writers = Vec::new();
-    for (at, member) in service.members.iter().enumerate() {
-        let from = if stays(&member) { member } else { other };
-        let host = platform.testbed.host(from.host.as_str())?;
-        let address = member.addresses.values().next().context("no address")?;
-        let port = 9_321 + u16::try_from(at)?;
-        writers.push(Writer::start(host, &format!("direct-{at}"), &[direct(&login, address)?], port)?);
-    }
-    sleep(Duration::from_secs(5));
-    Ok(writers)
-}
-
-/// Ends them: how many rows were acknowledged, and when by each member. None may be lost, and no two members may
-/// have taken writes at once.
-pub fn judge_each(writers: Vec<Writer>) -> Result<(u64, Vec<Vec<u64>>)> {
-    let (mut acked, mut times) = (0, Vec::new());
-    for writer in writers {
-        times.push(writer.acknowledged()?);
-        let summary = writer.finish()?;
-        judge_losses(&summary, 0)?;
-        acked += summary["acked"].as_u64().unwrap_or_default();
-    }
-    judge_overlap(&times)?;
-    Ok((acked, times))
 }
 
 /// Loses so many of a hundred packets between hosts, by chance and each by itself: what a crowded line does.
@@ -271,7 +236,7 @@ fn half_loss(platform: &Platform) -> Result<Value> {
     wait_well(platform)?;
     let name = platform.settings.service.as_str();
     let (leader, _) = platform.leader(name)?;
-    let writers = write_to_each(platform, &platform.service(name)?)?;
+    let witnesses = Witnesses::of_postgres(platform, None)?;
     let begin = now_ms();
     lose_packets(platform, 50, Duration::from_secs(20))?;
     let healed = Instant::now();
@@ -279,10 +244,9 @@ fn half_loss(platform: &Platform) -> Result<Value> {
     let well = healed.elapsed().as_secs_f64();
     let down = called_down(platform, begin)?;
     let (now, _) = platform.leader(name)?;
-    let (acked, times) = judge_each(writers)?;
-    ensure!(acked > 100, "only {acked} rows acknowledged");
+    let writes = witnesses.judge_lossless(100)?;
     Ok(json!({
-        "acked": acked, "max_gap_ms": longest_pause(&times), "called_down": down, "moved": now.slot != leader.slot,
+        "acked": writes.len(), "max_gap_ms": longest_pause(&writes), "called_down": down, "moved": now.slot != leader.slot,
         "well_after_s": well,
     }))
 }
@@ -308,30 +272,6 @@ fn borne(platform: &Platform, percent: u32, span: Duration) -> Result<Value> {
     Ok(json!({
         "acked": summary["acked"], "acked_lost": summary["acked_lost_count"], "max_gap_ms": summary["max_gap_ms"],
     }))
-}
-
-/// The connection string with one member's own address in place of the proxies'.
-fn direct(url: &str, address: &str) -> Result<String> {
-    let (login, rest) = url.split_once('@').context("a connection string without login")?;
-    let (_, path) = rest.split_once('/').context("a connection string without database")?;
-    let database = path.split('?').next().unwrap_or_default();
-    Ok(format!("{login}@{address}:5432/{database}?connect_timeout=2"))
-}
-
-/// No two members may acknowledge in the same 100 ms.
-fn judge_overlap(acknowledged: &[Vec<u64>]) -> Result<()> {
-    let mut taken: BTreeMap<u64, usize> = BTreeMap::new();
-    for (at, times) in acknowledged.iter().enumerate() {
-        for window in times.iter().map(|time| time / 100) {
-            if let Some(other) = taken.insert(window, at) {
-                ensure!(
-                    other == at,
-                    "members {other} and {at} both acknowledged in the 100 ms window {window}"
-                );
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Killed while no synchronous standby streams: restarted in place, never released, nothing acknowledged is lost.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::control_plane::all_starts;
 use super::exposure::plan;
-use super::faults::{MISSED, change_at_the_majority, judge_each, starts, write_to_each};
+use super::faults::{MISSED, change_at_the_majority, starts};
 use super::postgres;
 use super::together::whole;
 use super::update::writer;
@@ -21,6 +21,7 @@ use crate::platform::{Platform, exec};
 use crate::run::Scenario;
 use crate::shape::connected;
 use crate::specs;
+use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::{connections, judge_losses};
 
 pub const ONE_WAY: Scenario = Scenario {
@@ -88,14 +89,12 @@ pub(super) fn wait_well(platform: &Platform) -> Result<()> {
 
 fn one_way_cut(platform: &Platform) -> Result<Value> {
     wait_well(platform)?;
-    let service = platform.service(platform.settings.service.as_str())?;
-    let writers = write_to_each(platform, &service)?;
+    let witnesses = Witnesses::of_postgres(platform, None)?;
     let one_way = apart(platform, Testbed::partition_oneway)?;
     let both_ways = apart(platform, Testbed::partition)?;
-    let (acked, times) = judge_each(writers)?;
-    ensure!(acked > 500, "only {acked} rows acknowledged");
-    let longest = longest_pause(&times);
-    Ok(json!({ "one_way": one_way, "both_ways": both_ways, "acked": acked, "max_gap_ms": longest }))
+    let writes = witnesses.judge_lossless(500)?;
+    let longest = longest_pause(&writes);
+    Ok(json!({ "one_way": one_way, "both_ways": both_ways, "acked": writes.len(), "max_gap_ms": longest }))
 }
 
 /// Cuts the way between the leader and the standby that has to confirm each row. The third host hears both: a
@@ -123,13 +122,6 @@ fn apart(platform: &Platform, cut: fn(&Testbed, &Host, &Host) -> Result<()>) -> 
         "from": from.name(), "to": to.name(), "coordinator": coordinator.name(),
         "moved": now.slot != leader.slot, "change_s": changed, "well_after_s": well.as_secs_f64(),
     }))
-}
-
-/// Longest time in which no member acknowledged a row, in milliseconds.
-pub(super) fn longest_pause(times: &[Vec<u64>]) -> u64 {
-    let mut all: Vec<u64> = times.iter().flatten().copied().collect();
-    all.sort_unstable();
-    all.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
 fn agent_frozen(platform: &Platform) -> Result<Value> {
