@@ -158,6 +158,31 @@ fn a_member_with_a_number_behind_which_there_are_none_is_refused() {
 }
 
 #[test]
+fn a_member_with_an_address_of_another_member_or_of_another_host_is_refused() {
+    let (mut world, before, _) = set_back(postgres());
+    let found = adoption::of(&world.state, &before, &name("pg-main")).unwrap();
+    for (same_host, said) in [(true, "is taken"), (false, "is in no block of host")] {
+        let mut found = found.clone();
+        let (id, mut row) = found.members.pop_last().unwrap();
+        let other = found.members.values().find(|other| (other.host == row.host) == same_host).unwrap();
+        row.addresses.clone_from(&other.addresses);
+        found.members.insert(id, row);
+        let why = world.propose(What::AdoptService(Box::new(found))).expect_err(said);
+        assert!(why.to_string().contains(said), "{why}");
+    }
+}
+
+#[test]
+fn what_is_taken_back_is_in_the_spec_and_newer_than_every_decision_before() {
+    let (mut world, before, _) = set_back(postgres());
+    let found = adoption::of(&world.state, &before, &name("pg-main")).unwrap();
+    let index = world.must(What::AdoptService(Box::new(found))).index;
+    let platform = world.state.platform.as_ref().unwrap();
+    assert_eq!((&platform.spec.services, platform.spec_index), (&spec(postgres()).services, index));
+    assert!(world.state.services.values().all(|service| service.version == index));
+}
+
+#[test]
 fn a_service_comes_back_after_the_one_that_it_uses() {
     let uses = serde_json::json!([{ "service": "cache" }]);
     let services = serde_json::json!({

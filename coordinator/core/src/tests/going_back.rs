@@ -319,3 +319,11 @@ fn whoever_returns_to_the_image_that_served_crosses_no_version() {
     made_of(&mut world, "cache", "muster/redis:7.99-broken");
     assert!(!crosses(&world));
 }
+
+#[test]
+fn one_member_with_an_image_that_has_a_way_back_is_not_recorded() {
+    let mut world = World::with_postgres();
+    let old = recorded(&mut world, "pg-main");
+    serves_with(&mut world, "pg-main", &format!("{old}.99"));
+    assert_eq!(recorded(&mut world, "pg-main"), old);
+}

@@ -258,3 +258,36 @@ fn a_removal_tells_once_who_is_left() {
     world.must(What::Advance(Box::new(left)));
     assert_eq!(next(&world), None);
 }
+
+#[test]
+fn of_two_that_are_to_go_already_neither_gets_another_order() {
+    let mut world = web(3);
+    start(&mut world, "web", OperationKind::Update);
+    for slot in ["web/1", "web/2"] {
+        renew(&mut world, slot);
+        refuse(&mut world, slot);
+    }
+    assert_eq!(told(&world), "web/2 is not stopped: another member leads: does not hold");
+}
+
+/// The first server has another image, and waits for more like it; two hosts of five are down.
+#[test]
+fn who_is_stopped_on_purpose_still_waits_for_an_order_that_stands_for_another() {
+    let mut world =
+        super::families::world_of(5, serde_json::json!({ "files": { "kind": "s3", "hosts": 5 } }));
+    world.run_for(Millis::seconds(120));
+    start(&mut world, "files", OperationKind::Update);
+    let first = row(&mut world, "files/1").rendering.as_mut().expect("it runs");
+    Arc::make_mut(&mut first.rendered).image = "another:1".to_owned();
+    let waits = seen(&mut world, "files/1");
+    waits.ready = false;
+    waits.facts.insert("waiting".to_owned(), "yes".to_owned());
+    for slot in ["files/4", "files/5"] {
+        let host = row(&mut world, slot).host.clone();
+        world.down((1..=5).find(|number| host_id(*number) == host).expect("it joined"));
+    }
+    renew(&mut world, "files/2");
+    assert_eq!(told(&world), "files/2 is re-created");
+    refuse(&mut world, "files/3");
+    assert_eq!(told(&world), "files/3 is not stopped: another member leads: does not hold");
+}

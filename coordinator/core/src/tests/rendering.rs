@@ -46,3 +46,16 @@ fn whoever_waits_for_its_turn_keeps_its_revision_and_learns_where_others_are() {
     carry_out(&mut world, "render");
     assert_eq!(knows(&world), (true, revision(1), false));
 }
+
+#[test]
+fn secrets_that_one_service_lacks_keep_no_other_from_being_rendered() {
+    let mut world = World::new(1);
+    let cache = serde_json::json!({ "kind": "redis", "mode": "single" });
+    world.apply_spec(&spec(serde_json::json!({ "cache": cache, "web": { "kind": "app", "image": "a:1" } })));
+    carry_out(&mut world, "place");
+    carry_out(&mut world, "place");
+    carry_out(&mut world, "render");
+    let rendered =
+        world.state.members.values().map(|row| (row.slot.service.as_str(), row.rendering.is_some()));
+    assert_eq!(rendered.collect::<BTreeMap<_, _>>(), [("cache", false), ("web", true)].into());
+}

@@ -46,8 +46,8 @@ fn a_stop_is_waited_for_unless_the_host_is_down_and_said_to_be_lost() {
     }
 }
 
-#[test]
-fn an_agent_looks_whether_a_member_may_go_only_while_that_one_serves() {
+/// Two members, neither of which is stopped without a look at the other.
+fn guarded() -> World {
     let mut world = web(2);
     let guard = Guard {
         name: "the others bear it".to_owned(),
@@ -57,6 +57,28 @@ fn an_agent_looks_whether_a_member_may_go_only_while_that_one_serves() {
     for row in world.state.members.values_mut() {
         row.rendering.as_mut().expect("it runs").guard = Some(Arc::new(guard.clone()));
     }
+    world
+}
+
+#[test]
+fn a_guard_that_holds_at_last_is_not_looked_at_once_more() {
+    let mut world = guarded();
+    let id = start(&mut world, "web", REPLACE);
+    let reason = "web/1 is not taken away: the others do not bear it".to_owned();
+    let operation = world.state.operations.get_mut(&id).expect("it runs");
+    (operation.needs_operator, operation.deadline) =
+        (Some(NeedsOperator { reason, remedy: String::new() }), Some(world.now));
+    world.must(What::Advance(Box::new(next(&world).expect("its agent looks again"))));
+    let task = world.state.tasks.values_mut().next().expect("the look");
+    task.answer = Some((world.now, TaskOutcome::Done { answer: String::new() }));
+    world.must(What::Advance(Box::new(next(&world).expect("it goes on"))));
+    let goes = next(&world).expect("the answer is there");
+    assert!(goes.task.is_none() && !goes.acts.is_empty(), "{goes:?}");
+}
+
+#[test]
+fn an_agent_looks_whether_a_member_may_go_only_while_that_one_serves() {
+    let mut world = guarded();
     start(&mut world, "web", REPLACE);
     let looks = next(&world).expect("its agent looks first");
     assert!(looks.task.is_some() && looks.acts.is_empty(), "{looks:?}");

@@ -2,6 +2,7 @@
 
 use super::next_steps::{RESTART, next, seen, start, web};
 use super::*;
+use crate::kinds::Procedure;
 use crate::reconcile::woken;
 use crate::state::{NeedsOperator, OperationKind};
 
@@ -127,4 +128,30 @@ fn a_replacement_has_not_come_before_the_old_member_was_taken_away() {
     assert_eq!(goes_on(&world), None, "who serves in the slot is the old one");
     operation(&mut world, id).todo.clear();
     assert_eq!(goes_on(&world), Some(Step::Choose));
+}
+
+/// A procedure waits for pg-main-etcd/2, which is "starting" now. What it asked an operator, once its time was up or by itself.
+fn asks_on(reason: impl Fn(&str) -> String, late: bool) -> Option<(String, Option<String>)> {
+    let mut world = World::with_postgres();
+    let (why, arguments) = (String::new(), BTreeMap::new());
+    let procedure = Procedure { name: "defragment".to_owned(), why, can_wait: false, arguments };
+    let id = start(&mut world, "pg-main-etcd", OperationKind::Procedure(procedure));
+    let behind = seen(&mut world, "pg-main-etcd/2");
+    (behind.ready, behind.caught_up, behind.detail) = (false, false, "starting".to_owned());
+    let waits = next(&world).expect("it says what it waits for").status;
+    let who = waits.strip_suffix(": starting").expect("for that member");
+    let again = format!("`muster op continue {id}` tries again, `muster op cancel {id}` leaves it as it is");
+    let remedy = if late { again } else { "look".to_owned() };
+    operation(&mut world, id).needs_operator = Some(NeedsOperator { reason: reason(who), remedy });
+    let told = |text: String| text.replace(who, "it");
+    next(&world).map(|next| (told(next.status), next.needs_operator.map(|asked| told(asked.reason))))
+}
+
+#[test]
+fn a_question_about_what_does_not_come_stays_and_tells_how_that_is_now() {
+    let now = "it: starting".to_owned();
+    assert_eq!(asks_on(|who| format!("{who}: not running"), true), Some((now.clone(), Some(now))));
+    assert_eq!(asks_on(|who| format!("{who}: starting"), true), None, "nothing is new");
+    assert_eq!(asks_on(|_| "another one: not running".to_owned(), true), None);
+    assert_eq!(asks_on(|who| format!("{who}: not running"), false), None, "its kind asked");
 }
