@@ -152,15 +152,31 @@ assert followed(YES) and followed(YES, NO) and followed(YES, NO, YES, NO) and fo
 assert not followed(NO) and not followed(YES, NO, NO) and not followed(YES, NO, NO, NO) and not followed(YES, after=member.SILENT)
 
 
-def awaits(said, present=("one", "two"), after=0):
-    """Whether a member that got the writing so many seconds ago waits for the one before, which says this."""
+def ended_sessions(*answers):
+    """Which sessions a member ends that has the writing no more, after these answers to /write, in two looks."""
+    followers, ended = member.Followers(), []
+    there = ((1, "system user", ""), (2, "shop", "a:40001"), (3, "shop", "b:40002"), (4, "root", "localhost"))
+    member.rows = lambda db, statement, values=(): ended.extend(values) or there
+    for address, yes in answers:
+        followers.told(address, yes, 100)
+    followers.let_go(None, 100)
+    followers.let_go(None, 100)
+    return ended
+
+
+assert ended_sessions(YES, NO, NO) == [2] and ended_sessions(YES, NO) == [] and ended_sessions(NO, NO) == []
+
+
+def awaits(said, present=("one", "two", "three"), after=0, third=None):
+    """Whether a member that got the writing so many seconds ago waits, while the one before and a third one say this."""
     one = object.__new__(member.Member)
-    one.name, one.peer = "one", lambda name: said
+    one.name, one.peer = "one", {"two": said, "three": third}.get
     return not one.awaits("two", present, 100) and one.awaits("one", present, 100 + after)
 
 
 assert awaits({"writer": True}) and awaits({"followed": True}, after=60) and awaits(None)
 assert not awaits({"followed": False}) and not awaits(None, after=member.SILENT) and not awaits({"writer": True}, present=["one"])
+assert awaits({"followed": False}, third={"followed": True})
 
 
 def first_start():

@@ -62,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
     super::one_writer::MARIADB_PAUSED,
     Scenario {
         name: "mariadb-switchover",
-        what: "the writing moves by command",
+        what: "the writing moves by command, after one proxy has read its file anew: never two writers",
         runs: 5,
         in_ci: false,
         medians: &[("max_gap_ms", 2_000.0)],
@@ -330,6 +330,7 @@ fn kill_host(platform: &Platform) -> Result<Value> {
 fn switchover(platform: &Platform) -> Result<Value> {
     let (writer, before, _) = writing(platform, "switchover")?;
     let witnesses = witnesses(platform, None)?;
+    reload(platform, proxies(platform)?.first().context("no proxy")?)?;
     let service = platform.settings.mariadb.as_str();
     platform.cli.run(&["--yes", "service", "switchover", service])?;
     let (after, _) = wait("a new writer", Duration::from_secs(30), || platform.leader(service))?;
@@ -338,6 +339,18 @@ fn switchover(platform: &Platform) -> Result<Value> {
     let mut samples = judged(writer, 100, 3_000)?;
     samples["writers"] = witnesses.judge(0)?;
     Ok(samples)
+}
+
+/// As after a change of its file. Sessions that are open stay with the process before, which checks nobody any more.
+fn reload(platform: &Platform, proxy: &MemberView) -> Result<()> {
+    let host = platform.testbed.host(proxy.host.as_str())?;
+    let id = container(&host, proxy)?;
+    host.docker(&["kill", "--signal", "USR2", &id], DOCKER)?;
+    // Until the new process has asked every member.
+    sleep(Duration::from_secs(2));
+    let processes = host.docker(&["top", &id, "-o", "pid"], DOCKER)?.lines().count() - 1;
+    ensure!(processes >= 3, "no process stayed with sessions of before: {processes} with the master");
+    Ok(())
 }
 
 fn rolling_update(platform: &Platform) -> Result<Value> {
