@@ -152,19 +152,26 @@ assert followed(YES) and followed(YES, NO) and followed(YES, NO, YES, NO) and fo
 assert not followed(NO) and not followed(YES, NO, NO) and not followed(YES, NO, NO, NO) and not followed(YES, after=member.SILENT)
 
 
-def ended_sessions(*answers):
-    """Which sessions a member ends that has the writing no more, after these answers to /write, in two looks."""
-    followers, ended = member.Followers(), []
-    there = ((1, "system user", ""), (2, "shop", "a:40001"), (3, "shop", "b:40002"), (4, "root", "localhost"))
-    member.rows = lambda db, statement, values=(): ended.extend(values) or there
+def sessions_left(*answers, commits=0):
+    """Of a member that has the writing no more, after these answers to /write, and whether it has let go. So often a KILL is denied."""
+    followers, denied = member.Followers(), iter(range(commits))
+    there = {1: ("system user", ""), 2: ("shop", "a:40001"), 3: ("shop", "b:40002"), 4: ("root", "localhost")}
+
+    def rows(db, statement, values=()):
+        if values and next(denied, None) is not None:
+            raise member.pymysql.Error(1095, "You are not owner of thread")
+        return there.pop(*values) if values else [(session, *whose) for session, whose in there.items()]
+
+    member.rows = rows
     for address, yes in answers:
         followers.told(address, yes, 100)
     followers.let_go(None, 100)
-    followers.let_go(None, 100)
-    return ended
+    return list(there), not followers.led
 
 
-assert ended_sessions(YES, NO, NO) == [2] and ended_sessions(YES, NO) == [] and ended_sessions(NO, NO) == []
+assert sessions_left(YES, NO, NO) == sessions_left(YES, NO, NO, commits=1) == ([1, 3, 4], True)
+assert sessions_left(YES, NO) == sessions_left(YES, NO, NO, commits=10**6) == ([1, 2, 3, 4], False)
+assert sessions_left(NO, NO) == ([1, 2, 3, 4], True)
 
 
 def awaits(said, present=("one", "two", "three"), after=0, third=None):

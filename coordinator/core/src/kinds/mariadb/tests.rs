@@ -237,6 +237,7 @@ fn health_has_five_words() {
     let (service, spec) = (name("orders"), spec(HA));
     let word = |roles| Mariadb.health(&cluster(&service, &spec, roles)).word;
     assert_eq!(word(["leader", "replica", "replica"]), HealthWord::Healthy);
+    assert_eq!(Mariadb.health(&cluster(&service, &spec, ["leader", "replica", "replica"])).reasons, [""; 0]);
     assert_eq!(word(["leader", "replica", ""]), HealthWord::Critical);
     assert_eq!(word(["leader", "", ""]), HealthWord::Critical);
     assert_eq!(word(["", "", ""]), HealthWord::Down);
