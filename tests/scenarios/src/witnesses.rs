@@ -9,7 +9,7 @@ use muster_model::view::MemberView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use crate::clock::wait;
+use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
 use crate::writer::{Acknowledged, WRITES_PER_SECOND, Writer, connections_of, judge_losses};
 
@@ -45,12 +45,18 @@ impl Witnesses {
             writers.push(Writer::of(engine, host, &format!("witness-{port}"), &[url], port)?);
         }
         let witnesses = Self { writers };
+        witnesses.wait_for_writes()?;
+        Ok(witnesses)
+    }
+
+    /// Until a second of writes that were sent from now on is acknowledged.
+    fn wait_for_writes(&self) -> Result<()> {
+        let from = now_ms();
         wait("writes of a witness", Duration::from_secs(30), || {
-            let count = witnesses.writes()?.len() as u64;
+            let count = self.writes()?.iter().filter(|write| write.sent >= from).count() as u64;
             ensure!(count >= WRITES_PER_SECOND, "{count} were acknowledged");
             Ok(())
-        })?;
-        Ok(witnesses)
+        })
     }
 
     /// One for each member of the platform's PostgreSQL.
@@ -89,11 +95,12 @@ impl Witnesses {
         Ok(json!({ "took": took, "beside_another": beside }))
     }
 
-    /// Ends them, where no write may be taken beside another member and none may be lost. What was acknowledged.
+    /// Ends them, where writes must go on by now, and none may be taken beside another member or be lost. What was acknowledged.
     ///
     /// # Errors
-    /// One was, or fewer than `acked_min` were acknowledged.
+    /// That is not so, or fewer than `acked_min` were acknowledged.
     pub fn judge_lossless(mut self, acked_min: usize) -> Result<Vec<Acknowledged>> {
+        self.wait_for_writes()?;
         let (writes, _) = self.end(0)?;
         self.writers.into_iter().try_for_each(|writer| judge_losses(&writer.finish()?, 0))?;
         ensure!(writes.len() >= acked_min, "only {} rows acknowledged, {acked_min} needed", writes.len());

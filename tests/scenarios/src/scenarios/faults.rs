@@ -244,7 +244,8 @@ fn half_loss(platform: &Platform) -> Result<Value> {
     let well = healed.elapsed().as_secs_f64();
     let down = called_down(platform, begin)?;
     let (now, _) = platform.leader(name)?;
-    let writes = witnesses.judge_lossless(100)?;
+    // Those before and after are enough.
+    let writes = witnesses.judge_lossless(0)?;
     Ok(json!({
         "acked": writes.len(), "max_gap_ms": longest_pause(&writes), "called_down": down, "moved": now.slot != leader.slot,
         "well_after_s": well,
