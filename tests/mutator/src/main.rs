@@ -62,14 +62,18 @@ fn main() -> anyhow::Result<ExitCode> {
     let missed = unnoticed(&arguments.results)?;
     let missed: BTreeSet<_> =
         program.built.iter().copied().filter(|at| missed.contains(&changes[*at].name)).collect();
-    if missed.is_empty() {
-        return Ok(ExitCode::SUCCESS);
+    if !missed.is_empty() {
+        let seed =
+            |seed: u64| Check { name: format!("seed {seed}"), arguments: vec![format!("--seed={seed}")] };
+        let simulation = program.build(&["build", "--release", "--package", "muster-sim"])?;
+        let trials = Trials {
+            program: simulation,
+            directory,
+            checks: (0..arguments.seeds).map(seed).collect(),
+            until,
+        };
+        try_changes("seeds", &trials, &changes, &missed, &arguments.results)?;
     }
-    let seed = |seed: u64| Check { name: format!("seed {seed}"), arguments: vec![format!("--seed={seed}")] };
-    let simulation = program.build(&["build", "--release", "--package", "muster-sim"])?;
-    let trials =
-        Trials { program: simulation, directory, checks: (0..arguments.seeds).map(seed).collect(), until };
-    try_changes("seeds", &trials, &changes, &missed, &arguments.results)?;
     if Instant::now() > until {
         println!("not done yet: the same command goes on");
         return Ok(ExitCode::FAILURE);
