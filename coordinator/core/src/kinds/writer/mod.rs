@@ -21,8 +21,8 @@ use super::{
     parts, tls,
 };
 
-/// The image of this version. Agents keep it between drills.
-pub const IMAGE: &str = concat!("muster/writer:", env!("CARGO_PKG_VERSION"));
+/// The writer's image. Its tag versions the writer's configuration and output, not Muster: hosts keep it across upgrades.
+pub const IMAGE: &str = "muster/writer:0.1.0";
 const PROGRAM: &str = "/usr/local/bin/muster-writer";
 const CONFIG: &str = "/muster/writer.json";
 const STATUS_PORT: u16 = 9_099;
