@@ -36,6 +36,7 @@ pub mod secrets;
 pub mod seen;
 pub mod session;
 pub mod shared;
+pub mod shutdown;
 pub mod status;
 pub mod steps;
 pub mod store;

@@ -20,9 +20,11 @@ use muster_runtime::telemetry;
 /// Threads for work that blocks end after so long without any: it comes every few seconds, each has a stack.
 const THREAD_IDLE: Duration = Duration::from_secs(1);
 
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
+
 /// Runs the containers of one host of a Muster platform.
 #[derive(Parser)]
-#[command(name = "muster-agent", version)]
+#[command(name = "muster-agent", version = VERSION)]
 struct Cli {
     /// Directory of the agent's state.
     #[arg(long, env = "MUSTER_AGENT_DIR", default_value = "/var/lib/muster/agent", global = true)]
@@ -53,6 +55,12 @@ enum Command {
         /// The userspace WireGuard program; default: `gotatun` beside this program or on the path.
         #[arg(long, env = "MUSTER_GOTATUN")]
         program: Option<PathBuf>,
+    },
+    /// Waits, and stops this host's members when the system shuts down; run by `muster-shutdown.service`.
+    ShutdownHook {
+        /// Docker's socket.
+        #[arg(long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock")]
+        docker: String,
     },
     /// Opens a name server's sockets for the agent, which runs this in a container's network.
     #[command(name = sockets::SUBCOMMAND, hide = true)]
@@ -164,6 +172,10 @@ async fn carry_out(cli: Cli) -> anyhow::Result<ExitCode> {
             return Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         Command::Uninstall(args) => uninstall::run(&args, &cli.state_dir).await?,
+        Command::ShutdownHook { docker } => {
+            telemetry::init(telemetry::Format::Human)?;
+            muster_agent::shutdown::serve(&cli.state_dir, &docker).await?;
+        }
         Command::DnsSockets => sockets::hand_over()?,
         Command::MeshDevice { program } => {
             telemetry::init(telemetry::Format::Human)?;

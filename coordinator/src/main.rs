@@ -14,9 +14,11 @@ use muster_model::spec::Span;
 use muster_runtime::identity::Role;
 use muster_runtime::telemetry;
 
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
+
 /// Muster's coordinator: decides which host runs which member.
 #[derive(Debug, Parser)]
-#[command(name = "muster-coordinator", version, propagate_version = true)]
+#[command(name = "muster-coordinator", version = VERSION, propagate_version = true)]
 struct Arguments {
     /// Where this coordinator keeps its state.
     #[arg(

@@ -132,7 +132,7 @@ fn lock(state: &Path) -> anyhow::Result<Option<StateDir>> {
     match StateDir::open(state) {
         Ok(held) => Ok(Some(held)),
         Err(StateError::InUse { .. }) => {
-            bail!("the agent runs: `systemctl disable --now muster-agent muster-mesh` first")
+            bail!("the agent runs: `systemctl disable --now muster-agent muster-mesh muster-shutdown` first")
         }
         Err(error) => Err(error.into()),
     }
@@ -259,7 +259,8 @@ fn kept(args: &UninstallArgs, state: &Path) {
 fn programs(beside_coordinator: bool) -> &'static str {
     if beside_coordinator {
         return "programs and units of this host's coordinator, and the agent's own (rm /etc/systemd/system/muster-agent.service \
-                /etc/systemd/system/muster-mesh.service /usr/local/lib/muster/muster-agent)";
+                /etc/systemd/system/muster-mesh.service /etc/systemd/system/muster-shutdown.service \
+                /usr/local/lib/muster/muster-agent)";
     }
     "programs and units (rm -r /etc/systemd/system/muster-*.service /usr/local/lib/muster /etc/muster)"
 }

@@ -17,9 +17,11 @@ use clap::{Parser, Subcommand};
 
 use crate::config::Config;
 
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
+
 /// Writes rows, keys or objects to a service, remembers what was acknowledged, and compares afterwards.
 #[derive(Parser)]
-#[command(version)]
+#[command(version = VERSION)]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
