@@ -58,7 +58,7 @@ enum Command {
         #[arg(long, value_name = "IP:PORT", required = true)]
         coordinator: Vec<String>,
         /// From `muster token coordinator`.
-        #[arg(long)]
+        #[arg(long, env = "MUSTER_TOKEN", hide_env_values = true)]
         token: String,
         /// IP address and port at which other hosts reach this coordinator.
         #[arg(long, value_name = "IP:PORT")]
