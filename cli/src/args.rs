@@ -2,9 +2,11 @@
 
 mod audit;
 mod ca;
+mod drill;
 mod host;
 mod image;
 mod net;
+mod service;
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -17,9 +19,11 @@ use crate::console::Format;
 
 pub use audit::{AuditArgs, AuditCommand, ExposureArgs};
 pub use ca::CaCommand;
+pub use drill::{DrillArgs, DrillCommand};
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
 pub use image::{ImageCommand, PushArgs};
 pub use net::NetCommand;
+pub use service::{DataArgs, ServiceCommand};
 
 /// Shown by `muster` and `muster --help`.
 const HELP: &str = "\
@@ -53,6 +57,7 @@ Operate
   host         Hosts: list, show, cordon, drain, maintenance, reboot, revoke, remove
   net          The mesh: who reaches whom, how fast, what is wrong
   image        Bring images to hosts without a registry; list them
+  registry     Log in to private image registries
   coordinator  Coordinators: list, remove
   snapshot     The control plane's state as a file
   upgrade      Which agent or coordinator gets a new version next
@@ -79,7 +84,7 @@ Examples
   muster apply platform.yaml                   shows the plan, asks, waits until all is healthy
   muster status pg-main                        members, roles, lag, endpoints, promises
   muster service switchover pg-main --to 2     another member leads
-  muster drill run deploy/examples/drills/kill-primary.yaml   what a failover costs clients
+  muster drill run kill-primary                what a failover costs clients
 
 Exit codes
   0 done   1 error   2 plan has changes   3 refused for safety   4 paused, failed or rolled back
@@ -88,6 +93,7 @@ Exit codes
 
 /// The operator's command line.
 #[derive(Debug, Parser)]
+#[command(about = "Keeps data services alive across ordinary servers")]
 #[command(name = "muster", version, override_help = HELP, arg_required_else_help = true, disable_help_subcommand = true)]
 pub struct Cli {
     /// Options of every command.
@@ -269,6 +275,12 @@ this command fail. What was run is in the audit log: keep secrets out of argumen
     },
     /// Version of this program
     Version,
+    /// Write the manual pages into a directory
+    #[command(hide = true)]
+    Man {
+        /// The directory; created if it is missing
+        directory: PathBuf,
+    },
 }
 
 /// Arguments of `init`.
@@ -386,144 +398,12 @@ fn secret(text: &str) -> Result<(Name, String), String> {
     Ok((Name::new(service).map_err(|error| error.to_string())?, what.to_owned()))
 }
 
-/// `service ...`
-#[derive(Debug, Subcommand)]
-pub enum ServiceCommand {
-    /// Another member leads
-    Switchover {
-        /// The service
-        service: Name,
-        /// Slot that is to lead [default: the best]
-        #[arg(long, value_name = "SLOT")]
-        to: Option<SlotOrIndex>,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
-    /// Restart its members one after the other, or one of them
-    Restart {
-        /// The service, or one slot of it
-        #[arg(value_name = "SERVICE[/SLOT]")]
-        target: Target,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
-    /// Put a new member into a slot, on another host if one fits
-    #[command(after_help = "\
-Examples:
-  muster service replace pg-main/2                  its data is copied anew; the old data is set aside
-  muster service replace bus/1 --confirm-lost       its host never comes back, and its data with it")]
-    Replace {
-        /// The slot
-        #[arg(value_name = "SERVICE/SLOT")]
-        slot: Slot,
-        /// Its host never comes back: do not wait until the old member is known to have stopped
-        #[arg(long)]
-        confirm_lost: bool,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
-    /// Change the number of its members
-    ///
-    /// It changes the spec inside the platform, not your file, and prints the line to write there.
-    Scale {
-        /// The service
-        service: Name,
-        /// How many
-        members: u32,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
-    /// Move its members to another image, one after the other, the leader last
-    ///
-    /// Without --image to the newest revision of its spec: goes on with an update that was cancelled.
-    Update {
-        /// The service
-        service: Name,
-        /// The image, which every host of the service must have
-        #[arg(long)]
-        image: Option<String>,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
-    /// Back to its previous revision
-    Rollback {
-        /// The service
-        service: Name,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
-    /// After a recovery: take back one that was found on hosts, as it runs
-    ///
-    /// `muster status` names what was found. Nothing is started again; data and passwords stay.
-    Adopt {
-        /// The service
-        service: Name,
-    },
-    /// Remove it, and say what becomes of its data
-    Remove {
-        /// The service
-        service: Name,
-        #[command(flatten)]
-        data: DataArgs,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
-}
-
 /// Whether a command waits.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct WaitArgs {
     /// Start it and do not wait for its end
     #[arg(long)]
     pub detach: bool,
-}
-
-/// What becomes of the data of a removed service.
-#[derive(Debug, Clone, Copy, Args)]
-#[group(required = true, multiple = false)]
-pub struct DataArgs {
-    /// Set the data aside on its hosts
-    #[arg(long)]
-    pub keep_data: bool,
-    /// Delete the data for good
-    #[arg(long)]
-    pub destroy_data: bool,
-}
-
-/// `drill ...`
-#[derive(Debug, Subcommand)]
-pub enum DrillCommand {
-    /// Run a drill file and print its report
-    #[command(after_help = "\
-Examples:
-  muster drill run deploy/examples/drills/kill-primary.yaml
-  muster drill run deploy/examples/drills/kill-host.yaml \\
-    --fault-command 'hcloud server poweroff {host}' --undo-command 'hcloud server poweron {host}'
-
-Without --fault-command the host's own agent isolates it and stops its members. With it the drill waits while your
-command cuts the power; {host} becomes the host's name. --undo-command gives the power back after --undo-after, and in any case at the end, also on ctrl-c.")]
-    Run(DrillArgs),
-    /// Drills so far
-    Ls,
-}
-
-/// Arguments of `drill run`.
-#[derive(Debug, Args)]
-pub struct DrillArgs {
-    /// Drill file; `-` reads standard input
-    pub file: String,
-    /// Do it to this service instead of the file's
-    #[arg(long)]
-    pub service: Option<Name>,
-    /// Shell command that does the fault, when the drill waits for one
-    #[arg(long, value_name = "CMD")]
-    pub fault_command: Option<String>,
-    /// Shell command that undoes it
-    #[arg(long, value_name = "CMD", requires = "fault_command")]
-    pub undo_command: Option<String>,
-    /// How long after the fault it is undone; at the end of the drill, if that comes first
-    #[arg(long, default_value = "30s", value_name = "SPAN")]
-    pub undo_after: Span,
 }
 
 /// Who may do what.
@@ -737,7 +617,7 @@ mod tests {
 
     #[test]
     fn the_help_names_every_command_and_every_global_option() {
-        for command in Cli::command().get_subcommands() {
+        for command in Cli::command().get_subcommands().filter(|command| !command.is_hide_set()) {
             assert!(HELP.contains(&format!("\n  {:<12} ", command.get_name())), "{}", command.get_name());
         }
         for argument in Cli::command().get_arguments() {

@@ -20,18 +20,18 @@ use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone};
 use crate::pages::{self, DrillReport};
-use crate::spec_file::SpecFile;
-use crate::{shell, wait};
+use crate::{drills, shell, wait};
 
 pub async fn run(app: &App, command: DrillCommand) -> Result<Exit> {
     match command {
         DrillCommand::Run(args) => run_file(app, args).await,
+        DrillCommand::Show { name } => show(app, name.as_deref()),
         DrillCommand::Ls => list(app).await,
     }
 }
 
 async fn run_file(app: &App, args: DrillArgs) -> Result<Exit> {
-    let file = SpecFile::read(&args.file, app.console.err_paint)?;
+    let file = drills::read(&args.file, app.console.err_paint)?;
     let (yaml, service) = aim(&file.filled, args.service.as_ref())
         .with_context(|| format!("{}: no top-level `service:`; write it, or pass --service", file.name))?;
     // Whoever brings a command for the fault is the hand that does it.
@@ -235,6 +235,23 @@ fn verdict(view: &OperationView, report: Option<&DrillReport>) -> Result<Exit> {
     }
 }
 
+fn show(app: &App, name: Option<&str>) -> Result<Exit> {
+    let console = &app.console;
+    match name.map(drills::named).transpose()? {
+        Some(drill) if console.is_json() => console.json(drill)?,
+        Some(drill) => console.say(drill.yaml)?,
+        None if console.is_json() => console.json(&drills::ALL)?,
+        None => {
+            let mut table = Table::new(&["NAME", "WHAT IT DOES"]);
+            for drill in drills::ALL {
+                table.row(Tone::Plain, [drill.name, drill.summary]);
+            }
+            console.say(table.render(console.paint))?;
+        }
+    }
+    Ok(Exit::Ok)
+}
+
 async fn list(app: &App) -> Result<Exit> {
     let client = app.client()?;
     let mut drills = op::fetch(&client, true).await?;
@@ -244,7 +261,7 @@ async fn list(app: &App) -> Result<Exit> {
         return Ok(Exit::Ok);
     }
     if drills.is_empty() {
-        app.console.say("No drills so far: `muster drill run FILE` runs one.")?;
+        app.console.say("No drills so far: `muster drill run kill-primary --service SERVICE` runs one.")?;
         return Ok(Exit::Ok);
     }
     let now = Timestamp(client.now_ms());

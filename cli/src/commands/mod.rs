@@ -16,6 +16,7 @@ mod image;
 mod init;
 mod logs;
 mod maintenance;
+mod man;
 mod metrics;
 mod net;
 mod op;
@@ -46,6 +47,7 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Completion { shell } => completion(app, shell),
         Command::Schema => schema(app),
         Command::Version => version(app),
+        Command::Man { directory } => man::run(&directory),
         Command::Token { role, life } => token::run(app, role, life).await,
         Command::Host(command) => host::run(app, command).await,
         Command::Net(command) => net::run(app, command).await,

@@ -1,0 +1,48 @@
+//! The grammar of `muster drill`.
+
+use clap::{Args, Subcommand};
+use muster_model::ids::Name;
+use muster_model::spec::Span;
+
+/// `drill ...`
+#[derive(Debug, Subcommand)]
+pub enum DrillCommand {
+    /// Run a built-in drill or a drill file, and print its report
+    #[command(after_help = "\
+Examples:
+  muster drill run kill-primary --service pg-main
+  muster drill run my-drill.yaml
+  muster drill run kill-host --service pg-main \\
+    --fault-command 'hcloud server poweroff {host}' --undo-command 'hcloud server poweron {host}'
+
+Without --fault-command the host's own agent isolates it and stops its members. With it the drill waits while your
+command cuts the power; {host} becomes the host's name. --undo-command gives the power back after --undo-after, and in any case at the end, also on ctrl-c.")]
+    Run(DrillArgs),
+    /// List the built-in drills, or print one as a file to edit
+    Show {
+        /// The drill to print
+        name: Option<String>,
+    },
+    /// Drills so far
+    Ls,
+}
+
+/// Arguments of `drill run`.
+#[derive(Debug, Args)]
+pub struct DrillArgs {
+    /// A built-in drill (`muster drill show` lists them) or a drill file; `-` reads standard input
+    #[arg(value_name = "NAME|FILE")]
+    pub file: String,
+    /// The service to test [default: the one that the drill names]
+    #[arg(long)]
+    pub service: Option<Name>,
+    /// Shell command that does the fault, when the drill waits for one
+    #[arg(long, value_name = "CMD")]
+    pub fault_command: Option<String>,
+    /// Shell command that undoes it
+    #[arg(long, value_name = "CMD", requires = "fault_command")]
+    pub undo_command: Option<String>,
+    /// How long after the fault it is undone; at the end of the drill, if that comes first
+    #[arg(long, default_value = "30s", value_name = "SPAN")]
+    pub undo_after: Span,
+}
