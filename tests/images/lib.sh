@@ -1,0 +1,137 @@
+#!/usr/bin/env bash
+# Shared by the scripts in this directory: the cache, recipes and their hashes, and Debian's mirrors.
+# shellcheck disable=SC2034 # the variables are used by the scripts that source this file
+set -euo pipefail
+
+IMAGES=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+CLONE=$(cd "$IMAGES/../.." && pwd)
+CACHE=${MUSTER_CACHE:-/var/cache/muster}
+STORE=$CACHE/images
+INDEX=$STORE/index # one line per image: name recipe-hash tag bytes
+WRITER=${MUSTER_BIN_DIR:-$CLONE/target/release}/muster-writer
+KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
+# Part of every recipe hash. Increase it when a change to these scripts changes the images.
+FORMAT=4
+mapfile -t IMAGE_NAMES < <(printf '%s\n' "$CLONE"/{deploy,tests}/images/*/Dockerfile | awk -F/ '{ print $(NF - 1) }' | LC_ALL=C sort)
+export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
+umask 022
+
+say() { printf '%s\n' "$*"; }
+die() { printf 'images: %s\n' "$*" >&2; exit 1; }
+megabytes() { awk -v b="$1" 'BEGIN { printf "%.1f MB", b / 1e6 }'; }
+
+require_root() {
+  [ "$(id -u)" = 0 ] || die "root is required to run a private Docker Engine: use sudo"
+  mkdir -p "$CACHE"/{bin,locks,log,work} "$STORE"
+}
+
+# locked NAME COMMAND...: runs a command in a subshell, excluding others that use this cache and this NAME.
+locked() (
+  exec 8>"$CACHE/locks/$1"
+  flock 8
+  "${@:2}" 8>&-
+)
+
+# logged NAME COMMAND...: writes a command's output to a log, and shows the end of the log if it fails.
+logged() {
+  local log=$CACHE/log/$1.log code
+  set +e # errexit would be ignored inside a command that `if` or `||` tests
+  (set -e; "${@:2}") >"$log" 2>&1
+  code=$?
+  set -e
+  [ $code = 0 ] || { tail -25 "$log" >&2; die "$1: build failed, see $log"; }
+}
+
+install_missing() {
+  say "installing Debian packages: $*" >&2
+  apt-get -qq update >&2
+  DEBIAN_FRONTEND=noninteractive apt-get -qq -y -o DPkg::Lock::Timeout=600 --no-install-recommends install "$@" >/dev/null
+}
+
+# need_packages COMMAND=PACKAGE...: installs the packages whose command (or absolute path) is missing.
+need_packages() {
+  local pair missing=()
+  for pair in "$@"; do
+    command -v "${pair%%=*}" >/dev/null || [ -e "${pair%%=*}" ] || missing+=("${pair#*=}")
+  done
+  [ ${#missing[@]} = 0 ] || locked apt install_missing "${missing[@]}"
+}
+
+# Debian 13 has the client in a package of its own.
+need_docker() {
+  need_packages dockerd=docker.io
+  need_packages docker=docker-cli
+}
+
+# apt_uri SUITE: the mirror that this machine's apt uses for a suite.
+apt_uri() {
+  local uri
+  # shellcheck disable=SC2016 # apt expands these
+  uri=$(apt-get indextargets --no-release-info --format '$(RELEASE) $(COMPONENT) $(REPO_URI)' 'Created-By: Packages' 2>/dev/null |
+    awk -v r="$1" '$1 == r && $2 == "main" && !found++ { print $3 }')
+  # Debian's cloud images name a file that lists the mirrors.
+  case $uri in mirror+file:*) uri=${uri#mirror+file:} uri=$(awk '/^https?:/ { print $1; exit }' "${uri%/}") ;; esac
+  echo "${uri%/}"
+}
+
+# Sets MIRROR and SECURITY: from the environment, else from this machine's apt, else Debian's own.
+find_mirrors() {
+  local suite
+  suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
+  MIRROR=${MUSTER_DEBIAN_MIRROR:-} SECURITY=${MUSTER_SECURITY_MIRROR:-}
+  if grep -qx ID=debian /etc/os-release; then
+    MIRROR=${MIRROR:-$(apt_uri "$suite")} SECURITY=${SECURITY:-$(apt_uri "$suite-security")}
+  fi
+  MIRROR=${MIRROR:-http://deb.debian.org/debian} SECURITY=${SECURITY:-http://deb.debian.org/debian-security}
+}
+
+# unpack_packages SUITE DIRECTORY PACKAGE...: unpacks packages of any Debian suite without installing them.
+unpack_packages() (
+  suite=$1 into=$2 work=$2.apt
+  shift 2
+  find_mirrors
+  rm -rf "$into" "$work"
+  mkdir -p "$into" "$work/lists/partial"
+  cd "$work"
+  # A mirror's index of a suite in development can be past its expiry date. Signatures are still checked.
+  echo "deb [signed-by=$KEYRING check-valid-until=no] $MIRROR $suite main" >sources.list
+  options=(-q -o "Dir::Etc::sourcelist=$work/sources.list" -o Dir::Etc::sourceparts=- -o "Dir::State::lists=$work/lists"
+    -o "Dir::Cache=$work" -o Dir::State::status=/dev/null -o APT::Sandbox::User=root -o Acquire::Retries=3
+    -o Acquire::Languages=none -o Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false)
+  apt-get "${options[@]}" update --error-on=any
+  apt-get "${options[@]}" download "$@"
+  for package in ./*.deb; do dpkg-deb -x "$package" "$into"; done
+  rm -rf "$work"
+)
+
+is_image() { [[ " ${IMAGE_NAMES[*]} " == *" $1 "* ]]; }
+
+folder_of() { if [ -f "$IMAGES/$1/Dockerfile" ]; then echo "$IMAGES/$1"; else echo "$CLONE/deploy/images/$1"; fi; }
+
+# header NAME KEY: the value of the comment `# KEY: VALUE` in an image's Dockerfile.
+header() { sed -n "s/^# $2: //p" "$(folder_of "$1")/Dockerfile"; }
+
+# read_recipe NAME: sets TAG and RUN_AS.
+read_recipe() {
+  local below
+  below=$(header "$1" parent)$(header "$1" base-for)
+  TAG=$(header "$1" image)
+  RUN_AS=$(sed -n 's/^USER //p' "$(folder_of "${below:-$1}")/Dockerfile" | tail -n 1)
+}
+
+# recipe_hash NAME: 12 hex digits over the context and the recipes that it builds on.
+recipe_hash() (
+  below=$(header "$1" parent)$(header "$1" base-for)
+  cd "$(folder_of "$1")"
+  { echo "$FORMAT"
+    [ -z "$below" ] || recipe_hash "$below"
+    find . -type f -print0 | LC_ALL=C sort -z | xargs -0 sha256sum
+    [ "$1" != writer ] || sha256sum <"$WRITER"; } | sha256sum | cut -c1-12
+)
+
+archive_of() { echo "$STORE/$1@$2.tar"; }
+
+# missing_of NAME: prints why an image cannot be built, or nothing.
+missing_of() {
+  [ "$1" != writer ] || [ -f "$WRITER" ] || echo "no binary $WRITER (build it first, or set MUSTER_BIN_DIR)"
+}
