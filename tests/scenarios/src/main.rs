@@ -5,6 +5,7 @@ mod cli;
 mod clock;
 mod connects;
 mod fault_matrix;
+mod image_sets;
 mod matrix;
 mod name_server;
 mod needles;

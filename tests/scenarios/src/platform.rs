@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use muster_model::view::{HealthWord, HostView, Liveness, MemberView, PlatformView, ServiceView};
-use muster_testbed::{Host, Testbed};
+use muster_testbed::{Host, Testbed, archives};
 
 use crate::cli::Cli;
 use crate::clock::{step, wait};
@@ -75,36 +75,18 @@ impl Platform {
         step(&format!("{count} emulated hosts, each with its own Docker Engine"), || self.testbed.up(count))
     }
 
-    /// Puts the images that were built into the store that hosts of a testbed begin with.
+    /// Builds the images that the selected scenarios use, and puts them into the store that new hosts start with.
     ///
     /// # Errors
-    /// They were not built.
+    /// A build failed.
     pub fn seed_into(&self, testbed: &Testbed) -> Result<()> {
-        let index = self.settings.cache.join("images/index");
-        let text = fs::read_to_string(&index)
-            .with_context(|| format!("{}: run deploy/images/build first", index.display()))?;
-        let mut archives = Vec::new();
-        for line in text.lines() {
-            let mut words = line.split_whitespace();
-            let (Some(name), Some(hash)) = (words.next(), words.next()) else { continue };
-            if name != "base" {
-                archives.push(self.settings.cache.join(format!("images/{name}@{hash}.tar")));
-            }
+        let names = crate::image_sets::selected();
+        if names.is_empty() {
+            return Ok(());
         }
-        ensure!(!archives.is_empty(), "{} names no image", index.display());
-        let archives: Vec<&Path> = archives.iter().map(PathBuf::as_path).collect();
-        testbed.seed(&archives).map(drop)
-    }
-
-    /// Tag of the etcd image that was built here: without Go it is Debian's older one.
-    ///
-    /// # Errors
-    /// The images were not built.
-    pub fn etcd_image(&self) -> Result<String> {
-        let index = self.settings.cache.join("images/index");
-        let text = fs::read_to_string(&index).with_context(|| format!("reading {}", index.display()))?;
-        let line = text.lines().find(|line| line.starts_with("etcd ")).context("no etcd image was built")?;
-        Ok(line.split_whitespace().nth(2).context("the index of images is malformed")?.to_owned())
+        let archives =
+            archives(self.testbed.config(), &names.iter().map(String::as_str).collect::<Vec<_>>())?;
+        testbed.seed(&archives.iter().map(PathBuf::as_path).collect::<Vec<_>>()).map(drop)
     }
 
     fn init(&self, host: &Host) -> Result<()> {

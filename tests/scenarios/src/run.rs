@@ -363,6 +363,7 @@ pub fn run(names: &[String], commit: Option<&str>, keep: bool) -> Result<bool> {
     let (mut passed, mut failed) = (0, Vec::new());
     for table in TABLES.iter().filter(|table| table.scenarios.iter().any(|scenario| wanted(&scenario))) {
         platform.testbed.down(false, false).context("clearing an earlier platform")?;
+        crate::image_sets::select(table.scenarios.iter().filter(wanted), TURNS);
         let mut prepare = Some(table.prepare);
         for scenario in table.scenarios.iter().filter(wanted) {
             let prepare = prepare.take().filter(|_| !scenario.begins());
@@ -420,6 +421,7 @@ pub fn show(item: &str, runs: Option<u32>, tally: Option<&Path>, keep: bool) -> 
     let found = TABLES.iter().find_map(|table| Some((table, known(table)?)));
     let (table, scenario) = found.with_context(|| format!("no item {item}; `tests/show` lists them"))?;
     let platform = Platform::from_env()?;
+    crate::image_sets::select(std::iter::once(scenario), TURNS);
     let runs = runs.unwrap_or(scenario.runs);
     let mut wrong = 0;
     let mut all = Vec::new();

@@ -1,7 +1,6 @@
 //! Names, counts and subnets of a run, from the environment only: nothing may depend on the names in an example.
 
 use std::env;
-use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use muster_model::ids::Name;
@@ -33,8 +32,6 @@ pub struct Settings {
     pub cachenet: String,
     /// Port of the coordinators. `MUSTER_SHOW_PORT`.
     pub port: u16,
-    /// Images and host programs built before. `MUSTER_CACHE`.
-    pub cache: PathBuf,
 }
 
 impl Settings {
@@ -60,7 +57,6 @@ impl Settings {
             proxynet: text("MUSTER_SHOW_PROXYNET", "172.30.0.0/24"),
             cachenet: text("MUSTER_SHOW_CACHENET", "172.31.20.0/24"),
             port: text("MUSTER_SHOW_PORT", "7400").parse().context("MUSTER_SHOW_PORT is not a port")?,
-            cache: PathBuf::from(text("MUSTER_CACHE", "/var/cache/muster")),
         })
     }
 }

@@ -98,6 +98,8 @@ services:
 
 /// Image of PostgreSQL in everyday use.
 pub const IMAGE: &str = "muster/postgres:15";
+/// PostgreSQL's etcd.
+pub const ETCD: &str = "muster/etcd:3.6.16";
 /// The version before Debian's last security update.
 pub const BEFORE: &str = "muster/postgres:15-before";
 /// One that never becomes healthy.

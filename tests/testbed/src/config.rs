@@ -6,8 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use crate::flavor::Flavor;
+
 /// Places that a host covers with something of its own: state below them would be hidden inside.
 const HIDDEN_INSIDE: [&str; 7] = ["/run", "/etc", "/var/lib", "/usr", "/dev", "/proc", "/sys"];
+/// Places that an empty host covers in addition.
+const HIDDEN_INSIDE_EMPTY: [&str; 3] = ["/root", "/home", "/tmp"];
 /// `<prefix>-root` is an interface name, of which the kernel takes 15 characters.
 const PREFIX_LENGTH_MAX: usize = 10;
 const HOSTNAME_LENGTH_MAX: usize = 32;
@@ -34,6 +38,8 @@ pub struct Config {
     pub cache_dir: PathBuf,
     /// The shipped unit files. `MUSTER_TB_UNITS`, by default deploy/systemd of this repository.
     pub unit_dir: PathBuf,
+    /// Of the hosts that are created from now on.
+    pub flavor: Flavor,
 }
 
 impl Config {
@@ -58,6 +64,11 @@ impl Config {
             bin_dir: get("MUSTER_BIN_DIR").map_or_else(|| here.to_path_buf(), PathBuf::from),
             cache_dir: PathBuf::from(text("MUSTER_CACHE", "/var/cache/muster")),
             unit_dir: get("MUSTER_TB_UNITS").map_or_else(shipped_units, PathBuf::from),
+            flavor: Flavor::parse(
+                &text("MUSTER_TB_DOCKER", "28"),
+                &text("MUSTER_TB_STORE", "overlay2"),
+                parse_switch("MUSTER_TB_EMPTY", &text("MUSTER_TB_EMPTY", "0"))?,
+            )?,
         };
         config.check()?;
         Ok(config)
@@ -74,6 +85,11 @@ impl Config {
         );
         if let Some(hidden) = HIDDEN_INSIDE.iter().find(|hidden| self.dir.starts_with(hidden)) {
             bail!("MUSTER_TB_DIR={}: hosts cover {hidden} with their own", self.dir.display());
+        }
+        for (key, path) in [("MUSTER_TB_DIR", &self.dir), ("MUSTER_CACHE", &self.cache_dir)] {
+            let hidden =
+                self.flavor.empty && HIDDEN_INSIDE_EMPTY.iter().any(|hidden| path.starts_with(hidden));
+            ensure!(!hidden, "{key}={}: empty hosts have their own /root, /home and /tmp", path.display());
         }
         ensure!(
             self.dir.components().count() > 2,
@@ -101,6 +117,9 @@ impl Config {
             ("MUSTER_BIN_DIR", path(&self.bin_dir)),
             ("MUSTER_CACHE", path(&self.cache_dir)),
             ("MUSTER_TB_UNITS", path(&self.unit_dir)),
+            ("MUSTER_TB_DOCKER", self.flavor.docker.name().to_owned()),
+            ("MUSTER_TB_STORE", self.flavor.store.name().to_owned()),
+            ("MUSTER_TB_EMPTY", u8::from(self.flavor.empty).to_string()),
         ];
         pairs.extend(self.memory_bytes.map(|bytes| ("MUSTER_TB_MEM", bytes.to_string())));
         pairs
@@ -158,6 +177,11 @@ pub fn is_hostname(name: &str) -> bool {
         && name.chars().all(inner)
         && !name.starts_with('-')
         && !name.ends_with('-')
+}
+
+/// A script in tests/images.
+pub fn image_script(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../images").join(name)
 }
 
 fn shipped_units() -> PathBuf {
@@ -238,6 +262,9 @@ mod tests {
             ("MUSTER_TB_MEM", "2g"),
             ("MUSTER_TB_FORWARD", "1"),
             ("MUSTER_BIN_DIR", "/opt/bin"),
+            ("MUSTER_TB_DOCKER", "26"),
+            ("MUSTER_TB_STORE", "containerd"),
+            ("MUSTER_TB_EMPTY", "1"),
         ];
         let first = config(&pairs).unwrap();
         assert_eq!(first.memory_bytes, Some(2 << 30));
@@ -263,6 +290,9 @@ mod tests {
             ("MUSTER_TB_MEM", "much"),
             ("MUSTER_TB_MEM", "99999999999999g"),
             ("MUSTER_TB_FORWARD", "yes"),
+            ("MUSTER_TB_DOCKER", "27"),
+            ("MUSTER_TB_STORE", "btrfs"),
+            ("MUSTER_TB_EMPTY", "yes"),
         ] {
             let error = config(&[(key, value)]).unwrap_err().to_string();
             assert!(error.contains(key), "{key}={value}: {error}");

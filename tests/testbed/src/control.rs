@@ -4,13 +4,15 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use serde::{Deserialize, Serialize};
 
+/// The supervisor's second socket, for `systemctl` inside the host.
+pub const INSIDE_SOCKET: &str = "/run/systemd/testbed.sock";
 const LINE_BYTES_MAX: u64 = 256 << 10;
 const PEER_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -26,7 +28,11 @@ pub struct Request {
 pub enum Verb {
     /// Of all units.
     Status,
+    /// Reads the unit files again.
+    Reload,
     Start,
+    /// Starts the units that this one names in Wants= and Requires=.
+    StartWanted,
     Stop,
     Restart,
     /// SIGKILL of the main process; what follows is up to the unit's Restart=.
@@ -82,21 +88,20 @@ pub fn ask(socket: &Path, verb: Verb, unit: &str, deadline: Duration) -> Result<
     reply.error.map_or(Ok(reply.units), |error| Err(anyhow!(error)))
 }
 
-/// Listens for ever in a thread; requests come out of the channel one after the other.
-pub fn listen(socket: &Path) -> Result<Receiver<Incoming>> {
+/// Listens for ever in a thread; requests go into the channel one after the other.
+pub fn listen(socket: &Path, sender: Sender<Incoming>) -> Result<()> {
     if socket.exists() {
         fs::remove_file(socket).context("removing the control socket of an earlier boot")?;
     }
     let listener =
         UnixListener::bind(socket).with_context(|| format!("listening on {}", socket.display()))?;
-    let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             // A caller that goes away or talks nonsense harms only itself.
             let _ = serve(&stream, &sender);
         }
     });
-    Ok(receiver)
+    Ok(())
 }
 
 fn serve(mut stream: &UnixStream, requests: &Sender<Incoming>) -> Result<()> {
@@ -128,7 +133,8 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("muster-testbed-control-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let socket = dir.join("s");
-        let requests = listen(&socket).unwrap();
+        let (sender, requests) = mpsc::channel();
+        listen(&socket, sender).unwrap();
         thread::spawn(move || {
             for (request, answer) in requests {
                 let _ = answer.send(Err(anyhow!("no unit {}", request.unit)));

@@ -2,26 +2,30 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde_json::json;
 
-use crate::command::checked;
 use crate::config::{Config, is_hostname};
+use crate::flavor::{Flavor, Store};
+use crate::golden::Golden;
+use crate::registry::HUB_MIRROR_PORT;
+use crate::ssh::Ssh;
 
 /// The machine's folders of which every host has a copy-on-write version of its own, and their name in a host's state.
 pub const LAYERED: [(&str, &str); 3] =
     [("/etc", "etc"), ("/var/lib", "var-lib"), ("/usr/local", "usr-local")];
 /// Folders inside a host that are plain folders of its state: databases and engines do not like layers.
-pub const BOUND: [(&str, &str); 4] = [
+pub const BOUND: [(&str, &str); 6] = [
     ("/etc/docker", "etc-docker"),
     ("/etc/muster", "etc-muster"),
+    ("/etc/systemd/system", "units"),
+    ("/usr/local/sbin", "sbin"),
     ("/var/lib/docker", "docker"),
     ("/var/lib/muster", "muster"),
 ];
-const COPY: Duration = Duration::from_secs(300);
+/// The same for empty hosts only, where users log in.
+pub const HOMES: [(&str, &str); 2] = [("/root", "home-root"), ("/home", "home")];
 
 /// One host's state on the machine.
 #[derive(Debug, Clone)]
@@ -51,16 +55,37 @@ impl Disk {
             fs::create_dir_all(self.dir.join(name).join("upper"))?;
             fs::create_dir_all(self.dir.join(name).join("work"))?;
         }
-        for (_, name) in BOUND {
+        for (_, name) in BOUND.into_iter().chain(HOMES) {
             fs::create_dir_all(self.dir.join(name))?;
         }
         fs::create_dir_all(self.dir.join("log"))?;
         if !self.exists() {
-            self.link_golden(config)?;
+            self.write_flavor(config.flavor)?;
+            if config.flavor.empty {
+                Ssh::new(config).admit(
+                    config,
+                    host,
+                    config.address_of(index),
+                    &self.dir.join("etc/upper"),
+                )?;
+            } else {
+                Golden::new(config).link_into(&self.dir.join("docker"))?;
+            }
         }
         self.write_fresh_server(config, host, index)?;
         // Last: its presence says that the disk is complete.
         fs::write(self.index_file(), format!("{index}\n")).context("writing the host's number")
+    }
+
+    pub fn flavor(&self) -> Result<Flavor> {
+        let file = self.dir.join("flavor.json");
+        let hint = || format!("{} is unreadable; `testbed down` removes the host", file.display());
+        serde_json::from_str(&fs::read_to_string(&file).with_context(hint)?).with_context(hint)
+    }
+
+    fn write_flavor(&self, flavor: Flavor) -> Result<()> {
+        fs::write(self.dir.join("flavor.json"), serde_json::to_string(&flavor)?)
+            .context("writing the host's flavor")
     }
 
     pub fn log_file(&self, name: &str) -> PathBuf {
@@ -91,23 +116,8 @@ impl Disk {
         write_if_missing(&etc.join("hosts"), &format!("127.0.0.1 localhost\n{address} {host}\n"))?;
         // The router refuses port 53 at once, so lookups fail fast on a machine without internet.
         write_if_missing(&etc.join("resolv.conf"), &format!("nameserver {router}\n"))?;
-        let settings = serde_json::to_string_pretty(&engine_settings(config, host))?;
+        let settings = serde_json::to_string_pretty(&engine_settings(config, host, self.flavor()?.store))?;
         write_if_missing(&self.dir.join("etc-docker/daemon.json"), &settings)
-    }
-
-    /// Image layers are only ever read, so hard links are safe. The engine's small databases are copied.
-    fn link_golden(&self, config: &Config) -> Result<()> {
-        let golden = config.dir.join("golden");
-        if !golden.join("content").exists() {
-            return Ok(());
-        }
-        let docker = self.dir.join("docker");
-        for (name, how) in [("overlay2", "-al"), ("image", "-a")] {
-            let target = docker.join(name);
-            remove_tree(&target)?;
-            checked(Command::new("cp").arg(how).arg(golden.join(name)).arg(&target), "", COPY)?;
-        }
-        Ok(())
     }
 }
 
@@ -135,11 +145,13 @@ pub fn remove_tree(path: &Path) -> Result<()> {
     }
 }
 
-fn engine_settings(config: &Config, host: &str) -> serde_json::Value {
+fn engine_settings(config: &Config, host: &str, store: Store) -> serde_json::Value {
+    let ([a, b], containerd) = (config.net, store == Store::Containerd);
     json!({
-        "storage-driver": "overlay2",
-        // Newer engines would take containerd's store, which cannot share layers by hard links.
-        "features": { "containerd-snapshotter": false },
+        "storage-driver": if containerd { "overlayfs" } else { "overlay2" },
+        "features": { "containerd-snapshotter": containerd },
+        "insecure-registries": [format!("{a}.{b}.0.0/16")],
+        "registry-mirrors": [format!("http://{}:{HUB_MIRROR_PORT}", config.address_of(0))],
         "exec-opts": ["native.cgroupdriver=cgroupfs"],
         "cgroup-parent": format!("/{}/{host}", config.cgroup()),
         "live-restore": true,

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use crate::command::checked;
 use crate::config::Config;
 use crate::disk::remove_tree;
+use crate::flavor::Store;
 use crate::host::Host;
 
 /// The host that loads images; its disk becomes the store.
@@ -23,9 +24,10 @@ const READ: Duration = Duration::from_secs(120);
 /// What one archive holds: image names with the digest of their config, which names the content.
 type Content = BTreeMap<String, String>;
 
-/// The store below the testbed's folder.
+/// The store below the testbed's folder; there is one for each Docker version and image store.
 pub struct Golden {
     dir: PathBuf,
+    store: Store,
 }
 
 /// An archive that has something the store lacks.
@@ -43,7 +45,22 @@ struct ManifestEntry {
 
 impl Golden {
     pub fn new(config: &Config) -> Self {
-        Self { dir: config.dir.join("golden") }
+        let (docker, store) = (config.flavor.docker, config.flavor.store);
+        Self { dir: config.dir.join(format!("golden/{}-{}", docker.name(), store.name())), store }
+    }
+
+    /// Fills a new host's /var/lib/docker. Layers are only ever read, so hard links are safe; databases are copied.
+    pub fn link_into(&self, docker: &Path) -> Result<()> {
+        if !self.content_file().exists() {
+            return Ok(());
+        }
+        remove_tree(docker)?;
+        for (part, shared) in self.store.parts() {
+            let target = with_parent(docker.join(part))?;
+            let how = if *shared { "-al" } else { "-a" };
+            checked(Command::new("cp").arg(how).arg(self.dir.join(part)).arg(target), "", LOAD)?;
+        }
+        Ok(())
     }
 
     /// Those of the archives that hold an image which the store does not have. Errors: not an image archive.
@@ -77,8 +94,8 @@ impl Golden {
         // replacement counts as no store at all.
         self.remove()?;
         fs::create_dir_all(&self.dir)?;
-        for part in ["overlay2", "image"] {
-            fs::rename(scratch.disk().dir.join("docker").join(part), self.dir.join(part))
+        for (part, _) in self.store.parts() {
+            fs::rename(scratch.disk().dir.join("docker").join(part), with_parent(self.dir.join(part))?)
                 .with_context(|| format!("storing {part}"))?;
         }
         let draft = self.dir.join("content.new");
@@ -86,7 +103,7 @@ impl Golden {
         fs::rename(draft, self.content_file()).context("storing the list of contents")
     }
 
-    pub fn remove(&self) -> Result<()> {
+    fn remove(&self) -> Result<()> {
         if self.content_file().exists() {
             fs::remove_file(self.content_file())?;
         }
@@ -104,6 +121,11 @@ impl Golden {
     fn content_file(&self) -> PathBuf {
         self.dir.join("content")
     }
+}
+
+fn with_parent(path: PathBuf) -> Result<PathBuf> {
+    fs::create_dir_all(path.parent().context("no directory")?)?;
+    Ok(path)
 }
 
 fn content_of(archive: &Path) -> Result<Content> {

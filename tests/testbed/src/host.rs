@@ -93,7 +93,8 @@ impl Host {
     pub fn start(&self) -> Result<()> {
         if !self.is_running() {
             self.boot().with_context(|| format!("booting {}", self.name))?;
-            return self.wait_for_engine();
+            self.wait_for_engine()?;
+            return self.wait_for_ssh();
         }
         ensure!(!self.is_paused(), "{} is paused; resume it first", self.name);
         self.engine_start()
@@ -276,6 +277,15 @@ impl Host {
         }
     }
 
+    fn wait_for_ssh(&self) -> Result<()> {
+        if !self.disk.flavor()?.empty {
+            return Ok(());
+        }
+        let listens = || self.exec(&["ss", "-Hltn", "sport = :22"]).ok().filter(|out| !out.stdout.is_empty());
+        ensure!(poll(BOOT, listens).is_some(), "sshd of {} does not listen; {}", self.name, self.tail("ssh"));
+        Ok(())
+    }
+
     /// Removes its disk; only for a host that is off.
     pub(crate) fn discard(&self) -> Result<()> {
         ensure!(!self.is_running(), "{} still runs", self.name);
@@ -309,6 +319,7 @@ impl Host {
         // What a cut-off boot or kill left must be gone before the same names are used again.
         self.kill()?;
         self.disk.make(&self.config, &self.name, self.index)?;
+        self.disk.flavor()?.docker.provide(&self.config)?;
         Wan::new(&self.config).attach(&self.namespace(), self.index)?;
         self.cgroups()?.make(&self.config.cgroup(), &self.name, self.config.memory_bytes)?;
         let log = fs::File::create(self.disk.log_file("init"))?;

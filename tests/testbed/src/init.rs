@@ -1,21 +1,22 @@
 //! Turns a process in fresh namespaces into a booted host: its mounts, its name, its units. Runs only as pid 1 of a host.
 
-use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_move, unmount};
 
 use crate::config::Config;
-use crate::control::listen;
-use crate::disk::{BOUND, Disk, LAYERED};
+use crate::control::{INSIDE_SOCKET, listen};
+use crate::disk::{BOUND, Disk, HOMES, LAYERED};
+use crate::flavor::Flavor;
 use crate::host::{HOST_MARK, stat_of};
-use crate::service::Service;
+use crate::ssh::create_accounts;
 use crate::supervisor::Supervisor;
-use crate::unit::Unit;
+use crate::unit_files;
 
 /// Where the units of Muster expect its programs.
 const PROGRAMS: &str = "/usr/local/lib/muster";
@@ -26,6 +27,8 @@ const CACHE_OF_MACHINE: &str = "/usr/local/lib/muster-cache";
 const KNOWN_PROGRAMS: [&str; 3] = ["muster", "muster-agent", "muster-coordinator"];
 const WIREGUARD_PROGRAM: &str = "gotatun";
 const ENGINE_UNIT: &str = include_str!("docker.service");
+const SSH_UNIT: &str = include_str!("ssh.service");
+const SYSTEMCTL: &str = "/usr/local/bin/systemctl";
 
 /// Boots host `name` and supervises it; returns only with an error, and then the host is off.
 pub fn init(config: &Config, name: &str) -> Result<()> {
@@ -40,16 +43,27 @@ pub fn init(config: &Config, name: &str) -> Result<()> {
     fs::write(&draft, format!("{pid} {birth}\n"))?;
     fs::rename(&draft, disk.pid_file())?;
     show_inside(&disk, pid)?;
-    let units = read_units(&config.unit_dir)?;
-    mount_all(config, &disk).context("mounting")?;
+    let flavor = disk.flavor()?;
+    let shipped = if flavor.empty { Vec::new() } else { read_units(&config.unit_dir)? };
+    mount_all(config, &disk, flavor).context("mounting")?;
     rustix::system::sethostname(name.as_bytes()).context("setting the hostname")?;
-    let mark = (HOST_MARK.to_owned(), format!("{}/{name}", config.prefix));
-    let services: BTreeMap<String, Service> = units
-        .into_iter()
-        .map(|unit| (unit.name.clone(), Service::new(unit.clone(), disk.log_file(&unit.name), mark.clone())))
-        .collect();
-    let requests = listen(&disk.control_socket())?;
-    Supervisor::new(services, requests).run()
+    unit_files::install("docker", ENGINE_UNIT)?;
+    for (name, text) in &shipped {
+        unit_files::install(name, text)?;
+    }
+    if flavor.empty && !unit_files::file_of("ssh").exists() {
+        // First boot: Muster may be installed on the machine, whose /usr/local shows through.
+        crate::disk::remove_tree(Path::new(PROGRAMS))?;
+        create_accounts()?;
+        unit_files::install("ssh", SSH_UNIT)?;
+    }
+    let (sender, requests) = mpsc::channel();
+    // Its presence tells installers that systemd runs.
+    fs::create_dir_all("/run/systemd/system")?;
+    listen(Path::new(INSIDE_SOCKET), sender.clone())?;
+    fs::set_permissions(INSIDE_SOCKET, Permissions::from_mode(0o666))?;
+    listen(&disk.control_socket(), sender)?;
+    Supervisor::new(disk, (HOST_MARK.to_owned(), format!("{}/{name}", config.prefix)), requests).run()
 }
 
 /// Paths on the machine that stay the same from boot to boot and lead into the host.
@@ -62,20 +76,17 @@ fn show_inside(disk: &Disk, pid: i32) -> Result<()> {
     Ok(())
 }
 
-fn read_units(dir: &Path) -> Result<Vec<Unit>> {
-    let mut units = vec![Unit::parse("docker", ENGINE_UNIT)?];
-    for entry in fs::read_dir(dir).with_context(|| format!("reading the units in {}", dir.display()))? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "service") {
-            let name = path.file_stem().unwrap_or_default().to_string_lossy();
-            let text = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-            units.push(Unit::parse(&name, &text)?);
-        }
-    }
-    Ok(units)
+/// Names and texts.
+fn read_units(dir: &Path) -> Result<Vec<(String, String)>> {
+    let read = |name: String| {
+        let path = dir.join(format!("{name}.service"));
+        Ok((name, fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?))
+    };
+    unit_files::names_in(dir)?.into_iter().map(read).collect()
 }
 
-fn mount_all(config: &Config, disk: &Disk) -> Result<()> {
+fn mount_all(config: &Config, disk: &Disk, flavor: Flavor) -> Result<()> {
+    let own_binary = std::env::current_exe().context("finding the running binary")?;
     forget_mounts_of_machine()?;
     fresh_tmpfs("/run", 0o755)?;
     mount_kernel_filesystems()?;
@@ -86,7 +97,19 @@ fn mount_all(config: &Config, disk: &Disk) -> Result<()> {
         fs::create_dir_all(target)?;
         mount_bind(disk.dir.join(name), target).with_context(|| format!("binding {target}"))?;
     }
-    offer_programs(config)?;
+    offer_engine(config, flavor)?;
+    // A mount and not a link, because users other than root may be unable to reach the build directory.
+    let _ = fs::remove_file(SYSTEMCTL);
+    fs::write(SYSTEMCTL, "")?;
+    mount_bind(own_binary, SYSTEMCTL).context("offering systemctl")?;
+    if flavor.empty {
+        for (target, name) in HOMES {
+            mount_bind(disk.dir.join(name), target).with_context(|| format!("binding {target}"))?;
+        }
+        fresh_tmpfs("/tmp", 0o1777)?;
+    } else {
+        offer_programs(config)?;
+    }
     fs::create_dir_all("/run/lock")?;
     fs::set_permissions("/run/lock", Permissions::from_mode(0o1777))?;
     if !Path::new("/var/run").is_symlink() {
@@ -149,6 +172,18 @@ fn fresh_tmpfs(target: &str, mode: u32) -> Result<()> {
     let options = CString::new(format!("mode={mode:o}")).context("a path with a zero byte")?;
     mount("tmpfs", target, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(options.as_c_str()))
         .with_context(|| format!("a tmpfs at {target}"))
+}
+
+/// Links the chosen Docker's binaries into /usr/local/bin, where they take precedence over the machine's.
+fn offer_engine(config: &Config, flavor: Flavor) -> Result<()> {
+    let Some(dir) = flavor.docker.binaries(&config.cache_dir) else { return Ok(()) };
+    for entry in fs::read_dir(&dir).with_context(|| format!("reading {}", dir.display()))?.flatten() {
+        let link = Path::new("/usr/local/bin").join(entry.file_name());
+        // From an earlier boot, or the machine's own.
+        let _ = fs::remove_file(&link);
+        symlink(entry.path(), &link)?;
+    }
+    Ok(())
 }
 
 /// Links our programs, and the userspace WireGuard if the cache has it, to where the units expect them.

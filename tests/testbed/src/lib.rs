@@ -5,6 +5,7 @@
 //! do; there is no shared LAN. Everything is blocking code with deadlines. Errors are `anyhow`: they are read by people
 //! and never matched on.
 
+mod builder;
 mod capability;
 mod cgroup;
 mod command;
@@ -13,23 +14,33 @@ mod control;
 mod detour;
 mod disk;
 mod doctor;
+mod flavor;
 mod golden;
 mod host;
 mod init;
 mod leftovers;
+mod registry;
 mod service;
+mod ssh;
 mod supervisor;
+mod systemctl;
 mod testbed;
 mod timespan;
 mod unit;
+mod unit_files;
 mod wan;
 
+pub use builder::{Builder, archives};
 pub use command::Output;
 pub use config::Config;
 pub use control::{UnitState, UnitStatus};
 pub use detour::BadLinks;
 pub use doctor::{Finding, doctor};
+pub use flavor::{Docker, Flavor, Store};
 pub use host::Host;
 pub use init::init;
 pub use leftovers::{Leftover, leftovers};
+pub use registry::{HUB_MIRROR_PORT, Registry};
+pub use ssh::Ssh;
+pub use systemctl::systemctl;
 pub use testbed::Testbed;

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand, ValueEnum};
-use muster_testbed::{BadLinks, Config, Host, Testbed, UnitState, doctor, init, leftovers};
+use muster_testbed::{
+    BadLinks, Builder, Config, Host, Testbed, UnitState, doctor, init, leftovers, systemctl,
+};
 
 /// As `systemctl status` of a unit that does not run.
 const NOT_RUNNING: u8 = 3;
@@ -16,7 +18,8 @@ const DEFAULT_HOSTS: usize = 3;
 /// Emulated VPS hosts on one Linux machine, each with its own Docker Engine.
 ///
 /// Configured by the environment only: MUSTER_TB_DIR, MUSTER_TB_PREFIX, MUSTER_TB_NET, MUSTER_TB_HOSTNAMES,
-/// MUSTER_TB_MEM, MUSTER_TB_FORWARD, MUSTER_TB_UNITS, MUSTER_BIN_DIR, MUSTER_CACHE.
+/// MUSTER_TB_MEM, MUSTER_TB_FORWARD, MUSTER_TB_UNITS, MUSTER_TB_DOCKER, MUSTER_TB_STORE, MUSTER_TB_EMPTY,
+/// MUSTER_BIN_DIR, MUSTER_CACHE.
 #[derive(Parser)]
 #[command(name = "testbed", version)]
 struct Cli {
@@ -122,6 +125,19 @@ enum Verb {
     Load {
         archive: PathBuf,
     },
+    /// Start a registry that the hosts accept, and print its address
+    Registry {
+        #[arg(default_value_t = 5001)]
+        port: u16,
+        /// Require this user, whose password is read from standard input
+        #[arg(long)]
+        user: Option<String>,
+    },
+    /// Start the hosts' Docker Hub mirror, and print its address
+    HubMirror {
+        /// Stand-in base images to push to it, e.g. debian:13-slim
+        bases: Vec<String>,
+    },
     /// Control a unit of a host
     Unit {
         host: String,
@@ -149,7 +165,9 @@ enum Action {
 }
 
 fn main() -> ExitCode {
-    match run(Cli::parse().verb) {
+    // Inside a host this binary is also `systemctl`.
+    let called = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
+    match if called.ends_with("systemctl") { systemctl() } else { run(Cli::parse().verb) } {
         Ok(code) => code,
         Err(error) => {
             eprintln!("testbed: {error:#}");
@@ -205,6 +223,12 @@ fn run(verb: Verb) -> Result<ExitCode> {
             );
         }
         Verb::Load { archive } => testbed.load(&archive)?,
+        Verb::Registry { port, user } => {
+            let password = user.as_ref().map(|_| std::io::read_to_string(std::io::stdin())).transpose()?;
+            let login = user.as_deref().zip(password.as_deref().map(str::trim_end));
+            println!("{}", testbed.registry(port, login)?.address());
+        }
+        Verb::HubMirror { bases } => hub_mirror(&testbed, &bases)?,
         Verb::Doctor | Verb::Leftovers | Verb::Init { .. } => {}
     }
     Ok(ExitCode::SUCCESS)
@@ -219,6 +243,18 @@ fn up(testbed: &Testbed, count: Option<usize>) -> Result<ExitCode> {
     }
     eprintln!("testbed: {} hosts up in {:.2} s", hosts.len(), began.elapsed().as_secs_f64());
     Ok(ExitCode::SUCCESS)
+}
+
+fn hub_mirror(testbed: &Testbed, bases: &[String]) -> Result<()> {
+    let mirror = testbed.hub_mirror()?;
+    if !bases.is_empty() {
+        let builder = Builder::start(testbed.config())?;
+        for base in bases {
+            mirror.push(|words| builder.docker_command(words), base, &format!("library/{base}"))?;
+        }
+    }
+    println!("{}", mirror.address());
+    Ok(())
 }
 
 /// Becomes the command, so that its streams and exit status are the caller's.

@@ -66,6 +66,15 @@ impl Service {
         &self.unit.after
     }
 
+    pub fn wants(&self) -> &[String] {
+        &self.unit.wants
+    }
+
+    /// Takes a new definition; a running process is not affected.
+    pub fn redefine(&mut self, unit: Unit) {
+        self.unit = unit;
+    }
+
     pub fn is_queued(&self) -> bool {
         matches!(self.state, State::Queued)
     }

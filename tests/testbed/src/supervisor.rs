@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rustix::process::{WaitOptions, wait};
 
-use crate::control::{Incoming, Request, UnitStatus, Verb};
+use crate::control::{Incoming, Request, UnitState, UnitStatus, Verb};
+use crate::disk::Disk;
 use crate::service::Service;
+use crate::unit_files;
 
 /// Ends of processes are noticed this late at most. Everything happens in one thread: a second one that waits for
 /// children would take them away from the standard library while it starts a program.
@@ -20,17 +22,25 @@ const ROUND: Duration = Duration::from_millis(20);
 pub struct Supervisor {
     services: BTreeMap<String, Service>,
     requests: Receiver<Incoming>,
+    disk: Disk,
+    /// For the environment of every process.
+    mark: (String, String),
 }
 
 impl Supervisor {
-    pub fn new(services: BTreeMap<String, Service>, requests: Receiver<Incoming>) -> Self {
-        Self { services, requests }
+    pub fn new(disk: Disk, mark: (String, String), requests: Receiver<Incoming>) -> Self {
+        Self { services: BTreeMap::new(), requests, disk, mark }
     }
 
-    /// Starts every unit whose conditions hold and works until the power is cut. Errors: the control socket is lost.
+    /// Starts every enabled unit whose conditions hold and works until the power is cut. Errors: a unit file is
+    /// unusable, or the control socket is lost.
     pub fn run(&mut self) -> Result<()> {
-        for service in self.services.values_mut() {
-            service.start();
+        self.reload()?;
+        let enabled: Vec<String> =
+            self.services.keys().filter(|name| unit_files::is_enabled(name)).cloned().collect();
+        for unit in enabled {
+            self.start_wanted(&unit);
+            self.serve(&Request { verb: Verb::Start, unit })?;
         }
         loop {
             self.reap();
@@ -49,13 +59,19 @@ impl Supervisor {
     }
 
     fn serve(&mut self, request: &Request) -> Result<()> {
-        if request.verb == Verb::Status {
-            return Ok(());
+        match request.verb {
+            Verb::Status => return Ok(()),
+            Verb::Reload => return self.reload(),
+            _ => {}
         }
         let known = || format!("no unit {}", request.unit);
         let service = self.services.get_mut(&request.unit).with_context(known)?;
         match request.verb {
-            Verb::Status => Ok(()),
+            Verb::Status | Verb::Reload => Ok(()),
+            Verb::StartWanted => {
+                self.start_wanted(&request.unit);
+                Ok(())
+            }
             Verb::Start => {
                 service.start();
                 Ok(())
@@ -70,6 +86,31 @@ impl Supervisor {
             }
             Verb::Kill => service.kill(false),
             Verb::KillAndHold => service.kill(true),
+        }
+    }
+
+    /// A unit whose file is gone is forgotten only when it is off.
+    fn reload(&mut self) -> Result<()> {
+        let units = unit_files::read_all()?;
+        self.services.retain(|name, service| {
+            service.status().state != UnitState::Off || units.iter().any(|unit| unit.name == *name)
+        });
+        for unit in units {
+            if let Some(service) = self.services.get_mut(&unit.name) {
+                service.redefine(unit);
+            } else {
+                let log = self.disk.log_file(&unit.name);
+                self.services.insert(unit.name.clone(), Service::new(unit, log, self.mark.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    fn start_wanted(&mut self, name: &str) {
+        for wanted in self.services.get(name).map(|service| service.wants().to_vec()).unwrap_or_default() {
+            if let Some(service) = self.services.get_mut(&wanted) {
+                service.start();
+            }
         }
     }
 

@@ -18,6 +18,8 @@ use crate::detour::{BadLinks, Detour};
 use crate::disk::{Disk, hosts_on_disk, remove_tree};
 use crate::golden::{Golden, SCRATCH, SCRATCH_INDEX};
 use crate::host::Host;
+use crate::registry::{HUB_MIRROR_PORT, Registry};
+use crate::ssh::Ssh;
 use crate::wan::{Wan, delete_namespace};
 
 const LOAD: Duration = Duration::from_secs(600);
@@ -80,7 +82,7 @@ impl Testbed {
         self.end_the_rest()?;
         self.wan().down()?;
         if all {
-            Golden::new(&self.config).remove()?;
+            remove_tree(&self.config.dir.join("golden"))?;
         }
         if !keep {
             at_once(&hosts, Host::discard)?;
@@ -112,6 +114,24 @@ impl Testbed {
     /// This machine's address as hosts see it.
     pub fn machine_address(&self) -> Ipv4Addr {
         self.wan().machine_address()
+    }
+
+    /// How the operator logs in to empty hosts.
+    pub fn ssh(&self) -> Ssh {
+        Ssh::new(&self.config)
+    }
+
+    /// Starts a registry on a port of `machine_address`, open or with one user and password.
+    pub fn registry(&self, port: u16, login: Option<(&str, &str)>) -> Result<Registry> {
+        let _lock = self.lock()?;
+        self.wan().up()?;
+        let registry = Registry::new(&self.config, port, login);
+        registry.start().map(|()| registry)
+    }
+
+    /// Starts the hosts' Docker Hub mirror. They pull `NAME:TAG` from what was pushed to it as `library/NAME:TAG`.
+    pub fn hub_mirror(&self) -> Result<Registry> {
+        self.registry(HUB_MIRROR_PORT, None)
     }
 
     /// Cuts a host off from everybody, this machine included. `exec` and the engine's socket still work.
@@ -203,7 +223,9 @@ impl Testbed {
 
     /// Never listed by `hosts`: no host can have a name with a dot.
     fn scratch(&self) -> Host {
-        Host::new(Arc::clone(&self.config), SCRATCH, SCRATCH_INDEX)
+        let mut config = Config::clone(&self.config);
+        config.flavor.empty = false;
+        Host::new(Arc::new(config), SCRATCH, SCRATCH_INDEX)
     }
 
     /// What hosts without a disk left behind: state may have been removed by hand.

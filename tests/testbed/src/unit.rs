@@ -13,12 +13,10 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Only confine or limit a service, describe it, or say when an administrator wants it: without effect on a correct
 /// program, so the supervisor leaves them out. Every other unknown directive is an error.
-const WITHOUT_EFFECT_HERE: [&str; 46] = [
+const WITHOUT_EFFECT_HERE: [&str; 44] = [
     "Unit.Before",
     "Unit.Description",
     "Unit.Documentation",
-    "Unit.Requires",
-    "Unit.Wants",
     "Install.Alias",
     "Install.WantedBy",
     "Service.DeviceAllow",
@@ -69,6 +67,10 @@ pub struct Unit {
     pub name: String,
     /// Units without `.service` (and targets) that must be up before, when they are to be up at all.
     pub after: Vec<String>,
+    /// Wants= and Requires=: started with it by `systemctl` and at boot.
+    pub wants: Vec<String>,
+    /// Enabled and disabled with it.
+    pub also: Vec<String>,
     pub conditions: Vec<Condition>,
     pub notify: bool,
     pub start_pre: Vec<Exec>,
@@ -159,6 +161,8 @@ impl Unit {
         Self {
             name: name.to_owned(),
             after: Vec::new(),
+            wants: Vec::new(),
+            also: Vec::new(),
             conditions: Vec::new(),
             notify: false,
             start_pre: Vec::new(),
@@ -183,6 +187,8 @@ impl Unit {
     fn set(&mut self, key: &str, value: &str) -> Result<()> {
         match key {
             "Unit.After" => self.after.extend(words_of_list(value).map(plain_name)),
+            "Unit.Wants" | "Unit.Requires" => self.wants.extend(words_of_list(value).map(plain_name)),
+            "Install.Also" => self.also.extend(words_of_list(value).map(plain_name)),
             "Unit.ConditionPathExists" => self.conditions.push(parse_condition(value)?),
             "Unit.StartLimitIntervalSec" => self.set_limit_interval(value)?,
             "Unit.StartLimitBurst" => self.set_limit_burst(value)?,

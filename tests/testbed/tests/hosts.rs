@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a scenario fails by panicking")]
 
 mod common;
+mod empty;
 
 use std::fs;
 use std::io::{ErrorKind, Read};
@@ -20,7 +21,11 @@ const DOCKER: Duration = Duration::from_secs(60);
 
 #[test]
 fn hosts_live_die_and_are_cut_off() {
-    let Some(fixture) = Fixture::new("mtbhosts", [198, 19], |_| ()) else { return };
+    let Some(fixture) =
+        Fixture::new("mtbhosts", [100, 119], |config| config.flavor.store = muster_testbed::Store::Overlay2)
+    else {
+        return;
+    };
     let testbed = &fixture.testbed;
     let archive = make_image(testbed);
     assert!(testbed.seed(&[&archive]).unwrap(), "the first seed does something");
@@ -65,7 +70,8 @@ fn make_image(testbed: &Testbed) -> PathBuf {
     );
     let change = r#"CMD ["/bin/sleep", "100000"]"#;
     host.docker(&["import", "--change", change, layer.to_str().unwrap(), IMAGE], DOCKER).unwrap();
-    let archive = std::env::temp_dir().join(format!("muster-testbed-sleeper-{}.tar", std::process::id()));
+    let archive =
+        std::env::temp_dir().join(format!("{}-sleeper-{}.tar", testbed.config().prefix, std::process::id()));
     host.docker(&["save", "-o", archive.to_str().unwrap(), IMAGE], DOCKER).unwrap();
     testbed.down(false, true).unwrap_or_else(|error| panic!("{error:#}"));
     archive

@@ -53,7 +53,7 @@ struct Muster<'a> {
 impl<'a> Muster<'a> {
     fn up(platform: &'a Platform) -> Result<Self> {
         platform.up()?;
-        let service = specs::postgres(&platform.settings, specs::IMAGE, &platform.etcd_image()?);
+        let service = specs::postgres(&platform.settings, specs::IMAGE, specs::ETCD);
         let muster = Self { platform, hosts: platform.hosts()? };
         ensure!(muster.hosts.len() == 3, "this is made for three hosts: MUSTER_SHOW_HOSTS=3");
         step("a PostgreSQL of Muster's", || {

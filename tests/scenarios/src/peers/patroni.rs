@@ -32,9 +32,8 @@ impl Patroni {
         let testbed = super::another_testbed(platform, 'p')?;
         let hosts = testbed.up(3)?;
         let plain = Self { testbed, hosts };
-        let etcd = platform.etcd_image()?;
         step("a PostgreSQL of plain Patroni", || {
-            (0..3).try_for_each(|at| plain.start_etcd(at, &etcd))?;
+            (0..3).try_for_each(|at| plain.start_etcd(at, specs::ETCD))?;
             (0..3).try_for_each(|at| plain.start_patroni(at))?;
             plain.wait_whole()
         })?;

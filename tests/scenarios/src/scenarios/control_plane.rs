@@ -168,7 +168,7 @@ pub(super) fn whole_again(platform: &Platform, hosts: &[Host]) -> Result<()> {
 /// Services that are made after the snapshot.
 fn late(platform: &Platform) -> Result<String> {
     let client = specs::client(LATE, &platform.settings, "proxy", 3, false);
-    let (image, etcd) = (specs::IMAGE, platform.etcd_image()?);
+    let (image, etcd) = (specs::IMAGE, specs::ETCD);
     Ok(format!(
         "{client}  {KEPT}:
     kind: postgres

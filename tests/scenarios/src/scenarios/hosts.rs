@@ -363,7 +363,7 @@ fn what_if(platform: &Platform) -> Result<Value> {
 fn single_to_ha(platform: &Platform) -> Result<Value> {
     let name = "grows";
     let usual = postgres::spec(platform, specs::IMAGE)?;
-    let etcd = platform.etcd_image()?;
+    let etcd = specs::ETCD;
     let service = |mode: &str| {
         let image = specs::IMAGE;
         format!(

@@ -34,7 +34,7 @@ pub fn spec_with(platform: &Platform, image: &str, more: &str) -> Result<String>
 pub fn with_page(platform: &Platform, image: &str, more: &str, page: &str) -> Result<String> {
     let settings = &platform.settings;
     let services = [
-        specs::postgres(settings, image, &platform.etcd_image()?) + more,
+        specs::postgres(settings, image, specs::ETCD) + more,
         specs::app(settings, 3, page),
         specs::client("dbclient", settings, "dbnet", 3, true),
         specs::client("outsider", settings, "proxy", 3, false),

@@ -54,8 +54,8 @@ pub fn quickstart(platform: &Platform) -> Result<()> {
     let example = examples().join("postgres-ha.yaml");
     let yaml = fs::read_to_string(&example).with_context(|| format!("reading {}", example.display()))?;
     let service = service_of(&yaml).context("the example names no postgres service")?;
-    let etcd = platform.etcd_image()?;
-    let named: Vec<String> = yaml.lines().map(|line| adapted(line, platform, &etcd)).collect();
+    let etcd = crate::specs::ETCD;
+    let named: Vec<String> = yaml.lines().map(|line| adapted(line, platform, etcd)).collect();
     let path = platform.write_spec("postgres-ha.yaml", &(named.join("\n") + "\n"))?;
     let path = path.to_string_lossy().into_owned();
     show(platform, &["host", "ls"], &[0])?;

@@ -50,8 +50,8 @@ pub fn spec(platform: &Platform) -> Result<String> {
     let path =
         std::env::var_os("MUSTER_SHOW_SPEC").map_or_else(|| examples().join("data-ha.yaml"), PathBuf::from);
     let yaml = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-    let etcd = platform.etcd_image()?;
-    let lines: Vec<String> = yaml.lines().map(|line| adapted(line, platform, &etcd)).collect();
+    let etcd = crate::specs::ETCD;
+    let lines: Vec<String> = yaml.lines().map(|line| adapted(line, platform, etcd)).collect();
     Ok(lines.join("\n") + "\n")
 }
 

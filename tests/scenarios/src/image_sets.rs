@@ -1,0 +1,89 @@
+//! Which images a run builds and seeds into its hosts: only those that its scenarios use.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use crate::run::Scenario;
+
+/// PostgreSQL, the demo application and the drills' writer.
+const COMMON: &[&str] = &["busybox", "etcd", "haproxy", "postgres", "writer"];
+const OTHERS: &[&str] = &[
+    "exporters",
+    "mariadb",
+    "mariadb-before",
+    "mariadb-broken",
+    "minio",
+    "minio-broken",
+    "minio-next",
+    "nats",
+    "nats-exporter",
+    "postgres-before",
+    "postgres-broken",
+    "redis",
+    "redis-broken",
+    "redis-next",
+    "valkey",
+];
+
+/// What the scenarios of the test run use besides `COMMON`, by the start of their names. All matching lines apply.
+const USES: &[(&str, &[&str])] = &[
+    ("rolling-update", &["postgres-before"]),
+    ("broken-image", &["postgres-broken"]),
+    ("mariadb-", &["mariadb", "mariadb-before"]),
+    ("mariadb-broken-image", &["mariadb-broken"]),
+    ("redis-", &["redis", "redis-next"]),
+    ("redis-broken-image", &["redis-broken"]),
+    ("s3-", &["minio", "minio-next"]),
+    ("s3-broken-image", &["minio-broken"]),
+    ("nats", &["nats"]),
+    ("singles", &["mariadb", "mariadb-before", "redis", "redis-next", "minio", "minio-next"]),
+];
+
+static SELECTED: Mutex<Option<BTreeSet<&'static str>>> = Mutex::new(None);
+
+/// Limits the images to those of these scenarios. A scenario that the test run never selects may use any image.
+pub fn select<'a>(scenarios: impl Iterator<Item = &'a Scenario>, turns: &[&str]) {
+    let of = |one: &Scenario| {
+        if one.in_ci || turns.contains(&one.name) { used_by(one.name) } else { OTHERS.to_vec() }
+    };
+    let images = scenarios.flat_map(of).chain(COMMON.iter().copied()).collect();
+    *SELECTED.lock().unwrap_or_else(PoisonError::into_inner) = Some(images);
+}
+
+/// Directory names in deploy/images and tests/images: `MUSTER_SHOW_IMAGES`, else the selected ones, else all.
+pub fn selected() -> Vec<String> {
+    if let Ok(list) = std::env::var("MUSTER_SHOW_IMAGES") {
+        return list.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    }
+    let selected = SELECTED.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let names = selected.unwrap_or_else(|| COMMON.iter().chain(OTHERS).copied().collect());
+    names.into_iter().map(str::to_owned).collect()
+}
+
+fn used_by(scenario: &str) -> Vec<&'static str> {
+    let matching = USES.iter().filter(|(start, _)| scenario.starts_with(start));
+    matching.flat_map(|(_, images)| images.iter().copied()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn the_lists_name_every_recipe() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let entries = ["deploy/images", "tests/images"].map(|dir| root.join(dir).read_dir().unwrap());
+        let recipes =
+            entries.into_iter().flatten().flatten().filter(|entry| entry.path().join("Dockerfile").exists());
+        let recipes: BTreeSet<String> =
+            recipes.map(|entry| entry.file_name().into_string().unwrap()).collect();
+        assert_eq!(recipes, COMMON.iter().chain(OTHERS).map(|name| (*name).to_owned()).collect());
+        for (start, images) in USES {
+            assert!(images.iter().all(|image| OTHERS.contains(image)), "{start}");
+            let mut scenarios = crate::run::TABLES.iter().flat_map(|table| table.scenarios);
+            assert!(scenarios.any(|scenario| scenario.name.starts_with(start)), "{start}");
+        }
+    }
+}
