@@ -1,7 +1,6 @@
 //! The directory `identity/` of the agent's state: who this host is to its platform. It is there once the host joined.
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,6 +12,8 @@ use muster_runtime::keys::{KeyDigest, NodeKey};
 use muster_runtime::state_dir::{self, PRIVATE, StateError};
 use muster_runtime::tls::{Credentials, PinnedKeys, Tls, Trust};
 use serde::{Deserialize, Serialize};
+
+use crate::network::key;
 
 const FORMAT: u32 = 1;
 
@@ -239,26 +240,17 @@ impl Link {
     }
 }
 
-/// The host's WireGuard key, in the form of `wg genkey`, for root only.
+/// The host's public WireGuard key. Generates the private key if there is none, as `wg genkey` would, for root only.
 ///
 /// # Errors
-/// It cannot be read or made.
+/// The key file cannot be read or written.
 pub fn mesh_key(state: &Path) -> anyhow::Result<String> {
-    use base64::Engine as _;
-    use base64::engine::general_purpose::STANDARD;
-    use muster_runtime::secret::Secret;
     let path = mesh_key_path(state);
     if !path.exists() {
-        let secret: Secret<[u8; 32]> = Secret::random().map_err(io::Error::other)?;
-        let text = Secret::new(STANDARD.encode(secret.expose()) + "\n");
-        state_dir::write_atomic(&path, text.expose().as_bytes(), PRIVATE)?;
+        state_dir::write_atomic(&path, key::generate()?.expose().as_bytes(), PRIVATE)?;
     }
     let text = state_dir::read_private(&path)?;
-    let mut key = [0_u8; 32];
-    let length = STANDARD.decode_slice(text.expose().trim_ascii(), &mut key).unwrap_or_default();
-    anyhow::ensure!(length == key.len(), "{} holds no WireGuard key", path.display());
-    let secret = x25519_dalek::StaticSecret::from(key);
-    Ok(STANDARD.encode(x25519_dalek::PublicKey::from(&secret).as_bytes()))
+    key::public(text.expose()).ok_or_else(|| anyhow::anyhow!("{} holds no WireGuard key", path.display()))
 }
 
 /// Where the host's WireGuard key is.
@@ -280,5 +272,18 @@ mod tests {
         let alice = "dwdtCnMYpX08FsFyUbJmRd9ML4frwJkqsXf7pR25LCo=";
         state_dir::write_atomic(&mesh_key_path(dir.path()), alice.as_bytes(), PRIVATE).unwrap();
         assert_eq!(mesh_key(dir.path()).unwrap(), "hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo=");
+    }
+
+    #[test]
+    fn a_new_mesh_key_is_clamped() {
+        use base64::Engine as _;
+        // One random key in 32 is clamped by chance.
+        for _ in 0..8 {
+            let dir = tempfile::tempdir().unwrap();
+            mesh_key(dir.path()).unwrap();
+            let text = std::fs::read_to_string(mesh_key_path(dir.path())).unwrap();
+            let key = base64::engine::general_purpose::STANDARD.decode(text.trim()).unwrap();
+            assert_eq!((key[0] & 0b111, key[31] >> 6), (0, 0b01));
+        }
     }
 }

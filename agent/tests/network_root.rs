@@ -11,8 +11,8 @@ use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use muster_agent::network::Network;
 use muster_agent::network::engine::{EngineError, EngineNetwork, NetworkEngine};
+use muster_agent::network::{Network, gone};
 use muster_model::ids::Name;
 use muster_model::network::{HostNetwork, NetworkPlan, PortRule, Protocol};
 use muster_model::spec::Egress;
@@ -33,12 +33,26 @@ fn members_reach_only_what_is_listed_and_a_flush_is_healed() {
     let inner = std::env::current_exe().unwrap();
     let script =
         "mount -t sysfs sysfs /sys && ip link set lo up && exec \"$0\" --ignored --exact inside --nocapture";
+    let tools = tempfile::tempdir().unwrap();
+    let path = std::env::var("PATH").unwrap();
+    install_flaky_nft(tools.path());
     let status = Command::new("unshare")
-        .args(["--net", "--mount", "--propagation", "private", "timeout", "60", "sh", "-c", script])
+        .env("PATH", format!("{}:{path}", tools.path().display()))
+        .env("NFT_FAILS_ONCE", tools.path().join("fail"))
+        .args(["--net", "--mount", "--propagation", "private", "timeout", "300", "sh", "-c", script])
         .arg(inner)
         .status()
         .unwrap();
     assert!(status.success(), "see above");
+}
+
+/// A wrapper around `nft` that fails one call after the file `$NFT_FAILS_ONCE` is created.
+fn install_flaky_nft(dir: &std::path::Path) {
+    let real = sh("command -v nft");
+    let script =
+        format!("#!/bin/sh\nrm \"$NFT_FAILS_ONCE\" 2>/dev/null && exit 1\nexec {} \"$@\"\n", real.trim());
+    std::fs::write(dir.join("nft"), script).unwrap();
+    std::fs::set_permissions(dir.join("nft"), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
 }
 
 #[test]
@@ -84,12 +98,22 @@ async fn scenario() {
     assert!(codes(&network.ensure(&plan, &[]).await).contains(&"net-filter-changed"));
     only_what_is_listed("after an edit");
 
+    sh("touch \"$NFT_FAILS_ONCE\"");
+    let problems = network.ensure(&plan, &[]).await;
+    assert_eq!(codes(&problems), ["net-docker-rules-lost"], "a failed listing is not an edit");
+
+    // What Docker 28 adds for each container in a network that an older version created.
+    sh(&format!("iptables -t raw -I PREROUTING -d {SERVER} ! -i mu-dbnet -j DROP"));
+    network.ensure(&plan, &[]).await;
     shut_out(&mut network, &mut plan, &client).await;
+    sh(&format!("iptables -t raw -D PREROUTING -d {SERVER} ! -i mu-dbnet -j DROP"));
     address_of_its_own(&mut network, &plan).await;
 
     sh("echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables || true");
     network.ensure(&plan, &[]).await;
     only_what_is_listed("by the table of family bridge alone, or with the setting put back");
+
+    refusals_on_one_bridge(&mut network, &mut plan, &client).await;
 
     plan.rules.clear();
     assert!(
@@ -107,7 +131,7 @@ async fn scenario() {
 
     network.ensure(&HostNetwork::default(), &[]).await;
     network.ensure(&HostNetwork::default(), &[]).await;
-    let left = sh("nft list tables; iptables-save -t filter; ip -o link");
+    let left = sh("nft list tables | grep -v muster_gone; iptables-save; ip -o link");
     assert!(!left.to_lowercase().contains("muster") && !left.contains("mu-dbnet"), "left behind: {left}");
 }
 
@@ -128,6 +152,33 @@ async fn shut_out(network: &mut Network<Bridges>, plan: &mut HostNetwork, client
     network.ensure(plan, &[]).await;
     assert!(remote.reaches(5432), "let in again");
     sh("ip link del muster0");
+}
+
+/// Refusals apply between two members on one bridge, also without `br_netfilter`.
+async fn refusals_on_one_bridge(network: &mut Network<Bridges>, plan: &mut HostNetwork, client: &Member) {
+    let probe = "table bridge probe { chain c { type filter hook prerouting priority 0; \
+                 ip protocol tcp reject with tcp reset; }; }";
+    let resets = sh(&format!("echo '{probe}' | nft -c -f - 2>/dev/null || echo unsupported")).is_empty();
+    let attempt = || {
+        let connect = || TcpStream::connect_timeout(&(SERVER, 5432).into(), Duration::from_millis(400));
+        client.inside(connect).map(drop).map_err(|error| error.kind())
+    };
+    plan.shut_out = vec![CLIENT];
+    network.ensure(plan, &[]).await;
+    assert!(attempt().is_err(), "a shut-out member reaches its neighbour");
+    if resets {
+        assert_eq!(attempt(), Err(ErrorKind::ConnectionRefused));
+    }
+    plan.shut_out.clear();
+    network.ensure(plan, &[]).await;
+    gone::refuse(&[SERVER]).await.unwrap();
+    if resets {
+        assert_eq!(attempt(), Err(ErrorKind::ConnectionRefused), "the address of a stopped member");
+    } else {
+        eprintln!("SKIPPED, NOT TESTED: resets on one bridge need nft_reject_bridge");
+    }
+    gone::lift(&[SERVER]).await.unwrap();
+    assert_eq!(attempt(), Ok(()));
 }
 
 /// The host's own address, and its operator's, lie in a subnet of ours, as in the default network of some providers.
@@ -198,7 +249,7 @@ struct Member(Child);
 
 impl Member {
     fn namespace() -> Self {
-        let member = Self(Command::new("unshare").args(["--net", "sleep", "60"]).spawn().unwrap());
+        let member = Self(Command::new("unshare").args(["--net", "sleep", "300"]).spawn().unwrap());
         let theirs = format!("/proc/{}/ns/net", member.0.id());
         let own = std::fs::read_link("/proc/self/ns/net").unwrap();
         // Until `unshare` has done its work the process is still in our namespace.
@@ -258,7 +309,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // It sleeps a minute at most; the namespaces go with the test anyway.
+        // It sleeps five minutes at most; the namespaces go with the test anyway.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,4 +1,4 @@
-//! Checks of what else lives on a host and may disturb members later: settings of the kernel, upgrades, firewalls. They
+//! Checks of what else lives on a host and may disturb members later: settings of the kernel, upgrades, the uplink. They
 //! read files below a root, so that tests can make any host.
 
 use std::fs;
@@ -131,52 +131,6 @@ pub fn uplink(root: &Path, routes: &str, mesh_mtu: u16) -> Finding {
     )
 }
 
-/// Firewalls of others, in the words of `nft -s list ruleset`.
-pub fn firewall(ruleset: &str, mesh_port: u16) -> Finding {
-    let check = "host firewall";
-    // Behind it newer versions name the table's owner.
-    if ruleset.lines().any(|line| line.starts_with("table inet firewalld {")) {
-        return Finding::warn(
-            check,
-            "firewalld runs: it rejects what comes out of the mesh for members, and a reload takes Docker's rules away",
-            format!(
-                "`firewall-cmd --permanent --zone=trusted --add-interface=muster0 && firewall-cmd --permanent \
-                 --add-port={mesh_port}/udp && firewall-cmd --reload`, then `systemctl restart docker`"
-            ),
-        );
-    }
-    let port = mesh_port.to_string();
-    let names = |line: &str| {
-        line.contains("dport") && line.split(|c: char| !c.is_ascii_digit()).any(|word| word == port)
-    };
-    match dropping_chain(ruleset) {
-        Some(chain) if !ruleset.lines().any(names) => Finding::warn(
-            check,
-            format!("{chain} drops what it does not know, and no rule names the mesh's port {port}/udp"),
-            format!("let it in: `ufw allow {port}/udp`, or `udp dport {port} accept` in that chain"),
-        ),
-        Some(chain) => {
-            Finding::ok(check, format!("{chain} drops what it does not know; {port}/udp has a rule"))
-        }
-        None => Finding::ok(check, "nothing is dropped by default"),
-    }
-}
-
-/// The first chain that incoming packets pass and whose policy is to drop.
-fn dropping_chain(ruleset: &str) -> Option<String> {
-    let (mut table, mut chain) = ("", "");
-    for line in ruleset.lines() {
-        if let Some(name) = line.strip_prefix("table ") {
-            table = name.trim_end_matches(" {");
-        } else if let Some(name) = line.trim_start().strip_prefix("chain ") {
-            chain = name.trim_end_matches(" {");
-        } else if line.contains("hook input") && line.contains("policy drop") {
-            return Some(format!("chain {chain} of table {table}"));
-        }
-    }
-    None
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::Verdict;
@@ -270,25 +224,5 @@ mod tests {
         assert_eq!(verdict("1450\n"), Verdict::Ok);
         assert_eq!(verdict("1400\n"), Verdict::Fail);
         assert_eq!(uplink(host(&[]).path(), "[]", 1_370).verdict, Verdict::Warn, "no default route");
-    }
-
-    #[test]
-    fn a_firewall_that_drops_must_know_the_mesh() {
-        let of = |rule: &str| {
-            format!(
-                "table inet muster {{\n\tchain input {{\n\t\ttype filter hook input priority -10; policy accept;\n\t}}\n}}\n\
-                 table inet own {{\n\tchain in {{\n\t\ttype filter hook input priority filter; policy drop;\n\t\t{rule}\n\t}}\n}}\n"
-            )
-        };
-        let closed = firewall(&of("tcp dport 22 accept"), 51_820);
-        assert_eq!(closed.verdict, Verdict::Warn);
-        assert!(closed.finding.starts_with("chain in of table inet own drops"), "{}", closed.finding);
-        assert_eq!(firewall(&of("udp dport { 500, 51820 } accept"), 51_820).verdict, Verdict::Ok);
-        assert_eq!(firewall(&of("udp dport 518200 accept"), 51_820).verdict, Verdict::Warn);
-        for owner in ["", " # progname firewalld\n\tflags owner,persist"] {
-            let ruleset = format!("table inet firewalld {{{owner}\n}}\n");
-            assert_eq!(firewall(&ruleset, 51_820).verdict, Verdict::Warn, "{ruleset}");
-        }
-        assert_eq!(firewall("", 51_820).verdict, Verdict::Ok);
     }
 }

@@ -1,6 +1,7 @@
 //! Checks of the host itself: programs, kernel settings, addresses, coordinators, clock, disk.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -13,7 +14,7 @@ use crate::network::command::run;
 use crate::network::engine::EngineNetwork;
 use crate::network::filter::Ruleset;
 use crate::network::names::DEVICE;
-use crate::network::routes;
+use crate::network::routes::{self, Route};
 
 /// Longest time until a coordinator must accept.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -27,6 +28,13 @@ const YEAR_MAX_S: u64 = 4_102_444_800;
 /// Free space below which a host gets no new work, and below which nothing can be written safely, in percent.
 const FREE_WARN: u64 = 15;
 const FREE_FAIL: u64 = 5;
+
+/// The default VPC of an AWS account, and the prefix length of its subnet in each availability zone.
+const AWS_DEFAULT_VPC: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(172, 31, 0, 0), 16);
+const AWS_ZONE_PREFIX: u8 = 20;
+
+const OTHER_SUBNETS: &str = "`muster platform create` chooses free subnets. To choose them manually, set `networks:` in \
+    the spec before members are placed and `mesh.subnet` before the first host joins, and check them with `--subnets`";
 
 /// `nft` and `iptables`.
 pub async fn programs() -> Vec<Finding> {
@@ -88,10 +96,19 @@ pub async fn overlaps(subnets: &[Ipv4Net], networks: &[EngineNetwork]) -> Vec<Fi
     let mine = |network: &&EngineNetwork| network.platform().is_some();
     let bridges = networks.iter().filter(mine).filter_map(EngineNetwork::bridge).map(str::to_owned);
     let ours: BTreeSet<String> = bridges.chain([DEVICE.to_owned()]).collect();
-    let remedy = "remove it, or give the platform other subnets in its spec before members are placed";
+    subnet_findings(subnets, networks, &routes, &ours)
+}
+
+fn subnet_findings(
+    subnets: &[Ipv4Net],
+    networks: &[EngineNetwork],
+    routes: &[Route],
+    ours: &BTreeSet<String>,
+) -> Vec<Finding> {
+    let (check, remedy) = ("subnets", OTHER_SUBNETS);
     let mut findings = Vec::new();
     for subnet in subnets {
-        if let Some((net, device)) = routes::overlap(&routes, *subnet, &ours) {
+        if let Some((net, device)) = routes::overlap(routes, *subnet, ours) {
             findings.push(Finding::fail(
                 check,
                 format!("{subnet} overlaps the route to {net} through {device}"),
@@ -99,7 +116,10 @@ pub async fn overlaps(subnets: &[Ipv4Net], networks: &[EngineNetwork]) -> Vec<Fi
             ));
         }
         let touches = |net: &Ipv4Net| net.contains(subnet) || subnet.contains(net);
-        for other in networks.iter().filter(|network| !mine(network) && network.subnets.iter().any(touches)) {
+        for other in networks
+            .iter()
+            .filter(|network| network.platform().is_none() && network.subnets.iter().any(touches))
+        {
             findings.push(Finding::fail(
                 check,
                 format!("{subnet} overlaps Docker network {}", other.name),
@@ -107,6 +127,7 @@ pub async fn overlaps(subnets: &[Ipv4Net], networks: &[EngineNetwork]) -> Vec<Fi
             ));
         }
     }
+    findings.extend(default_vpc(subnets, routes, ours));
     if findings.is_empty() {
         findings.push(Finding::ok(
             check,
@@ -114,6 +135,21 @@ pub async fn overlaps(subnets: &[Ipv4Net], networks: &[EngineNetwork]) -> Vec<Fi
         ));
     }
     findings
+}
+
+/// A host in the default VPC of AWS has a route only to its own zone's /20. The other zones are behind the default
+/// route, so a subnet that hides them overlaps no route here.
+fn default_vpc(subnets: &[Ipv4Net], routes: &[Route], ours: &BTreeSet<String>) -> Option<Finding> {
+    let is_zone = |net: &Ipv4Net| net.prefix_len() == AWS_ZONE_PREFIX && AWS_DEFAULT_VPC.contains(net);
+    let zone = routes::foreign_destinations(routes, ours).find(is_zone)?;
+    let hides =
+        |net: &&Ipv4Net| AWS_DEFAULT_VPC.contains(*net) && routes::overlap(routes, **net, ours).is_none();
+    let inside: Vec<String> = subnets.iter().filter(hides).map(Ipv4Net::to_string).collect();
+    let text = format!(
+        "{zone} looks like a zone of the AWS default VPC ({AWS_DEFAULT_VPC}): this host could not reach VPC addresses in {}",
+        inside.join(", ")
+    );
+    (!inside.is_empty()).then(|| Finding::warn("subnets", text, OTHER_SUBNETS))
 }
 
 /// Whether a coordinator accepts connections.
@@ -194,5 +230,23 @@ mod tests {
     fn the_disk_of_a_directory_that_is_not_made_yet_is_that_of_its_parent() {
         let found = disk(Path::new("/tmp/no/such/dir"));
         assert!(found.finding.ends_with("free at /tmp"), "{}", found.finding);
+    }
+
+    #[test]
+    fn subnets_in_other_zones_of_the_aws_default_vpc_are_reported() {
+        let verdicts = |route: &str, subnets: &[&str]| -> Vec<Verdict> {
+            let routes: Vec<Route> =
+                serde_json::from_str(&format!(r#"[{{"dst":"{route}","dev":"ens5"}}]"#)).unwrap();
+            let subnets: Vec<Ipv4Net> = subnets.iter().map(|net| net.parse().unwrap()).collect();
+            subnet_findings(&subnets, &[], &routes, &BTreeSet::new())
+                .iter()
+                .map(|found| found.verdict)
+                .collect()
+        };
+        let defaults = ["172.31.10.0/24", "172.31.20.0/24", "10.210.0.0/16"];
+        assert_eq!(verdicts("172.31.0.0/20", &defaults), [Verdict::Fail, Verdict::Warn]);
+        assert_eq!(verdicts("172.31.80.0/20", &defaults), [Verdict::Warn]);
+        assert_eq!(verdicts("172.31.80.0/20", &["10.211.10.0/24"]), [Verdict::Ok]);
+        assert_eq!(verdicts("172.31.1.1", &defaults), [Verdict::Ok], "a gateway alone is no VPC");
     }
 }

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use super::finding::Finding;
 use crate::network::bridges::interface_exists;
-use crate::network::command::run;
-use crate::network::{device, names::DEVICE};
+use crate::network::command::{CommandError, run};
+use crate::network::{device, key, names::DEVICE};
 
 /// A device of this name is made and removed at once, to learn whether the kernel can.
 const PROBE: &str = "mu-doctor";
@@ -21,9 +21,10 @@ async fn wireguard(gotatun: Option<PathBuf>) -> Finding {
         return Finding::ok("wireguard", format!("device {DEVICE} is there"));
     }
     if run("ip", &["link", "add", PROBE, "type", "wireguard"], "").await.is_ok() {
+        let finding = probe_key().await;
         // It was made a moment ago and nobody uses it; failing to remove it leaves an idle device.
         let _ = run("ip", &["link", "del", PROBE], "").await;
-        return Finding::ok("wireguard", "in the kernel");
+        return finding;
     }
     let tun = Path::new("/dev/net/tun").exists();
     match (gotatun.or_else(device::find), tun) {
@@ -37,6 +38,30 @@ async fn wireguard(gotatun: Option<PathBuf>) -> Finding {
             "wireguard",
             "not in the kernel, and gotatun is not installed",
             "`modprobe wireguard`, or put gotatun into PATH or /usr/local/lib/muster (one host alone needs neither)",
+        ),
+    }
+}
+
+/// Sets a throwaway key the way the agent sets the real one, which a security module can deny.
+async fn probe_key() -> Finding {
+    let check = "wireguard";
+    let private = match key::generate() {
+        Ok(private) => private,
+        Err(error) => {
+            return Finding::fail(
+                check,
+                format!("cannot generate a key: {error}"),
+                "check the kernel's getrandom(2)",
+            );
+        }
+    };
+    match key::set(PROBE, &private).await {
+        // The check `wg` reports a missing command.
+        Ok(()) | Err(CommandError::Start { .. }) => Finding::ok(check, "in the kernel"),
+        Err(error) => Finding::fail(
+            check,
+            format!("in the kernel, but a key cannot be set: {error}"),
+            "look for AppArmor or SELinux denials of `wg` in `journalctl -k`; local AppArmor rules go in /etc/apparmor.d/local/wg",
         ),
     }
 }

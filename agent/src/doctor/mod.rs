@@ -4,6 +4,7 @@
 mod care;
 mod engine;
 mod finding;
+mod firewall;
 mod flush_time;
 mod host;
 mod mesh;
@@ -42,6 +43,9 @@ pub struct DoctorArgs {
     /// UDP port of the mesh.
     #[arg(long, default_value_t = MeshSpec::default().port)]
     pub mesh_port: u16,
+    /// TCP port of a coordinator on this host, for the firewall check; 0 if the host runs none.
+    #[arg(long, default_value_t = 7400)]
+    pub coordinator_port: u16,
     /// MTU of the mesh, bytes.
     #[arg(long, default_value_t = MeshSpec::default().mtu)]
     pub mesh_mtu: u16,
@@ -99,6 +103,6 @@ async fn findings(args: &DoctorArgs, state: &Path) -> Vec<Finding> {
     findings.push(care::uplink(Path::new("/"), &routes, args.mesh_mtu));
     // Without nft another check has failed already.
     let ruleset = run_program("nft", &["-s", "list", "ruleset"], "").await.unwrap_or_default();
-    findings.push(care::firewall(&ruleset, args.mesh_port));
+    findings.push(firewall::check(&ruleset, args.mesh_port, args.coordinator_port));
     findings
 }

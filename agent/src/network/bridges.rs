@@ -115,7 +115,8 @@ async fn one<E: NetworkEngine>(
 
 /// What else on this host uses addresses of a network that is to be made.
 fn conflict(plan: &NetworkPlan, wanted: &EngineNetwork, seen: &Seen<'_>) -> Option<String> {
-    let remedy = "remove it, or give the network another subnet in the platform's spec";
+    let remedy =
+        "set another subnet for the network under `networks:` in the spec, or remove the conflicting network";
     let name = &plan.name;
     let clashes = |network: &&EngineNetwork| {
         let inside = |net: &ipnet::Ipv4Net| net.contains(&plan.subnet) || plan.subnet.contains(net);

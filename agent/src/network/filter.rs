@@ -86,7 +86,8 @@ impl Ruleset {
         let mut text = String::from("table bridge muster {\n");
         set(&mut text, "bridges", "type ifname", bridges);
         set(&mut text, "audience", AUDIENCE, self.audience());
-        text.push_str(BRIDGE_CHAIN);
+        set(&mut text, "shut_out", "type ipv4_addr", self.shut_out.iter().map(Ipv4Addr::to_string));
+        text.push_str(BRIDGE_CHAINS);
         text.push_str("}\n");
         text
     }
@@ -211,8 +212,9 @@ const INET_CHAINS: &str = r#"	chain raw {
 	}
 "#;
 
-// This table sees the frames of every bridge of the host.
-const BRIDGE_CHAIN: &str = r"	chain forward {
+// This table sees the frames of every bridge of the host. Chain `shut_out` runs after `br_netfilter` (priority -1), so that
+// with that module table `inet muster` can send a reset first.
+const BRIDGE_CHAINS: &str = r"	chain forward {
 		type filter hook forward priority -10; policy accept;
 		meta ibrname != @bridges accept
 		ether type arp accept
@@ -224,6 +226,25 @@ const BRIDGE_CHAIN: &str = r"	chain forward {
 		icmp type { destination-unreachable, time-exceeded, parameter-problem } accept
 		counter drop
 	}
+	chain shut_out {
+		type filter hook forward priority 10; policy accept;
+		meta ibrname != @bridges accept
+		ip saddr @shut_out counter drop
+		ip daddr @shut_out counter drop
+	}
+";
+
+/// Addition to table `bridge muster` that resets connections with a shut-out address instead of dropping their frames.
+/// The kernel needs `nft_reject_bridge` for it, and allows it only before the forwarding decision.
+pub const BRIDGE_RESETS: &str = r"table bridge muster {
+	chain refused {
+		type filter hook prerouting priority -10; policy accept;
+		meta ibrname != @bridges accept
+		meta pkttype host accept
+		ip saddr @shut_out ip protocol tcp counter reject with tcp reset
+		ip daddr @shut_out ip protocol tcp counter reject with tcp reset
+	}
+}
 ";
 
 #[cfg(test)]

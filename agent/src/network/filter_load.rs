@@ -1,7 +1,7 @@
 //! Loads the packet filter in one transaction when it is not what was loaded last, whoever changed it.
 
 use super::command::{CommandError, run};
-use super::filter::Ruleset;
+use super::filter::{BRIDGE_RESETS, Ruleset};
 use super::problem::Problem;
 use super::sysctl;
 
@@ -19,6 +19,20 @@ struct Loaded {
     frames: bool,
 }
 
+impl Loaded {
+    /// Whether the tables differ from what was loaded. A listing that fails, as it can on an overloaded host, is
+    /// evidence of a change only if a table is missing.
+    async fn was_changed(&self) -> Result<bool, CommandError> {
+        let error = match listing(self.frames).await {
+            Ok(listing) => return Ok(listing != self.listing),
+            Err(error) => error,
+        };
+        let tables = run("nft", &["list", "tables"], "").await?;
+        let intact = has_table(&tables, "inet") && (!self.frames || has_table(&tables, "bridge"));
+        if intact { Err(error) } else { Ok(true) }
+    }
+}
+
 impl Filter {
     /// Compares what is loaded with what must be, to the letter, and replaces both tables as a whole if need be.
     pub async fn ensure(&mut self, wanted: &Ruleset) -> Vec<Problem> {
@@ -31,21 +45,26 @@ impl Filter {
         if let Some(loaded) = self.loaded.take_if(|loaded| loaded.text != text) {
             tracing::debug!(bytes = loaded.text.len(), "the rules, or the host's addresses, changed");
         }
-        if let Some(loaded) = &self.loaded
-            && listing(loaded.frames).await.as_ref() != Ok(&loaded.listing)
-        {
-            problems.push(Problem::note(
-                "net-filter-changed",
-                "our nftables tables were flushed or edited by somebody else: loaded again; look for `nft flush \
-                 ruleset` or a firewall service that reloads",
-            ));
-            self.loaded = None;
+        if let Some(loaded) = &self.loaded {
+            let changed = loaded.was_changed().await;
+            match &changed {
+                Ok(false) => {}
+                Ok(true) => problems.push(Problem::note(
+                    "net-filter-changed",
+                    "our nftables tables were flushed or edited by somebody else: loaded again; look for `nft flush \
+                     ruleset` or a firewall service that reloads",
+                )),
+                Err(error) => tracing::warn!(%error, "cannot verify the nftables tables; loading them again"),
+            }
+            if !matches!(changed, Ok(false)) {
+                self.loaded = None;
+            }
         }
         if self.loaded.is_none() {
             match load(wanted).await {
                 Ok(frames) => match listing(frames).await {
                     Ok(listing) => self.loaded = Some(Loaded { text, listing, frames }),
-                    Err(message) => problems.push(Problem::everything("net-filter", message)),
+                    Err(error) => problems.push(Problem::everything("net-filter", error.to_string())),
                 },
                 Err(error) => problems.push(failed(error)),
             }
@@ -80,8 +99,15 @@ fn failed(error: CommandError) -> Problem {
 /// Loads both tables, or only the first where the kernel has no filter for bridges or cannot tell ours from others. Says whether frames are filtered.
 async fn load(wanted: &Ruleset) -> Result<bool, CommandError> {
     let (inet, bridge) = (replace("inet", &wanted.inet()), replace("bridge", &wanted.bridge()));
-    if run("nft", &["-f", "-"], &format!("{inet}{bridge}")).await.is_ok() {
-        return Ok(true);
+    let both = format!("{inet}{bridge}");
+    let with_resets = (!wanted.shut_out.is_empty()).then(|| format!("{both}{BRIDGE_RESETS}"));
+    for script in with_resets.iter().chain([&both]) {
+        match run("nft", &["-f", "-"], script).await {
+            Ok(_) => return Ok(true),
+            Err(CommandError::Failed { .. }) => {}
+            // A timeout says nothing about what the kernel supports.
+            Err(error) => return Err(error),
+        }
     }
     // One from before would go on refusing what is allowed now. Many kernels know no such tables at all.
     run("nft", &["-f", "-"], &replace("bridge", "")).await.ok();
@@ -95,10 +121,8 @@ fn replace(family: &str, table: &str) -> String {
 }
 
 /// The tables as the kernel has them, without counters.
-async fn listing(frames: bool) -> Result<String, String> {
-    let show = async |family| {
-        run("nft", &["-s", "list", "table", family, "muster"], "").await.map_err(|error| error.to_string())
-    };
+async fn listing(frames: bool) -> Result<String, CommandError> {
+    let show = async |family| run("nft", &["-s", "list", "table", family, "muster"], "").await;
     let mut text = show("inet").await?;
     if frames {
         text.push_str(&show("bridge").await?);
@@ -106,11 +130,16 @@ async fn listing(frames: bool) -> Result<String, String> {
     Ok(text)
 }
 
+/// Whether the output of `nft list tables` names our table of this family.
+fn has_table(tables: &str, family: &str) -> bool {
+    tables.lines().any(|line| line.trim() == format!("table {family} muster"))
+}
+
 /// Removes both tables, if they are there.
 pub async fn remove() -> Result<(), CommandError> {
     let tables = run("nft", &["list", "tables"], "").await?;
     for family in ["inet", "bridge"] {
-        if tables.lines().any(|line| line.trim() == format!("table {family} muster")) {
+        if has_table(&tables, family) {
             run("nft", &["delete", "table", family, "muster"], "").await?;
         }
     }

@@ -9,9 +9,11 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use muster_model::network::{Mesh, MeshPeer};
+use muster_runtime::secret::Secret;
 use serde::Deserialize;
 
 use super::command::{CommandError, run};
+use super::key;
 use super::names::DEVICE;
 
 /// Seconds between keep-alives; below the usual 30 s of a NAT's memory.
@@ -30,11 +32,12 @@ pub struct Endpoints(BTreeMap<String, SocketAddr>);
 /// The first command that failed; the device is missing if `wg show` failed.
 pub async fn ensure(mesh: &Mesh, key_file: &Path, written: &mut Endpoints) -> Result<(), CommandError> {
     let device = Device::parse(&run("wg", &["show", DEVICE, "dump"], "").await?);
-    let key = tokio::fs::read_to_string(key_file).await.unwrap_or_default();
-    let key_path = key_file.to_string_lossy();
-    if device.private_key != key.trim() || device.port != mesh.port {
-        let port = mesh.port.to_string();
-        run("wg", &["set", DEVICE, "listen-port", &port, "private-key", &key_path], "").await?;
+    let private = read_key(key_file).await?;
+    if !device.has_key(&private) {
+        key::set(DEVICE, &private).await?;
+    }
+    if device.port != mesh.port {
+        run("wg", &["set", DEVICE, "listen-port", &mesh.port.to_string()], "").await?;
     }
     for change in device.changes(&mesh.peers, written, now()) {
         let mut args = vec!["set", DEVICE];
@@ -43,6 +46,19 @@ pub async fn ensure(mesh: &Mesh, key_file: &Path, written: &mut Endpoints) -> Re
     }
     written.0 = mesh.peers.iter().map(|peer| (peer.public_key.clone(), peer.endpoint)).collect();
     ensure_link(mesh).await
+}
+
+/// An empty input would make `wg` remove the device's key, so a damaged file is an error.
+async fn read_key(file: &Path) -> Result<Secret<String>, CommandError> {
+    let failed = |message: String| CommandError::Failed {
+        command: format!("wg set {DEVICE} private-key"),
+        message: format!("{}: {message}", file.display()),
+    };
+    let text = Secret::new(tokio::fs::read_to_string(file).await.map_err(|error| failed(error.to_string()))?);
+    match key::public(text.expose().as_bytes()) {
+        Some(_) => Ok(text),
+        None => Err(failed("not a WireGuard key".to_owned())),
+    }
 }
 
 /// Takes all peers off the device, if there is one.
@@ -73,7 +89,7 @@ fn now() -> Duration {
 /// The device as `wg show ... dump` prints it.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Device {
-    private_key: String,
+    public_key: String,
     port: u16,
     peers: BTreeMap<String, Peer>,
 }
@@ -93,8 +109,8 @@ impl Device {
     fn parse(dump: &str) -> Self {
         let mut lines = dump.lines();
         let mut device = Self::default();
-        if let Some([key, _, port, _]) = lines.next().and_then(|line| fields(line)) {
-            key.clone_into(&mut device.private_key);
+        if let Some([_, key, port, _]) = lines.next().and_then(|line| fields(line)) {
+            key.clone_into(&mut device.public_key);
             device.port = port.parse().unwrap_or(0);
         }
         for line in lines {
@@ -111,6 +127,12 @@ impl Device {
             device.peers.insert(key.to_owned(), peer);
         }
         device
+    }
+
+    /// Compares public keys. The kernel reports the private key clamped, so an unclamped key file never matches it, and
+    /// setting the key again ends every session.
+    fn has_key(&self, private: &Secret<String>) -> bool {
+        key::public(private.expose().as_bytes()).is_some_and(|public| public == self.public_key)
     }
 
     /// Arguments of one `wg set` per peer that differs, removals first so that their addresses are free.
@@ -237,7 +259,7 @@ mod tests {
     #[test]
     fn an_unchanged_peer_is_not_written() {
         let device = dump("198.19.2.2:51820", 999_990);
-        assert_eq!((device.private_key.as_str(), device.port), ("priv", 51820));
+        assert_eq!((device.public_key.as_str(), device.port), ("pub", 51820));
         assert_eq!(device.changes(&[peer("B", 2)], &known(), NOW), Vec::<Vec<String>>::new());
         assert!(device.changes(&[peer("B", 2)], &Endpoints::default(), NOW).is_empty(), "after a restart");
     }
@@ -296,5 +318,21 @@ mod tests {
         assert_eq!(lines, ["addr add 10.210.0.1/32 dev muster0", "link set muster0 mtu 1370 up"]);
         let done = r#"[{"flags":["UP"],"mtu":1370,"addr_info":[{"family":"inet","local":"10.210.0.1","prefixlen":32}]}]"#;
         assert!(link_changes(done, &mesh).is_empty());
+    }
+
+    #[test]
+    fn an_unclamped_key_file_matches_the_clamped_key_that_the_kernel_reports() {
+        // RFC 7748, section 6.1: Alice's private key is not clamped.
+        let file = Secret::new("dwdtCnMYpX08FsFyUbJmRd9ML4frwJkqsXf7pR25LCo=\n".to_owned());
+        let kernel = "cAdtCnMYpX08FsFyUbJmRd9ML4frwJkqsXf7pR25LGo=\thSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo=\t51820\toff";
+        assert!(Device::parse(kernel).has_key(&file));
+        assert!(!Device::parse(kernel).has_key(&key::generate().unwrap()));
+        assert!(!Device::parse("(none)\t(none)\t0\toff").has_key(&file));
+    }
+
+    #[tokio::test]
+    async fn an_empty_key_file_is_an_error() {
+        let error = read_key(Path::new("/dev/null")).await.err().unwrap();
+        assert!(error.to_string().contains("/dev/null: not a WireGuard key"), "{error}");
     }
 }

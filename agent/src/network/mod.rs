@@ -8,7 +8,7 @@
 //! | a drill's darkness | `dark.rs` |
 //! | refusals towards dark hosts | `dead.rs` |
 //! | mesh device, peers, routes | `device.rs`, `mesh.rs`, `routes.rs` |
-//! | kernel settings, Docker's own chains | `sysctl.rs`, `chain.rs` |
+//! | kernel settings, Docker's own chains | `sysctl.rs`, `chain.rs`, `raw.rs` |
 
 pub(crate) mod bridges;
 mod chain;
@@ -20,10 +20,12 @@ pub(crate) mod egress;
 pub mod engine;
 pub(crate) mod filter;
 mod filter_load;
-pub(crate) mod gone;
+pub mod gone;
+pub(crate) mod key;
 mod mesh;
 pub mod names;
 mod problem;
+mod raw;
 pub(crate) mod routes;
 mod sysctl;
 
@@ -36,6 +38,7 @@ use muster_model::spec::Egress;
 
 pub(crate) use self::chain::forget as forget_chain;
 pub use self::problem::{Problem, Stops};
+pub(crate) use self::raw::{exists as raw_chain_exists, forget as forget_raw_chain};
 
 use self::bridges::{Seen, interface_exists};
 use self::engine::{EngineNetwork, NetworkEngine};
@@ -115,9 +118,11 @@ impl<E: NetworkEngine> Network<E> {
         }
         // Neither needs the other, and members wait for both.
         let mesh = self.ensure_mesh(plan, &ready, &routes, &ours);
-        let (mesh, chain) = tokio::join!(mesh, chain::ensure(&ruleset.segments));
+        let chains = async { (chain::ensure(&ruleset.segments).await, raw::ensure(&ruleset.segments).await) };
+        let (mesh, (chain, raw)) = tokio::join!(mesh, chains);
         problems.extend(mesh);
         problems.extend(chain);
+        problems.extend(raw);
         problems
     }
 
@@ -181,7 +186,7 @@ fn mesh_impossible(mesh: &Mesh, routes: &[Route], ours: &BTreeSet<String>) -> Op
             "net-overlap",
             format!(
                 "the mesh ({}) overlaps the route to {net} through {device}, so other hosts cannot be reached: remove \
-                 it, or give the mesh another subnet in the platform's spec",
+                 the route or use another host; `mesh.subnet` cannot be changed after the first host has joined",
                 mesh.subnet
             ),
         ));

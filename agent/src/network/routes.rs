@@ -73,6 +73,12 @@ pub fn overlap<'a>(
     routes.iter().filter(foreign).find(touches).map(|route| (route.dst.as_str(), route.dev.as_str()))
 }
 
+/// Destinations of the routes that are not ours.
+pub fn foreign_destinations(routes: &[Route], ours: &BTreeSet<String>) -> impl Iterator<Item = Ipv4Net> {
+    let foreign = routes.iter().filter(|route| route.protocol != PROTOCOL && !ours.contains(&route.dev));
+    foreign.filter_map(Route::destination)
+}
+
 /// Addresses of the host itself, but for those on devices of ours and for loopback.
 #[must_use]
 pub fn own_addresses(routes: &[Route], ours: &BTreeSet<String>) -> Vec<Ipv4Net> {

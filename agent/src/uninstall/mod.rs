@@ -15,14 +15,15 @@ use crate::network::bridges::interface_exists;
 use crate::network::command::run as command;
 use crate::network::engine::EngineNetwork;
 use crate::network::names::DEVICE;
-use crate::network::{forget_chain, routes};
+use crate::network::{forget_chain, forget_raw_chain, raw_chain_exists, routes};
 use crate::runtime::docker_leftovers::Leftovers;
 
 /// Tables of the packet filter that the agent may have made.
-const TABLES: [(&str, &str); 5] = [
+const TABLES: [(&str, &str); 6] = [
     ("inet", "muster"),
     ("bridge", "muster"),
     ("inet", "muster_gone"),
+    ("bridge", "muster_gone"),
     ("inet", "muster_dead"),
     ("inet", "muster_drill"),
 ];
@@ -63,6 +64,7 @@ enum Thing {
     Network { id: String, name: String },
     Table { family: &'static str, name: &'static str },
     Chain,
+    RawChain,
     Route(String),
     Device,
     Mount(PathBuf),
@@ -76,6 +78,7 @@ impl Thing {
             Self::Network { name, .. } => format!("Docker network {name}"),
             Self::Table { family, name } => format!("nftables table {family} {name}"),
             Self::Chain => "iptables chain MUSTER-FWD".to_owned(),
+            Self::RawChain => "iptables chain MUSTER-RAW".to_owned(),
             Self::Route(route) => format!("route {route}"),
             Self::Device => format!("network device {DEVICE}"),
             Self::Mount(path) => format!("memory file system {}", path.display()),
@@ -164,6 +167,9 @@ async fn inventory(engine: &Leftovers, args: &UninstallArgs, state: &Path) -> an
     if command("iptables-save", &["-t", "filter"], "").await?.contains(":MUSTER-FWD ") {
         things.push(Thing::Chain);
     }
+    if raw_chain_exists().await {
+        things.push(Thing::RawChain);
+    }
     if interface_exists(DEVICE) {
         things.push(Thing::Device);
     }
@@ -229,6 +235,7 @@ async fn remove(engine: &Leftovers, thing: &Thing) -> anyhow::Result<()> {
             command("nft", &["delete", "table", family, name], "").await.map(drop)?;
         }
         Thing::Chain => forget_chain().await?,
+        Thing::RawChain => forget_raw_chain().await?,
         Thing::Route(route) => {
             let words: Vec<&str> = ["route", "del"].into_iter().chain(route.split(' ')).collect();
             command("ip", &words, "").await.map(drop)?;
