@@ -162,6 +162,7 @@ fn host_row(host: &Host) -> Host {
     Host {
         liveness: Liveness::Down,
         since: Timestamp(0),
+        returned: false,
         boot: None,
         facts: Arc::new(facts),
         engine: (true, Timestamp(0)),

@@ -45,6 +45,7 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
         mesh_address,
         liveness: Liveness::Down,
         since: meta.at,
+        returned: false,
         boot: None,
         scheduling: Scheduling::Open,
         outage_accepted: false,
@@ -123,6 +124,7 @@ pub fn liveness(
     if changed {
         host.liveness = liveness;
         host.since = meta.at;
+        host.returned = host.is_up() && host.boot.is_some() && !host.is_in_maintenance();
     }
     let other_boot = boot.is_some() && host.boot.as_ref() != boot;
     if let Some(boot) = boot {

@@ -294,8 +294,14 @@ pub fn is_lost(
     if layout.has_data && !service.formed {
         return wait("the service is not formed yet");
     }
-    if choose(state, name, &layout, row.slot.index).is_err() {
+    let Ok(choice) = choose(state, name, &layout, row.slot.index) else {
         return wait("no other host fits");
+    };
+    // The hold is bounded by this member's own outage, however often the other hosts flap.
+    let may_hold = now.since(host.since) < Millis(after.0.saturating_add(Host::STABLE_AFTER.0));
+    if let Some(target) = state.hosts.get(&choice.host).filter(|target| may_hold && target.just_returned(now))
+    {
+        return wait(&format!("host {}, which would take it, was just down itself", target.name));
     }
     Ok(())
 }

@@ -149,6 +149,11 @@ fn cpu(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Unfit> {
     let has = host.facts.cpu_millis * CPU_OVERCOMMIT;
     let used = promised(request, id, |l| u64::from(l.cpu_millis));
     let wanted = u64::from(request.layout.limits.cpu_millis);
+    // Docker refuses to create a container whose limit exceeds the number of cores.
+    asked("resources.cpus", wanted <= host.facts.cpu_millis, || {
+        let cores = |millis: u64| millis as f64 / 1_000.0;
+        format!("short of CPU (has {}, one member needs {})", cores(host.facts.cpu_millis), cores(wanted))
+    })?;
     asked("resources.cpus", used + wanted <= has, || {
         format!("short of CPU ({used} of {has} thousandths promised)")
     })

@@ -89,6 +89,9 @@ struct Score {
     leaving: usize,
     /// Members of the same service in its zone.
     same_zone: usize,
+    /// The slot's member was lost with its host, and this host was just down too. Having lost its own members, it would
+    /// otherwise attract every replacement.
+    just_returned: bool,
     /// Members of any service.
     members: usize,
     /// Name, then identity.
@@ -184,10 +187,17 @@ fn score(request: &Request<'_>, id: &HostId, host: &Host) -> Score {
         wanted_by_others: empty.filter(fits).count(),
         leaving: on_host().filter(leaving).count(),
         same_zone: request.siblings.iter().filter(|m| zone_of(m) == Some(host.zone.as_str())).count(),
+        just_returned: host.just_returned(request.state.at) && replaces_lost(request),
         members: on_host().count(),
         name: host.name.clone(),
         host: id.clone(),
     }
+}
+
+/// Whether a member of the slot is on a host that is down.
+fn replaces_lost(request: &Request<'_>) -> bool {
+    let is_down = |id: &HostId| request.state.hosts.get(id).is_some_and(|host| !host.is_up());
+    request.state.members.of(request.service).any(|(_, m)| m.slot.index == request.slot && is_down(&m.host))
 }
 
 /// The host that is best for a slot, because its owner's member that it is for is there; absent = any.

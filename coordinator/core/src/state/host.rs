@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use muster_model::ids::{BootId, LogIndex, Name};
 use muster_model::observed::{Condition, HostFacts};
-use muster_model::time::Timestamp;
+use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +39,9 @@ pub struct Host {
     pub liveness: Liveness,
     /// Since when it is so.
     pub since: Timestamp,
+    /// It is up after an unplanned outage, as opposed to after joining or maintenance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub returned: bool,
     /// The agent's run; absent = never connected.
     pub boot: Option<BootId>,
     /// Written by operators.
@@ -68,6 +71,15 @@ pub struct Host {
 }
 
 impl Host {
+    /// How long a host must stay up after an outage before it counts as stable.
+    pub const STABLE_AFTER: Millis = Millis::seconds(30);
+
+    /// It came back from an outage so recently that it may be flapping.
+    #[must_use]
+    pub fn just_returned(&self, now: Timestamp) -> bool {
+        self.returned && now.since(self.since) < Self::STABLE_AFTER
+    }
+
     /// Its agent beats.
     #[must_use]
     pub fn is_up(&self) -> bool {

@@ -148,3 +148,66 @@ fn hosts_that_go_down_far_apart_do_not_pull_the_brake() {
     world.down(2);
     assert!(brake(&world.state).is_none());
 }
+
+fn host_of(world: &World, slot: u32) -> HostId {
+    world.state.members_of(&name("web"))[&slot].1.host.clone()
+}
+
+fn flap(world: &mut World, number: usize) {
+    world.down(number);
+    world.up(number, "boot-1");
+}
+
+#[test]
+fn a_replacement_prefers_a_stable_host_to_one_that_was_just_down() {
+    let mut world = World::new(3);
+    world.apply_spec(&app(1));
+    world.run_until("ready", |s| s.members.len() == 1 && all_ready(s));
+    assert_eq!(host_of(&world, 1), host_id(1));
+    flap(&mut world, 2);
+    world.down(1);
+    world.run_for(Millis::seconds(3));
+    assert_eq!(host_of(&world, 1), host_id(3));
+}
+
+#[test]
+fn hosts_that_flap_in_turn_do_not_multiply_members() {
+    let mut world = World::new(3);
+    world.apply_spec(&app(3));
+    world.run_until("ready", |s| s.members.len() == 3 && all_ready(s));
+    let first_new = world.state.next_member;
+    (1..=3).for_each(|number| flap(&mut world, number));
+    for number in [1, 2, 3, 1, 2, 3] {
+        world.down(number);
+        world.run_for(Millis::seconds(6));
+        world.up(number, "boot-1");
+        world.run_for(Millis::seconds(2));
+    }
+    assert_eq!(world.state.next_member, first_new);
+}
+
+#[test]
+fn a_flapping_host_delays_a_replacement_for_a_bounded_time() {
+    let mut world = World::new(2);
+    world.apply_spec(&app(1));
+    world.run_until("ready", |s| s.members.len() == 1 && all_ready(s));
+    flap(&mut world, 2);
+    world.down(1);
+    world.run_for(Millis::seconds(20));
+    flap(&mut world, 2);
+    world.run_for(Millis::seconds(5));
+    assert_eq!(host_of(&world, 1), host_id(1), "held after 25 s");
+    world.run_for(Millis::seconds(8));
+    assert_eq!(host_of(&world, 1), host_id(2), "replaced after 33 s");
+}
+
+#[test]
+fn a_host_that_just_joined_takes_a_replacement_at_once() {
+    let mut world = World::new(1);
+    world.apply_spec(&app(1));
+    world.run_until("ready", |s| s.members.len() == 1 && all_ready(s));
+    world.join(2);
+    world.down(1);
+    world.run_for(Millis::seconds(3));
+    assert_eq!(host_of(&world, 1), host_id(2));
+}

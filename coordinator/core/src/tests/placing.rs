@@ -132,3 +132,17 @@ fn whoever_is_replaced_takes_no_room_from_the_new_one_unless_it_runs_on() {
         assert!(choose(&world.state, &service, &layout, 1).is_err(), "{service} runs on");
     }
 }
+
+#[test]
+fn one_member_cannot_have_more_cpus_than_the_host_has_cores() {
+    let placed = |cpus: f64| {
+        let mut world = World::new(1);
+        let web = serde_json::json!({ "kind": "app", "image": "demo/web:1", "resources": { "cpus": cpus } });
+        world.apply_spec(&spec(serde_json::json!({ "web": web })));
+        let web = name("web");
+        let layout = crate::facts::layout_of(&web, &world.state.services[&web]).unwrap();
+        choose(&world.state, &web, &layout, 1).map(drop).map_err(|why| why.to_string())
+    };
+    assert_eq!(placed(4.0), Ok(()));
+    assert_eq!(placed(4.5), Err("no host fits: vps-1 short of CPU (has 4, one member needs 4.5)".to_owned()));
+}
