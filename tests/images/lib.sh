@@ -111,13 +111,8 @@ folder_of() { if [ -f "$IMAGES/$1/Dockerfile" ]; then echo "$IMAGES/$1"; else ec
 # header NAME KEY: the value of the comment `# KEY: VALUE` in an image's Dockerfile.
 header() { sed -n "s/^# $2: //p" "$(folder_of "$1")/Dockerfile"; }
 
-# read_recipe NAME: sets TAG and RUN_AS.
-read_recipe() {
-  local below
-  below=$(header "$1" parent)$(header "$1" base-for)
-  TAG=$(header "$1" image)
-  RUN_AS=$(sed -n 's/^USER //p' "$(folder_of "${below:-$1}")/Dockerfile" | tail -n 1)
-}
+# read_recipe NAME: sets TAG.
+read_recipe() { TAG=$(header "$1" image); }
 
 # recipe_hash NAME: 12 hex digits over the context and the recipes that it builds on.
 recipe_hash() (

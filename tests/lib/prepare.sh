@@ -9,7 +9,9 @@ export MUSTER_BIN_DIR=${MUSTER_BIN_DIR:-$CARGO_TARGET_DIR/release}
 export MUSTER_CACHE=${MUSTER_CACHE:-/var/cache/muster}
 export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 [ ! -d "$HOME/.cargo/bin" ] || export PATH=$PATH:$HOME/.cargo/bin
-PACKAGES=(docker.io iptables nftables wireguard-tools iproute2 debootstrap procps tini curl ca-certificates build-essential faketime strace busybox-static vde-switch vde-wirefilter)
+# What the quickstart needs, and what the tests need in addition.
+BASIC_PACKAGES=(docker.io iptables nftables wireguard-tools iproute2 mmdebstrap procps ca-certificates build-essential openssh-server sudo)
+PACKAGES=("${BASIC_PACKAGES[@]}" tini curl faketime strace busybox-static vde-switch vde-wirefilter patchelf docker-registry apache2-utils)
 
 say() { printf '%s\n' "$*"; }
 is_root() { [ "$(id -u)" = 0 ]; }
@@ -18,7 +20,10 @@ is_root() { [ "$(id -u)" = 0 ]; }
 missing_packages() {
   local name
   for name in "${PACKAGES[@]}"; do
-    if [ "$name" = docker.io ] && command -v dockerd >/dev/null; then continue; fi
+    if [ "$name" = docker.io ]; then
+      { command -v dockerd && command -v docker; } >/dev/null || printf '%s ' "$name"
+      continue
+    fi
     dpkg-query -W -f='${Status}' "$name" 2>/dev/null | grep -q 'install ok installed' || printf '%s ' "$name"
   done
 }
@@ -29,15 +34,27 @@ install_packages() {
   read -r -a missing <<<"$(missing_packages)"
   [ ${#missing[@]} -gt 0 ] || return 0
   say "installing Debian packages: ${missing[*]}"
-  apt-get -qq update
-  DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends install "${missing[@]}" >/dev/null
+  apt-get -qq update || return
+  DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends install "${missing[@]}" >/dev/null || return
+  # Debian 13 has the client in a package of its own.
+  command -v docker >/dev/null || DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends install docker-cli >/dev/null || return
+  # Debian starts these servers on all interfaces when they are installed. Only emulated hosts need them.
+  [ -d /run/systemd/system ] || return 0
+  [[ " ${missing[*]} " != *" openssh-server "* ]] || systemctl disable --now ssh.service
+  [[ " ${missing[*]} " != *" docker-registry "* ]] || systemctl disable --now docker-registry.service
+}
+
+# What emulated hosts need besides images, which each scenario builds for itself.
+prepare_hosts() {
+  [ "${MUSTER_TB_DOCKER:-28}" = system ] || "$CLONE/tests/images/engine" "${MUSTER_TB_DOCKER:-28}" || return
+  "$CLONE/tests/images/build" --only gotatun
 }
 
 need_rust() {
   command -v cargo >/dev/null || { say "no Rust toolchain: install one with rustup (https://rustup.rs), then run this again" >&2; exit 1; }
 }
 
-# The one build: tests, scenarios and the quickstart use its programs.
+# The one build: tests and scenarios use its programs.
 build_programs() { (cd "$CLONE" && cargo build --release --quiet --workspace --bins); }
 
 # Optimised as for hosts, which takes ten minutes more: for what is measured, and for many seeds.

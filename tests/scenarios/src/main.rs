@@ -43,8 +43,6 @@ struct Arguments {
 enum Command {
     /// Boot hosts and bring a platform up, or go on where an earlier call was interrupted.
     Up,
-    /// What deploy/quickstart shows a newcomer.
-    Quickstart,
     /// Remove the hosts and everything of theirs.
     Down,
     /// Every scenario of the test run once, on a platform of its own; ends with the plain closing line.
@@ -126,7 +124,6 @@ fn main() -> ExitCode {
 fn execute(command: Command) -> Result<bool> {
     match command {
         Command::Up => Platform::from_env()?.up().map(|()| true),
-        Command::Quickstart => scenarios::quickstart::quickstart(&Platform::from_env()?).map(|()| true),
         Command::Down => Platform::from_env()?.testbed.down(false, false).map(|()| true),
         Command::Run { names, turn, keep } => run::run(&names, turn.as_deref(), keep),
         Command::Items => {

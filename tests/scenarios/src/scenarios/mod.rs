@@ -53,7 +53,6 @@ pub mod partial_faults;
 pub mod postgres;
 mod postgres_lost;
 pub mod postgres_modes;
-pub mod quickstart;
 mod quorum;
 mod rebuild;
 pub mod redis;

@@ -10,7 +10,6 @@ use muster_model::view::{HealthWord, PlatformView, ServiceView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::quickstart::{adapted, examples};
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
@@ -47,11 +46,12 @@ const FIRST_PORT: u16 = 9_421;
 
 /// The file: `MUSTER_SHOW_SPEC`, or the example with all engines.
 pub fn spec(platform: &Platform) -> Result<String> {
-    let path =
-        std::env::var_os("MUSTER_SHOW_SPEC").map_or_else(|| examples().join("data-ha.yaml"), PathBuf::from);
+    let example = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../deploy/examples/data-ha.yaml");
+    let path = std::env::var_os("MUSTER_SHOW_SPEC").map_or_else(example, PathBuf::from);
     let yaml = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-    let etcd = crate::specs::ETCD;
-    let lines: Vec<String> = yaml.lines().map(|line| adapted(line, platform, etcd)).collect();
+    let named = format!("platform: {}", platform.settings.platform);
+    let lines: Vec<&str> =
+        yaml.lines().map(|line| if line.starts_with("platform:") { &named } else { line }).collect();
     Ok(lines.join("\n") + "\n")
 }
 
