@@ -88,6 +88,10 @@ impl Cgroups {
                     enable_controllers(&dir);
                 }
             }
+            // By default all hosts together get as much CPU as one shell session, and a build beside them starves their
+            // heartbeats. Both values are 16 times the default; a tree without the CPU controller has neither file.
+            let (file, weight) = if self.unified { ("cpu.weight", "1600") } else { ("cpu.shares", "16384") };
+            let _ = fs::write(tree.path.join(top).join(file), weight);
             let Some(bytes) = memory_bytes else { continue };
             if self.unified {
                 write(&host_dir.join("memory.max"), &bytes.to_string())?;
