@@ -1,5 +1,7 @@
 //! What every command needs: the console, the options of every command, and the way to the platform.
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 
 use crate::args::Globals;
@@ -31,12 +33,19 @@ impl App {
     /// # Errors
     /// No context says which one, or it cannot be used.
     pub fn client(&self) -> Result<Client> {
+        Client::open(&self.context_path()?, &self.console)
+    }
+
+    /// The context file of the platform that is meant.
+    ///
+    /// # Errors
+    /// No context says which one.
+    pub fn context_path(&self) -> Result<PathBuf> {
         let wanted = self.globals.context.as_deref();
         // A file needs no home directory.
-        let path = match wanted.filter(|wanted| wanted.contains('/')) {
-            Some(file) => file.into(),
-            None => Contexts::of_user()?.resolve(wanted)?,
-        };
-        Client::open(&path, &self.console)
+        match wanted.filter(|wanted| wanted.contains('/')) {
+            Some(file) => Ok(file.into()),
+            None => Contexts::of_user()?.resolve(wanted),
+        }
     }
 }

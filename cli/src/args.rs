@@ -6,6 +6,7 @@ mod drill;
 mod host;
 mod image;
 mod net;
+mod platform;
 mod service;
 
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ pub use drill::{DrillArgs, DrillCommand};
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
 pub use image::{ImageCommand, PushArgs};
 pub use net::NetCommand;
+pub use platform::{AddArgs, CreateArgs, PlatformCommand, SetupArgs, SshArgs, UpgradeArgs};
 pub use service::{DataArgs, ServiceCommand};
 
 /// Shown by `muster` and `muster --help`.
@@ -32,6 +34,7 @@ Keeps data services alive across ordinary servers.
 Usage: muster [OPTIONS] COMMAND
 
 Describe and change
+  platform     Create a platform from empty servers, over SSH
   init         Print a commented spec to start from
   plan         Show what a spec would change; changes nothing
   apply        Make a spec the desired state, and wait until it is reached
@@ -54,13 +57,13 @@ Operate
   service      Switchover, restart, replace, scale, update, roll back, remove
   secret       Passwords: list them, give a service new ones
   drill        Break something on purpose and measure what clients noticed
-  host         Hosts: list, show, cordon, drain, maintenance, reboot, revoke, remove
+  host         Hosts: add, list, show, cordon, drain, maintenance, reboot, revoke, remove
   net          The mesh: who reaches whom, how fast, what is wrong
   image        Bring images to hosts without a registry; list them
   registry     Log in to private image registries
   coordinator  Coordinators: list, remove
   snapshot     The control plane's state as a file
-  upgrade      Which agent or coordinator gets a new version next
+  upgrade      Upgrade Muster itself: list the steps, or carry them out over SSH
   operator     Who may do what: list, add, revoke
   token        Let a host or coordinator join
 
@@ -79,6 +82,7 @@ Options
   -V, --version             Version
 
 Examples
+  muster platform create shop root@A root@B root@C   installs Muster on three servers
   muster init --profile ha > platform.yaml     a PostgreSQL cluster and an application
   muster plan platform.yaml                    what would change, and what could then be lost
   muster apply platform.yaml                   shows the plan, asks, waits until all is healthy
@@ -125,6 +129,9 @@ pub struct Globals {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Create a platform from empty servers, over SSH
+    #[command(subcommand)]
+    Platform(PlatformCommand),
     /// Print a commented spec to start from
     Init(InitArgs),
     /// Show what a spec would change; changes nothing
@@ -224,7 +231,7 @@ this command fail. What was run is in the audit log: keep secrets out of argumen
     /// Break something on purpose and measure what clients noticed
     #[command(subcommand)]
     Drill(DrillCommand),
-    /// Hosts: list, show, cordon, drain, maintenance, reboot, revoke, remove
+    /// Hosts: add, list, show, cordon, drain, maintenance, reboot, revoke, remove
     #[command(subcommand)]
     Host(HostCommand),
     /// The mesh: who reaches whom, how fast, what is wrong
@@ -239,15 +246,8 @@ this command fail. What was run is in the audit log: keep secrets out of argumen
     /// Coordinators: list, remove
     #[command(subcommand)]
     Coordinator(CoordinatorCommand),
-    /// Who does not run a version of Muster yet, in the order in which they get it; changes nothing
-    Upgrade {
-        /// The version; without it, that of this program
-        #[arg(long, value_name = "VERSION", default_value = env!("CARGO_PKG_VERSION"))]
-        to: String,
-        /// It is an older one: coordinators come first
-        #[arg(long)]
-        back: bool,
-    },
+    /// List the steps of an upgrade of Muster itself, or carry them out with --ssh
+    Upgrade(UpgradeArgs),
     /// Who may do what: list, add, revoke
     #[command(subcommand)]
     Operator(OperatorCommand),
@@ -289,7 +289,7 @@ pub struct InitArgs {
     /// How much to begin with
     #[arg(long, value_enum)]
     pub profile: Profile,
-    /// Name of the platform, as given at `muster-coordinator init` [default: the context's]
+    /// Name of the platform [default: the context's]
     #[arg(long)]
     pub platform: Option<Name>,
 }

@@ -32,6 +32,8 @@ use tonic::{Code, Status, Streaming};
 use crate::age::utc;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
+use crate::provision::record::Record;
+use crate::provision::tunnel::Tunnels;
 
 /// How long a call is tried again while no coordinator can answer it.
 pub const PATIENCE: Duration = Duration::from_secs(10);
@@ -49,6 +51,7 @@ pub struct Client {
     clock: SharedClock,
     tls: Tls,
     endpoints: Arc<Endpoints>,
+    tunnels: Tunnels,
     context: Mutex<Context>,
     channel: Mutex<Option<Channel>>,
     id: String,
@@ -68,11 +71,13 @@ impl Client {
         let clock = SystemClock::shared();
         let tls = context.tls(Arc::clone(&clock)).with_context(|| format!("context {}", path.display()))?;
         let random = Secret::random().context("no randomness")?;
+        let tunnels = Tunnels::open(&Record::load(path)?)?;
         Ok(Self {
             path: path.to_owned(),
             clock,
             tls,
-            endpoints: Endpoints::new(context.endpoints.iter().cloned()),
+            endpoints: Endpoints::new(context.endpoints.iter().map(|endpoint| tunnels.route(endpoint))),
+            tunnels,
             context: Mutex::new(context),
             channel: Mutex::new(None),
             id: hex::encode(&random.expose()[..16]),
@@ -154,13 +159,7 @@ impl Client {
             return Ok(channel);
         }
         let channel = self.dial()?;
-        let hello = HelloRequest {
-            protocol_min: PROTOCOL_MIN,
-            protocol_max: PROTOCOL_MAX,
-            features: Vec::new(),
-            program: concat!("muster ", env!("CARGO_PKG_VERSION")).to_owned(),
-        };
-        let said = rpc::within(rpc::CALL, IdentityClient::new(channel.clone()).hello(hello)).await;
+        let said = rpc::within(rpc::CALL, IdentityClient::new(channel.clone()).hello(hello())).await;
         let hello = said.map_err(|status| match status.code() {
             // Not a safety gate: the versions do not fit.
             Code::FailedPrecondition => Status::failed_hello(&status),
@@ -169,6 +168,15 @@ impl Client {
         *lock(&self.channel) = Some(channel.clone());
         self.renew_if_due(&channel, &hello.into_inner().ca).await?;
         Ok(lock(&self.channel).clone().unwrap_or(channel))
+    }
+
+    /// The platform's random id, which tells it from others of the same name.
+    ///
+    /// # Errors
+    /// No coordinator responded.
+    pub async fn platform_id(&self) -> Result<String, Status> {
+        let mut client = IdentityClient::new(self.connected().await?);
+        Ok(rpc::within(rpc::CALL, client.hello(hello())).await?.into_inner().platform_id)
     }
 
     /// The next call is made on a new connection.
@@ -192,7 +200,7 @@ impl Client {
             self.endpoints.replace(list);
         }
         if let Some(leader) = status.metadata().get(HINT).and_then(|hint| hint.to_str().ok()) {
-            let channel = lock(&self.channel).clone();
+            let (leader, channel) = (self.tunnels.route(leader), lock(&self.channel).clone());
             let known = self.endpoints.list().iter().any(|known| known == leader);
             // Those that the context names may all be gone before the next run.
             if let Some(channel) = channel.filter(|_| !known && self.can_store()) {
@@ -268,7 +276,7 @@ impl Client {
         self.tls.trust().replace(&[&context.ca_pem])?;
         self.tls.pins().replace(context.pins.iter().cloned());
         self.tls.rotate(credentials);
-        self.endpoints.replace(context.endpoints.iter().cloned());
+        self.endpoints.replace(context.endpoints.iter().map(|endpoint| self.tunnels.route(endpoint)));
         *lock(&self.context) = context;
         // The old connection still shows the old certificate.
         *lock(&self.channel) = None;
@@ -311,6 +319,15 @@ impl Client {
         let request = OperationRequest { operation: id.0 };
         let view = self.call(patience, async |mut client| client.operation(request).await).await?;
         decode(&view)
+    }
+}
+
+fn hello() -> HelloRequest {
+    HelloRequest {
+        protocol_min: PROTOCOL_MIN,
+        protocol_max: PROTOCOL_MAX,
+        features: Vec::new(),
+        program: concat!("muster ", env!("CARGO_PKG_VERSION")).to_owned(),
     }
 }
 

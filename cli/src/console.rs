@@ -159,10 +159,16 @@ impl Console {
 
     /// Asks a question and reads the answer's line.
     pub(crate) fn ask(&self, question: &str) -> Result<String> {
+        Ok(self.ask_line(question)?.trim().to_owned())
+    }
+
+    /// As [`Self::ask`], but keeps the spaces around the answer, as a password needs.
+    pub(crate) fn ask_line(&self, question: &str) -> Result<String> {
         write_line(&self.err, question.as_bytes(), false)?;
         let mut answer = String::new();
         self.input.lock().unwrap_or_else(PoisonError::into_inner).read_line(&mut answer)?;
-        Ok(answer.trim().to_owned())
+        answer.truncate(answer.trim_end_matches(['\r', '\n']).len());
+        Ok(answer)
     }
 }
 

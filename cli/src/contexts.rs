@@ -124,8 +124,8 @@ impl Contexts {
         let (message, hint) = if names.is_empty() {
             (
                 "no context: this program does not know which platform to talk to",
-                "`muster context import FILE`: the file is written by `muster-coordinator init`. If it is \
-                 lost, root on a coordinator makes one: `muster-coordinator admin issue --name NAME --out \
+                "`muster platform create` creates a platform; `muster context import FILE` stores the context of an \
+                 existing one. If that is lost, root on a coordinator makes one: `muster-coordinator admin issue --name NAME --out \
                  FILE`",
             )
         } else {

@@ -16,6 +16,7 @@ pub mod installed;
 pub mod output;
 pub mod pages;
 pub mod progress;
+pub mod provision;
 mod shell;
 pub mod spec_file;
 pub mod terminal;

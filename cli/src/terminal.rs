@@ -3,7 +3,9 @@
 use std::io;
 
 use muster_proto::control::TerminalSize;
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
+};
 
 /// While this lives nothing is echoed, edited or interpreted here.
 pub struct RawTerminal {
@@ -27,6 +29,21 @@ impl Drop for RawTerminal {
         // A terminal that is gone needs nothing back.
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
     }
+}
+
+/// Runs `read` while the terminal does not show what is typed. Ctrl-C is off meanwhile: it would leave the terminal so.
+///
+/// # Errors
+/// Standard input is no terminal.
+pub fn without_echo<T>(read: impl FnOnce() -> T) -> io::Result<T> {
+    let restore = RawTerminal { before: tcgetattr(io::stdin())? };
+    let mut hidden = restore.before.clone();
+    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    hidden.local_modes.insert(LocalModes::ECHONL);
+    // Ctrl-C ends the line instead.
+    hidden.special_codes[SpecialCodeIndex::VEOF] = hidden.special_codes[SpecialCodeIndex::VINTR];
+    tcsetattr(io::stdin(), OptionalActions::Now, &hidden)?;
+    Ok(read())
 }
 
 /// Of the terminal that standard output is.

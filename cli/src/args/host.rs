@@ -4,11 +4,13 @@ use clap::{Args, Subcommand};
 use muster_model::ids::Name;
 use muster_model::spec::Span;
 
-use super::WaitArgs;
+use super::{AddArgs, WaitArgs};
 
 /// `host ...`
 #[derive(Debug, Subcommand)]
 pub enum HostCommand {
+    /// Install Muster on more servers over SSH, and join them to the platform
+    Add(AddArgs),
     /// All hosts
     Ls,
     /// One host

@@ -95,7 +95,7 @@ fn list(app: &App, contexts: &Contexts) -> Result<Exit> {
         app.console.json(&all)?;
     } else if table.is_empty() {
         app.console.say(
-            "No contexts: `muster context import FILE` stores one, as `muster-coordinator init` wrote it.",
+            "No contexts: `muster platform create` creates a platform, `muster context import FILE` stores an existing one's.",
         )?;
     } else {
         app.console.say(table.render(app.console.paint))?;

@@ -25,7 +25,7 @@ pub async fn run(app: &App, command: CoordinatorCommand) -> Result<Exit> {
 
 /// The word of a majority, if there is one. A coordinator that is cut off from the others says that they are gone: only if
 /// nobody knows better that is the answer.
-pub(super) async fn fetch(client: &Client) -> Result<GroupView> {
+pub(crate) async fn fetch(client: &Client) -> Result<GroupView> {
     let alone = Mutex::new(None);
     let ask = async |mut control: ControlClient<Channel>| {
         let reply = control.coordinators(CoordinatorsRequest {}).await?;

@@ -15,7 +15,7 @@ use crate::app::App;
 use crate::args::HostCommand;
 use crate::ask::Care;
 use crate::client::{Client, PATIENCE};
-use crate::commands::{explain, maintenance, operator};
+use crate::commands::{explain, host_add, maintenance, operator};
 use crate::exit::{Exit, Failure};
 use crate::output::{Tone, clean};
 use crate::pages;
@@ -36,6 +36,7 @@ struct Shown<'a> {
 
 pub async fn run(app: &App, command: HostCommand) -> Result<Exit> {
     match command {
+        HostCommand::Add(args) => host_add::run(app, &args).await,
         HostCommand::Ls => list(app).await,
         HostCommand::Show { host } => show(app, &host).await,
         HostCommand::Cordon { host } => schedule(app, &host, Scheduling::Cordoned).await,
@@ -63,7 +64,7 @@ async fn list(app: &App) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&view.hosts)?;
     } else if view.hosts.is_empty() {
-        app.console.say("No hosts yet: `muster token host` prints the command that lets one join.")?;
+        app.console.say("No hosts yet: `muster host add USER@HOST` adds one over SSH; `muster token host` prints the manual commands.")?;
     } else {
         app.console.say(pages::hosts(&view.hosts, view.at, app.console.paint))?;
     }

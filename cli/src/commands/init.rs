@@ -6,25 +6,35 @@ use muster_runtime::context::Context;
 
 use crate::app::App;
 use crate::args::{InitArgs, Profile};
-use crate::contexts::Contexts;
 use crate::exit::Exit;
+use crate::provision::record::Record;
+use crate::provision::settings::Settings;
 
-/// What stands in the templates for the platform's name.
-const PLACEHOLDER: &str = "PLATFORM";
+/// The line of the templates that stands for the platform's name and settings.
+const PLACEHOLDER: &str = "platform: PLATFORM\n";
 
 pub fn run(app: &App, args: &InitArgs) -> Result<Exit> {
-    let platform = args.platform.clone().or_else(|| of_context(app));
-    let name = platform.as_ref().map_or("my-platform", Name::as_str);
-    app.console.say(template(args.profile).replace(PLACEHOLDER, name))?;
+    let context = app.context_path().ok().and_then(|path| Some((Context::load(&path).ok()?.platform, path)));
+    // The settings of the context do not apply to a spec for another platform.
+    let context = context.filter(|(name, _)| args.platform.as_ref().is_none_or(|wanted| wanted == name));
+    let settings =
+        context.as_ref().map(|(_, path)| Record::load(path)).transpose()?.and_then(|record| record.settings);
+    let platform = args.platform.as_ref().or_else(|| Some(&context.as_ref()?.0));
+    let name = platform.map_or("my-platform", Name::as_str);
+    app.console.say(render(args.profile, name, &settings.unwrap_or_default()))?;
     if platform.is_none() {
-        app.console.note("write the name that was given at `muster-coordinator init` for `platform:`");
+        app.console
+            .note("no platform is known yet: set `platform:` to the name given to `muster platform create`");
     }
     Ok(Exit::Ok)
 }
 
-fn of_context(app: &App) -> Option<Name> {
-    let path = Contexts::of_user().ok()?.resolve(app.globals.context.as_deref()).ok()?;
-    Context::load(&path).ok().map(|context| context.platform)
+fn render(profile: Profile, name: &str, settings: &Settings) -> String {
+    // Without quotes, YAML reads some names as numbers or booleans.
+    let is_text = muster_spec::parse(&format!("muster: 1\nplatform: {name}\n"))
+        .is_ok_and(|parsed| parsed.spec.platform.as_str() == name);
+    let quote = if is_text { "" } else { "\"" };
+    template(profile).replace(PLACEHOLDER, &format!("platform: {quote}{name}{quote}\n\n{}", settings.yaml()))
 }
 
 const fn template(profile: Profile) -> &'static str {
@@ -44,9 +54,24 @@ mod tests {
     use muster_core::kinds;
 
     #[test]
+    fn every_profile_carries_the_name_and_the_settings_of_the_platform() {
+        let mut settings = Settings { timings: muster_model::spec::Detection::Wan, ..Settings::default() };
+        settings.mesh.subnet = "10.212.0.0/16".parse().unwrap();
+        settings.networks.insert("dbnet".to_owned(), "10.211.10.0/24".parse().unwrap());
+        for (profile, name) in Profile::value_variants().iter().zip(["shop", "2026", "true"]) {
+            let spec = muster_spec::parse(&render(*profile, name, &settings)).unwrap().spec;
+            assert_eq!(
+                (spec.platform.as_str(), spec.detection, &spec.mesh),
+                (name, settings.timings, &settings.mesh)
+            );
+            assert_eq!(spec.networks["dbnet"].subnet, settings.networks["dbnet"]);
+        }
+    }
+
+    #[test]
     fn every_profile_is_a_valid_spec_of_the_kinds_it_names() {
         for profile in Profile::value_variants() {
-            let yaml = template(*profile).replace(PLACEHOLDER, "shop");
+            let yaml = render(*profile, "shop", &Settings::default());
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(file.path(), &yaml).unwrap();
             let file = SpecFile::read(file.path().to_str().unwrap(), Paint::new(false)).unwrap();

@@ -5,13 +5,14 @@ mod audit;
 mod ca;
 mod conn;
 mod context;
-mod coordinator;
+pub(crate) mod coordinator;
 mod drill;
 mod events;
 mod exec;
 mod explain;
 mod exposure;
 mod host;
+mod host_add;
 mod image;
 mod init;
 mod logs;
@@ -22,12 +23,14 @@ mod net;
 mod op;
 mod operator;
 mod plan;
+mod platform;
 mod secret;
 mod service;
 mod snapshot;
 mod status;
 mod token;
 mod upgrade;
+mod upgrade_ssh;
 
 use anyhow::Result;
 use clap::CommandFactory;
@@ -54,7 +57,9 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Image(command) => image::run(app, command).await,
         Command::Snapshot(command) => snapshot::run(app, command).await,
         Command::Coordinator(command) => coordinator::run(app, command).await,
-        Command::Upgrade { to, back } => upgrade::run(app, &to, back).await,
+        Command::Upgrade(args) if args.ssh => upgrade_ssh::run(app, &args).await,
+        Command::Upgrade(args) => upgrade::run(app, &args.to, args.back).await,
+        Command::Platform(command) => platform::run(app, command).await,
         Command::Operator(command) => operator::run(app, command).await,
         Command::Plan { file } => plan::run(app, &file).await,
         Command::Apply(args) => apply::run(app, &args).await,

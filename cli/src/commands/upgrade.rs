@@ -45,7 +45,7 @@ pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
 }
 
 /// Each coordinator is away for a moment: all others must be there meanwhile.
-fn unsafe_now(group: &GroupView) -> Option<String> {
+pub(super) fn unsafe_now(group: &GroupView) -> Option<String> {
     if !group.agreed {
         return Some("no majority of the coordinators answers: restart none of them now".to_owned());
     }
@@ -93,7 +93,7 @@ fn page(steps: &[Step], to: &str, paint: Paint) -> String {
         "{}\nNext, on {host}, with {program} {to} in the present folder; no container is stopped by it:\n  \
          install -m 755 {program} /usr/local/lib/muster/{program}.new\n  \
          mv /usr/local/lib/muster/{program}.new /usr/local/lib/muster/{program}\n  \
-         systemctl restart {program}\nThen ask again.",
+         systemctl restart {program}\nThen ask again. `muster upgrade --ssh` carries out all steps.",
         table.render(paint)
     )
 }

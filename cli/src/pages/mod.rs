@@ -6,6 +6,7 @@ mod operations;
 mod plan;
 mod platform;
 mod service;
+pub mod setup;
 
 #[cfg(test)]
 pub(crate) mod sample;

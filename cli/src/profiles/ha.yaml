@@ -2,10 +2,7 @@
 #   muster plan FILE    shows where members go, and what the loss of a host would stop
 #   muster apply FILE   makes it so, and waits
 muster: 1   # format of this file
-# The name given at `muster-coordinator init`:
 platform: PLATFORM
-
-detection: vps                    # a silent host counts as down after: lan 2.5s, vps 5s, wan 10s
 
 services:
   pg-main:
@@ -27,7 +24,7 @@ services:
 
   web:
     kind: app                     # copies of one container
-    image: muster/busybox:1.35    # must be on the hosts: `muster image push IMAGE` brings it there
+    image: muster/busybox:1.35    # built by Muster; other images are pulled from their registry
     command: [/bin/busybox, httpd, -f, -p, "8080", -h, /www]
     replicas: 2                   # on different hosts
     files:

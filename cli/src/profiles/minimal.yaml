@@ -2,13 +2,12 @@
 #   muster plan FILE    shows what would change
 #   muster apply FILE   makes it so, and waits
 muster: 1   # format of this file
-# The name given at `muster-coordinator init`:
 platform: PLATFORM
 
 services:
   web:
     kind: app                     # copies of one container
-    image: muster/busybox:1.35    # must be on the hosts: `muster image push IMAGE` brings it there
+    image: muster/busybox:1.35    # built by Muster; other images are pulled from their registry
     command: [/bin/busybox, httpd, -f, -p, "8080", -h, /www]
     replicas: 1                   # more copies go to different hosts
     files:
