@@ -27,6 +27,9 @@ pub use net::NetCommand;
 pub use platform::{AddArgs, CreateArgs, PlatformCommand, SetupArgs, SshArgs, UpgradeArgs};
 pub use service::{DataArgs, ServiceCommand};
 
+/// The version and the commit of this binary.
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
+
 /// Shown by `muster` and `muster --help`.
 const HELP: &str = "\
 Keeps data services alive across ordinary servers.
@@ -98,7 +101,7 @@ Exit codes
 /// The operator's command line.
 #[derive(Debug, Parser)]
 #[command(about = "Keeps data services alive across ordinary servers")]
-#[command(name = "muster", version, override_help = HELP, arg_required_else_help = true, disable_help_subcommand = true)]
+#[command(name = "muster", version = VERSION, override_help = HELP, arg_required_else_help = true, disable_help_subcommand = true)]
 pub struct Cli {
     /// Options of every command.
     #[command(flatten)]

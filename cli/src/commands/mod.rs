@@ -95,12 +95,13 @@ fn schema(app: &App) -> Result<Exit> {
 }
 
 fn version(app: &App) -> Result<Exit> {
-    let version = env!("CARGO_PKG_VERSION");
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("MUSTER_COMMIT"));
     let protocol = muster_proto::PROTOCOL_MAX;
     if app.console.is_json() {
-        app.console.json(&serde_json::json!({ "version": version, "protocol": protocol }))?;
+        app.console
+            .json(&serde_json::json!({ "version": version, "commit": commit, "protocol": protocol }))?;
     } else {
-        app.console.say(format!("muster {version} (protocol {protocol})"))?;
+        app.console.say(format!("muster {version} (protocol {protocol}, commit {commit})"))?;
     }
     Ok(Exit::Ok)
 }
