@@ -15,6 +15,7 @@ use crate::ask::Care;
 use crate::client::{Client, PATIENCE, decode};
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone, clean};
+use crate::provision::record::Record;
 
 pub async fn run(app: &App, command: CoordinatorCommand) -> Result<Exit> {
     match command {
@@ -120,6 +121,13 @@ async fn remove(app: &App, wanted: &str) -> Result<Exit> {
     let request = RemoveCoordinatorRequest { caller: client.caller(), coordinator };
     let changed =
         client.call(PATIENCE, async |mut control| control.remove_coordinator(request.clone()).await).await?;
+    if let Some(removed) = known {
+        let path = app.context_path()?;
+        let mut record = Record::load(&path)?;
+        if record.tunnels.remove(&removed.endpoint).is_some() {
+            record.store(&path)?;
+        }
+    }
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "index": changed.index }))?;
         return Ok(Exit::Ok);

@@ -183,12 +183,14 @@ fn steps<'a>(
         let (host, program, version) = (&machine.name, binary.name, clean(running));
         (!is_current).then_some(Step { host, program, version, machine, binary })
     };
-    let agents = machines.iter().filter_map(|machine| {
+    // A failed step is repeated before any other service is restarted.
+    let mut hosts: Vec<&Machine> = machines.iter().collect();
+    hosts.sort_by_key(|machine| !machine.facts.pending_restarts.contains(AGENT));
+    let agents = hosts.into_iter().filter_map(|machine| {
         let id = &machine.facts.agent.as_ref()?.host;
         step(machine, &payload.agent, &view.hosts.iter().find(|host| host.id == *id)?.facts.agent_version)
     });
     let mut members: Vec<_> = group.coordinators.iter().collect();
-    // One that is down was left by a failed step, and must be repaired before any other is restarted.
     members.sort_by_key(|one| (one.reachable, one.leader));
     let coordinators = members.into_iter().filter_map(|one| {
         let is_it =

@@ -206,7 +206,15 @@ fn duplicate(server: &Server, earlier: &[Server], target: &Target<'_>) -> Option
 }
 
 fn membership(label: &str, facts: &Facts, target: &Target<'_>) -> Option<Problem> {
-    let (name, _) = facts.platforms().find(|(name, id)| *name != target.name || Some(*id) != target.id)?;
+    let Some((name, _)) = facts.platforms().find(|(name, id)| *name != target.name || Some(*id) != target.id)
+    else {
+        let agent = facts.agent.as_ref()?;
+        let was_removed = !target.hosts.is_empty() && target.hosts.iter().all(|host| host.id != agent.host);
+        let message =
+            format!("it was removed from this platform as host {}, and its key is revoked", agent.name);
+        let fix = "on it, as root: `systemctl disable --now muster-agent muster-mesh && muster-agent uninstall --yes`";
+        return was_removed.then(|| Problem::new(label, "platform", message, fix));
+    };
     let which = if name == target.name { "another platform that is also named" } else { "platform" };
     let fix = "remove it from that platform and uninstall Muster there (docs/tasks/uninstall.md), or use another host";
     Some(Problem::new(label, "platform", format!("it belongs to {which} {name}"), fix))
@@ -273,6 +281,22 @@ mod tests {
     fn empty_hosts_and_hosts_of_this_platform_pass() {
         assert_eq!(problems(|host| host.facts.docker = Some("28.2.2".to_owned())), []);
         assert_eq!(problems(|host| join(host, "shop", "1")), []);
+    }
+
+    #[test]
+    fn a_removed_host_must_be_uninstalled_before_it_joins_again() {
+        let (mut host, mut view) = (server(1), crate::pages::sample::platform());
+        join(&mut host, view.platform.as_str(), "1");
+        let problem = |view: &muster_model::view::PlatformView| {
+            let target = Target { name: &view.platform, id: Some("1"), hosts: &view.hosts, needs_mesh: true };
+            membership("h1", &host.facts, &target)
+        };
+        view.hosts
+            .iter_mut()
+            .for_each(|one| one.id = muster_model::ids::HostId::new("ffffffffffffffff").unwrap());
+        assert!(problem(&view).unwrap().message.contains("was removed"));
+        view.hosts[0].id = host.facts.agent.clone().unwrap().host;
+        assert_eq!(problem(&view), None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # Installs the Debian packages given as arguments. The output goes to a file, so that a lost connection cannot stop dpkg.
-trap '' HUP INT PIPE
+trap '' HUP INT
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 log=/var/log/muster-install.log
 apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold "$@"; }
@@ -17,15 +17,16 @@ install_packages() {
         if [ "$package" = docker-cli ] && ! apt-cache show docker-cli 2>/dev/null | grep -q '^Package:'; then
             continue
         fi
-        # Only a recommendation of docker.io, but without its parser Docker starts no container on an AppArmor kernel.
-        if [ "$package" = docker.io ] && grep -qs Y /sys/module/apparmor/parameters/enabled; then
-            packages="$packages apparmor"
+        # docker.io only recommends these, but cannot pull, or start a container on an AppArmor kernel, without them.
+        if [ "$package" = docker.io ]; then
+            packages="$packages ca-certificates"
+            grep -qs Y /sys/module/apparmor/parameters/enabled && packages="$packages apparmor"
         fi
         packages="$packages $package"
     done
     dpkg --force-confold --configure -a || true
     # shellcheck disable=SC2086
-    apt_get --no-install-recommends install $packages
+    apt_get --no-install-recommends --no-remove install $packages
 }
 
 case " $* " in

@@ -172,6 +172,7 @@ impl Remote {
         if !output.started && console.can_ask {
             let prompt = format!("[sudo] password for {user} on {label}: ");
             let password = terminal::without_echo(|| console.ask_line(&prompt))??;
+            anyhow::ensure!(!password.is_empty(), "{label}: no password was entered");
             self.privilege = Privilege::SudoWithPassword(Secret::new(password));
             // Only the password is sent: after a wrong one, sudo would take the script's lines for further attempts.
             output = self.spawn("true", &[], &[]).await?;
@@ -182,8 +183,10 @@ impl Remote {
         }
         let message =
             format!("{label}: user {user} cannot run commands with sudo:{}", excerpt(&output.stderr));
+        let retry =
+            if console.can_ask { "check the password" } else { "use a terminal to enter the password" };
         let hint = format!(
-            "run this command in a terminal to enter the password, log in as root, or add \
+            "{retry}, log in as root, or add \
              `{user} ALL=(ALL) NOPASSWD: ALL` to /etc/sudoers.d/{user} there"
         );
         Err(Failure::new(Exit::Error, message).hint(hint).into())

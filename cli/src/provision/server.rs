@@ -83,10 +83,12 @@ pub async fn identify(
     inspected: Vec<(Remote, Facts)>,
     joined: &[HostView],
 ) -> Result<Vec<Server>> {
+    let view_of = |facts: &Facts| {
+        joined.iter().find(|view| facts.agent.as_ref().is_some_and(|agent| agent.host == view.id))
+    };
     let joined_address = |facts: &Facts| {
-        let view = joined.iter().find(|view| facts.agent.as_ref().is_some_and(|agent| agent.host == view.id));
         let coordinator = || address::ipv4(facts.coordinator.as_ref()?.advertise.ip());
-        view.and_then(|view| view.address.parse().ok()).or_else(coordinator)
+        view_of(facts).and_then(|view| view.address.parse().ok()).or_else(coordinator)
     };
     let candidates = hosts.iter().zip(&inspected).map(|(host, (remote, facts))| {
         Candidates::of(
@@ -109,8 +111,9 @@ pub async fn identify(
             )
         };
         let fixed = |value: String| {
-            let hint = "omit the setting, or remove the host first (docs/tasks/uninstall.md)".to_owned();
-            refuse(format!("it has joined as {value}, which cannot be changed"), hint)
+            let hint =
+                "omit the setting, or see docs/operations.md, \"Another address, zone or label\"".to_owned();
+            refuse(format!("it has joined as {value}, which this command does not change"), hint)
         };
         let joined_name = facts.agent.as_ref().map(|agent| agent.name.clone());
         let name = (host.overrides.name.clone().or_else(|| joined_name.clone()))
@@ -124,8 +127,16 @@ pub async fn identify(
         if let Some(joined) = joined_address(&facts).filter(|joined| *joined != address) {
             return Err(fixed(joined.to_string()));
         }
+        let (zone, joined_zone) =
+            (host.overrides.zone.clone(), view_of(&facts).map(|view| view.zone.clone()));
+        if let Some(joined) =
+            joined_zone.as_ref().filter(|joined| zone.as_ref().is_some_and(|zone| zone != *joined))
+        {
+            return Err(fixed(format!("part of zone {joined}")));
+        }
+        let zone = zone.or_else(|| joined_zone.filter(|zone| zone != name.as_str()));
         let is_coordinator = facts.coordinator.is_some();
-        Ok(Server { remote, facts, name, address, zone: host.overrides.zone.clone(), is_coordinator })
+        Ok(Server { remote, facts, name, address, zone, is_coordinator })
     });
     all(servers.collect())
 }
