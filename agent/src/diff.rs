@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use muster_model::ids::{MemberId, Name};
+use muster_model::image::pin::Content;
 use muster_model::observed::Refusal;
 use muster_model::plan::{HostPlan, MemberPlan, Run};
 use muster_model::time::Timestamp;
@@ -74,6 +75,8 @@ pub enum StepKind {
 pub struct Gates {
     /// Images on the host: tags, `name@sha256:...` of those that came from a registry, and `name@recipe` labels.
     pub images: BTreeSet<String>,
+    /// By local tag: progress of pinned images that are missing.
+    pub image_progress: BTreeMap<String, String>,
     /// Members with a secret that has not arrived, and its name.
     pub secrets_missing: BTreeMap<MemberId, String>,
     /// Members whose data is not what it was, and what was found.
@@ -245,7 +248,7 @@ impl<'a> Round<'a> {
     fn when_running(&self, container: &Seen) -> Option<StepKind> {
         if let Some(why) = self.outdated(container).filter(|_| self.may_stop) {
             // What serves is stopped only when its successor can be started.
-            return Some(self.stop(self.missing(), why));
+            return Some(self.stop(self.missing(true), why));
         }
         let lost = self.plan.addresses.iter().find(|a| !container.addresses.contains_key(&a.network));
         if let Some(lost) = lost {
@@ -315,7 +318,7 @@ impl<'a> Round<'a> {
     }
 
     fn gated(&self, kind: StepKind) -> StepKind {
-        match self.memory.must_wait(self.now).or_else(|| self.missing()) {
+        match self.memory.must_wait(self.now).or_else(|| self.missing(kind != StepKind::Start)) {
             Some(why) => StepKind::Wait { why },
             None => kind,
         }
@@ -327,10 +330,27 @@ impl<'a> Round<'a> {
         self.plan.asked().is_some().then_some(Refusal::Guard { name, until })
     }
 
-    fn missing(&self) -> Option<Refusal> {
-        let image = &self.plan.rendered.image;
-        if !self.gates.images.contains(image) && !self.gates.images.contains(&listed(image)) {
-            return Some(Refusal::ImageMissing { image: image.clone() });
+    /// Why its image cannot be used. An existing container has its own, whatever happened to the pin since.
+    fn image_missing(&self, creates: bool) -> Option<String> {
+        let (image, here) = (&self.plan.rendered.image, &self.gates.images);
+        let Some(pinned) = &self.plan.images.current else {
+            return (!here.contains(image) && !here.contains(&listed(image))).then(String::new);
+        };
+        match (pinned.local_tag(), &pinned.content) {
+            _ if !creates => None,
+            (Some(tag), _) if here.contains(&tag) => None,
+            (Some(tag), _) => {
+                Some(self.gates.image_progress.get(&tag).map_or("preparing", String::as_str).to_owned())
+            }
+            (None, Content::Unresolved { problem: Some(problem) }) => Some(problem.to_string()),
+            (None, _) => Some("looking it up".to_owned()),
+        }
+    }
+
+    /// What is missing for a start, or also for a new container if it `creates` one.
+    fn missing(&self, creates: bool) -> Option<Refusal> {
+        if let Some(detail) = self.image_missing(creates) {
+            return Some(Refusal::ImageMissing { image: self.plan.rendered.image.clone(), detail });
         }
         if let Some(found) = self.gates.volumes_lost.get(&self.plan.member) {
             return Some(Refusal::VolumeLost { found: found.clone() });

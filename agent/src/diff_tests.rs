@@ -297,3 +297,22 @@ fn an_image_is_there_under_the_name_that_the_engine_lists() {
     plan.members[0].rendered.image = "docker.io/muster/busybox:1.35".to_owned();
     assert_eq!(World::ready().steps(&plan, &[]), [StepKind::Create { first: false }]);
 }
+
+#[test]
+fn pinned_content_is_fetched_before_the_old_container_is_stopped() {
+    let content = Content::Registry { repository: "r.example/a".to_owned(), digest: "sha256:01".to_owned() };
+    let (old, mut new) = (member(1), member(1));
+    let tag = content.local_tag(&new.rendered.image).unwrap();
+    new.rendered.content = Some("sha256:01".to_owned());
+    let image = new.rendered.image.clone();
+    new.images.current =
+        Some(muster_model::image::pin::PlannedImage { image: image.clone(), content, sources: Vec::new() });
+    let (mut world, plan) = (World::ready(), plan(1, vec![new.clone()]));
+    world.gates.image_progress.insert(tag.clone(), "pulling, 40 %".to_owned());
+    let waits = [StepKind::Wait { why: Refusal::ImageMissing { image, detail: "pulling, 40 %".to_owned() } }];
+    assert_eq!(world.steps(&plan, &[seen(&old, RUNNING)]), waits, "the name alone is not enough");
+    assert_eq!(world.steps(&plan, &[]), waits);
+    assert_eq!(world.steps(&plan, &[seen(&new, SeenState::Created)]), [StepKind::Start], "it has its image");
+    world.gates.images.insert(tag);
+    assert!(matches!(world.steps(&plan, &[seen(&old, RUNNING)])[..], [StepKind::Stop { .. }]));
+}

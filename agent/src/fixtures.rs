@@ -47,6 +47,7 @@ pub fn plan(counter: u64, members: Vec<MemberPlan>) -> HostPlan {
 pub fn rendered() -> Rendered {
     Rendered {
         image: "muster/busybox:1.35".to_owned(),
+        content: None,
         command: vec!["sleep".to_owned(), "1000".to_owned()],
         first_command: None,
         env: BTreeMap::new(),
@@ -81,6 +82,7 @@ pub fn member(number: u64) -> MemberPlan {
         guard: None,
         unguarded: false,
         has_data: false,
+        images: Default::default(),
         hash: Default::default(),
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use muster_model::image::pin::PlannedImage;
 use muster_model::plan::{HostPlan, MemberPlan};
 
 use crate::dns::file_of_names;
@@ -77,7 +78,12 @@ pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: b
     let published = |port: &muster_model::plan::PortSpec| Some((port.port, port.protocol, port.publish?));
     NewContainer {
         name: container_name(&member.slot, member.member),
-        image: rendered.image.clone(),
+        image: member
+            .images
+            .current
+            .as_ref()
+            .and_then(PlannedImage::local_tag)
+            .unwrap_or_else(|| rendered.image.clone()),
         command,
         env: rendered.env.clone(),
         labels,
@@ -134,7 +140,8 @@ pub fn one_shot(
     made.asks_agent = false;
     made.ports.clear();
     if let Some(image) = image {
-        image.clone_into(&mut made.image);
+        let pinned = member.images.iter().rfind(|planned| planned.image == image);
+        made.image = pinned.and_then(PlannedImage::local_tag).unwrap_or_else(|| image.to_owned());
     }
     made
 }

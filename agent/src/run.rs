@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use muster_model::ids::BootId;
+use muster_model::image::pin::{PINS_FEATURE, native_architecture};
 use muster_model::observed::HostFacts;
 use muster_model::time::Millis;
 use muster_runtime::clock::SystemClock;
@@ -17,6 +18,7 @@ use muster_runtime::tasks::{OnError, TaskGroup, termination};
 use crate::disk::Disk;
 use crate::files::Files;
 use crate::identity_dir::{IdentityDir, mesh_key, mesh_key_path};
+use crate::images::contents::Contents;
 use crate::images::{self, ImageKeeper};
 use crate::keeper::{keep_disk, keep_network};
 use crate::network::Network;
@@ -63,7 +65,10 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let shared = Shared::open(ours, state, files, Arc::clone(&docker) as _, Arc::clone(&clock))?;
     shared.refuse_gone.store(true, Ordering::Relaxed);
     shared.state().facts = facts(state)?;
+    let contents =
+        Arc::clone(shared.images.contents.get_or_init(|| Contents::new(Arc::clone(&docker), state)));
     let images = ImageKeeper {
+        contents: Arc::clone(&contents),
         shared: Arc::clone(&shared),
         link: Arc::clone(&link),
         engine: Arc::clone(&docker) as _,
@@ -85,6 +90,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("links", OnError::Log, links::run(same(), group.clone()));
     group.spawn("dns", OnError::Log, dns::run(same(), record.platform_name.clone(), group.clone()));
     group.spawn("images", OnError::Log, images::run(images, group.clone()));
+    group.spawn("pulls", OnError::Shutdown, images::supply::run(same(), contents, group.clone()));
     group.spawn("renew", OnError::Shutdown, renew::run(link, clock, group.clone()));
     group.spawn("deleted", OnError::Log, clear(shared.volumes.clone(), group.clone()));
     tracing::info!(host = %record.host, name = %record.name, platform = record.platform_name, "agent runs");
@@ -112,6 +118,8 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
         cpu_millis: u64::try_from(cores).unwrap_or(1) * 1000,
         memory_bytes: info.totalram * u64::from(info.mem_unit),
         mesh_key: mesh_key(state)?,
+        architecture: native_architecture().to_owned(),
+        features: vec![PINS_FEATURE.to_owned()],
         ..HostFacts::default()
     })
 }

@@ -31,6 +31,7 @@ use tonic::{Code, Streaming};
 use crate::enroll::hello;
 use crate::files::SecretMap;
 use crate::identity_dir::{Coordinator, Link};
+use crate::images::queries::Queries;
 use crate::ledger::Accepted;
 use crate::logs::Readers;
 use crate::program::Programs;
@@ -162,6 +163,12 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
     local.spawn("beats", OnError::Shutdown, async move {
         until.run_until_cancelled(speaker.run()).await.unwrap_or(Ok(()))
     });
+    let queries = Queries {
+        shared: Arc::clone(shared),
+        link: Arc::clone(link),
+        group: local.clone(),
+        out: log_out.clone(),
+    };
     let mut readers = Readers::new(Arc::clone(shared), local.clone(), log_out);
     let programs = Programs::new(Arc::clone(shared), Arc::clone(link), local.clone());
     let began = Instant::now();
@@ -212,6 +219,7 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
             Some(to_agent::Message::Log(request)) => readers.handle(&request),
             Some(to_agent::Message::Program(request)) => programs.begin(request),
             Some(to_agent::Message::Image(offer)) => shared.images.offer(offer),
+            Some(to_agent::Message::ImageRequest(request)) => queries.handle(request),
             Some(to_agent::Message::Keepsake(keepsake)) => keep(shared, keepsake).await,
             Some(to_agent::Message::NotLeader(hint)) => return End::NotLeader(hint.leader),
             Some(to_agent::Message::Welcome(_)) | None => {}
@@ -256,10 +264,11 @@ async fn open(shared: &Shared, link: &Link) -> Result<Opened, End> {
 
 fn introduction(shared: &Shared, link: &Link) -> AgentHello {
     let generation = shared.generation();
+    let features = shared.state().facts.features.clone();
     AgentHello {
         protocol_min: PROTOCOL_MIN,
         protocol_max: PROTOCOL_MAX,
-        features: Vec::new(),
+        features,
         boot: shared.boot.0.clone(),
         incarnation: generation.incarnation,
         plan_counter: generation.counter,
@@ -300,6 +309,7 @@ async fn take_plan(shared: &Shared, link: &Link, update: PlanUpdate) -> Option<(
         Ok(Accepted::Newer) => {
             tracing::info!(%generation, "plan accepted");
             shared.images.bell.notify_one();
+            shared.images.supply_wake.notify_one();
             if let Err(error) = link.adoption_done() {
                 tracing::warn!(%error, "adoption cannot be recorded");
             }

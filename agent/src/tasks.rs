@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_model::ids::{MemberId, TaskId};
+use muster_model::image::pin::Content;
 use muster_model::observed::{TaskAnswer, TaskOutcome};
-use muster_model::plan::{Ask, MemberPlan, Probe, Task, TaskKind};
+use muster_model::plan::{Ask, HostPlan, MemberPlan, Probe, Task, TaskKind};
 use muster_model::time::Millis;
 use muster_runtime::tasks::{OnError, TaskGroup};
 
@@ -100,6 +101,35 @@ async fn finish(shared: &Shared, task: Task) {
     shared.wake.notify_one();
 }
 
+/// The member's plan, once the pinned image of a one-shot container is here. Its lookup or pull may have only just begun.
+async fn with_image(
+    shared: &Shared,
+    id: MemberId,
+    image: Option<&str>,
+    patience: Duration,
+) -> Result<(Arc<HostPlan>, MemberPlan), NotDone> {
+    let give_up = tokio::time::Instant::now() + patience;
+    loop {
+        let (plan, member) =
+            shared.planned(id).ok_or_else(|| NotDone::Failed("no such member".to_owned()))?;
+        let pinned = match image {
+            Some(image) => member.images.iter().rfind(|planned| planned.image == image),
+            None => member.images.current.as_ref(),
+        };
+        let Some(pinned) = pinned else { return Ok((plan, member)) };
+        if pinned.local_tag().is_some_and(|tag| shared.state().gates.images.contains(&tag)) {
+            return Ok((plan, member));
+        }
+        if let Content::Unresolved { problem: Some(problem) } = &pinned.content {
+            return Err(NotDone::Failed(format!("image {}: {problem}", pinned.image)));
+        }
+        if tokio::time::Instant::now() >= give_up {
+            return Err(NotDone::Failed(format!("image {} is not on this host yet", pinned.image)));
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
+
 async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
     let failed = |text: &str| NotDone::Failed(text.to_owned());
     let runtime = shared.runtime.as_ref();
@@ -107,7 +137,7 @@ async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
     if let Some(guard) = &task.guard {
         ask::check(runtime, &target, guard).await.map_err(NotDone::Refused)?;
     }
-    let (plan, member) = shared.planned(task.member).ok_or_else(|| failed("no such member"))?;
+    let (_, member) = shared.planned(task.member).ok_or_else(|| failed("no such member"))?;
     let limit = deadline(task.timeout_ms);
     match &task.what {
         TaskKind::Action { name } => {
@@ -121,6 +151,7 @@ async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
             if answer.ok { Ok(answer.body) } else { Err(NotDone::Failed(answer.body)) }
         }
         TaskKind::OneShot { image, command, apart } => {
+            let (plan, member) = with_image(shared, task.member, image.as_deref(), limit / 2).await?;
             if !apart && running(shared, task.member) {
                 return Err(NotDone::Refused("the member runs".to_owned()));
             }

@@ -203,7 +203,12 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[Seen], images: BTreeSet<Strin
             state.gates.disk_full,
         )
     };
-    let mut gates = Gates { images, disk_full, ..Gates::default() };
+    let mut tags =
+        plan.members.iter().flat_map(|member| member.images.iter()).filter_map(|image| image.local_tag());
+    if tags.any(|tag| !images.contains(&tag)) {
+        shared.images.supply_wake.notify_one();
+    }
+    let mut gates = Gates { images, image_progress: shared.images.progress(), disk_full, ..Gates::default() };
     let mut kept: BTreeSet<MemberId> = seen.iter().map(|container| container.member).collect();
     let mut problems = Vec::new();
     for member in &plan.members {
@@ -398,11 +403,13 @@ fn say_refusals(shared: &Shared, steps: &[Step]) {
     for step in steps {
         let StepKind::Wait { why } = &step.kind else { continue };
         let (code, text) = match why {
+            // The member's status has the progress or the cause.
+            Refusal::ImageMissing { detail, .. } if !detail.is_empty() => continue,
             // An archive has no digests: only a registry gives an image under such a name.
-            Refusal::ImageMissing { image } if image.contains("@sha256:") => {
+            Refusal::ImageMissing { image, .. } if image.contains("@sha256:") => {
                 ("image-missing", format!("image {image} is not on this host: `docker pull {image}` there"))
             }
-            Refusal::ImageMissing { image } => (
+            Refusal::ImageMissing { image, .. } => (
                 "image-missing",
                 format!("image {image} is not on this host: `muster image push {image}` where it is"),
             ),

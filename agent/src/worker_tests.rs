@@ -405,7 +405,10 @@ async fn what_runs_is_kept_while_its_successor_cannot_be_made_and_that_is_said()
     world.settle().await;
     let status = world.shared.report().members.remove(0);
     assert!(matches!(status.state, ContainerState::Running { .. }) && world.only().0 == id, "{status:?}");
-    assert_eq!(status.successor, Some(Refusal::ImageMissing { image: "muster/none:1".to_owned() }));
+    assert_eq!(
+        status.successor,
+        Some(Refusal::ImageMissing { image: "muster/none:1".to_owned(), detail: String::new() })
+    );
     world.accept(3, vec![world.member()]).await;
     world.settle().await;
     assert_eq!(world.shared.report().members[0].successor, None, "it is what is asked for again");

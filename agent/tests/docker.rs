@@ -68,6 +68,7 @@ fn member() -> MemberPlan {
     let script = "echo started; cat /muster/key; echo; exec sleep 1000";
     let rendered = Rendered {
         image: IMAGE.to_owned(),
+        content: None,
         command: ["/bin/sh", "-c", script].map(str::to_owned).to_vec(),
         first_command: None,
         env: BTreeMap::from([("PATH".to_owned(), "/bin".to_owned())]),
@@ -111,6 +112,7 @@ fn member() -> MemberPlan {
         guard: None,
         unguarded: false,
         has_data: false,
+        images: Default::default(),
         hash: Default::default(),
     }
 }

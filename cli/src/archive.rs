@@ -1,5 +1,7 @@
 //! An image archive as `docker save` writes it: where it is, what is in it, its digest.
 
+mod image_config;
+
 use std::fs::File;
 use std::io::{self, Read, Seek as _, Write as _};
 use std::os::unix::fs::FileExt as _;
@@ -7,6 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
+use muster_model::image::pin::ImageConfig;
 use muster_model::image::{IMAGE_MAX, IMAGE_NAMES_MAX, IMAGE_PART};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
@@ -28,8 +31,10 @@ pub struct Archive {
     pub size: u64,
     /// `name:tag` of what is in it.
     pub names: Vec<String>,
-    /// Ids that an engine may give it: digests of its config, and of its manifest where it has one.
+    /// Ids that an engine may give it: digests of its config, and of its manifest where it has one; and its fingerprint.
     pub ids: Vec<String>,
+    /// Architectures of what is in it, in Docker's spelling.
+    pub architectures: Vec<String>,
 }
 
 /// One image of `manifest.json`.
@@ -73,8 +78,28 @@ impl Archive {
         Self::saved(what)
     }
 
-    /// Has the engine write it: `docker` knows which engine is meant.
-    fn saved(name: &str) -> Result<Self> {
+    /// A build context whose result is to be tagged `image`.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn of_context(mut file: File, image: &str) -> Result<Self> {
+        file.rewind()?;
+        let (sha256, size) = (digest(&mut file)?, file.metadata()?.len());
+        Ok(Self {
+            file,
+            sha256,
+            size,
+            names: vec![image.to_owned()],
+            ids: Vec::new(),
+            architectures: Vec::new(),
+        })
+    }
+
+    /// An image of this machine's Docker Engine; `docker` knows which engine is meant.
+    ///
+    /// # Errors
+    /// `docker save` fails.
+    pub fn saved(name: &str) -> Result<Self> {
         let mut docker = Command::new("docker");
         docker.args(["save", name]).stdout(Stdio::piped()).stderr(Stdio::piped());
         let hint = "name a file as `docker save` writes it, or an image that `docker image ls` shows here";
@@ -116,10 +141,15 @@ impl Archive {
         if file.read_exact_at(&mut first, 0).is_ok() && first == GZIP {
             return Err(no_archive("it is compressed"));
         }
-        let (names, ids) = contents(&mut file)?;
+        let (names, mut ids, configs) = contents(&mut file)?;
+        let configs = image_config::read(&mut file, &configs).map_err(no_archive)?;
+        ids.extend(configs.iter().map(ImageConfig::fingerprint));
+        ids.truncate(2 * IMAGE_NAMES_MAX);
+        let architectures =
+            configs.into_iter().map(|config| config.architecture).filter(|name| !name.is_empty()).collect();
         file.rewind()?;
         let sha256 = digest(&mut file)?;
-        Ok(Self { file, sha256, size, names, ids })
+        Ok(Self { file, sha256, size, names, ids, architectures })
     }
 
     /// The part at `offset`.
@@ -175,8 +205,8 @@ fn no_archive(why: impl std::fmt::Display) -> anyhow::Error {
         .into()
 }
 
-/// Names and ids of what is in an archive.
-fn contents(file: &mut File) -> Result<(Vec<String>, Vec<String>)> {
+/// Names, ids and paths of the configurations of what is in an archive.
+fn contents(file: &mut File) -> Result<(Vec<String>, Vec<String>, Vec<String>)> {
     let (mut listed, mut index) = (None, Index::default());
     let mut archive = tar::Archive::new(&mut *file);
     for entry in archive.entries().map_err(no_archive)? {
@@ -195,6 +225,7 @@ fn contents(file: &mut File) -> Result<(Vec<String>, Vec<String>)> {
     let listed = listed.ok_or_else(|| no_archive("it has no manifest.json"))?;
     let configs = listed.iter().filter_map(|image| config_id(&image.config));
     let ids = configs.chain(index.manifests.into_iter().map(|manifest| manifest.digest)).collect();
+    let paths = listed.iter().map(|image| image.config.clone()).collect();
     let names: Vec<String> =
         listed.into_iter().flat_map(|image| image.repo_tags.unwrap_or_default()).collect();
     if names.is_empty() || names.len() > IMAGE_NAMES_MAX {
@@ -206,7 +237,7 @@ fn contents(file: &mut File) -> Result<(Vec<String>, Vec<String>)> {
         };
         return Err(Failure::new(Exit::Error, message).hint(hint).into());
     }
-    Ok((names, ids))
+    Ok((names, ids, paths))
 }
 
 /// `blobs/sha256/<digest>` or `<digest>.json`.
@@ -245,6 +276,23 @@ mod tests {
         assert_eq!(found.ids, [format!("sha256:{one}"), format!("sha256:{two}")]);
         assert_eq!(found.part(0).unwrap().len() as u64, found.size);
         assert!(found.part(found.size).unwrap().is_empty());
+    }
+
+    #[test]
+    fn architecture_and_fingerprint_are_read_from_the_configuration() {
+        let manifest = r#"[{"Config":"c.json","RepoTags":["app:1"],"Layers":[]}]"#;
+        let config = r#"{"architecture":"arm64","config":{"Cmd":["sh"],"Env":null},"rootfs":{"diff_ids":["sha256:1"]}}"#;
+        let found = Archive::of_file(archive(&[("c.json", config), ("manifest.json", manifest)])).unwrap();
+        let expected = ImageConfig {
+            architecture: "arm64".to_owned(),
+            layers: vec!["sha256:1".to_owned()],
+            command: vec!["sh".to_owned()],
+            ..ImageConfig::default()
+        };
+        assert_eq!(
+            (found.architectures, found.ids),
+            (vec!["arm64".to_owned()], vec![expected.fingerprint()])
+        );
     }
 
     #[test]

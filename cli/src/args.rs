@@ -22,7 +22,7 @@ pub use audit::{AuditArgs, AuditCommand, ExposureArgs};
 pub use ca::CaCommand;
 pub use drill::{DrillArgs, DrillCommand};
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
-pub use image::{ImageCommand, PushArgs};
+pub use image::{BuildArgs, ImageCommand, PushArgs, RegistryCommand};
 pub use net::NetCommand;
 pub use platform::{AddArgs, CreateArgs, PlatformCommand, SetupArgs, SshArgs, UpgradeArgs};
 pub use service::{DataArgs, ServiceCommand};
@@ -243,6 +243,9 @@ this command fail. What was run is in the audit log: keep secrets out of argumen
     /// Bring images to hosts without a registry; list them
     #[command(subcommand)]
     Image(ImageCommand),
+    /// Log in to private image registries
+    #[command(subcommand)]
+    Registry(RegistryCommand),
     /// The control plane's state as a file
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
@@ -323,6 +326,9 @@ pub struct ApplyArgs {
     /// Refuse if the spec was changed after this index, which `muster plan` printed
     #[arg(long, value_name = "INDEX", value_parser = index)]
     pub at: Option<LogIndex>,
+    /// Do not build Muster's own images where no host has them
+    #[arg(long)]
+    pub no_build: bool,
     /// Do not wait until it is reached
     #[arg(long)]
     pub detach: bool,

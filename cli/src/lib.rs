@@ -12,6 +12,7 @@ pub mod contexts;
 pub mod diagnostics;
 pub mod drills;
 pub mod exit;
+pub mod images;
 pub mod installed;
 pub mod output;
 pub mod pages;

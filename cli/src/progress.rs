@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use muster_model::time::Timestamp;
+use muster_model::time::{Millis, Timestamp};
 
 use crate::age::utc_clock;
 use crate::console::Console;
 use crate::output::{Tone, clean};
 
 const TICK: Duration = Duration::from_millis(120);
+const UPDATES: Millis = Millis::seconds(15);
 
 /// The lines of one wait.
 pub struct Progress {
@@ -18,6 +19,8 @@ pub struct Progress {
     bars: Option<MultiProgress>,
     live: BTreeMap<String, ProgressBar>,
     last: BTreeMap<String, String>,
+    /// When [`Self::update`] last printed a line.
+    updated: Option<Timestamp>,
 }
 
 impl Progress {
@@ -25,7 +28,7 @@ impl Progress {
     #[must_use]
     pub fn new(console: &Console) -> Self {
         let bars = console.err_is_terminal.then(MultiProgress::new);
-        Self { console: console.clone(), bars, live: BTreeMap::new(), last: BTreeMap::new() }
+        Self { console: console.clone(), bars, live: BTreeMap::new(), last: BTreeMap::new(), updated: None }
     }
 
     /// A line that stays.
@@ -53,6 +56,17 @@ impl Progress {
             None => self.say(at, about, &text),
         }
         self.last.insert(about.to_owned(), text);
+    }
+
+    /// As [`Self::show`], for a state that changes often: outside a terminal, plain updates are printed every 15 s at most.
+    pub fn update(&mut self, at: Timestamp, about: &str, tone: Tone, text: &str) {
+        if self.bars.is_none() && tone == Tone::Plain {
+            if self.updated.is_some_and(|last| at.since(last) < UPDATES) {
+                return;
+            }
+            self.updated = Some(at);
+        }
+        self.show(at, about, tone, text);
     }
 
     /// Takes a live line away.

@@ -14,7 +14,7 @@ use crate::group;
 /// Beats between two lists of images: a minute.
 const IMAGES_EVERY: u64 = 120;
 /// Longest list.
-const IMAGES_MAX: usize = 500;
+const IMAGES_MAX: usize = 1_000;
 
 /// The answer to beat `sequence` of this host; 0 = to none.
 #[must_use]
@@ -55,7 +55,14 @@ fn images(state: &State) -> Vec<String> {
         let images = spec.settings.iter().filter(|(name, _)| name.ends_with("image"));
         images.filter_map(|(_, value)| Some(value.as_str()?.to_owned()))
     });
-    let all: BTreeSet<String> = run.chain(written).chain([WRITER_IMAGE.to_owned()]).collect();
+    let pinned = state.services.values().flat_map(|row| {
+        let revisions = row.previous.keys().next_back().into_iter().chain([&row.revision]);
+        revisions.flat_map(|revision| row.pins.at(*revision))
+    });
+    let names: BTreeSet<String> = run.chain(written).collect();
+    let pinned = pinned.filter(|(image, _)| names.contains(*image));
+    let tags: Vec<String> = pinned.filter_map(|(image, row)| row.content.local_tag(image)).collect();
+    let all: BTreeSet<String> = names.into_iter().chain(tags).chain([WRITER_IMAGE.to_owned()]).collect();
     whole(all)
 }
 

@@ -6,6 +6,7 @@ pub mod authority;
 pub mod dialer;
 pub mod group;
 pub mod home;
+mod images;
 pub mod init;
 pub mod judge;
 pub mod leader;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use muster_model::ids::{HostId, Name};
 use muster_model::image::{PushHostView, PushState, PushView};
-use muster_proto::agents::ImageOffer;
+use muster_proto::agents::{ImageBuild, ImageOffer};
 
 /// Hosts that fetch at the same time: bounds what the coordinator holds in memory and sends at once.
 pub const AT_ONCE: usize = 4;
@@ -44,6 +44,24 @@ pub struct Order {
     pub hosts: Vec<(HostId, Name)>,
     /// Given up after so long.
     pub deadline: Duration,
+    /// What hosts do with the archive.
+    pub purpose: Purpose,
+}
+
+/// What hosts do with an archive.
+#[derive(Debug, Clone)]
+pub enum Purpose {
+    /// Load an operator's image.
+    Push,
+    /// Load another host's image, and verify its content.
+    Copy {
+        /// The content.
+        fingerprint: String,
+        /// The host that uploads the archive.
+        source: HostId,
+    },
+    /// Build an image from it.
+    Build(ImageBuild),
 }
 
 #[derive(Debug)]
@@ -164,6 +182,14 @@ impl Pushes {
         Some(push.order.size)
     }
 
+    /// Whether this host was asked to upload the archive.
+    #[must_use]
+    pub fn is_source(&self, host: &HostId, sha256: &str) -> bool {
+        let from_host =
+            |push: &Push| matches!(&push.order.purpose, Purpose::Copy { source, .. } if source == host);
+        self.all().get(sha256).is_some_and(from_host)
+    }
+
     /// All of an archive is here; `right` = it has its digest.
     pub fn arrived(&self, sha256: &str, right: bool) {
         if let Some(push) = self.all().get_mut(sha256) {
@@ -220,6 +246,14 @@ impl Pushes {
                 names: push.order.names.clone(),
                 ids: push.order.ids.clone(),
                 ready,
+                fingerprint: match &push.order.purpose {
+                    Purpose::Copy { fingerprint, .. } => fingerprint.clone(),
+                    Purpose::Push | Purpose::Build(_) => String::new(),
+                },
+                build: match &push.order.purpose {
+                    Purpose::Build(build) => Some(build.clone()),
+                    Purpose::Push | Purpose::Copy { .. } => None,
+                },
             };
             for (id, host) in &mut push.hosts {
                 let here = connected.contains(id);

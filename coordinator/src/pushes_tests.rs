@@ -19,6 +19,7 @@ fn order(sha256: &str, hosts: usize) -> Order {
         ids: Vec::new(),
         hosts: (1..=hosts).map(named).collect(),
         deadline: at(1800),
+        purpose: Purpose::Push,
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use muster_model::ids::{BootId, Generation, HostId};
-use muster_model::observed::Report;
+use muster_model::observed::{Condition, Report};
 use muster_proto::agents::{LogChunk, LogRequest, NotLeader, ToAgent, to_agent};
 use tokio::sync::{mpsc, watch};
 
@@ -35,6 +35,10 @@ struct Session {
     report: Option<Arc<Report>>,
     /// Mark of the CAs that it follows.
     ca: String,
+    /// The features that it announced.
+    features: Arc<[String]>,
+    /// The feature for lack of which its newest plan is withheld.
+    lacks: Option<&'static str>,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +68,12 @@ impl Tables {
         let mut report = session.report.clone()?;
         if let Some(notice) = self.clones.get(host).and_then(|clones| clones.notice(session.run.address)) {
             Arc::make_mut(&mut report).conditions.push(notice);
+        }
+        if let Some(feature) = session.lacks {
+            let text = format!(
+                "changes for this host wait: its agent lacks the feature `{feature}`; run `muster upgrade`"
+            );
+            Arc::make_mut(&mut report).conditions.push(Condition { code: "agent-too-old".to_owned(), text });
         }
         Some(report)
     }
@@ -129,6 +139,8 @@ pub struct SessionView {
     pub report: Option<Arc<Report>>,
     /// Mark of the CAs that it trusts and of which it has its certificate.
     pub ca: String,
+    /// The features that it announced.
+    pub features: Arc<[String]>,
 }
 
 impl Default for Sessions {
@@ -201,6 +213,8 @@ impl Sessions {
             sent: Generation::default(),
             report: None,
             ca: String::new(),
+            features: Arc::default(),
+            lacks: None,
         };
         if tables.by_host.insert(host.clone(), session).is_some() {
             tables.end_readers(host);
@@ -268,6 +282,16 @@ impl Sessions {
         self.with(host, number, |session| session.sent = generation);
     }
 
+    /// Records the features of a session's agent.
+    pub fn announce(&self, host: &HostId, number: u64, features: Vec<String>) {
+        self.with(host, number, |session| session.features = features.into());
+    }
+
+    /// Records for lack of which feature a session's plan is withheld, if it is.
+    pub fn withhold(&self, host: &HostId, number: u64, feature: Option<&'static str>) {
+        self.with(host, number, |session| session.lacks = feature);
+    }
+
     /// All sessions as they are now.
     #[must_use]
     pub fn views(&self) -> BTreeMap<HostId, SessionView> {
@@ -279,13 +303,24 @@ impl Sessions {
             sent: session.sent,
             report: tables.report(host, session),
             ca: session.ca.clone(),
+            features: Arc::clone(&session.features),
         };
         tables.by_host.iter().map(|(host, session)| (host.clone(), view(host, session))).collect()
     }
 
     /// Asks a host's agent for a member's output. Absent = no session.
     #[must_use]
-    pub fn logs(&self, host: &HostId, mut request: LogRequest) -> Option<(u64, mpsc::Receiver<LogChunk>)> {
+    pub fn logs(&self, host: &HostId, request: LogRequest) -> Option<(u64, mpsc::Receiver<LogChunk>)> {
+        self.request(host, |number| to_agent::Message::Log(LogRequest { request: number, ..request }))
+    }
+
+    /// Sends a numbered request to which the agent responds in chunks. Absent = no session.
+    #[must_use]
+    pub fn request(
+        &self,
+        host: &HostId,
+        message: impl FnOnce(u64) -> to_agent::Message,
+    ) -> Option<(u64, mpsc::Receiver<LogChunk>)> {
         let (to, from) = mpsc::channel(WAITING_MAX / CHUNK_COST);
         let number = {
             let mut tables = self.tables();
@@ -295,8 +330,7 @@ impl Sessions {
             tables.logs.insert(number, reader);
             number
         };
-        request.request = number;
-        if self.send(host, to_agent::Message::Log(request)) {
+        if self.send(host, message(number)) {
             return Some((number, from));
         }
         self.tables().logs.remove(&number);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use muster_model::image::HeldImage;
+use muster_model::image::pin::PINNED_PREFIX;
 use muster_model::plan::{HostPlan, TaskKind};
 use muster_model::time::{Millis, Timestamp};
 use muster_runtime::state_dir::{self, PRIVATE, StateError};
@@ -31,6 +32,9 @@ pub struct Book {
     slots: BTreeMap<String, Slotted>,
     /// By name: when it was needed last.
     known: BTreeMap<String, Timestamp>,
+    /// By name: when an operator last pushed or built it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pushes: BTreeMap<String, Timestamp>,
 }
 
 /// An image that may go.
@@ -38,6 +42,8 @@ pub struct Book {
 pub struct Idle {
     /// What to take away: its tags, or its id where it has none.
     pub names: Vec<String>,
+    /// Its digest references, which can keep it after its tags are gone.
+    pub digests: Vec<String>,
     /// Size in bytes.
     pub bytes: u64,
 }
@@ -74,8 +80,12 @@ impl Book {
 
     /// Takes in what the plan needs now.
     pub fn see(&mut self, plan: &HostPlan, now: Timestamp) {
-        let wanted: BTreeMap<String, String> =
-            plan.members.iter().map(|m| (m.slot.to_string(), listed(&m.rendered.image))).collect();
+        let names = plan.members.iter().map(|m| (m.slot.to_string(), listed(&m.rendered.image)));
+        let pinned = plan
+            .members
+            .iter()
+            .filter_map(|m| Some((format!("{} pin", m.slot), m.images.current.as_ref()?.local_tag()?)));
+        let wanted: BTreeMap<String, String> = names.chain(pinned).collect();
         self.slots.retain(|slot, _| wanted.contains_key(slot));
         for (slot, image) in wanted {
             let entry = self.slots.entry(slot);
@@ -85,6 +95,7 @@ impl Book {
             }
         }
         let mut needed: Vec<String> = self.needed().into_iter().cloned().collect();
+        needed.extend(plan.members.iter().filter_map(|member| member.images.next.as_ref()?.local_tag()));
         for task in &plan.tasks {
             if let TaskKind::OneShot { image: Some(image), .. } = &task.what {
                 needed.push(listed(image));
@@ -97,6 +108,18 @@ impl Book {
 
     /// An image was pushed here.
     pub fn pushed(&mut self, names: &[String], now: Timestamp) {
+        self.copied(names, now);
+        self.pushes.extend(names.iter().map(|name| (name.clone(), now)));
+    }
+
+    /// When an operator last pushed or built this name.
+    #[must_use]
+    pub fn pushed_at(&self, name: &str) -> Option<Timestamp> {
+        self.pushes.get(name).copied()
+    }
+
+    /// An image was copied here from another host.
+    pub fn copied(&mut self, names: &[String], now: Timestamp) {
         for name in names {
             self.note(name.clone(), now);
         }
@@ -146,6 +169,7 @@ impl Book {
         };
         let idle = |image: &EngineImage| Idle {
             names: if image.tags.is_empty() { vec![image.id.clone()] } else { image.tags.clone() },
+            digests: image.digests.clone(),
             bytes: image.bytes,
         };
         images.iter().filter(goes).map(idle).collect()
@@ -156,6 +180,7 @@ impl Book {
         let here: BTreeSet<&String> = images.iter().flat_map(EngineImage::names).collect();
         let needed: BTreeSet<String> = self.needed().into_iter().cloned().collect();
         self.known.retain(|name, _| here.contains(name) || needed.contains(name));
+        self.pushes.retain(|name, _| self.known.contains_key(name));
     }
 
     /// Images of ours that are here, for the report.
@@ -163,7 +188,11 @@ impl Book {
     pub fn held(&self, images: &[EngineImage]) -> Vec<HeldImage> {
         let needed = self.needed();
         let ours = |image: &EngineImage| {
-            let names: Vec<&String> = image.names().filter(|name| self.known.contains_key(*name)).collect();
+            let mut names: Vec<&String> =
+                image.names().filter(|name| self.known.contains_key(*name)).collect();
+            if names.iter().any(|name| !name.starts_with(PINNED_PREFIX)) {
+                names.retain(|name| !name.starts_with(PINNED_PREFIX));
+            }
             names
                 .into_iter()
                 .map(|name| HeldImage {

@@ -7,7 +7,7 @@ const GRACE: Millis = Millis::seconds(60);
 
 fn image(id: &str, tags: &[&str]) -> EngineImage {
     let tags = tags.iter().map(ToString::to_string).collect();
-    EngineImage { id: id.to_owned(), tags, label: None, bytes: 7 }
+    EngineImage { id: id.to_owned(), tags, bytes: 7, ..EngineImage::default() }
 }
 
 fn plan(images: &[&str]) -> HostPlan {

@@ -1,13 +1,14 @@
 //! What the session and the care for images tell each other.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use muster_model::image::{HeldImage, IMAGE_MAX, IMAGE_NAMES_MAX, is_digest, is_image_name};
 use muster_proto::agents::ImageOffer;
 use tokio::sync::Notify;
 
+use super::contents::Contents;
 use super::names::listed;
 
 /// Offers that wait; others are made again by the coordinator.
@@ -25,6 +26,8 @@ struct Papers {
     needed: Vec<String>,
     /// When the leader said last what the platform needs.
     listed: Option<Instant>,
+    /// By local tag: how far a pull is, or why it failed.
+    progress: BTreeMap<String, String>,
 }
 
 /// The desk.
@@ -33,6 +36,10 @@ pub struct ImageDesk {
     papers: Mutex<Papers>,
     /// Rung when there is an offer.
     pub bell: Notify,
+    /// Notified when a pinned image may be missing, or may have arrived.
+    pub supply_wake: Notify,
+    /// Docker's images by content; unset in an agent without Docker.
+    pub contents: OnceLock<Arc<Contents>>,
 }
 
 impl ImageDesk {
@@ -62,6 +69,28 @@ impl ImageDesk {
     #[must_use]
     pub fn next(&self) -> Option<ImageOffer> {
         self.papers().offers.pop_first().map(|(_, offer)| offer)
+    }
+
+    /// Drops an offer that was repeated while it was being handled.
+    pub fn withdraw(&self, sha256: &str) {
+        self.papers().offers.remove(sha256);
+    }
+
+    /// Records the progress of a missing image; returns whether it changed.
+    #[must_use]
+    pub fn set_progress(&self, tag: &str, text: String) -> bool {
+        self.papers().progress.insert(tag.to_owned(), text.clone()) != Some(text)
+    }
+
+    /// Forgets the progress of images that are no longer missing.
+    pub fn keep_progress(&self, is_missing: impl Fn(&str) -> bool) {
+        self.papers().progress.retain(|tag, _| is_missing(tag));
+    }
+
+    /// The progress of missing images, by local tag.
+    #[must_use]
+    pub fn progress(&self) -> BTreeMap<String, String> {
+        self.papers().progress.clone()
     }
 
     /// The leader says whether an operation runs.
@@ -115,7 +144,7 @@ mod tests {
 
     fn offer(sha256: &str) -> ImageOffer {
         let names = vec!["app:1".to_owned()];
-        ImageOffer { sha256: sha256.to_owned(), size: 5, names, ids: Vec::new(), ready: true }
+        ImageOffer { sha256: sha256.to_owned(), size: 5, names, ready: true, ..ImageOffer::default() }
     }
 
     #[test]

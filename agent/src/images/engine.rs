@@ -12,6 +12,8 @@ pub struct EngineImage {
     pub id: String,
     /// `name:tag`, each.
     pub tags: Vec<String>,
+    /// `name@sha256:...` under which registries serve it.
+    pub digests: Vec<String>,
     /// `name@recipe` of our label, if it has one.
     pub label: Option<String>,
     /// Size in bytes.
@@ -36,5 +38,14 @@ pub trait ImageEngine: Send + Sync {
     /// Takes a name away, and the image with its last one; refused while a container is made of it.
     fn take_away<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Where it keeps images.
-    fn directory(&self) -> Call<'_, PathBuf>;
+    fn store(&self) -> Call<'_, ImageStore>;
+}
+
+/// Where an engine keeps images.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ImageStore {
+    /// The directory.
+    pub directory: PathBuf,
+    /// It is the containerd image store, which keeps an archive's layers as well as the unpacked files.
+    pub keeps_layers: bool,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use muster_model::image::{IMAGE_PART, PushState};
 use muster_proto::agents::agents_client::AgentsClient;
-use muster_proto::agents::{ImageOffer, ImagePartRequest, ImageStateRequest};
+use muster_proto::agents::{ImageOffer, ImagePartRequest, ImageStateRequest, UploadImageRequest};
 use muster_runtime::rpc;
 use muster_runtime::spool::Spool;
 use tonic::transport::Channel;
@@ -79,6 +79,22 @@ impl Line {
             return Err(FetchError::Failed("what arrived is not what was sent: push it again".to_owned()));
         }
         Ok(path)
+    }
+
+    /// Sends an archive of the spool to the leader.
+    ///
+    /// # Errors
+    /// It cannot be read, or the leader does not take it.
+    pub async fn upload(&mut self, sha256: &str, spool: &Spool) -> Result<(), String> {
+        let (mut offset, size) = (0, spool.have(sha256));
+        while offset < size {
+            let data = tokio::task::block_in_place(|| spool.part(sha256, offset))
+                .map_err(|error| error.to_string())?;
+            let request = UploadImageRequest { sha256: sha256.to_owned(), offset, data: data.into() };
+            let reply = rpc::within(rpc::CALL, self.client.upload_image(request)).await;
+            offset = reply.map_err(|status| status.message().to_owned())?.into_inner().have;
+        }
+        Ok(())
     }
 
     async fn part(&mut self, sha256: &str, offset: u64) -> Result<bytes::Bytes, FetchError> {

@@ -14,8 +14,10 @@ use muster_runtime::spool::Spool;
 use muster_runtime::tasks::TaskGroup;
 
 use super::book::{Book, Idle};
+use super::contents::Contents;
 use super::engine::{EngineImage, ImageEngine};
 use super::fetch::{FetchError, Line};
+use super::receive;
 use super::room::room;
 use crate::diff::{StepKind, may_stop};
 use crate::identity_dir::Link;
@@ -38,6 +40,8 @@ pub struct ImageKeeper {
     pub link: Arc<Link>,
     /// The engine.
     pub engine: Arc<dyn ImageEngine>,
+    /// Its images by content.
+    pub contents: Arc<Contents>,
     /// The agent's state directory.
     pub state: PathBuf,
     /// An image that was not needed for so long goes; zero = none ever does.
@@ -93,7 +97,7 @@ fn period(grace: Millis) -> Duration {
 
 impl ImageKeeper {
     fn spool(&self) -> Spool {
-        Spool::new(&self.state.join("images"))
+        self.contents.spool()
     }
 
     /// Whatever comes of it, the coordinator asks again until it has heard the last word.
@@ -102,12 +106,13 @@ impl ImageKeeper {
             Ok(line) => line,
             Err(status) => return tracing::debug!(%status, "no connection for an image"),
         };
-        let got = self.get(offer, book, &mut line).await;
+        let got = Box::pin(self.get(offer, book, &mut line)).await;
         if let Err(FetchError::Interrupted(why)) = &got {
             tracing::info!(why, names = ?offer.names, "an image was not fetched to its end");
         }
         let Some((state, text)) = self.word(got) else { return };
         if state.is_final() {
+            self.shared.images.withdraw(&offer.sha256);
             tracing::info!(%state, text, names = ?offer.names, "an image that was pushed");
         }
         if let Err(status) = line.say(&offer.sha256, state, &text).await {
@@ -138,40 +143,77 @@ impl ImageKeeper {
         book: &mut Book,
         line: &mut Line,
     ) -> Result<PushState, FetchError> {
-        if has(&self.all().await?, offer) {
-            self.note_pushed(offer, book);
-            self.spool().remove(&offer.sha256);
+        let spool = self.spool();
+        if offer.build.is_none() && self.has(offer).await? {
+            self.note_received(offer, book);
+            spool.remove(&offer.sha256);
             return Ok(PushState::Had);
         }
-        let spool = self.spool();
         let left = offer.size.saturating_sub(spool.have(&offer.sha256));
-        let directory = self.engine.directory().await.map_err(failed)?;
-        room(&self.state, &directory, left, offer.size).map_err(FetchError::Failed)?;
+        let store = self.engine.store().await.map_err(failed)?;
+        room(&self.state, &store, left, offer.size).map_err(FetchError::Failed)?;
         if !offer.ready {
             return Ok(PushState::Wanted);
         }
         let archive = line.fetch(offer, &spool).await?;
         line.say(&offer.sha256, PushState::Loading, "").await.ok();
-        let loaded = self.engine.load(&archive).await;
+        let taken = match &offer.build {
+            Some(build) => receive::build(&self.contents, &archive, (offer, build), line).await,
+            None => self.load(offer, &archive, &store.directory).await,
+        };
         spool.remove(&offer.sha256);
-        loaded.map_err(|error| not_loaded(error, &directory))?;
-        let all = self.all().await?;
-        let missing = offer.names.iter().find(|name| !all.iter().any(|image| image.tags.contains(name)));
-        if let Some(missing) = missing {
-            return Err(FetchError::Failed(format!("the engine took the archive, and has no {missing}")));
-        }
-        self.note_pushed(offer, book);
-        self.shared.wake.notify_one();
+        taken?;
+        self.note_received(offer, book);
         Ok(PushState::Loaded)
+    }
+
+    /// Whether the offered image is here under its names. A copy gets them now.
+    async fn has(&self, offer: &ImageOffer) -> Result<bool, FetchError> {
+        if !offer.fingerprint.is_empty() {
+            return receive::tag_copy(&self.contents, offer).await.map_err(failed);
+        }
+        // The containerd store makes up its own id for an archive without an index; the fingerprint is the same everywhere.
+        let all = self.contents.all().await.map_err(failed)?.into_iter();
+        let by_content = all.map(|(image, content)| EngineImage { id: content.fingerprint, ..image });
+        Ok(has(&self.all().await?, offer) || has(&by_content.collect::<Vec<_>>(), offer))
+    }
+
+    async fn load(&self, offer: &ImageOffer, archive: &Path, directory: &Path) -> Result<(), FetchError> {
+        let is_copy = !offer.fingerprint.is_empty();
+        if is_copy {
+            tokio::task::block_in_place(|| receive::check_nameless(archive)).map_err(FetchError::Failed)?;
+        }
+        if let Err(error) = self.engine.load(archive).await {
+            // The containerd store keeps the names of an image that it could not unpack; the next push would skip this host.
+            if !is_copy && self.has(offer).await.unwrap_or(false) {
+                for name in &offer.names {
+                    self.engine.take_away(name).await.ok();
+                }
+            }
+            return Err(not_loaded(error, directory));
+        }
+        if is_copy && !self.has(offer).await? {
+            return Err(FetchError::Failed("the copy does not have the pinned content".to_owned()));
+        }
+        let all = self.all().await?;
+        match offer.names.iter().find(|name| !all.iter().any(|image| image.tags.contains(name))) {
+            Some(missing) => {
+                Err(FetchError::Failed(format!("the engine took the archive, and has no {missing}")))
+            }
+            None => Ok(()),
+        }
     }
 
     async fn all(&self) -> Result<Vec<EngineImage>, FetchError> {
         self.engine.all().await.map_err(failed)
     }
 
-    fn note_pushed(&self, offer: &ImageOffer, book: &mut Book) {
-        book.pushed(&offer.names, self.shared.clock.now());
+    fn note_received(&self, offer: &ImageOffer, book: &mut Book) {
+        let note = if offer.fingerprint.is_empty() { Book::pushed } else { Book::copied };
+        note(book, &offer.names, self.shared.clock.now());
         self.store(book);
+        self.shared.wake.notify_one();
+        self.shared.images.supply_wake.notify_one();
     }
 
     fn store(&self, book: &Book) {
@@ -242,6 +284,10 @@ impl ImageKeeper {
                 tracing::info!(%error, name, "an image stays");
                 return false;
             }
+        }
+        for digest in &idle.digests {
+            // Most are gone with the last tag.
+            self.engine.take_away(digest).await.ok();
         }
         tracing::info!(names = ?idle.names, bytes = idle.bytes, "an image was removed");
         true

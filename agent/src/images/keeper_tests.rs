@@ -11,7 +11,9 @@ use super::*;
 use crate::diff::Step;
 use crate::files::SecretMap;
 use crate::fixtures;
+use crate::images::engine::ImageStore;
 use crate::runtime::Call;
+use crate::runtime::docker::DockerEngine;
 
 fn offer(names: &[&str]) -> ImageOffer {
     ImageOffer {
@@ -19,7 +21,7 @@ fn offer(names: &[&str]) -> ImageOffer {
         size: 5,
         names: names.iter().map(ToString::to_string).collect(),
         ids: vec!["sha256:1".to_owned(), "sha256:2".to_owned()],
-        ready: false,
+        ..ImageOffer::default()
     }
 }
 
@@ -59,8 +61,8 @@ impl ImageEngine for Slow {
         Box::pin(ready(Ok(())))
     }
 
-    fn directory(&self) -> Call<'_, PathBuf> {
-        Box::pin(ready(Ok(PathBuf::new())))
+    fn store(&self) -> Call<'_, ImageStore> {
+        Box::pin(ready(Ok(ImageStore::default())))
     }
 }
 
@@ -71,6 +73,7 @@ async fn keeper(dir: &Path) -> ImageKeeper {
         shared: Arc::clone(&shared),
         link: Arc::new(fixtures::link(dir)),
         engine: Arc::new(Slow(shared)),
+        contents: Contents::new(DockerEngine::new("/nonexistent"), dir),
         state: dir.to_owned(),
         grace: Millis::seconds(60),
     }

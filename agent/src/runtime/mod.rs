@@ -2,6 +2,7 @@
 
 pub mod docker;
 mod docker_body;
+mod docker_content;
 pub mod docker_facts;
 mod docker_images;
 pub mod docker_leftovers;

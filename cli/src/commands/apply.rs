@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use muster_model::ids::{LogIndex, Name};
+use muster_model::image::query::ImagePlan;
 use muster_model::view::{PlanView, PlatformView};
-use muster_proto::control::SpecRequest;
+use muster_proto::control::{ApplyPinnedRequest, SpecRequest};
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -16,6 +17,7 @@ use crate::args::ApplyArgs;
 use crate::ask::{Care, confirm};
 use crate::client::{Client, PATIENCE};
 use crate::exit::{Exit, Failure};
+use crate::images::build;
 use crate::pages;
 use crate::spec_file::SpecFile;
 use crate::wait::{self, Before};
@@ -29,7 +31,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     }
     let file = SpecFile::read(&args.file, console.err_paint)?;
     let client = app.client()?;
-    let plan = fetch(&client, console, &file).await?;
+    let (plan, images) = fetch(&client, console, &file).await?;
     if !console.is_json() {
         // Nobody has to read it: --at or --yes has agreed to it, or a question follows.
         console.say(pages::plan(&plan, console.paint)).ok();
@@ -40,9 +42,13 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     if !plan.changes.is_empty() && args.at.is_none() {
         confirm(console, app.globals.yes, Care::Disruptive, "Apply this plan?", "pass --at INDEX or --yes")?;
     }
+    if !args.no_build {
+        build::missing(&client, console, &images).await.context("nothing was applied")?;
+    }
     let before = Before::read(&client).await?;
     // What was shown is what is applied: a change in between is refused, also without --at.
-    let (applied, plan) = apply(app, &client, &file, args.at.unwrap_or(plan.index)).await?;
+    let (applied, mut plan) = apply(app, &client, &file, args.at.unwrap_or(plan.index), &images).await?;
+    plan.changes.extend(images.changes);
     let reached = if args.detach {
         Ok(None)
     } else {
@@ -62,10 +68,22 @@ fn refuse(app: &App, file: &SpecFile, plan: &PlanView) -> anyhow::Error {
     refused(&app.console, file, plan)
 }
 
-async fn apply(app: &App, client: &Client, file: &SpecFile, at: LogIndex) -> Result<(LogIndex, PlanView)> {
+async fn apply(
+    app: &App,
+    client: &Client,
+    file: &SpecFile,
+    at: LogIndex,
+    images: &ImagePlan,
+) -> Result<(LogIndex, PlanView)> {
     // One caller for all tries: a reply that got lost is not a second change.
     let request = SpecRequest { caller: client.caller(), yaml: file.filled.clone(), at: at.0 };
-    let reply = client.call(PATIENCE, async |mut control| control.apply(request.clone()).await).await;
+    let reply = if images.pins.is_empty() {
+        client.call(PATIENCE, async |mut control| control.apply(request.clone()).await).await
+    } else {
+        let request =
+            ApplyPinnedRequest { spec: Some(request), pins: serde_json::to_vec(&images.pins)?.into() };
+        client.call(PATIENCE, async |mut control| control.apply_pinned(request.clone()).await).await
+    };
     let reply = reply.map_err(outdated)?;
     let plan = judge(&app.console, file, &reply)?;
     if reply.index == 0 || !plan.refusals.is_empty() {

@@ -39,6 +39,7 @@ async fn run_file(app: &App, args: DrillArgs) -> Result<Exit> {
     let question = format!("Run this drill on {service}? It breaks something on purpose.");
     app.agree(Care::Disruptive, &question)?;
     let client = app.client()?;
+    crate::images::build::drill_writer(&client, &app.console).await?;
     let request = StartOperationRequest {
         caller: None,
         kind: "drill".to_owned(),

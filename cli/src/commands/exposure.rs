@@ -89,7 +89,7 @@ pub async fn run(app: &App, args: &ExposureArgs) -> Result<Exit> {
         Failure::new(Exit::Error, diagnostics::render(&file, &wrong, app.console.err_paint))
     })?;
     let client = app.client()?;
-    let differs = !plan::fetch(&client, &app.console, &file).await?.changes.is_empty();
+    let differs = !plan::of_spec(&client, &app.console, &file).await?.changes.is_empty();
     let status = client.status(PATIENCE).await?;
     let timeout = Duration::from_millis(args.timeout.0.0).min(TIMEOUT_MAX);
     let mut exposure = scan(&parsed.spec, &status, args, timeout).await?;

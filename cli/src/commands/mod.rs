@@ -14,6 +14,7 @@ mod exposure;
 mod host;
 mod host_add;
 mod image;
+mod image_build;
 mod init;
 mod logs;
 mod maintenance;
@@ -24,6 +25,7 @@ mod op;
 mod operator;
 mod plan;
 mod platform;
+mod registry;
 mod secret;
 mod service;
 mod snapshot;
@@ -55,6 +57,7 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Host(command) => host::run(app, command).await,
         Command::Net(command) => net::run(app, command).await,
         Command::Image(command) => image::run(app, command).await,
+        Command::Registry(command) => registry::run(app, command).await,
         Command::Snapshot(command) => snapshot::run(app, command).await,
         Command::Coordinator(command) => coordinator::run(app, command).await,
         Command::Upgrade(args) if args.ssh => upgrade_ssh::run(app, &args).await,

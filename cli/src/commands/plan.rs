@@ -1,6 +1,7 @@
 //! `muster plan`: what a spec would change.
 
 use anyhow::Result;
+use muster_model::image::query::ImagePlan;
 use muster_model::view::{Diagnostic, PlanView};
 use muster_proto::control::{PlanReply, SpecRequest};
 
@@ -10,12 +11,12 @@ use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::Tone;
 use crate::spec_file::SpecFile;
-use crate::{diagnostics, pages};
+use crate::{diagnostics, images, pages};
 
 pub async fn run(app: &App, path: &str) -> Result<Exit> {
     let file = SpecFile::read(path, app.console.err_paint)?;
     let client = app.client()?;
-    let plan = fetch(&client, &app.console, &file).await?;
+    let (plan, _) = fetch(&client, &app.console, &file).await?;
     // A reader who left must not turn changes or refusals into "nothing would change".
     let shown = if app.console.is_json() {
         app.console.json(&plan)
@@ -40,11 +41,25 @@ pub async fn run(app: &App, path: &str) -> Result<Exit> {
     Ok(Exit::Changes)
 }
 
-/// Asks for the plan of a file.
+/// Requests the plan of a file, with the findings about its images merged in.
 ///
 /// # Errors
 /// The spec is wrong (exit 1, every mistake with its place), or no coordinator answered.
-pub async fn fetch(client: &Client, console: &Console, file: &SpecFile) -> Result<PlanView> {
+pub async fn fetch(client: &Client, console: &Console, file: &SpecFile) -> Result<(PlanView, ImagePlan)> {
+    let mut plan = of_spec(client, console, file).await?;
+    if !plan.refusals.is_empty() {
+        return Ok((plan, ImagePlan::default()));
+    }
+    let found = images::lookup::of_spec(client, &file.filled).await;
+    images::lookup::merge(&mut plan, &found);
+    Ok((plan, found))
+}
+
+/// The plan of a file alone, without looking at images.
+///
+/// # Errors
+/// As [`fetch`].
+pub async fn of_spec(client: &Client, console: &Console, file: &SpecFile) -> Result<PlanView> {
     let request = SpecRequest { caller: None, yaml: file.filled.clone(), at: 0 };
     let reply = client.call(PATIENCE, async |mut control| control.plan(request.clone()).await).await?;
     judge(console, file, &reply)

@@ -7,7 +7,9 @@ use anyhow::{Error, Result};
 use muster_model::ids::{Name, OperationId};
 use muster_model::time::Millis;
 use muster_model::view::{HostView, Liveness, OperationView, PlatformView};
-use muster_proto::control::{AdoptServiceRequest, RemoveServiceRequest, StartOperationRequest};
+use muster_proto::control::{
+    AdoptServiceRequest, RemoveServiceRequest, StartOperationRequest, UpdateImageRequest,
+};
 use tonic::{Code, Status};
 
 use super::{op, status};
@@ -16,6 +18,7 @@ use crate::args::ServiceCommand;
 use crate::ask::Care;
 use crate::client::{Client, PATIENCE, WATCHING};
 use crate::exit::{self, Exit, Failure};
+use crate::images::lookup;
 use crate::output::clean;
 use crate::wait::{self, Before};
 
@@ -74,7 +77,7 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
     };
     app.agree(Care::Disruptive, &question)?;
     let client = app.client()?;
-    let mut id = match op::start(&client, request.clone()).await {
+    let mut id = match start(&client, &request).await {
         Ok(id) => id,
         Err(error) => return Err(explained(&client, &request, error).await),
     };
@@ -83,6 +86,19 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
         id = op::start(&client, StartOperationRequest { argument: String::new(), ..request }).await?;
     }
     op::follow(app, &client, id, wait.detach).await
+}
+
+/// An update to an image also looks up what the name stands for now, where the coordinators can.
+async fn start(client: &Client, request: &StartOperationRequest) -> Result<OperationId> {
+    if request.kind == "update" && !request.argument.is_empty() {
+        let (service, image) = (request.service.clone(), request.argument.clone());
+        let update = UpdateImageRequest { caller: client.caller(), service, image };
+        match client.call(PATIENCE, async |mut control| control.update_image(update.clone()).await).await {
+            Err(status) if lookup::is_unknown_call(&status) => {}
+            started => return Ok(OperationId(started?.operation)),
+        }
+    }
+    op::start(client, request.clone()).await
 }
 
 /// A service that is not there was mistyped, perhaps; and what keeps a member from being replaced is often

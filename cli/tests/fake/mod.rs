@@ -521,6 +521,36 @@ impl Control for Fake {
         Err(Status::unimplemented("no test pushes one"))
     }
 
+    async fn plan_images(&self, _: Request<muster_proto::control::PlanImagesRequest>) -> Answer<View> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn apply_pinned(&self, _: Request<muster_proto::control::ApplyPinnedRequest>) -> Answer<PlanReply> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn update_image(&self, _: Request<muster_proto::control::UpdateImageRequest>) -> Answer<Started> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn registry_login(
+        &self,
+        _: Request<muster_proto::control::RegistryLoginRequest>,
+    ) -> Answer<Changed> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn registry_logout(
+        &self,
+        _: Request<muster_proto::control::RegistryLogoutRequest>,
+    ) -> Answer<Changed> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn registries(&self, _: Request<muster_proto::control::RegistriesRequest>) -> Answer<View> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
     async fn images(&self, _: Request<ImagesRequest>) -> Answer<View> {
         let json = r#"[{"host":"h1","images":[{"name":"app:1","id":"sha256:00","bytes":3145728,"needed":true}]},
             {"host":"h2","images":null}]"#;

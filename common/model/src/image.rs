@@ -1,5 +1,9 @@
 //! Images on hosts, and on their way there.
 
+pub mod pin;
+pub mod query;
+pub mod reference;
+
 use std::fmt;
 use std::str::FromStr;
 
@@ -13,6 +17,9 @@ pub const IMAGE_MAX: u64 = 16 << 30;
 pub const IMAGE_PART: usize = 256 * 1024;
 /// Images in one archive, and ids of all of them.
 pub const IMAGE_NAMES_MAX: usize = 32;
+
+/// Arguments of one build.
+const BUILD_ARGUMENTS_MAX: usize = 32;
 
 /// How far a host is with an image that is pushed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,6 +148,27 @@ pub fn is_image_name(text: &str) -> bool {
         && !text.contains("..")
         && !text.contains("//")
         && text.chars().all(plain)
+}
+
+/// Checks the arguments of an image build.
+///
+/// # Errors
+/// What is wrong with them.
+pub fn check_build_arguments<'a>(
+    arguments: impl IntoIterator<Item = (&'a String, &'a String)>,
+) -> Result<(), String> {
+    for (count, (name, value)) in arguments.into_iter().enumerate() {
+        if count >= BUILD_ARGUMENTS_MAX {
+            return Err(format!("the limit is {BUILD_ARGUMENTS_MAX} build arguments"));
+        }
+        if !(1..=64).contains(&name.len()) || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+            return Err("the name of a build argument has 1 to 64 letters, digits and underscores".to_owned());
+        }
+        if value.len() > 1_024 || value.contains(char::is_control) {
+            return Err(format!("the value of {name} must be one line of at most 1024 bytes"));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -75,6 +75,20 @@ pub struct HostFacts {
     /// Addresses that its packet filter shuts out, as its plan says.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shut_out: Vec<Ipv4Addr>,
+    /// CPU architecture in Docker's spelling, such as `amd64`; empty for agents before 0.2.0.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub architecture: String,
+    /// Optional abilities of the agent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub features: Vec<String>,
+}
+
+impl HostFacts {
+    /// Whether the agent announced this feature.
+    #[must_use]
+    pub fn supports(&self, feature: &str) -> bool {
+        self.features.iter().any(|announced| announced == feature)
+    }
 }
 
 /// One member as its host has it.
@@ -147,6 +161,9 @@ pub enum Refusal {
     ImageMissing {
         /// The image.
         image: String,
+        /// Progress of the pull or copy, or why it failed; empty if the image is not pinned.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        detail: String,
     },
     /// The data directory is missing, empty or another member's.
     VolumeLost {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::ids::{Generation, HostId, MemberId, Name, Revision, Slot, TaskId};
+use crate::image::pin::MemberImages;
 use crate::network::{Audience, HostNetwork, Protocol};
 
 /// Longest answer of a probe or task, in bytes. The longest that must be whole is a large Redis Cluster's table of nodes.
@@ -50,6 +51,16 @@ pub struct HostPlan {
     pub tasks: Vec<Task>,
 }
 
+impl HostPlan {
+    /// An agent feature that is needed to read this plan correctly and is not among `features`.
+    #[must_use]
+    pub fn unsupported_feature(&self, features: &[String]) -> Option<&'static str> {
+        let pins = self.members.iter().any(|member| member.rendered.content.is_some());
+        let mut needed = pins.then_some(crate::image::pin::PINS_FEATURE).into_iter();
+        needed.find(|needed| !features.iter().any(|feature| feature == needed))
+    }
+}
+
 /// One member on this host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberPlan {
@@ -77,6 +88,9 @@ pub struct MemberPlan {
     /// The member had data before: an empty or missing data directory is `volume lost`, never a fresh start.
     #[serde(default)]
     pub has_data: bool,
+    /// The content that its image name is pinned to.
+    #[serde(default, skip_serializing_if = "MemberImages::is_empty")]
+    pub images: MemberImages,
     /// Of [`Self::container_hash`].
     #[serde(skip)]
     pub hash: Once,
@@ -139,6 +153,10 @@ pub struct Attachment {
 pub struct Rendered {
     /// Image: `name:tag` as the engine knows it, or `name@recipe` as its `muster.image` label says.
     pub image: String,
+    /// Digest of the image's content, if a revision changed the content under the same name. It is here to change
+    /// [`Self::container_hash`]; an agent without [`crate::image::pin::PINS_FEATURE`] would compute another hash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content: Option<String>,
     /// Program and arguments. Empty = the image's own.
     pub command: Vec<String>,
     /// Variant of the command for the very first start of this member; never used again after it succeeded.
@@ -207,6 +225,12 @@ impl Rendered {
 #[must_use]
 pub fn hash_of<T: Serialize>(value: &T) -> String {
     hex::encode(mark_of(value).to_be_bytes())
+}
+
+/// SHA-256 over the JSON form, hex.
+#[must_use]
+pub fn digest_of<T: Serialize>(value: &T) -> String {
+    hex::encode(Sha256::digest(serde_json::to_vec(value).expect("plain data always has a JSON form")))
 }
 
 /// [`hash_of`] as a number.

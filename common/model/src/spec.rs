@@ -34,9 +34,35 @@ pub struct PlatformSpec {
     /// Networks beside, or instead of the subnets of, the default ones.
     #[serde(default)]
     pub networks: BTreeMap<Name, NetworkSpec>,
+    /// Where images come from, and how Muster's own are built.
+    #[serde(default, skip_serializing_if = "ImageSettings::is_empty")]
+    pub images: ImageSettings,
     /// The services by name.
     #[serde(default)]
     pub services: BTreeMap<Name, ServiceSpec>,
+}
+
+/// Where images come from, and how Muster's own are built.
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ImageSettings {
+    /// Registry and path that serve Muster's own images: `muster/postgres:15` is pulled as `REGISTRY/postgres:15`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registry: Option<String>,
+    /// Mirrors by registry, tried in order before the registry itself.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub mirrors: BTreeMap<String, Vec<String>>,
+    /// Build arguments for Muster's own images, such as `DEBIAN_MIRROR`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub build_args: BTreeMap<String, String>,
+}
+
+impl ImageSettings {
+    /// Whether nothing is set.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Preset of how long a host may be silent before it counts as down.

@@ -11,6 +11,7 @@ use crate::state_dir::{PRIVATE, create_private_dir};
 use muster_model::image::{IMAGE_PART, is_digest};
 use rustix::fs::statvfs;
 use sha2::{Digest as _, Sha256};
+use tempfile::NamedTempFile;
 
 /// An interrupted push can go on for this long.
 const KEPT: Duration = Duration::from_secs(3600);
@@ -90,15 +91,26 @@ impl Spool {
     /// # Errors
     /// It cannot be read.
     pub fn is_whole(&self, sha256: &str) -> io::Result<bool> {
-        let mut file = File::open(self.path(sha256))?;
-        let mut digest = Sha256::new();
-        let mut buffer = vec![0; IMAGE_PART];
-        loop {
-            match file.read(&mut buffer)? {
-                0 => return Ok(hex::encode(digest.finalize()) == sha256),
-                read => digest.update(&buffer[..read]),
-            }
-        }
+        Ok(digest_of(&self.path(sha256))? == sha256)
+    }
+
+    /// A file for an archive whose digest is not known yet. It is deleted unless it is given to [`Self::keep`].
+    ///
+    /// # Errors
+    /// It cannot be created.
+    pub fn draft(&self) -> io::Result<NamedTempFile> {
+        create_private_dir(&self.dir).map_err(io::Error::other)?;
+        tempfile::Builder::new().suffix(SUFFIX).tempfile_in(&self.dir)
+    }
+
+    /// Stores a finished draft under its digest; returns digest and size.
+    ///
+    /// # Errors
+    /// It cannot be read or renamed.
+    pub fn keep(&self, draft: NamedTempFile) -> io::Result<(String, u64)> {
+        let sha256 = digest_of(draft.path())?;
+        let size = draft.persist(self.path(&sha256))?.metadata()?.len();
+        Ok((sha256, size))
     }
 
     /// Takes an archive away; one that is not here is fine.
@@ -110,11 +122,24 @@ impl Spool {
     pub fn sweep(&self, keep: &[String]) {
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let Some(sha256) = name.strip_suffix(SUFFIX).filter(|text| is_digest(text)) else { continue };
+            let is_ours = |text: &&str| is_digest(text) || text.starts_with(".tmp");
+            let Some(sha256) = name.strip_suffix(SUFFIX).filter(is_ours) else { continue };
             let changed = entry.metadata().and_then(|meta| meta.modified());
             if !keep.iter().any(|kept| kept == sha256) && changed.is_ok_and(is_old) {
                 self.remove(sha256);
             }
+        }
+    }
+}
+
+fn digest_of(path: &Path) -> io::Result<String> {
+    let mut file = File::open(path)?;
+    let mut digest = Sha256::new();
+    let mut buffer = vec![0; IMAGE_PART];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(hex::encode(digest.finalize())),
+            read => digest.update(&buffer[..read]),
         }
     }
 }

@@ -30,6 +30,7 @@ pub(crate) fn check(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     }
     check_mesh(spec, places, &mut found);
     check_networks(spec, places, &mut found);
+    found.extend(crate::images::check(&spec.images, places));
     for (name, service) in &spec.services {
         check_service(name, service, places, &mut found);
     }
@@ -55,6 +56,7 @@ pub(crate) fn not_mappings(value: &Value, places: &Places) -> Vec<Diagnostic> {
             found.push(places.diagnostic(&path, "not a mapping", help));
         }
     };
+    value.get("images").into_iter().for_each(|section| judge("images".to_owned(), section));
     for key in ["mesh", "networks", "services"] {
         let Some(section) = value.get(key) else { continue };
         judge(key.to_owned(), section);

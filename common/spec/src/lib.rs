@@ -1,6 +1,7 @@
 //! Reads the operator's YAML: strict, with line, column and remedy in every error. Knows no kind of service.
 
 mod check;
+mod images;
 mod limits;
 mod parse;
 mod suggest;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use muster_model::ids::{BootId, Generation, HostId, LogIndex, MemberId, Name, OperationId, Revision};
+use muster_model::image::pin::Content;
+use muster_model::image::query::Pin;
 use muster_model::observed::{Condition, HostFacts, TaskAnswer};
 use muster_model::plan::{Attachment, Guard, TaskKind};
 use muster_model::spec::{NetworkSpec, PlatformSpec, ServiceSpec};
@@ -142,6 +144,39 @@ pub enum What {
         yaml: Arc<str>,
         /// The index that the operator's plan was made at; refused if the spec changed since. Absent = not checked.
         at: Option<LogIndex>,
+    },
+    /// [`Self::ApplySpec`] with the content that images had at the plan. Other content than a service's present pin starts a new
+    /// revision.
+    ApplyPinnedSpec {
+        /// The spec.
+        spec: Arc<PlatformSpec>,
+        /// The file as written.
+        yaml: Arc<str>,
+        /// As in [`Self::ApplySpec`].
+        at: Option<LogIndex>,
+        /// By service.
+        pins: BTreeMap<Name, Pin>,
+    },
+    /// Records what an image name stands for in a revision, without a new revision.
+    PinImage {
+        /// The service.
+        service: Name,
+        /// The revision.
+        revision: Revision,
+        /// The pin that this replaces; refused if it is another one by now.
+        replaces: Option<Content>,
+        /// The new pin.
+        pin: Pin,
+    },
+    /// Raises the format of the state; every coordinator reads it.
+    RaiseFormat {
+        /// The new format.
+        to: u32,
+    },
+    /// Deletes the stored login of a registry.
+    RemoveRegistryLogin {
+        /// `host[:port]`.
+        registry: String,
     },
     /// Steps on one service, decided together on the state of index `seen`.
     Service {

@@ -33,6 +33,9 @@ struct Inputs<'a> {
     /// Of these, the services that are connected to over TLS.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     secured: BTreeSet<&'a Name>,
+    /// See [`crate::state::Pins::replaced`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    contents: &'a BTreeMap<&'a str, &'a str>,
 }
 
 /// A service at one revision of its spec, with everybody that its members are told of.
@@ -46,6 +49,7 @@ pub struct Source<'a> {
     children: BTreeMap<Name, Vec<Peer>>,
     owner: Option<(&'a Name, &'a ServiceSpec, Vec<Peer>)>,
     uses: BTreeMap<Name, Used<'a>>,
+    contents: BTreeMap<&'a str, &'a str>,
     hash: String,
 }
 
@@ -77,6 +81,7 @@ impl<'a> Source<'a> {
             children: child_peers(state, service),
             owner,
             uses: uses.collect(),
+            contents: row.pins.replaced(revision),
             hash: String::new(),
         };
         source.hash = source.hash()?;
@@ -110,6 +115,7 @@ impl<'a> Source<'a> {
             owner: self.owner(),
             uses: uses.collect(),
             secured: secured.map(|(name, _)| name).collect(),
+            contents: &self.contents,
         }))
     }
 
@@ -158,7 +164,8 @@ impl Draft<'_> {
             joins_existing: self.joins_existing,
             newcomer: self.newcomer,
         };
-        let (rendered, guard) = (source.kind.render(&context), source.kind.stop_guard(&context));
+        let (mut rendered, guard) = (source.kind.render(&context), source.kind.stop_guard(&context));
+        rendered.content = source.contents.get(rendered.image.as_str()).map(|id| (*id).to_owned());
         let container_hash = rendered.container_hash();
         let hash = Rendering::hash(&rendered, guard.as_ref());
         Some(Rendering {

@@ -99,7 +99,7 @@ fn leads_to(kind: &dyn Kind, name: &Name, spec: &ServiceSpec, user: &str) -> Opt
 }
 
 /// Applies the spec to a copy, and lets services be placed and rendered there.
-fn trial(state: &State, spec: &Arc<PlatformSpec>, now: Timestamp) -> State {
+pub(crate) fn trial(state: &State, spec: &Arc<PlatformSpec>, now: Timestamp) -> State {
     let mut copy = state.clone();
     let yaml: Arc<str> = Arc::from("");
     let what = What::ApplySpec { spec: Arc::clone(spec), yaml, at: None };
@@ -156,6 +156,9 @@ fn changes(state: &State, after: &State, spec: &PlatformSpec) -> Vec<ChangeView>
     }
     if old.mesh != spec.mesh {
         changes.push(change("~", "mesh".to_owned(), text(&old.mesh), text(&spec.mesh)));
+    }
+    if old.images != spec.images {
+        changes.push(change("~", "images".to_owned(), text(&old.images), text(&spec.images)));
     }
     let networks: BTreeSet<&Name> = old.networks.keys().chain(spec.networks.keys()).collect();
     for name in networks {

@@ -22,6 +22,7 @@ pub mod dry_run;
 pub mod explain;
 pub mod facts;
 pub mod holders;
+pub mod images;
 pub mod keepsake;
 pub mod kinds;
 pub mod leave;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::Ipv4Net;
 use muster_model::ids::{Generation, HostId, MemberId, Name, Revision, Slot};
+use muster_model::image::pin::MemberImages;
 use muster_model::network::{HostNetwork, Mesh, MeshPeer, NetworkPlan};
 use muster_model::plan::{
     Act, Ask, Attachment, Guard, HostPlan, HttpAsk, MemberPlan, Once, Probe, Rendered, RespAsk, Run, S3Ask,
@@ -20,7 +21,7 @@ use self::others::Others;
 use crate::kinds::CA_SECRET;
 use crate::secrets::is_of;
 use crate::state::{Blocks, Member, Phase, SecretRow, State};
-use crate::{rules, shut_out};
+use crate::{images, rules, shut_out};
 
 /// The plan of a host as it may be sent now; absent while the present content is not published yet.
 #[must_use]
@@ -100,6 +101,7 @@ impl<'a> Plans<'a> {
             shut_out: shut_out::refused_by(state, host, &self.shut_out),
         };
         let remote = network.networks.iter().filter_map(|network| self.blocks.get(&network.name));
+        let images = active.iter().map(|(id, member)| (*id, images::of_member(state, member)));
         Some(Outline {
             platform: &state.platform.as_ref()?.id,
             additive_only: state.hosts.get(host)?.inventory.is_some(),
@@ -111,6 +113,7 @@ impl<'a> Plans<'a> {
             discard: discarded(state, host),
             tasks: tasks.map(|row| &row.task).collect(),
             secrets: self.secrets,
+            images: images.filter(|(_, images)| !images.is_empty()).collect(),
         })
     }
 }
@@ -133,6 +136,8 @@ struct Outline<'a> {
     discard: Vec<MemberId>,
     tasks: Vec<&'a Task>,
     secrets: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    images: Vec<(MemberId, MemberImages)>,
 }
 
 fn line<'a>(state: &State, id: MemberId, member: &'a Member) -> Option<Line<'a>> {
@@ -191,6 +196,7 @@ fn member_plan(state: &State, id: MemberId) -> Option<MemberPlan> {
         unguarded: !is_guarded(state, member),
         restarts: member.restarts,
         has_data: member.has_data,
+        images: images::of_member(state, member),
         hash: Once::default(),
     })
 }
@@ -248,6 +254,9 @@ pub fn secret_names(plan: &HostPlan) -> BTreeSet<String> {
     let members = plan.members.iter();
     let mut names: BTreeSet<String> =
         members.flat_map(|member| of_member(&member.rendered, member.guard.as_ref())).collect();
+    let sources =
+        plan.members.iter().flat_map(|member| member.images.iter()).flat_map(|image| &image.sources);
+    names.extend(sources.filter_map(|source| source.secret.clone()));
     for task in &plan.tasks {
         names.extend(task.guard.iter().flat_map(|guard| of_probe(&guard.probe)));
         if let TaskKind::Act { act } = &task.what {

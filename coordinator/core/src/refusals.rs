@@ -37,6 +37,10 @@ pub fn before(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagno
     }
     found.extend(new_services(state, spec).filter_map(|name| kept_for_drills(name, places)));
     found.extend(too_many(spec, places));
+    if !spec.images.is_empty() && !state.pins_images() {
+        let message = "`images` needs Muster 0.2.0 or later on every coordinator and on at least one host";
+        found.push(places.diagnostic("images", message, "`muster upgrade` names those that are left"));
+    }
     subnets(state, platform.spec.as_ref(), spec, places, &mut found);
     found
 }

@@ -7,10 +7,19 @@ use crate::state::State;
 
 /// Every format ever written, with what changed. Append only; each has a fixture under `fixtures/`. A new one is due whenever
 /// a program without the change would read what is stored, and miss something.
-pub const HISTORY: &[(u32, &str)] =
-    &[(1, "first"), (2, "hosts at rest, a new CA, members that are shut out")];
+pub const HISTORY: &[(u32, &str)] = &[
+    (1, "first"),
+    (2, "hosts at rest, a new CA, members that are shut out"),
+    (PINS_FORMAT, "image pins, image settings, registry logins"),
+];
 
-/// The format that this version writes.
+/// The format that a platform starts in. The leader raises it once every coordinator reads the newest one, so that old and new
+/// coordinators can share a log during an upgrade.
+pub const BASE_FORMAT: u32 = 2;
+/// The first format with image pins.
+pub const PINS_FORMAT: u32 = 3;
+
+/// The newest format that this version reads and writes.
 pub const STATE_FORMAT: u32 = HISTORY[HISTORY.len() - 1].0;
 
 /// Why stored bytes cannot be read.
@@ -60,7 +69,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, FormatError> {
     check("state", bytes)?;
     let unreadable = |source| FormatError::Unreadable { what: "state", source };
     let state: State = serde_json::from_slice(bytes).map_err(unreadable)?;
-    Ok(State { format: STATE_FORMAT, ..state })
+    Ok(State { format: state.format.max(BASE_FORMAT), ..state })
 }
 
 /// Bytes of an entry. One that programs of an earlier format would misunderstand must say so, as `format`.

@@ -42,7 +42,10 @@ impl Leader {
                 continue;
             }
             let Some(plan) = plans.published(&host) else { continue };
-            if let Some(update) = self.update(&state, &host, &plan)
+            let unsupported = plan.unsupported_feature(&session.features);
+            self.parts.sessions.withhold(&host, session.number, unsupported);
+            if unsupported.is_none()
+                && let Some(update) = self.update(&state, &host, &plan)
                 && self.parts.sessions.send(&host, to_agent::Message::Plan(update))
             {
                 self.parts.sessions.sent(&host, session.number, plan.generation);

@@ -5,10 +5,12 @@
 
 mod agents;
 mod coordinators;
+mod copies;
 mod images;
 mod keepsakes;
 mod liveness;
 mod observe;
+mod pins;
 mod reconcile;
 
 pub use liveness::Heard;
@@ -61,6 +63,8 @@ impl Leader {
             self.tend_agents(),
             self.tend_coordinators(),
             self.offer_images(),
+            self.pin_images(),
+            self.copy_images(),
             self.give_keepsakes()
         );
     }

@@ -13,7 +13,8 @@ use muster_model::image::PushState;
 use muster_proto::agents::agents_server::Agents;
 use muster_proto::agents::{
     AgentHello, Beat, FromAgent, ImagePartReply, ImagePartRequest, ImageStateReply, ImageStateRequest,
-    NotLeader, ProgramInput, ProgramOutput, ToAgent, Welcome, from_agent, to_agent,
+    NotLeader, ProgramInput, ProgramOutput, ToAgent, UploadImageReply, UploadImageRequest, Welcome,
+    from_agent, to_agent,
 };
 use muster_runtime::access;
 use muster_runtime::clock::SharedClock;
@@ -29,6 +30,7 @@ use crate::ack::ack;
 use crate::programs::{Line, Programs};
 use crate::pushes::Pushes;
 use crate::replica::Replica;
+use crate::rpc::intake::Intake;
 use crate::sessions::{AgentRun, NoSession, Sessions};
 use crate::{group, rpc};
 use muster_runtime::spool::Spool;
@@ -41,6 +43,8 @@ const HELLO: std::time::Duration = std::time::Duration::from_secs(5);
 const TEXT_LEN_MAX: usize = 500;
 /// Characters of the mark of CAs.
 const MARK_LEN: usize = 16;
+/// Features that an agent is believed to have.
+const FEATURES_MAX: usize = 64;
 /// Longest `boot` text.
 const BOOT_LEN_MAX: usize = 64;
 
@@ -87,6 +91,8 @@ impl Agents for AgentSessions {
             Err(NoSession::NotLeader) => return Ok(Response::new(self.elsewhere())),
             Err(cloned @ NoSession::Cloned(_)) => return Err(Status::already_exists(cloned.to_string())),
         };
+        let features = hello.features.into_iter().filter(|feature| feature.len() <= BOOT_LEN_MAX);
+        self.sessions.announce(&host, number, features.take(FEATURES_MAX).collect());
         // The state is looked at after the session is in the table: a leader has applied what makes it lead.
         if !self.replica.state().hosts.contains_key(&host) {
             self.sessions.end(&host, number);
@@ -123,6 +129,19 @@ impl Agents for AgentSessions {
         let data = read.map_err(|error| Status::internal(error.to_string()))?;
         let data = data.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(ImagePartReply { data: data.into() }))
+    }
+
+    async fn upload_image(
+        &self,
+        request: Request<UploadImageRequest>,
+    ) -> Result<Response<UploadImageReply>, Status> {
+        let host = host_of(&request)?;
+        let UploadImageRequest { sha256, offset, data } = request.into_inner();
+        let size = self.pushes.expected(&sha256, self.clock.monotonic());
+        let size = size.filter(|_| self.pushes.is_source(&host, &sha256));
+        let size = size.ok_or_else(|| Status::not_found("no such image is expected from this host"))?;
+        let intake = Intake { spool: &self.spool, pushes: &self.pushes, tasks: &self.tasks };
+        Ok(Response::new(UploadImageReply { have: intake.add(sha256, size, offset, data).await? }))
     }
 
     async fn program(&self, request: Request<Streaming<ProgramOutput>>) -> Result<Response<Inputs>, Status> {

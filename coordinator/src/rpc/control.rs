@@ -6,7 +6,9 @@ mod changes;
 mod coordinators;
 mod images;
 mod net;
+mod pins;
 mod programs;
+mod registries;
 mod streams;
 
 use std::pin::Pin;
@@ -79,6 +81,26 @@ impl Controls {
             coordinators: group::views(&self.parts.consensus),
             liveness: state.hosts.keys().filter_map(|host| Some((host.clone(), shown(host)?))).collect(),
         }
+    }
+
+    /// Validates a spec file and applies it with the pins in `pins`, which is JSON.
+    async fn apply_file(
+        &self,
+        actor: String,
+        request: pb::SpecRequest,
+        pins: &[u8],
+    ) -> Result<Response<pb::PlanReply>, Status> {
+        limited(&request.yaml)?;
+        let pins = pins::read_pins(&*self.read().await?, pins)?;
+        let (spec, plan) = match self.judge_now(&request.yaml).await {
+            Ok(judged) => judged,
+            Err(found) => return Ok(wrong(&found)),
+        };
+        if !plan.refusals.is_empty() {
+            return Ok(planned(&plan, 0));
+        }
+        let index = self.apply_spec(actor, request, spec, pins).await?;
+        Ok(planned(&plan, index))
     }
 
     /// Judges a spec text against the state that is known here by then; a caller has made sure before that it is not an old
@@ -184,18 +206,52 @@ impl Control for Controls {
 
     async fn apply(&self, request: Request<pb::SpecRequest>) -> Result<Response<pb::PlanReply>, Status> {
         let actor = actor(&request)?;
-        let request = request.into_inner();
-        limited(&request.yaml)?;
-        self.read().await?;
-        let (spec, plan) = match self.judge_now(&request.yaml).await {
-            Ok(judged) => judged,
-            Err(found) => return Ok(wrong(&found)),
-        };
-        if !plan.refusals.is_empty() {
-            return Ok(planned(&plan, 0));
-        }
-        let index = self.apply_spec(actor, request, spec).await?;
-        Ok(planned(&plan, index))
+        self.apply_file(actor, request.into_inner(), b"{}").await
+    }
+
+    async fn apply_pinned(
+        &self,
+        request: Request<pb::ApplyPinnedRequest>,
+    ) -> Result<Response<pb::PlanReply>, Status> {
+        let actor = actor(&request)?;
+        let pb::ApplyPinnedRequest { spec, pins } = request.into_inner();
+        self.apply_file(actor, spec.unwrap_or_default(), &pins).await
+    }
+
+    async fn plan_images(
+        &self,
+        request: Request<pb::PlanImagesRequest>,
+    ) -> Result<Response<pb::View>, Status> {
+        let role = access::identity(&request)?.role;
+        self.review_images(role, request.into_inner()).await
+    }
+
+    async fn update_image(
+        &self,
+        request: Request<pb::UpdateImageRequest>,
+    ) -> Result<Response<pb::Started>, Status> {
+        let actor = actor(&request)?;
+        self.update_to_image(actor, request.into_inner()).await
+    }
+
+    async fn registry_login(
+        &self,
+        request: Request<pb::RegistryLoginRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        let actor = actor(&request)?;
+        self.log_in(actor, request.into_inner()).await
+    }
+
+    async fn registry_logout(
+        &self,
+        request: Request<pb::RegistryLogoutRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        let actor = actor(&request)?;
+        self.log_out(actor, request.into_inner()).await
+    }
+
+    async fn registries(&self, _: Request<pb::RegistriesRequest>) -> Result<Response<pb::View>, Status> {
+        self.list_registries().await
     }
 
     async fn events(&self, request: Request<pb::EventsRequest>) -> Result<Response<Views>, Status> {

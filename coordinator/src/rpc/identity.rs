@@ -74,6 +74,12 @@ pub struct Identities {
     pub clock: Arc<SteadyClock>,
 }
 
+/// The feature that a coordinator confirms if its newest state format is this version's.
+#[must_use]
+pub fn format_feature() -> String {
+    format!("state-format-{}", muster_core::version::STATE_FORMAT)
+}
+
 #[tonic::async_trait]
 impl IdentityService for Identities {
     async fn hello(&self, request: Request<pb::HelloRequest>) -> Result<Response<pb::HelloReply>, Status> {
@@ -88,7 +94,9 @@ impl IdentityService for Identities {
         let state = self.replica.state();
         let platform = state.platform.as_ref();
         let no_room = self.consensus.status().disk_full.then(|| NO_ROOM.to_owned());
-        let told = no_room.into_iter().chain(unreached).chain(self.clock.confirmed(&hello.features));
+        let format = Some(format_feature()).filter(|feature| hello.features.contains(feature));
+        let told =
+            no_room.into_iter().chain(format).chain(unreached).chain(self.clock.confirmed(&hello.features));
         Ok(Response::new(pb::HelloReply {
             protocol,
             features: unknown_key(&state, hello.features).into_iter().chain(told).collect(),

@@ -3,3 +3,4 @@
 pub mod agents;
 pub mod control;
 pub mod identity;
+mod intake;

@@ -72,6 +72,7 @@ fn told() -> [to_agent::Message; 8] {
             names: vec!["shop:1.4".into()],
             ids: vec!["sha256:4567".into(), "sha256:cdef".into()],
             ready: true,
+            ..ImageOffer::default()
         }),
         to_agent::Message::Keepsake(Keepsake { incarnation: 3, index: 1_234, body: "eJyr".into() }),
         to_agent::Message::Program(ProgramRequest {
@@ -110,5 +111,18 @@ fn images() -> Vec<Example> {
             text: "no space".into(),
         }),
         Example::of(ImageStateReply {}),
+    ]
+}
+
+/// Image pins, copies between hosts and builds.
+pub fn second() -> Vec<Example> {
+    let build = ImageBuild { arguments: HashMap::from([("GOPROXY".into(), "off".into())]), no_cache: true };
+    let offer = ImageOffer { fingerprint: "sha256:0123".into(), build: Some(build), ..ImageOffer::default() };
+    let request = ImageRequest { request: 11, query: "{\"upload\":{\"sha256\":\"89ab\"}}".into() };
+    vec![
+        Example::of(ToAgent { message: Some(to_agent::Message::Image(offer)) }),
+        Example::of(ToAgent { message: Some(to_agent::Message::ImageRequest(request)) }),
+        Example::of(UploadImageRequest { sha256: "89ab".into(), offset: 256 << 10, data: "part".into() }),
+        Example::of(UploadImageReply { have: 512 << 10 }),
     ]
 }

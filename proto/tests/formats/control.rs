@@ -138,10 +138,40 @@ fn images() -> Vec<Example> {
             ids: vec!["sha256:4567".into(), "sha256:cdef".into()],
             hosts: vec!["host-1".into()],
             deadline_s: 600,
+            ..BeginImageRequest::default()
         }),
         Example::of(ImageUpload { have: 256 << 10 }),
         Example::of(SendImageRequest { sha256: "89ab".into(), offset: 256 << 10, data: "part".into() }),
         Example::of(ImagePushRequest { sha256: "89ab".into() }),
         Example::of(ImagesRequest {}),
+    ]
+}
+
+/// Image pins, builds and registry logins.
+pub fn second() -> Vec<Example> {
+    let caller = || Some(Caller { client: "c1".into(), serial: 2 });
+    let registry = || "registry.example:5000".to_owned();
+    let build = ImageBuild { arguments: [("GOPROXY".into(), "off".into())].into(), no_cache: true };
+    let spec = SpecRequest { caller: caller(), yaml: "muster: 1\n".into(), at: 9 };
+    vec![
+        Example::of(BeginImageRequest {
+            architectures: vec!["arm64".into()],
+            build: Some(build),
+            ..BeginImageRequest::default()
+        }),
+        Example::of(PlanImagesRequest {
+            yaml: "muster: 1\n".into(),
+            images: vec!["muster/writer:0.1.0".into()],
+        }),
+        Example::of(ApplyPinnedRequest { spec: Some(spec), pins: "{}".into() }),
+        Example::of(UpdateImageRequest { caller: caller(), service: "web".into(), image: "shop:1.4".into() }),
+        Example::of(RegistryLoginRequest {
+            caller: caller(),
+            registry: registry(),
+            username: "ci".into(),
+            password: "password".into(),
+        }),
+        Example::of(RegistryLogoutRequest { caller: caller(), registry: registry() }),
+        Example::of(RegistriesRequest {}),
     ]
 }

@@ -37,8 +37,8 @@ struct Landed {
 /// in those of earlier formats a new field has its default.
 fn packages() -> [(&'static str, Vec<Vec<Example>>); 4] {
     [
-        ("agents", vec![agents::first()]),
-        ("control", vec![control::first()]),
+        ("agents", vec![agents::first(), agents::second()]),
+        ("control", vec![control::first(), control::second()]),
         ("identity", vec![identity::first()]),
         ("raft", vec![raft::first()]),
     ]

@@ -167,6 +167,14 @@ const POSTGRES: &[Scenario] = &[
         act: s::repair::repair,
     },
     Scenario {
+        name: "private-registry",
+        what: "an app's image is pulled with a login, updated under the same tag, and rolled back",
+        runs: 3,
+        in_ci: true,
+        medians: &[],
+        act: s::registry::private_registry,
+    },
+    Scenario {
         name: "nft-flush",
         what: "every packet filter flushed at once under writes, then a firewall that drops what it does not know",
         runs: 5,

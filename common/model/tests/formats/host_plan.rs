@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use ipnet::Ipv4Net;
 use muster_model::ids::{Generation, HostId, MemberId, Revision, Slot, TaskId};
+use muster_model::image::pin::{Content, ImageProblem, PlannedImage, ProblemCode, PullSource};
 use muster_model::network::{Audience, HostNetwork, Mesh, MeshPeer, NetworkPlan, PortRule, Protocol};
 use muster_model::plan::{
     Act, ActionSpec, Ask, Attachment, FileSpec, Guard, HostPlan, HttpAsk, Limits, MemberPlan, OnChange, Once,
@@ -205,6 +206,7 @@ fn rendered(asks: Vec<Ask>, acts: Vec<Act>) -> Rendered {
     };
     Rendered {
         image: "muster/postgres:17".to_owned(),
+        content: None,
         command: words("patroni /muster/patroni.yml"),
         first_command: Some(words("patroni --first")),
         env: BTreeMap::from([("TZ".to_owned(), "UTC".to_owned())]),
@@ -235,6 +237,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         unguarded: false,
         restarts: 3,
         has_data: true,
+        images: Default::default(),
         hash: Once::default(),
     }
 }
@@ -287,5 +290,28 @@ pub fn present() -> HostPlan {
     plan.members.push(MemberPlan { guard: Some(guard()), unguarded: true, ..stopped });
     plan.discard = vec![MemberId(9)];
     plan.tasks.extend(tasks(7, kinds));
+    plan
+}
+
+/// Every kind of image pin.
+pub fn with_pins() -> HostPlan {
+    let image = |content, sources| Some(PlannedImage { image: "shop:1".to_owned(), content, sources });
+    let repository = "docker.io/library/shop".to_owned();
+    let source =
+        PullSource { repository: repository.clone(), secret: Some("_registry/docker.io".to_owned()) };
+    let local = Content::Local { fingerprint: "sha256:01".to_owned(), architecture: "amd64".to_owned() };
+    let problem = ImageProblem {
+        code: ProblemCode::RateLimited,
+        registry: "docker.io".to_owned(),
+        detail: "429".to_owned(),
+    };
+    let mut plan = first();
+    let mut pinned = plan.members[0].clone();
+    pinned.rendered.content = Some("sha256:01".to_owned());
+    pinned.images.current = image(local, Vec::new());
+    pinned.images.next =
+        image(Content::Registry { repository, digest: "sha256:02".to_owned() }, vec![source]);
+    plan.members[0].images.current = image(Content::Unresolved { problem: Some(problem) }, Vec::new());
+    plan.members.push(pinned);
     plan
 }

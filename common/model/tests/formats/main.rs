@@ -32,10 +32,10 @@ fn holds<T: Serialize + DeserializeOwned + PartialEq + Debug>(what: &str, format
 
 #[test]
 fn reports_of_every_agent_are_read_and_lose_nothing() {
-    holds("report", &[report::first(), report::present()]);
+    holds("report", &[report::first(), report::present(), report::with_pins()]);
 }
 
 #[test]
 fn host_plans_of_every_coordinator_are_read_and_lose_nothing() {
-    holds("host-plan", &[host_plan::first(), host_plan::present()]);
+    holds("host-plan", &[host_plan::first(), host_plan::present(), host_plan::with_pins()]);
 }

@@ -35,7 +35,7 @@ fn member(state: ContainerState) -> MemberStatus {
 
 pub fn first() -> Report {
     let refusals = [
-        Refusal::ImageMissing { image: "muster/postgres:17".to_owned() },
+        Refusal::ImageMissing { image: "muster/postgres:17".to_owned(), detail: String::new() },
         Refusal::VolumeLost { found: "nothing".to_owned() },
         Refusal::SecretMissing { name: "pg-main/app".to_owned() },
         Refusal::BackingOff { until: AT },
@@ -71,7 +71,7 @@ pub fn first() -> Report {
             disk_free_percent: 90,
             mesh_key: "key".to_owned(),
             images: vec!["muster/postgres@0123".to_owned()],
-            shut_out: Vec::new(),
+            ..HostFacts::default()
         },
         members: states.into_iter().map(member).collect(),
         answers: answers.collect(),
@@ -108,5 +108,14 @@ pub fn present() -> Report {
     let dark = Link { answered: 0, round_trip_us: None, packet: None, handshake_s: None, ..answered.clone() };
     report.links =
         Some(Links { at: AT, forwards: true, port: 51_820, mtu: 1_370, links: vec![answered, dark] });
+    report
+}
+
+/// Architecture, features, and the progress of a pull.
+pub fn with_pins() -> Report {
+    let mut report = first();
+    (report.facts.architecture, report.facts.features) = ("arm64".to_owned(), vec!["image-pins".to_owned()]);
+    let why = Refusal::ImageMissing { image: "shop:1".to_owned(), detail: "pulling, 40 %".to_owned() };
+    report.members = vec![member(ContainerState::Refused { why })];
     report
 }

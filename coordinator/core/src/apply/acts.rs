@@ -302,9 +302,13 @@ fn retire(
 pub fn go_back(state: &mut State, name: &Name, to: Option<Revision>, meta: LogMeta) -> Result<(), Rejected> {
     let row = service(state, name)?;
     let found = to.map_or_else(|| row.previous.last_key_value(), |to| row.previous.get_key_value(&to));
-    let (_, spec) = found.ok_or_else(|| unfit(format!("`{name}` has no such earlier revision")))?;
-    let spec = Arc::clone(spec);
-    platform::set_spec(row, &spec, meta.index);
+    let (target, spec) = found.ok_or_else(|| unfit(format!("`{name}` has no such earlier revision")))?;
+    let (target, spec) = (*target, Arc::clone(spec));
+    if row.pins.restore(target, row.revision.next()) {
+        platform::add_revision(row, &spec, meta.index);
+    } else {
+        platform::set_spec(row, &spec, meta.index);
+    }
     let revision = row.revision;
     row.rolled_back = Some(revision);
     if let Some(platform) = &mut state.platform {

@@ -8,6 +8,7 @@ mod adopt;
 mod ca;
 mod coordinator;
 mod host;
+mod images;
 mod observe;
 mod operation;
 mod platform;
@@ -91,6 +92,14 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         What::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
         What::RemoveHost { host } => host::remove(state, host, meta)?,
         What::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
+        What::ApplyPinnedSpec { spec, yaml, at, pins } => {
+            images::apply_spec(state, (spec, yaml, *at), pins, meta)?
+        }
+        What::PinImage { service, revision, replaces, pin } => {
+            images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
+        }
+        What::RaiseFormat { to } => state.format = state.format.max(*to),
+        What::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
         What::Service { service, seen, acts } => {
             fresh(state, service, *seen)?;
             acts::all(state, &[(service.clone(), acts.clone())], meta)?;

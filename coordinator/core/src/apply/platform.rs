@@ -8,7 +8,7 @@ use muster_model::spec::{PlatformSpec, SPEC_FORMAT, ServiceSpec};
 
 use super::{event, unfit};
 use crate::command::{LogMeta, Rejected};
-use crate::state::{PREVIOUS_KEPT, Platform, Service, State};
+use crate::state::{PREVIOUS_KEPT, Pins, Platform, Service, State};
 use crate::version;
 
 pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(), Rejected> {
@@ -21,9 +21,10 @@ pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(
         detection: muster_model::spec::Detection::default(),
         mesh: muster_model::spec::MeshSpec::default(),
         networks: BTreeMap::new(),
+        images: muster_model::spec::ImageSettings::default(),
         services: BTreeMap::new(),
     };
-    state.format = version::STATE_FORMAT;
+    state.format = version::BASE_FORMAT;
     state.platform = Some(Platform {
         id: id.to_owned(),
         name: name.clone(),
@@ -92,9 +93,13 @@ pub fn apply_spec(
 
 /// A new revision, unless nothing changed.
 pub fn set_spec(service: &mut Service, written: &ServiceSpec, index: LogIndex) {
-    if *service.spec == *written {
-        return;
+    if *service.spec != *written {
+        add_revision(service, written, index);
     }
+}
+
+/// A new revision, even if the spec is the same: its image has other content.
+pub fn add_revision(service: &mut Service, written: &ServiceSpec, index: LogIndex) {
     let old = std::mem::replace(&mut service.spec, Arc::new(written.clone()));
     service.previous.insert(service.revision, old);
     while service.previous.len() > PREVIOUS_KEPT {
@@ -117,6 +122,7 @@ pub fn new_service(spec: Arc<ServiceSpec>, index: LogIndex) -> Service {
         rolled_back: None,
         removing: None,
         records: BTreeMap::new(),
+        pins: Pins::default(),
         version: index,
     }
 }

@@ -22,7 +22,10 @@ pub fn of(what: &What) -> String {
             format!("scheduling of host {host}: {scheduling:?}{outage}")
         }
         What::RestHost { host, .. } => format!("rest of host {host}"),
-        What::ApplySpec { yaml, at, .. } => {
+        What::PinImage { service, pin, .. } => format!("pin image {} of service {service}", pin.image),
+        What::RaiseFormat { to } => format!("raise the state format to {to}"),
+        What::RemoveRegistryLogin { registry } => format!("log out of registry {registry}"),
+        What::ApplySpec { yaml, at, .. } | What::ApplyPinnedSpec { yaml, at, .. } => {
             format!("apply a spec of {} bytes, planned at {}", yaml.len(), at.map_or(0, |i| i.0))
         }
         What::Service { service, acts, .. } => format!("{} steps on service {service}", acts.len()),

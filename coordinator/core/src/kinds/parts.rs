@@ -247,7 +247,10 @@ pub const VOLUME_LOST: &str = "volume lost";
 fn waits_for(why: &muster_model::observed::Refusal) -> String {
     use muster_model::observed::Refusal;
     match why {
-        Refusal::ImageMissing { image } => {
+        Refusal::ImageMissing { image, detail } if !detail.is_empty() => {
+            format!("image missing: {image}: {detail}")
+        }
+        Refusal::ImageMissing { image, .. } => {
             format!("image missing: {image} (`muster image push` brings it there)")
         }
         Refusal::VolumeLost { found } => format!("{VOLUME_LOST}: {found}"),

@@ -7,6 +7,7 @@ mod host;
 mod member;
 mod members;
 mod operation;
+mod pins;
 mod security;
 mod service;
 
@@ -31,6 +32,7 @@ pub use operation::{
     ATTEMPTS_MAX, DrillReport, NeedsOperator, OPERATIONS_KEPT, Operation, OperationKind, Outcome, Step,
     TaskRow,
 };
+pub use pins::{PinRow, Pins};
 pub use security::{
     AuditEntry, AuditLog, Certificate, CertificateNote, ClientRow, SecretRow, TokenRole, TokenRow,
 };
@@ -116,6 +118,12 @@ impl State {
     #[must_use]
     pub fn spec(&self) -> Option<&Arc<PlatformSpec>> {
         self.platform.as_ref().map(|p| &p.spec)
+    }
+
+    /// Whether revisions pin their images: every coordinator reads the format that stores pins.
+    #[must_use]
+    pub const fn pins_images(&self) -> bool {
+        self.format >= crate::version::PINS_FORMAT
     }
 
     /// Host of this name that has not gone.

@@ -7,6 +7,7 @@ use muster_model::ids::{LogIndex, Name, OperationId, Revision};
 use muster_model::spec::ServiceSpec;
 use serde::{Deserialize, Serialize};
 
+use super::Pins;
 use crate::kinds::ChildOrder;
 
 /// Earlier specs kept for a rollback.
@@ -62,6 +63,9 @@ pub struct Service {
     /// Facts that its kind recorded for good: a cluster's uuid, a deployment's id, an epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub records: BTreeMap<String, String>,
+    /// The content that its image names stand for.
+    #[serde(default, skip_serializing_if = "Pins::is_empty")]
+    pub pins: Pins,
     /// Last entry that changed anything that decisions about it read.
     pub version: LogIndex,
 }

@@ -209,7 +209,7 @@ fn a_snapshot_is_the_same_state_again() {
 
 #[test]
 fn old_bytes_are_read_and_newer_ones_refused() {
-    let current = format!("{{\"format\":{}", crate::version::STATE_FORMAT);
+    let current = format!("{{\"format\":{}", crate::version::BASE_FORMAT);
     let fixtures = [include_str!("../../fixtures/state-1.json"), include_str!("../../fixtures/state-2.json")];
     for (format, bytes) in (1..).zip(fixtures) {
         let state = crate::version::decode_state(bytes.as_bytes()).unwrap();

@@ -149,7 +149,7 @@ fn a_member_is_kept_while_an_earlier_container_serves_and_its_successor_cannot_b
     world.run_until("ready", |state| state.members.len() == 1 && all_ready(state));
     let counter = publish(&mut world);
     let running = || ContainerState::Running { since: Timestamp(1) };
-    let why = || Some(Refusal::ImageMissing { image: "muster/nowhere:1".to_owned() });
+    let why = || Some(Refusal::ImageMissing { image: "muster/nowhere:1".to_owned(), detail: String::new() });
     report_with(&mut world, counter, running(), |status| status.successor = why());
     assert!(!fact(&world).kept, "what runs is what is asked for");
     report_with(&mut world, counter, running(), |status| status.container_hash = "older".to_owned());

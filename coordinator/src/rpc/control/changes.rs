@@ -1,5 +1,6 @@
 //! Operators' changes: each becomes one command, with the caller's name and the number of the call.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use muster_core::secrets::rotation_of;
 use muster_core::state::{Operation, OperationKind, State, TokenRole};
 use muster_core::view::endpoints;
 use muster_model::ids::{HostId, LogIndex, Name, OperationId};
+use muster_model::image::query::Pin;
 use muster_model::spec::PlatformSpec;
 use muster_model::time::Timestamp;
 use muster_model::view::{ConnView, Scheduling};
@@ -65,9 +67,15 @@ impl Controls {
         actor: String,
         request: pb::SpecRequest,
         spec: Arc<PlatformSpec>,
+        pins: BTreeMap<Name, Pin>,
     ) -> Result<u64, Status> {
         let at = (request.at > 0).then_some(LogIndex(request.at));
-        let what = What::ApplySpec { spec, yaml: Arc::from(request.yaml), at };
+        let yaml = Arc::from(request.yaml);
+        let what = if pins.is_empty() {
+            What::ApplySpec { spec, yaml, at }
+        } else {
+            What::ApplyPinnedSpec { spec, yaml, at, pins }
+        };
         let before = self.parts.replica.state();
         let index = self.propose(actor, request.caller, what).await?.index.0;
         self.wake_updates(&before).await;
@@ -282,16 +290,21 @@ impl Controls {
         state: &State,
         service: &Name,
     ) -> Result<Response<pb::Started>, Status> {
-        // Otherwise the spec would change, and the caller follow something else.
+        Self::refuse_busy(state, service)?;
+        let image = request.argument.clone().into();
+        self.change_setting(actor, request.caller, state, service, ("image", image)).await?;
+        self.wait_for_update(service).await
+    }
+
+    /// Otherwise the spec would change, and the caller follow something else.
+    pub(super) fn refuse_busy(state: &State, service: &Name) -> Result<(), Status> {
         let busy = |holder: &Operation| !holder.is_housekeeping() && !holder.kind.is_rollout();
         if let Some((id, holder)) = state.holder(service).filter(|(_, holder)| busy(holder)) {
             let kind = holder.kind.name().to_owned();
             let held = Rejected::Held { service: service.clone(), operation: id, kind };
             return Err(status::change(&ChangeError::Rejected(held)));
         }
-        let image = request.argument.clone().into();
-        self.change_setting(actor, request.caller, state, service, ("image", image)).await?;
-        self.wait_for_update(service).await
+        Ok(())
     }
 
     /// `scale` is the same with the field that holds the number of members.
@@ -324,8 +337,20 @@ impl Controls {
         caller: Option<pb::Caller>,
         state: &State,
         service: &Name,
-        (key, value): (&str, serde_json::Value),
+        setting: (&str, serde_json::Value),
     ) -> Result<(), Status> {
+        let spec = self.with_setting(state, service, setting).await?;
+        let apply = pb::SpecRequest { caller, yaml: String::new(), at: state.index.0 };
+        self.apply_spec(actor, apply, spec, BTreeMap::new()).await.map(drop)
+    }
+
+    /// The present spec with one setting of a service changed, validated like a file.
+    pub(super) async fn with_setting(
+        &self,
+        state: &State,
+        service: &Name,
+        (key, value): (&str, serde_json::Value),
+    ) -> Result<Arc<PlatformSpec>, Status> {
         let platform =
             state.platform.as_ref().ok_or_else(|| Status::unavailable("the platform is not ready"))?;
         let mut spec = PlatformSpec::clone(&platform.spec);
@@ -346,12 +371,11 @@ impl Controls {
         if let Some(refusal) = plan.refusals.first() {
             return Err(Status::failed_precondition(format!("{}; {}", refusal.message, refusal.help)));
         }
-        let apply = pb::SpecRequest { caller, yaml: String::new(), at: state.index.0 };
-        self.apply_spec(actor, apply, spec).await.map(drop)
+        Ok(spec)
     }
 
     /// The reconcilers start the update; the caller wants its number.
-    async fn wait_for_update(&self, service: &Name) -> Result<Response<pb::Started>, Status> {
+    pub(super) async fn wait_for_update(&self, service: &Name) -> Result<Response<pb::Started>, Status> {
         for _ in 0..30 {
             let state = self.read().await?;
             if let Some((id, _)) = state.holder(service).filter(|(_, holder)| holder.kind.is_rollout()) {

@@ -1,19 +1,22 @@
 //! Images that operators push: taken in by the leader, part by part, and handed on to the agents that ask.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use muster_core::command::What;
 use muster_core::state::State;
 use muster_model::ids::{HostId, Name};
-use muster_model::image::{HostImagesView, IMAGE_MAX, IMAGE_NAMES_MAX, IMAGE_PART, is_digest, is_image_name};
+use muster_model::image::pin::PINS_FEATURE;
+use muster_model::image::{
+    HostImagesView, IMAGE_MAX, IMAGE_NAMES_MAX, check_build_arguments, is_digest, is_image_name,
+};
+use muster_proto::agents::ImageBuild;
 use muster_proto::control as pb;
 use muster_runtime::simulated;
-use muster_runtime::tasks::OnError;
 use tonic::{Response, Status};
 
 use super::{Controls, audited, host_of, view};
-use crate::pushes::Order;
+use crate::pushes::{Order, Purpose};
+use crate::rpc::intake::Intake;
 use crate::{group, status};
 
 /// Longest time for one push.
@@ -39,12 +42,13 @@ impl Controls {
         let have = self.have(&sha256, size).await?;
         let names = audited(&order.names.join(", "));
         let hosts = order.hosts.iter().map(|(_, name)| name.as_str()).collect::<Vec<_>>().join(", ");
-        let action = format!("push image {names} ({size} bytes, sha256 {sha256}) to {hosts}");
+        let verb = if matches!(order.purpose, Purpose::Build(_)) { "build" } else { "push" };
+        let action = format!("{verb} image {names} ({size} bytes, sha256 {sha256}) to {hosts}");
         self.propose(actor, None, What::Audit { action }).await?;
         let now = self.parts.clock.monotonic();
         self.parts.pushes.begin(order, now).map_err(Status::resource_exhausted)?;
         if have == size {
-            self.check(sha256);
+            self.intake().verify(sha256);
         }
         Ok(Response::new(pb::ImageUpload { have }))
     }
@@ -73,39 +77,11 @@ impl Controls {
         let pb::SendImageRequest { sha256, offset, data } = request;
         let size = self.parts.pushes.expected(&sha256, self.parts.clock.monotonic());
         let size = size.ok_or_else(|| Status::aborted("this image is not being pushed: begin again"))?;
-        let left = size.saturating_sub(offset);
-        if data.len() > IMAGE_PART || data.len() as u64 > left {
-            return Err(Status::invalid_argument(format!(
-                "data: at most {IMAGE_PART} bytes, and none beyond the {size} of the archive"
-            )));
-        }
-        let (spool, digest) = (self.parts.spool.clone(), sha256.clone());
-        let added = simulated::blocking(move || spool.add(&digest, offset, &data)).await;
-        let have = added.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| {
-            Status::resource_exhausted(format!("the coordinator cannot keep the archive: {error}"))
-        })?;
-        if have == size {
-            self.check(sha256);
-        }
-        Ok(Response::new(pb::ImageUpload { have }))
+        Ok(Response::new(pb::ImageUpload { have: self.intake().add(sha256, size, offset, data).await? }))
     }
 
-    /// Reads the whole archive once more, which takes a while for a large one.
-    fn check(&self, sha256: String) {
-        let (spool, pushes) = (self.parts.spool.clone(), self.parts.pushes.clone());
-        self.parts.tasks.spawn("image check", OnError::Log, async move {
-            let checked = simulated::blocking(move || {
-                let whole = spool.is_whole(&sha256);
-                let right = whole.as_ref().is_ok_and(|whole| *whole);
-                if !right {
-                    tracing::warn!(sha256, ?whole, "an image did not arrive whole");
-                    spool.remove(&sha256);
-                }
-                pushes.arrived(&sha256, right);
-            });
-            checked.await.ok();
-            Ok::<(), Infallible>(())
-        });
+    const fn intake(&self) -> Intake<'_> {
+        Intake { spool: &self.parts.spool, pushes: &self.parts.pushes, tasks: &self.parts.tasks }
     }
 
     pub(super) fn push_state(&self, sha256: &str) -> Result<Response<pb::View>, Status> {
@@ -155,14 +131,44 @@ fn judged(state: &State, request: pb::BeginImageRequest) -> Result<Order, Status
     }
     let deadline =
         Duration::from_secs(u64::from(request.deadline_s)).clamp(Duration::from_secs(1), DEADLINE_MAX);
+    let hosts = hosts(state, &request.hosts)?;
+    for host in hosts.iter().filter_map(|(id, _)| state.hosts.get(id)) {
+        refuse_unfit(host, &request)?;
+    }
+    let purpose = match request.build {
+        Some(pb::ImageBuild { arguments, no_cache }) => {
+            check_build_arguments(&arguments).map_err(Status::invalid_argument)?;
+            Purpose::Build(ImageBuild { arguments, no_cache })
+        }
+        None => Purpose::Push,
+    };
     Ok(Order {
-        hosts: hosts(state, &request.hosts)?,
+        hosts,
+        purpose,
         sha256: request.sha256,
         size: request.size,
         names: request.names,
         ids: request.ids,
         deadline,
     })
+}
+
+/// Docker loads an image of another architecture without complaint, and an older agent would load a build context.
+fn refuse_unfit(host: &muster_core::state::Host, request: &pb::BeginImageRequest) -> Result<(), Status> {
+    let (name, native) = (&host.name, &host.facts.architecture);
+    if request.build.is_some() && !host.facts.supports(PINS_FEATURE) {
+        return Err(Status::failed_precondition(format!(
+            "the agent on {name} cannot build images: run `muster upgrade`"
+        )));
+    }
+    match request.architectures.iter().find(|other| !native.is_empty() && *other != native) {
+        Some(other) => Err(Status::invalid_argument(format!(
+            "the image is for {}, but host {name} is {native}: build it with `docker build --platform linux/{native}`, or \
+             choose hosts with --host",
+            audited(other)
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Those that are named, each once; all if none is.

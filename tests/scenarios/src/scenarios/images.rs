@@ -34,6 +34,22 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[],
         act: gc,
     },
+    Scenario {
+        name: "image-mirror",
+        what: "a Docker Hub name is pulled through a mirror; while the pull fails the old container runs",
+        runs: 3,
+        in_ci: false,
+        medians: &[],
+        act: super::registry::mirror,
+    },
+    Scenario {
+        name: "image-host-build",
+        what: "one of Muster's images is built on a host and copied to the others",
+        runs: 3,
+        in_ci: false,
+        medians: &[],
+        act: super::registry::host_build,
+    },
 ];
 
 const SOON: Duration = Duration::from_secs(60);
@@ -210,6 +226,15 @@ fn refusals(platform: &Platform) -> Result<()> {
     let out = platform.cli.output(&["image", "push", file])?;
     let said = String::from_utf8_lossy(&out.stderr).into_owned();
     ensure!(out.status.code() == Some(1) && said.contains("no image archive"), "{said}");
+    let foreign = if cfg!(target_arch = "aarch64") { "amd64" } else { "arm64" };
+    let script = format!(
+        r#"cd "$(mktemp -d)" && echo '{{"architecture":"{foreign}"}}' >c.json &&
+           echo '[{{"Config":"c.json","RepoTags":["foreign:1"]}}]' >manifest.json && tar --remove-files -cf "$0" *.json"#
+    );
+    ensure!(std::process::Command::new("sh").args(["-c", &script, file]).status()?.success(), "no archive");
+    let out = platform.cli.output(&["image", "push", file])?;
+    let said = String::from_utf8_lossy(&out.stderr).into_owned();
+    ensure!(out.status.code() == Some(1) && said.contains(&format!("the image is for {foreign}")), "{said}");
     fs::remove_file(&path)?;
     Ok(())
 }

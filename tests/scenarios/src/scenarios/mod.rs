@@ -58,6 +58,7 @@ mod rebuild;
 pub mod redis;
 pub mod redis_replicated;
 mod redis_torn;
+pub mod registry;
 pub mod repair;
 pub mod rotate;
 pub mod s3;

@@ -37,6 +37,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     }
     Rendered {
         image: settings.image.clone(),
+        content: None,
         command: settings.command.clone(),
         first_command: None,
         env: settings.env.clone(),

@@ -32,6 +32,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     };
     Rendered {
         image: settings.image.clone(),
+        content: None,
         command: [SERVER, "--config-file", CONFIG].map(str::to_owned).to_vec(),
         first_command: None,
         env: BTreeMap::new(),

@@ -32,6 +32,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     };
     Rendered {
         image: settings.image.clone(),
+        content: None,
         command: source.command,
         first_command: None,
         env: source.env,

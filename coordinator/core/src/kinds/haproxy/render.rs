@@ -36,6 +36,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     files.extend(front.holds.then(|| reloaded(HOLD_AT, HOLD.to_owned())));
     Rendered {
         image: settings.image.clone(),
+        content: None,
         command: ["/usr/sbin/haproxy", "-W", "-db", "-f", "/muster/haproxy.cfg"].map(str::to_owned).to_vec(),
         first_command: None,
         env: BTreeMap::new(),

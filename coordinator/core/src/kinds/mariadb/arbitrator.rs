@@ -103,6 +103,7 @@ impl Kind for Arbitrator {
         let settings = Settings::read(context.spec, None).0;
         Rendered {
             image: settings.image.clone(),
+            content: None,
             command: vec!["/usr/bin/garbd".to_owned(), "--cfg".to_owned(), CONFIG.to_owned()],
             first_command: None,
             env: BTreeMap::new(),

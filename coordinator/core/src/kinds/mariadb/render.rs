@@ -77,6 +77,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     }
     Rendered {
         image: settings.image.clone(),
+        content: None,
         command: program(&["run"]),
         first_command: forms.then(|| program(&["run", "--form"])),
         env: BTreeMap::new(),

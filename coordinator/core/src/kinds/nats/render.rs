@@ -39,6 +39,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         ActionSpec { guard: None, run: Act::Signal { signal: "SIGHUP".to_owned() }, timeout_ms: 5_000 };
     Rendered {
         image: settings.image.clone(),
+        content: None,
         command: ["/usr/sbin/nats-server", "-c", CONFIG].map(str::to_owned).to_vec(),
         first_command: None,
         // The server takes a new limit only at its start, and refuses the whole file otherwise: this makes it an update.

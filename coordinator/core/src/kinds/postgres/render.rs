@@ -81,6 +81,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     let sql = |statement: &str| Ask::Sql(sql(service, statement));
     Rendered {
         image: settings.image.clone(),
+        content: None,
         // The image's first process is tini, Patroni its only child: when Patroni dies the container dies, and the
         // server with it. Never a supervisor in between.
         command: ["/opt/patroni/bin/patroni", "/muster/patroni.yml"].map(str::to_owned).to_vec(),

@@ -145,6 +145,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     }
     Rendered {
         image: settings.image.clone(),
+        content: None,
         // The script ends by becoming the server: it is the first process, and nothing is in between.
         command: ["/bin/sh", "/muster/start.sh"].map(str::to_owned).to_vec(),
         first_command: None,

@@ -154,7 +154,8 @@ impl Kind for S3 {
     fn variant(&self, rendered: &Rendered) -> String {
         let compared: BTreeMap<_, _> =
             rendered.env.iter().filter(|(name, _)| name.starts_with("MINIO_")).collect();
-        hash_of(&(&rendered.image, &rendered.command, compared))
+        let image = rendered.image.clone() + rendered.content.as_deref().unwrap_or_default();
+        hash_of(&(image, &rendered.command, compared))
     }
 
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {

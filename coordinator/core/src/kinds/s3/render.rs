@@ -62,6 +62,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     let direct = if settings.tls == Tls::Required || told { Audience::Members } else { Audience::Network };
     Rendered {
         image: settings.image.clone(),
+        content: None,
         command: command(service, &settings),
         first_command: None,
         env: environment(&settings),

@@ -128,6 +128,7 @@ impl Kind for Writer {
         let verify = ActionSpec { guard: None, run: Act::Exec { argv: argv("verify") }, timeout_ms: 240_000 };
         Rendered {
             image: settings.image.clone(),
+            content: None,
             command: argv("run"),
             first_command: None,
             env: BTreeMap::new(),

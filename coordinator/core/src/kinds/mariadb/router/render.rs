@@ -43,6 +43,7 @@ pub fn render(context: &RenderContext<'_>, router: Router, settings: &Settings) 
     };
     Rendered {
         image: settings.image.clone(),
+        content: None,
         command: command.iter().map(|word| (*word).to_owned()).collect(),
         first_command: None,
         env: BTreeMap::new(),

@@ -1,0 +1,100 @@
+//! Responds to the leader's requests about images. Responses travel in the session, archives on a connection of their own.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use muster_model::image::is_digest;
+use muster_model::image::query::{Exported, ImageQuery};
+use muster_proto::agents::{ImageRequest, LogChunk};
+use muster_runtime::tasks::{OnError, TaskGroup};
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::contents::Contents;
+use super::fetch::Line;
+use crate::identity_dir::Link;
+use crate::shared::Shared;
+
+/// Bytes of a response in one message, so that heartbeats are not held back.
+const CHUNK_MAX: usize = 16 * 1024;
+
+/// The requests of one session.
+#[derive(Clone)]
+pub struct Queries {
+    /// The agent.
+    pub shared: Arc<Shared>,
+    /// The way to the coordinators.
+    pub link: Arc<Link>,
+    /// The session's tasks.
+    pub group: TaskGroup,
+    /// The session's outgoing chunks.
+    pub out: mpsc::Sender<LogChunk>,
+}
+
+impl Queries {
+    /// Starts working on a request; the work ends with the session.
+    pub fn handle(&self, request: ImageRequest) {
+        let this = self.clone();
+        self.group.spawn("image request", OnError::Log, async move {
+            this.group.token().run_until_cancelled(Box::pin(this.respond(request))).await;
+            Ok::<_, Infallible>(())
+        });
+    }
+
+    async fn respond(&self, ImageRequest { request, query }: ImageRequest) {
+        let (body, error) = match self.carry_out(&query).await {
+            Ok(body) => (body, String::new()),
+            Err(error) => (Vec::new(), error),
+        };
+        for part in body.chunks(CHUNK_MAX) {
+            self.out
+                .send(LogChunk { request, data: Bytes::copy_from_slice(part), ..LogChunk::default() })
+                .await
+                .ok();
+        }
+        self.out.send(LogChunk { request, end: true, error, ..LogChunk::default() }).await.ok();
+    }
+
+    async fn carry_out(&self, query: &[u8]) -> Result<Vec<u8>, String> {
+        let contents = self.shared.images.contents.get().ok_or("this agent does not manage images")?;
+        // The parser's message could quote a password.
+        match serde_json::from_slice(query).map_err(|_| "this agent does not know the request")? {
+            ImageQuery::Inventory { names } => {
+                json(&contents.inventory(&self.shared.acting_platform(), &names).await.map_err(text)?)
+            }
+            ImageQuery::Resolve { repository, tag, login } => {
+                json(&contents.docker.resolve_tag(&repository, &tag, login.as_ref()).await)
+            }
+            ImageQuery::Export { fingerprint } => json(&export(contents, &fingerprint).await?),
+            ImageQuery::Upload { sha256 } if is_digest(&sha256) => {
+                let spool = contents.spool();
+                let sent =
+                    async { Line::open(&self.link).await.map_err(text)?.upload(&sha256, &spool).await }.await;
+                spool.remove(&sha256);
+                json(&sent?)
+            }
+            ImageQuery::Upload { .. } => Err("not the digest of an archive".to_owned()),
+        }
+    }
+}
+
+async fn export(contents: &Contents, fingerprint: &str) -> Result<Exported, String> {
+    let (image, _) =
+        contents.find(fingerprint).await.map_err(text)?.ok_or("the image is not on this host")?;
+    let spool = contents.spool();
+    spool.room(image.bytes)?;
+    let draft = spool.draft().map_err(text)?;
+    let mut file = tokio::fs::File::from_std(draft.reopen().map_err(text)?);
+    contents.docker.export(&image.id, &mut file).await.map_err(text)?;
+    let (sha256, size) = tokio::task::block_in_place(|| spool.keep(draft)).map_err(text)?;
+    Ok(Exported { sha256, size })
+}
+
+fn json(value: &impl Serialize) -> Result<Vec<u8>, String> {
+    serde_json::to_vec(value).map_err(text)
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}

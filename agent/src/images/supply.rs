@@ -1,0 +1,166 @@
+//! Provides the pinned images of the host plan under their local tags: from what is here, or by a pull.
+//!
+//! A member is neither stopped nor created until its tag exists (`diff`), so a pull always precedes the stop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use muster_model::image::pin::{
+    Content, ImageProblem, PlannedImage, ProblemCode, PullSource, RegistryLogin, native_architecture,
+};
+use muster_runtime::tasks::TaskGroup;
+use tokio::time::Instant;
+
+use super::contents::Contents;
+use super::engine::ImageEngine as _;
+use crate::shared::{Shared, pause};
+
+/// Pulls at the same time.
+const PULLS: usize = 2;
+/// First and longest wait after a failed pull.
+const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(120));
+/// Between two checks while an image is missing, and while none is.
+const BUSY: Duration = Duration::from_secs(1);
+const IDLE: Duration = Duration::from_secs(60);
+/// Progress is reported in steps of this many percent: each report is written to the Raft log.
+const STEP: u64 = 20;
+
+/// When a failed pull is tried again.
+struct Retry {
+    at: Instant,
+    wait: Duration,
+    /// Generation counter of the plan at the failure. A new plan may bring a login, and ends the wait.
+    plan: u64,
+}
+
+/// Runs until the group is cancelled.
+///
+/// # Errors
+/// Never.
+pub async fn run(shared: Arc<Shared>, contents: Arc<Contents>, group: TaskGroup) -> Result<(), Infallible> {
+    group.token().run_until_cancelled(Box::pin(supply(&shared, &contents))).await;
+    Ok(())
+}
+
+async fn supply(shared: &Shared, contents: &Contents) {
+    let mut pulls = FuturesUnordered::new();
+    let mut pulling = BTreeSet::new();
+    let mut retries: BTreeMap<String, Retry> = BTreeMap::new();
+    loop {
+        let missing = tag_present(shared, contents).await;
+        shared.images.keep_progress(|tag| missing.contains_key(tag));
+        retries.retain(|tag, _| missing.contains_key(tag));
+        let (period, plan) = (if missing.is_empty() { IDLE } else { BUSY }, shared.generation().counter);
+        for (tag, image) in missing {
+            let waits =
+                retries.get(&tag).is_some_and(|retry| Instant::now() < retry.at && retry.plan == plan);
+            if !image.sources.is_empty() && !waits && pulling.len() < PULLS && pulling.insert(tag.clone()) {
+                pulls.push(async move { (pull(shared, contents, &image, &tag).await, tag) });
+            }
+        }
+        tokio::select! {
+            Some((result, tag)) = pulls.next() => {
+                pulling.remove(&tag);
+                if let Err(problem) = result {
+                    tracing::warn!(tag, code = ?problem.code, detail = problem.detail, "image pull failed");
+                    report(shared, &tag, problem.to_string());
+                    let wait = retries.get(&tag).map_or(RETRY.0, |retry| (retry.wait * 2).min(RETRY.1));
+                    retries.insert(tag, Retry { at: Instant::now() + wait, wait, plan });
+                }
+                shared.wake.notify_one();
+            }
+            () = pause(period, &shared.images.supply_wake) => {}
+        }
+    }
+}
+
+/// Tags the planned content that is here already, and returns the rest by local tag.
+async fn tag_present(shared: &Shared, contents: &Contents) -> BTreeMap<String, PlannedImage> {
+    let plan = shared.state().host.ledger.plan.clone();
+    let planned = plan.iter().flat_map(|plan| &plan.members).flat_map(|member| member.images.iter());
+    let mut missing: BTreeMap<String, PlannedImage> =
+        planned.filter_map(|image| Some((image.local_tag()?, image.clone()))).collect();
+    if missing.is_empty() {
+        return missing;
+    }
+    let Ok(all) = contents.all().await else { return missing };
+    missing.retain(|tag, _| !all.iter().any(|(image, _)| image.tags.contains(tag)));
+    for (tag, planned) in missing.clone() {
+        let id = planned.content.id().unwrap_or_default();
+        let mut usable = all.iter().filter(|(_, content)| content.architecture == native_architecture());
+        let found =
+            usable.find(|(_, content)| content.fingerprint == id || content.digests.iter().any(|d| d == id));
+        match (found, &planned.content) {
+            (Some((image, _)), _) => match contents.docker.tag_image(&image.id, &tag).await {
+                Ok(()) => {
+                    missing.remove(&tag);
+                    shared.wake.notify_one();
+                }
+                Err(error) => report(shared, &tag, format!("it cannot be tagged: {error}")),
+            },
+            (None, Content::Local { .. }) => {
+                report(
+                    shared,
+                    &tag,
+                    "waiting for a copy from another host; if none has it, use `muster image push`"
+                        .to_owned(),
+                );
+            }
+            (None, _) => {}
+        }
+    }
+    missing
+}
+
+fn report(shared: &Shared, tag: &str, text: String) {
+    if shared.images.set_progress(tag, text) {
+        shared.wake.notify_one();
+    }
+}
+
+/// Tries each source in turn. The last problem is the registry's own, which matters most.
+async fn pull(
+    shared: &Shared,
+    contents: &Contents,
+    image: &PlannedImage,
+    tag: &str,
+) -> Result<(), ImageProblem> {
+    let mut result = Ok(());
+    for source in &image.sources {
+        result = pull_from(shared, contents, source, image.content.id().unwrap_or_default(), tag).await;
+        if result.is_ok() {
+            tracing::info!(image = image.image, repository = source.repository, "image pulled");
+            break;
+        }
+    }
+    result
+}
+
+async fn pull_from(
+    shared: &Shared,
+    contents: &Contents,
+    PullSource { repository, secret }: &PullSource,
+    digest: &str,
+    tag: &str,
+) -> Result<(), ImageProblem> {
+    let docker = &contents.docker;
+    let secrets = Arc::clone(&shared.state().secrets);
+    let login: Option<RegistryLogin> =
+        secret.as_ref().and_then(|name| serde_json::from_slice(secrets.get(name)?.expose()).ok());
+    let progress = |percent: u64| report(shared, tag, format!("pulling, {} %", percent / STEP * STEP));
+    docker.pull(repository, digest, login.as_ref(), progress).await?;
+    let pulled = format!("{repository}@{digest}");
+    let failed = |code, detail: String| ImageProblem { code, registry: repository.clone(), detail };
+    let unusable = |error: crate::runtime::EngineError| failed(ProblemCode::Unreachable, error.to_string());
+    let architecture = docker.describe_image(&pulled).await.map_err(unusable)?.architecture;
+    if architecture != native_architecture() {
+        docker.take_away(&pulled).await.ok();
+        let detail = format!("the image is {architecture}, the host is {}", native_architecture());
+        return Err(failed(ProblemCode::WrongArchitecture, detail));
+    }
+    docker.tag_image(&pulled, tag).await.map_err(unusable)
+}

@@ -1,0 +1,7 @@
+//! Images on the operator's side: lookups for a plan, Muster's own recipes, builds, and transfers to hosts.
+
+pub mod build;
+pub mod docker;
+pub mod lookup;
+pub mod recipes;
+pub mod transfer;

@@ -1,0 +1,136 @@
+//! What the leader requests of an agent about images, and what the CLI learns from the responses.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::pin::{Content, ImageProblem, RegistryLogin};
+use crate::ids::{MemberId, Name};
+use crate::time::Timestamp;
+
+/// A request to an agent. Each variant names the type of its response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageQuery {
+    /// What the host has: [`Inventory`].
+    Inventory {
+        /// The image names of interest.
+        names: Vec<String>,
+    },
+    /// What a tag stands for in a registry: `Result<`[`Manifest`]`, `[`ImageProblem`]`>`.
+    Resolve {
+        /// Registry and path.
+        repository: String,
+        /// The tag.
+        tag: String,
+        /// Credentials for that registry.
+        login: Option<RegistryLogin>,
+    },
+    /// Saves an image to an archive, for another host: [`Exported`].
+    Export {
+        /// The image's content.
+        fingerprint: String,
+    },
+    /// Sends an exported archive to the leader and deletes it: `()`.
+    Upload {
+        /// The archive.
+        sha256: String,
+    },
+}
+
+/// The images of one host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    /// All of them.
+    pub images: Vec<LocalImage>,
+    /// What the requested names stand for here.
+    pub names: BTreeMap<String, NamedImage>,
+    /// What each member's container was created from.
+    pub members: BTreeMap<MemberId, MemberImage>,
+}
+
+/// An image on a host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalImage {
+    /// Its content.
+    pub fingerprint: String,
+    /// In Docker's spelling.
+    pub architecture: String,
+    /// When it was built, in seconds since 1970.
+    pub created: i64,
+    /// Manifest digests under which registries serve it.
+    pub digests: Vec<String>,
+}
+
+/// What a name stands for on a host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedImage {
+    /// The content.
+    pub fingerprint: String,
+    /// When an operator last pushed or built that name here.
+    pub pushed: Option<Timestamp>,
+}
+
+/// The image of a member's container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberImage {
+    /// The name in the plan that the container was created for.
+    pub image: String,
+    /// The content.
+    pub fingerprint: String,
+}
+
+/// What a registry serves under a tag.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// `sha256:...`.
+    pub digest: String,
+    /// The Linux architectures that it covers; empty if the registry does not say.
+    pub architectures: Vec<String>,
+}
+
+/// An archive that an agent has saved.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exported {
+    /// SHA-256, hex.
+    pub sha256: String,
+    /// Bytes.
+    pub size: u64,
+}
+
+/// A pin that an apply is to record for a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pin {
+    /// The image name.
+    pub image: String,
+    /// Its content.
+    pub content: Content,
+}
+
+/// What applying a spec means for its images.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImagePlan {
+    /// Pins to pass to the apply, by service.
+    pub pins: BTreeMap<Name, Pin>,
+    /// Services that are updated because their tag has new content.
+    pub changes: Vec<crate::view::ChangeView>,
+    /// Images that cannot be had now. Muster's own are listed here if they must be built.
+    pub missing: BTreeMap<String, ImageProblem>,
+    /// Other things that the operator should know.
+    pub warnings: Vec<String>,
+    /// Why the spec cannot be applied now.
+    pub refusals: Vec<crate::view::Diagnostic>,
+    /// The platform's image settings after the apply.
+    pub settings: crate::spec::ImageSettings,
+}
+
+/// A stored registry login, without its password.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegistryView {
+    /// `host[:port]`.
+    pub registry: String,
+    /// The user.
+    pub username: String,
+    /// When it was stored.
+    pub changed: Timestamp,
+}

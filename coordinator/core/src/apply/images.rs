@@ -1,0 +1,74 @@
+//! Commands about image pins and registry logins.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use muster_model::ids::{LogIndex, Name, Revision};
+use muster_model::image::pin::Content;
+use muster_model::image::query::Pin;
+use muster_model::spec::PlatformSpec;
+
+use super::{event, platform, unfit, unknown};
+use crate::command::{LogMeta, Rejected};
+use crate::images::login_secret;
+use crate::state::{PinRow, State};
+
+/// Applies a spec and its pins as one change, so that a service gets at most one new revision.
+pub fn apply_spec(
+    state: &mut State,
+    (spec, yaml, at): (&Arc<PlatformSpec>, &Arc<str>, Option<LogIndex>),
+    pins: &BTreeMap<Name, Pin>,
+    meta: LogMeta,
+) -> Result<(), Rejected> {
+    let revision = |name: &Name| state.services.get(name).map(|service| service.revision);
+    let before: Vec<Option<Revision>> = pins.keys().map(revision).collect();
+    platform::apply_spec(state, spec, yaml, at, meta)?;
+    for ((name, Pin { image, content }), before) in pins.iter().zip(before) {
+        let Some(service) = state.services.get_mut(name) else { continue };
+        let Some(present) = service.pins.get(image, service.revision).and_then(Content::id) else {
+            service.pins.set(image, service.revision, content.clone());
+            service.version = meta.index;
+            continue;
+        };
+        if content.id() == Some(present) {
+            continue;
+        }
+        if before == Some(service.revision) {
+            platform::add_revision(service, &Arc::clone(&service.spec), meta.index);
+        }
+        let from = service.revision;
+        service.pins.push(image, PinRow { from, content: content.clone(), replaces: true });
+        if let Some(platform) = &mut state.platform {
+            platform.spec_index = meta.index;
+        }
+        event(state, meta, name.as_str(), format!("revision {from} runs {image} at {}", content.short()));
+    }
+    Ok(())
+}
+
+pub fn pin(
+    state: &mut State,
+    name: &Name,
+    revision: Revision,
+    replaces: Option<&Content>,
+    pin: &Pin,
+    meta: LogMeta,
+) -> Result<(), Rejected> {
+    let service = state.services.get_mut(name).ok_or_else(|| unknown("service", name))?;
+    if service.pins.get(&pin.image, revision) != replaces {
+        return Err(unfit(format!("the pin of {} has changed", pin.image)));
+    }
+    service.pins.set(&pin.image, revision, pin.content.clone());
+    service.version = meta.index;
+    if replaces.and_then(Content::id).is_some() {
+        let text =
+            format!("no host has the pinned content of {}; it is now {}", pin.image, pin.content.short());
+        event(state, meta, name.as_str(), text);
+    }
+    Ok(())
+}
+
+pub fn remove_login(state: &mut State, registry: &str) -> Result<(), Rejected> {
+    let removed = state.secrets.remove(&login_secret(registry));
+    removed.map(drop).ok_or_else(|| unknown("login for registry", registry))
+}

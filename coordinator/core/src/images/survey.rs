@@ -1,0 +1,107 @@
+//! The hosts' image inventories, and where an image name gets its content from.
+
+use std::collections::BTreeMap;
+
+use muster_model::ids::HostId;
+use muster_model::image::pin::{Content, ImageProblem, ProblemCode};
+use muster_model::image::query::{Inventory, LocalImage};
+use muster_model::image::reference::Reference;
+use muster_model::spec::ImageSettings;
+
+/// The inventories of the hosts that responded.
+#[derive(Debug, Clone, Default)]
+pub struct Survey(pub BTreeMap<HostId, Inventory>);
+
+/// Where the content of an image name comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Origin {
+    /// No registry has to be queried.
+    Known(Content),
+    /// A registry decides.
+    Registry {
+        /// Registry and path.
+        repository: String,
+        /// The tag to resolve.
+        tag: String,
+        /// What hosts have under that name, for the case that the registry fails.
+        fallback: Option<Content>,
+    },
+    /// Nowhere.
+    Missing(ImageProblem),
+}
+
+impl Survey {
+    /// The content with this fingerprint, if a host has it.
+    #[must_use]
+    pub fn content(&self, fingerprint: &str) -> Option<Content> {
+        self.images().find(|image| image.fingerprint == fingerprint).map(local)
+    }
+
+    /// Whether a host is known to have content.
+    #[must_use]
+    pub fn holds(&self, host: &HostId, fingerprint: &str) -> bool {
+        let mut images = self.0.get(host).into_iter().flat_map(|inventory| &inventory.images);
+        images.any(|image| image.fingerprint == fingerprint)
+    }
+
+    fn images(&self) -> impl Iterator<Item = &LocalImage> {
+        self.0.values().flat_map(|inventory| &inventory.images)
+    }
+
+    /// What hosts have under a name. Where they differ: the latest push, then the latest build.
+    #[must_use]
+    pub fn named(&self, image: &str) -> Option<Content> {
+        let candidates = self.0.values().filter_map(|inventory| {
+            let named = inventory.names.get(image)?;
+            Some((named.pushed, inventory.images.iter().find(|one| one.fingerprint == named.fingerprint)?))
+        });
+        let newest = candidates.max_by_key(|(pushed, image)| (*pushed, image.created, &image.fingerprint));
+        newest.map(|(_, image)| local(image))
+    }
+
+    /// Whether two pins stand for the same image. An image that was pulled has both a digest and a fingerprint.
+    #[must_use]
+    pub fn is_same(&self, one: &Content, other: &Content) -> bool {
+        let (Some(one), Some(other)) = (one.id(), other.id()) else { return false };
+        let has =
+            |image: &LocalImage, id: &str| image.fingerprint == id || image.digests.iter().any(|d| d == id);
+        one == other || self.images().any(|image| has(image, one) && has(image, other))
+    }
+
+    /// Where `image` gets its content from, for a service that has `pinned` so far.
+    ///
+    /// A name without a registry may be a stranger's on Docker Hub. So an image that hosts have under it wins, and a service
+    /// that runs a pushed image never moves to Docker Hub's.
+    #[must_use]
+    pub fn origin(&self, settings: &ImageSettings, image: &str, pinned: Option<&Content>) -> Origin {
+        let name = Reference::parse(image);
+        let missing = |code| Origin::Missing(ImageProblem::local(code));
+        let repository = match (name.own_name(), &settings.registry) {
+            (None, _) => Some(name.repository()),
+            (Some(own), Some(registry)) => Some(format!("{registry}/{own}")),
+            (Some(_), None) => None,
+        };
+        if let (Some(digest), Some(repository)) = (name.digest(), &repository) {
+            return Origin::Known(Content::Registry {
+                repository: repository.clone(),
+                digest: digest.to_owned(),
+            });
+        }
+        let on_hosts = self.named(image);
+        let explicit = name.registry.is_some() && name.own_name().is_none() && name.suffix.is_none();
+        let was_pushed = matches!(pinned, Some(Content::Local { .. })) && name.own_name().is_none();
+        match (on_hosts, repository) {
+            (Some(content), _) if !explicit => Origin::Known(content),
+            (_, None) => missing(ProblemCode::NotBuilt),
+            _ if name.suffix.is_some() || (was_pushed && !explicit) => missing(ProblemCode::NotPushed),
+            (on_hosts, Some(repository)) => {
+                let fallback = on_hosts.filter(|_| !matches!(pinned, Some(Content::Registry { .. })));
+                Origin::Registry { repository, tag: name.tag.to_owned(), fallback }
+            }
+        }
+    }
+}
+
+fn local(image: &LocalImage) -> Content {
+    Content::Local { fingerprint: image.fingerprint.clone(), architecture: image.architecture.clone() }
+}

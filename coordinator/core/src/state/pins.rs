@@ -1,0 +1,103 @@
+//! A service's image pins: the content that each of its image names stands for, by revision.
+
+use std::collections::BTreeMap;
+
+use muster_model::ids::Revision;
+use muster_model::image::pin::Content;
+use serde::{Deserialize, Serialize};
+
+use super::PREVIOUS_KEPT;
+
+/// Rows per name, and names per service: enough for every revision that a rollback can reach.
+const KEPT: usize = PREVIOUS_KEPT + 2;
+
+/// The content of a name from one revision until the next row's.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PinRow {
+    /// The first revision. A name's first row also covers all revisions before.
+    pub from: Revision,
+    /// The content.
+    pub content: Content,
+    /// It replaced other content under the same name, so it is part of the container hash. A name's first pin is not:
+    /// recording what runs must restart nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces: bool,
+}
+
+/// Rows by image name, oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pins(BTreeMap<String, Vec<PinRow>>);
+
+fn position(rows: &[PinRow], revision: Revision) -> usize {
+    rows.iter().rposition(|row| row.from <= revision).unwrap_or(0)
+}
+
+impl Pins {
+    /// Whether nothing is pinned.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// What `image` stands for in a revision.
+    #[must_use]
+    pub fn get(&self, image: &str, revision: Revision) -> Option<&Content> {
+        let rows = self.0.get(image)?;
+        rows.get(position(rows, revision)).map(|row| &row.content)
+    }
+
+    /// Every name with its row in a revision.
+    pub fn at(&self, revision: Revision) -> impl Iterator<Item = (&str, &PinRow)> {
+        let rows = self.0.iter();
+        rows.filter_map(move |(image, rows)| Some((image.as_str(), rows.get(position(rows, revision))?)))
+    }
+
+    /// The names whose content in a revision is a replacement, each with the content's id.
+    #[must_use]
+    pub fn replaced(&self, revision: Revision) -> BTreeMap<&str, &str> {
+        let rows = self.at(revision).filter(|(_, row)| row.replaces);
+        rows.filter_map(|(image, row)| Some((image, row.content.id()?))).collect()
+    }
+
+    /// Sets the content of the row that covers a revision, or adds a name's first row.
+    pub fn set(&mut self, image: &str, revision: Revision, content: Content) {
+        match self.0.get_mut(image).and_then(|rows| {
+            let at = position(rows, revision);
+            rows.get_mut(at)
+        }) {
+            Some(row) => row.content = content,
+            None => self.push(image, PinRow { from: revision, content, replaces: false }),
+        }
+    }
+
+    /// Adds a row for the newest revision.
+    pub fn push(&mut self, image: &str, row: PinRow) {
+        let rows = self.0.entry(image.to_owned()).or_default();
+        rows.push(row);
+        if rows.len() > KEPT {
+            rows.remove(0);
+        }
+        if self.0.len() > KEPT {
+            let others = self.0.iter().filter(|(name, _)| *name != image);
+            let oldest = others.min_by_key(|(_, rows)| rows.last().map(|row| row.from));
+            if let Some(name) = oldest.map(|(name, _)| name.clone()) {
+                self.0.remove(&name);
+            }
+        }
+    }
+
+    /// Gives the next revision the pins of an earlier one. Returns whether any differs from the newest.
+    pub fn restore(&mut self, earlier: Revision, next: Revision) -> bool {
+        let newest = |image: &str| self.0.get(image).and_then(|rows| rows.last());
+        let differs = |(image, row): &(&str, &PinRow)| {
+            newest(image).is_some_and(|last| (&last.content, last.replaces) != (&row.content, row.replaces))
+        };
+        let copy = |(image, row): (&str, &PinRow)| (image.to_owned(), PinRow { from: next, ..row.clone() });
+        let restored: Vec<(String, PinRow)> = self.at(earlier).filter(differs).map(copy).collect();
+        let changed = !restored.is_empty();
+        for (image, row) in restored {
+            self.push(&image, row);
+        }
+        changed
+    }
+}

@@ -1,0 +1,193 @@
+//! Pins the images of revisions that have no pin yet, once every coordinator can store pins.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use muster_core::command::What;
+use muster_core::images::{self, Adoption, Need, Origin};
+use muster_core::state::State;
+use muster_core::version::STATE_FORMAT;
+use muster_model::ids::Name;
+use muster_model::image::pin::{Content, PINS_FEATURE};
+use muster_model::image::query::Pin;
+use muster_model::observed::{ContainerState, Refusal};
+use muster_model::plan::mark_of;
+
+use super::Leader;
+use crate::images::{resolve, survey};
+use crate::rpc::identity::format_feature;
+use crate::standing::{Answered, greet};
+
+/// Longest wait for the hosts' inventories, and for a registry.
+const SURVEY: Duration = Duration::from_secs(5);
+const REGISTRY: Duration = Duration::from_secs(25);
+/// Longest wait for another coordinator, and the interval of that check.
+const GREETING: Duration = Duration::from_secs(2);
+/// Changes within this time are handled together.
+const GATHER: Duration = Duration::from_millis(100);
+
+/// Repeats work with growing intervals while its inputs stay the same.
+pub(super) struct Backoff {
+    inputs: u64,
+    wait: Duration,
+    due: Duration,
+    limits: (Duration, Duration),
+}
+
+impl Backoff {
+    pub(super) const fn new(first: Duration, longest: Duration) -> Self {
+        Self { inputs: 0, wait: first, due: Duration::ZERO, limits: (first, longest) }
+    }
+
+    pub(super) fn is_due(&mut self, inputs: u64, now: Duration) -> bool {
+        if inputs != self.inputs {
+            (self.inputs, self.wait) = (inputs, self.limits.0);
+        } else if now < self.due {
+            return false;
+        }
+        self.due = now + self.wait;
+        self.wait = (self.wait * 2).min(self.limits.1);
+        true
+    }
+}
+
+impl Leader {
+    pub(super) async fn pin_images(&self) {
+        self.raise_format().await;
+        let mut applied = self.parts.consensus.watch_applied();
+        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+        loop {
+            applied.mark_unchanged();
+            let state = self.parts.replica.state();
+            let waiting = self.waiting_for_images();
+            let mut open = images::needs(&state);
+            open.retain(|need| {
+                let is_local = matches!(need.pinned, Some(Content::Local { .. }));
+                !need.is_resolved() || (is_local && waiting.contains(&need.service))
+            });
+            let names: Vec<(&Name, &String)> = open.iter().map(|need| (&need.service, &need.image)).collect();
+            let logins = state.secrets.iter().filter(|(name, _)| images::registry_of(name).is_some());
+            let logins: Vec<_> = logins.map(|(_, row)| row.changed).collect();
+            let inputs =
+                || mark_of(&(names, logins, state.spec().map(|spec| &spec.images), self.images_mark()));
+            if !open.is_empty() && backoff.is_due(inputs(), self.parts.clock.monotonic()) {
+                Box::pin(self.pin(&state, open)).await;
+            }
+            drop(state);
+            tokio::time::sleep(GATHER).await;
+            drop(tokio::time::timeout(Duration::from_secs(1), applied.changed()).await);
+        }
+    }
+
+    /// Waits until an agent honours pins and every coordinator reads the newest format, then raises the state to it.
+    async fn raise_format(&self) {
+        loop {
+            let state = self.parts.replica.state();
+            if state.format >= STATE_FORMAT {
+                return;
+            }
+            let wanted = state.hosts.values().any(|host| host.facts.supports(PINS_FEATURE));
+            drop(state);
+            if !wanted {
+                tokio::time::sleep(super::TICK).await;
+            } else if !(self.all_read_newest_format().await
+                && self.propose(What::RaiseFormat { to: STATE_FORMAT }).await)
+            {
+                tokio::time::sleep(GREETING).await;
+            }
+        }
+    }
+
+    async fn all_read_newest_format(&self) -> bool {
+        let (group, feature) = (self.parts.consensus.status(), format_feature());
+        for node in group.members.iter().map(|member| &member.node).filter(|node| node.id != group.node) {
+            let answer =
+                greet(&node.endpoint, &node.key, &self.parts.tls, vec![feature.clone()], GREETING).await;
+            if !matches!(answer, Answered::Hello(reply) if reply.features.contains(&feature)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Services with a member whose agent lacks its image.
+    pub(super) fn waiting_for_images(&self) -> BTreeSet<Name> {
+        let reports: Vec<_> =
+            self.parts.sessions.views().into_values().filter_map(|session| session.report).collect();
+        let waiting = reports.iter().flat_map(|report| &report.members).filter(|member| {
+            matches!(member.state, ContainerState::Refused { why: Refusal::ImageMissing { .. } })
+                || matches!(member.successor, Some(Refusal::ImageMissing { .. }))
+        });
+        waiting.map(|member| member.slot.service.clone()).collect()
+    }
+
+    /// Changes when a host connects or its images change.
+    pub(super) fn images_mark(&self) -> u64 {
+        let sessions = self.parts.sessions.views();
+        let held =
+            sessions.values().map(|session| (session.number, session.report.as_ref().map(|r| &r.images)));
+        mark_of(&held.collect::<Vec<_>>())
+    }
+
+    async fn pin(&self, state: &State, open: Vec<Need>) {
+        let Some(settings) = state.spec().map(|spec| &spec.images) else { return };
+        let survey =
+            survey(&self.parts, state, open.iter().map(|need| need.image.clone()).collect(), SURVEY).await;
+        if survey.0.is_empty() {
+            return;
+        }
+        let (mut in_registries, mut origins) = (Vec::new(), Vec::new());
+        for need in open.iter().filter(|need| !need.is_resolved() || images::is_lost(state, &survey, need)) {
+            let origin = match images::adopt(state, &survey, need) {
+                Adoption::Running(content) => Origin::Known(content),
+                Adoption::Nothing => survey.origin(settings, &need.image, need.pinned.as_ref()),
+                Adoption::Wait => continue,
+            };
+            match origin {
+                Origin::Known(content) => self.record(need, content).await,
+                Origin::Missing(problem) => {
+                    self.record(need, Content::Unresolved { problem: Some(problem) }).await
+                }
+                Origin::Registry { .. } => {
+                    in_registries.push(need);
+                    origins.push(origin);
+                }
+            }
+        }
+        let found = resolve(&self.parts, state, settings, origins, REGISTRY).await;
+        for (need, found) in in_registries.into_iter().zip(found) {
+            self.record(need, found.unwrap_or_else(|problem| Content::Unresolved { problem: Some(problem) }))
+                .await;
+        }
+    }
+
+    /// A failure never replaces a pin, and is stored only when its cause changes.
+    async fn record(&self, need: &Need, content: Content) {
+        let cause = |content: &Content| match content {
+            Content::Unresolved { problem } => problem.as_ref().map(|problem| problem.code),
+            Content::Registry { .. } | Content::Local { .. } => None,
+        };
+        if content.id().is_none()
+            && (need.is_resolved() || need.pinned.as_ref().and_then(cause) == cause(&content))
+        {
+            return;
+        }
+        let Need { service, image, revision, pinned } = need.clone();
+        self.propose(What::PinImage { service, revision, replaces: pinned, pin: Pin { image, content } })
+            .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_is_repeated_less_and_less_often_until_its_inputs_change() {
+        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
+        let due: Vec<u64> =
+            (0..12).filter(|second| backoff.is_due(7, Duration::from_secs(*second))).collect();
+        assert_eq!(due, [0, 1, 3, 7, 11]);
+        assert!(backoff.is_due(8, Duration::from_secs(11)));
+    }
+}
