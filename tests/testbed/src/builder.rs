@@ -10,7 +10,7 @@ use crate::config::{Config, image_script};
 
 /// Prints the engine's environment and an empty line, then keeps the engine in use until standard input closes.
 const HOLD: &str =
-    "env | grep -E '^(DOCKER_HOST|DEBIAN_(SECURITY_)?MIRROR|PIP_INDEX_URL|GOPROXY)='; echo; cat";
+    "env | grep -E '^(DOCKER_(HOST|BUILDKIT)|DEBIAN_(SECURITY_)?MIRROR|PIP_INDEX_URL|GOPROXY)='; echo; cat";
 
 /// A private Docker Engine on this machine that reaches the package mirrors but no public registry. It runs at least
 /// until this value is dropped; its layer cache is permanent and shared with other testbeds.
