@@ -80,7 +80,7 @@ pub(super) async fn build(
     let (latest, watched) = watch::channel(String::new());
     let mut last = VecDeque::new();
     let output = |text: &str| {
-        let text: String = text.trim().chars().take(120).collect();
+        let text: String = text.trim().chars().take(95).collect();
         if text.is_empty() {
             return;
         }
@@ -103,11 +103,20 @@ pub(super) async fn build(
         never = report => never,
     };
     built.map_err(|error| {
-        // Docker's message quotes the whole command; its end has the exit code.
-        let error = error.to_string();
-        let end = &error[error.floor_char_boundary(error.len().saturating_sub(200))..];
-        FetchError::Failed(format!("{}; {end}", Vec::from(last).join("; ")))
+        FetchError::Failed(format!("{}; {}", Vec::from(last).join("; "), abridged(&error.to_string())))
     })
+}
+
+/// Docker's message can quote a long command. Its end has the cause or the exit code.
+fn abridged(text: &str) -> String {
+    if text.len() <= 200 {
+        return text.to_owned();
+    }
+    format!(
+        "{} ... {}",
+        &text[..text.floor_char_boundary(60)],
+        &text[text.floor_char_boundary(text.len() - 130)..]
+    )
 }
 
 #[cfg(test)]

@@ -134,15 +134,23 @@ impl Builder<'_> {
         }
         let reasons: Vec<String> =
             view.hosts.iter().map(|host| format!("{}: {}", host.host, host.text)).collect();
-        let failure = Failure::new(
-            Exit::Error,
-            format!("no host has {}:\n  {}", view.names.join(", "), reasons.join("\n  ")),
-        );
-        let hint = match target.build {
-            Some(_) => "a build needs Docker Hub and the package mirrors (`images.build_args` names others)",
-            None => "fix the cause, then run the command again",
+        let (what, hint) = match target.build {
+            Some(_) => (
+                "build",
+                "a build needs Docker Hub and the package mirrors (`images.build_args` names others)",
+            ),
+            None => ("push", "fix the cause, then run the command again"),
         };
-        Err(failure.hint(hint).into())
+        let message = format!(
+            "the {what} of {} failed:
+  {}",
+            view.names.join(", "),
+            reasons.join(
+                "
+  "
+            )
+        );
+        Err(Failure::new(Exit::Error, message).hint(hint).into())
     }
 }
 

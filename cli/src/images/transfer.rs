@@ -166,6 +166,8 @@ impl Run<'_> {
                 PushState::Loading if self.target.build.is_some() => {
                     (Tone::Plain, format!("building: {}", host.text))
                 }
+                // The caller reports failures, and a brief transfer has nothing to say before it starts.
+                PushState::Asked | PushState::Wanted | PushState::Failed if self.target.brief => continue,
                 _ => said(host, view.bytes),
             };
             self.say(host.host.as_str(), tone, &text);

@@ -55,7 +55,7 @@ pub(crate) fn check(images: &ImageSettings, places: &Places) -> Vec<Diagnostic> 
 
 #[cfg(test)]
 mod tests {
-    fn errors(images: &str) -> Vec<(u32, String)> {
+    fn errors(images: &str) -> Vec<(u64, String)> {
         let found =
             crate::parse(&format!("muster: 1\nplatform: p\nimages:\n{images}")).err().unwrap_or_default();
         found.into_iter().map(|one| (one.line, one.message)).collect()
