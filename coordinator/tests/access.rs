@@ -62,17 +62,18 @@ fn expected(method: &str) -> Vec<Role> {
         (
             "muster.control.v1.Control",
             "Status" | "Plan" | "Events" | "Operation" | "Operations" | "Explain" | "WhatIf" | "Secrets"
-            | "Coordinators" | "Ca" | "Images" | "Net",
+            | "Coordinators" | "Ca" | "Images" | "Net" | "PlanImages" | "Registries",
         ) => vec![Viewer, Operator, Admin],
         (
             "muster.control.v1.Control",
-            "Logs" | "Exec" | "SetScheduling" | "StartOperation" | "SteerOperation" | "Conn",
+            "Logs" | "Exec" | "SetScheduling" | "StartOperation" | "SteerOperation" | "Conn" | "UpdateImage",
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",
             "Apply" | "RemoveService" | "RemoveHost" | "CreateToken" | "IssueOperator" | "Operators"
             | "Revoke" | "RemoveCoordinator" | "RotateCa" | "SaveSnapshot" | "SettleHost" | "Audit"
-            | "ReleaseBrake" | "BeginImage" | "SendImage" | "ImagePush" | "AdoptService",
+            | "ReleaseBrake" | "BeginImage" | "SendImage" | "ImagePush" | "AdoptService" | "ApplyPinned"
+            | "RegistryLogin" | "RegistryLogout",
         ) => {
             vec![Admin]
         }

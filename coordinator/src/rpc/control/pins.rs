@@ -7,7 +7,7 @@ use std::time::Duration;
 use muster_core::images::{self, Need, Origin, Reviewed, Survey};
 use muster_core::state::State;
 use muster_model::ids::Name;
-use muster_model::image::pin::{Content, ImageProblem, ProblemCode};
+use muster_model::image::pin::{Content, ImageProblem, PINS_FEATURE, ProblemCode};
 use muster_model::image::query::{ImagePlan, Pin};
 use muster_model::image::reference::Reference;
 use muster_model::image::{IMAGE_NAMES_MAX, is_digest, is_image_name};
@@ -43,7 +43,12 @@ impl Controls {
         }
         let state = self.read().await?;
         let current = state.spec().filter(|_| state.pins_images());
-        let Some(current) = current else { return Ok(view(&ImagePlan::default())) };
+        let Some(current) = current else {
+            let upgrading = state.hosts.values().any(|host| host.facts.supports(PINS_FEATURE));
+            let warning = "images are not pulled, built or pinned until every coordinator runs 0.2.0 or later: `muster upgrade`";
+            let warnings = upgrading.then(|| warning.to_owned()).into_iter().collect();
+            return Ok(view(&ImagePlan { warnings, ..ImagePlan::default() }));
+        };
         self.must_lead()?;
         let (parsed, needs) = if request.yaml.is_empty() {
             (None, Vec::new())
