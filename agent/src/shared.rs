@@ -479,7 +479,7 @@ fn found_members(plan: &HostPlan) -> Condition {
     let slots: Vec<String> = plan.members.iter().map(|member| member.slot.to_string()).collect();
     let text = format!(
         "found here, not in the spec: {}; of platform {}, they run on as they are, and nothing is placed beside them: \
-         docs/install.md, \"A host from a lost platform\"",
+         docs/troubleshooting/control-plane-recovery.md",
         slots.join(", "),
         plan.platform
     );

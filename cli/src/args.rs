@@ -7,6 +7,8 @@ mod host;
 mod image;
 mod net;
 mod platform;
+#[cfg(test)]
+mod reference;
 mod service;
 
 use std::path::PathBuf;
@@ -32,75 +34,75 @@ pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_
 
 /// Shown by `muster` and `muster --help`.
 const HELP: &str = "\
-Keeps data services alive across ordinary servers.
+High availability for databases and apps on ordinary servers.
 
 Usage: muster [OPTIONS] COMMAND
 
-Describe and change
+Define
   platform     Create a platform from empty servers, over SSH
   init         Print a commented spec to start from
-  plan         Show what a spec would change; changes nothing
-  apply        Make a spec the desired state, and wait until it is reached
+  plan         Show what a spec would change, without changing anything
+  apply        Apply a spec and wait until all services are healthy
 
-Look
-  status       The platform, or one service, at a glance
-  ps           Members and where they run
-  logs         Output of a member
-  exec         Run a program inside a member
-  events       What happened
-  op           Operations: list, watch, continue, cancel
-  conn         Connection strings of a service
-  metrics      Where Prometheus reads the metrics of members
-  ca           The certificate by which clients recognise services; a new CA
-  explain      Why a service or a host is as it is
-  whatif       What the loss of hosts would do now
-  audit        Who did what; which ports are open from outside
+Inspect
+  status       Show the health of the platform or of one service
+  ps           List members and their hosts
+  logs         Show a member's log
+  exec         Run a command in a member's container
+  events       Show recent events
+  op           List, watch, continue or cancel operations
+  conn         Print a service's connection strings
+  metrics      List Prometheus scrape targets
+  ca           Print or rotate the platform's CA certificate
+  explain      Explain the state of a service or host
+  whatif       Show what the loss of hosts would stop
+  audit        Show the audit log, or scan for open ports
 
 Operate
-  service      Switchover, restart, replace, scale, update, roll back, remove
-  secret       Passwords: list them, give a service new ones
-  drill        Break something on purpose and measure what clients noticed
-  host         Hosts: add, list, show, cordon, drain, maintenance, reboot, revoke, remove
-  net          The mesh: who reaches whom, how fast, what is wrong
-  image        Bring images to hosts without a registry; list them
+  service      Switch over, restart, replace, scale, update, roll back or remove a service
+  secret       List or rotate passwords
+  drill        Inject a fault and measure downtime and lost writes
+  host         Add, list, cordon, drain, reboot or remove hosts
+  net          Check the mesh between hosts
+  image        Push, build or list images
   registry     Log in to private image registries
-  coordinator  Coordinators: list, remove
-  snapshot     The control plane's state as a file
+  coordinator  List or remove coordinators
+  snapshot     Save a snapshot of the control plane
   upgrade      Upgrade Muster itself: list the steps, or carry them out over SSH
-  operator     Who may do what: list, add, revoke
-  token        Let a host or coordinator join
+  operator     List, add or revoke operators
+  token        Create a join token for a host or coordinator
 
-This program
-  context      Which platform, as whom
-  schema       JSON schema of the spec file, for editors
-  completion   Completion for your shell
-  version      Version of this program
+Client
+  context      Import, list or select credentials for platforms
+  schema       Print the JSON schema of the spec file
+  completion   Print a shell completion script
+  version      Print the version
 
 Options
-      --context NAME|FILE   Platform to talk to [env: MUSTER_CONTEXT]
+      --context NAME|FILE   Platform to use [env: MUSTER_CONTEXT]
   -o, --output FORMAT       table or json
-  -y, --yes                 Do not ask
-      --no-color            No colours (so does NO_COLOR=1)
-  -h, --help                This text; after a command, its own
-  -V, --version             Version
+  -y, --yes                 Do not ask for confirmation
+      --no-color            Disable colours (or set NO_COLOR=1)
+  -h, --help                Print help; after a command, its help
+  -V, --version             Print the version
 
 Examples
   muster platform create shop root@A root@B root@C   installs Muster on three servers
   muster init --profile ha > platform.yaml     a PostgreSQL cluster and an application
-  muster plan platform.yaml                    what would change, and what could then be lost
+  muster plan platform.yaml                    the changes, and the failures that it survives
   muster apply platform.yaml                   shows the plan, asks, waits until all is healthy
-  muster status pg-main                        members, roles, lag, endpoints, promises
-  muster service switchover pg-main --to 2     another member leads
+  muster status pg-main                        members, roles, lag and endpoints
+  muster service switchover pg-main --to 2     makes slot 2 the primary
   muster drill run kill-primary                what a failover costs clients
 
 Exit codes
-  0 done   1 error   2 plan has changes   3 refused for safety   4 paused, failed or rolled back
-  5 drill missed a threshold   6 no coordinator answers   64 wrong command line
+  0 success   1 error   2 plan has changes   3 refused for safety   4 paused, failed or rolled back
+  5 drill missed a threshold   6 no coordinator responds   64 invalid command line
 ";
 
 /// The operator's command line.
 #[derive(Debug, Parser)]
-#[command(about = "Keeps data services alive across ordinary servers")]
+#[command(about = "High availability for databases and apps on ordinary servers")]
 #[command(name = "muster", version = VERSION, override_help = HELP, arg_required_else_help = true, disable_help_subcommand = true)]
 pub struct Cli {
     /// Options of every command.
@@ -115,16 +117,16 @@ pub struct Cli {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Globals {
-    /// Platform to talk to: name of a stored context, or a context file
+    /// Platform to use: the name of a stored context, or a context file
     #[arg(long, global = true, env = "MUSTER_CONTEXT", hide_env_values = true, value_name = "NAME|FILE")]
     pub context: Option<String>,
-    /// What the result is printed as
+    /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "table", value_name = "FORMAT")]
     pub output: Format,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long, global = true)]
     pub yes: bool,
-    /// No colours
+    /// Disable colours
     #[arg(long, global = true)]
     pub no_color: bool,
 }
@@ -137,16 +139,16 @@ pub enum Command {
     Platform(PlatformCommand),
     /// Print a commented spec to start from
     Init(InitArgs),
-    /// Show what a spec would change; changes nothing
+    /// Show what a spec would change, without changing anything
     ///
-    /// Exit code 0: nothing would change. 2: something would. 3: it would be refused. 1: the spec is wrong.
+    /// Exit code 0: nothing would change. 2: something would. 3: it would be refused. 1: the spec is invalid.
     Plan {
-        /// Spec file; `-` reads standard input. ${VARIABLES} are filled in from the environment, $${THESE} are left to others.
+        /// Spec file; `-` reads standard input. ${NAME} is replaced from the environment; $${NAME} gives a literal ${NAME}
         file: String,
     },
-    /// Make a spec the desired state, and wait until it is reached
+    /// Apply a spec and wait until all services are healthy
     Apply(ApplyArgs),
-    /// The platform, or one service, at a glance
+    /// Show the health of the platform or of one service
     Status {
         /// Only this service, in detail
         service: Option<Name>,
@@ -154,12 +156,12 @@ pub enum Command {
         #[arg(short, long)]
         watch: bool,
     },
-    /// Members and where they run
+    /// List members and their hosts
     Ps {
-        /// Only of this service and its child services
+        /// Only this service and its child services
         service: Option<Name>,
     },
-    /// Output of a member
+    /// Show a member's log
     Logs {
         /// For example pg-main/1; `muster ps` lists them
         #[arg(value_name = "SERVICE/SLOT")]
@@ -167,32 +169,32 @@ pub enum Command {
         #[command(flatten)]
         tail: TailArgs,
     },
-    /// Run a program inside a member
+    /// Run a command in a member's container
     #[command(after_help = "\
 Examples:
   muster exec pg-main/1 -- psql -U postgres -h /run/postgresql
   muster exec pg-main/1 -- pg_dump -U postgres -h /run/postgresql shop >shop.sql
   muster exec -i shop/1 -- mariadb <fix.sql
 
-At a terminal the program gets it, Ctrl-C included; in a script it gets input only with -i. A program that fails makes
-this command fail. What was run is in the audit log: keep secrets out of arguments.")]
+In a terminal the command is interactive; in a script it gets standard input only with -i. If it fails, `exec` fails.
+The command is recorded in the audit log: keep secrets out of arguments.")]
     Exec {
         /// For example pg-main/1; `muster ps` lists them
         #[arg(value_name = "SERVICE/SLOT")]
         slot: Slot,
-        /// Pass standard input on, also where it is no terminal
+        /// Forward standard input even if it is not a terminal
         #[arg(short, long)]
         input: bool,
-        /// The program and its arguments
+        /// The command and its arguments
         #[arg(last = true, required = true, value_name = "CMD")]
         argv: Vec<String>,
     },
-    /// What happened
+    /// Show recent events
     Events(TailArgs),
-    /// Operations: everything that takes longer than one step
+    /// List, watch, continue or cancel operations, such as updates and switchovers
     #[command(subcommand)]
     Op(OpCommand),
-    /// Connection strings of a service
+    /// Print a service's connection strings
     Conn {
         /// The service
         service: Name,
@@ -203,83 +205,83 @@ this command fail. What was run is in the audit log: keep secrets out of argumen
         #[arg(long, value_name = "FILE")]
         ca: Option<String>,
     },
-    /// Where Prometheus reads the metrics of members; with `-o json` a file for its `file_sd_configs`
+    /// List Prometheus scrape targets; `-o json` prints a file for `file_sd_configs`
     Metrics {
-        /// Only of this service
+        /// Only this service
         service: Option<Name>,
     },
-    /// The certificate by which clients recognise services; `ca show`, `ca rotate`: the CA and a new one
+    /// Print the CA certificate with which clients verify services
     Ca {
-        /// What of it; without one the certificate is printed
+        /// Without a subcommand, the certificate is printed
         #[command(subcommand)]
         command: Option<CaCommand>,
     },
-    /// Passwords: list them, never their values; give a service new ones
+    /// List or rotate passwords
     #[command(subcommand)]
     Secret(SecretCommand),
-    /// Why a service or a host is as it is: placement, gates, last events
+    /// Explain the state of a service or host: placement, what it waits for, recent events
     Explain {
         /// A service, one slot of it, or a host
         #[arg(value_name = "SERVICE[/SLOT]|HOST")]
         about: Target,
     },
-    /// What a loss would do now: writes, reads, copies left
+    /// Show what a loss would mean for writes, reads and redundancy
     #[command(subcommand)]
     Whatif(WhatIfCommand),
-    /// Who did what; `audit exposure`: which ports are open
+    /// Show the audit log
     Audit(AuditArgs),
-    /// Switchover, restart, replace, scale, update, roll back, remove
+    /// Switch over, restart, replace, scale, update, roll back or remove a service
     #[command(subcommand)]
     Service(ServiceCommand),
-    /// Break something on purpose and measure what clients noticed
+    /// Inject a fault and measure downtime and lost writes
     #[command(subcommand)]
     Drill(DrillCommand),
-    /// Hosts: add, list, show, cordon, drain, maintenance, reboot, revoke, remove
+    /// Add, list, cordon, drain, reboot or remove hosts
     #[command(subcommand)]
     Host(HostCommand),
-    /// The mesh: who reaches whom, how fast, what is wrong
+    /// Check the mesh between hosts
     #[command(subcommand)]
     Net(NetCommand),
-    /// Bring images to hosts without a registry; list them
+    /// Push, build or list images
     #[command(subcommand)]
     Image(ImageCommand),
     /// Log in to private image registries
     #[command(subcommand)]
     Registry(RegistryCommand),
-    /// The control plane's state as a file
+    /// Save a snapshot of the control plane
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Coordinators: list, remove
+    /// List or remove coordinators
     #[command(subcommand)]
     Coordinator(CoordinatorCommand),
     /// List the steps of an upgrade of Muster itself, or carry them out with --ssh
     Upgrade(UpgradeArgs),
-    /// Who may do what: list, add, revoke
+    /// List, add or revoke operators
     #[command(subcommand)]
     Operator(OperatorCommand),
-    /// Let a host or coordinator join: prints the command to run there
+    /// Create a join token, and print the commands that use it
     Token {
-        /// What may join
+        /// What the token is for
         role: TokenRole,
-        /// How long the token can be used, once
+        /// How long the single-use token is valid
         #[arg(long, default_value = "15m", value_name = "SPAN")]
         life: Span,
     },
-    /// Which platform, as whom
+    /// Import, list or select credentials for platforms
     #[command(subcommand)]
     Context(ContextCommand),
-    /// JSON schema of the spec file, for editors
+    /// Print the JSON schema of the spec file
     ///
     /// muster schema > spec.schema.json, then begin the spec with: # yaml-language-server: $schema=spec.schema.json
     Schema,
-    /// Completion for your shell
+    /// Print a shell completion script
     ///
     /// bash: source <(muster completion bash)     fish: muster completion fish | source
     Completion {
         /// The shell
         shell: clap_complete::Shell,
     },
-    /// Version of this program
+    /// Print the version
     Version,
     /// Write the manual pages into a directory
     #[command(hide = true)]
@@ -292,7 +294,7 @@ this command fail. What was run is in the audit log: keep secrets out of argumen
 /// Arguments of `init`.
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// How much to begin with
+    /// The template
     #[arg(long, value_enum)]
     pub profile: Profile,
     /// Name of the platform [default: the context's]
@@ -321,7 +323,7 @@ Examples:
 
 Without a terminal, --at INDEX or --yes is needed.")]
 pub struct ApplyArgs {
-    /// Spec file; `-` reads standard input. ${VARIABLES} are filled in from the environment, $${THESE} are left to others.
+    /// Spec file; `-` reads standard input. ${NAME} is replaced from the environment; $${NAME} gives a literal ${NAME}
     pub file: String,
     /// Refuse if the spec was changed after this index, which `muster plan` printed
     #[arg(long, value_name = "INDEX", value_parser = index)]
@@ -329,10 +331,10 @@ pub struct ApplyArgs {
     /// Do not build Muster's own images where no host has them
     #[arg(long)]
     pub no_build: bool,
-    /// Do not wait until it is reached
+    /// Return without waiting for the services
     #[arg(long)]
     pub detach: bool,
-    /// Longest wait
+    /// Timeout
     #[arg(long, default_value = "10m", value_name = "SPAN")]
     pub timeout: Span,
 }
@@ -340,10 +342,10 @@ pub struct ApplyArgs {
 /// How much of a history is shown.
 #[derive(Debug, Clone, Args)]
 pub struct TailArgs {
-    /// Newest lines only; 0 = all that are kept, of a member's output at most 10,000
+    /// Number of recent lines; 0 shows all that are kept (at most 10,000 of a log)
     #[arg(long, default_value_t = 100, value_name = "N")]
     pub tail: u32,
-    /// Go on with what comes
+    /// Keep printing new lines
     #[arg(short, long)]
     pub follow: bool,
 }
@@ -351,29 +353,29 @@ pub struct TailArgs {
 /// `op ...`
 #[derive(Debug, Subcommand)]
 pub enum OpCommand {
-    /// Operations that have not ended
+    /// List running and paused operations
     Ls {
-        /// Ended ones too
+        /// Include finished operations
         #[arg(long)]
         all: bool,
     },
-    /// Follow one to its end
+    /// Follow an operation until it ends
     Watch {
-        /// Its number
+        /// The operation's number
         #[arg(value_parser = operation)]
         id: OperationId,
     },
-    /// Go on after what it waited for was mended
+    /// Resume a paused operation
     ///
-    /// Some wait for your word instead, for example that a host is off for good: then that is asked first.
+    /// If the next step can lose data, for example because it assumes that a host is permanently off, you are asked to confirm.
     Continue {
-        /// Its number
+        /// The operation's number
         #[arg(value_parser = operation)]
         id: OperationId,
     },
-    /// End it where it stands
+    /// Cancel an operation; completed steps are not undone
     Cancel {
-        /// Its number
+        /// The operation's number
         #[arg(value_parser = operation)]
         id: OperationId,
     },
@@ -382,12 +384,12 @@ pub enum OpCommand {
 /// Verbs of `secret`.
 #[derive(Debug, Subcommand)]
 pub enum SecretCommand {
-    /// Names, versions and ages; what changing each would do
+    /// List secrets with their versions and ages, and the effect of rotating each
     Ls {
-        /// Only of this service
+        /// Only this service
         service: Option<Name>,
     },
-    /// Give a service new passwords while it serves
+    /// Rotate a service's passwords while it is running
     #[command(after_help = "\
 Examples:
   muster secret rotate pg-main            every password of the service that can be changed without an interruption
@@ -410,7 +412,7 @@ fn secret(text: &str) -> Result<(Name, String), String> {
 /// Whether a command waits.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct WaitArgs {
-    /// Start it and do not wait for its end
+    /// Return without waiting for the result
     #[arg(long)]
     pub detach: bool,
 }
@@ -418,7 +420,7 @@ pub struct WaitArgs {
 /// Who may do what.
 #[derive(Debug, Subcommand)]
 pub enum OperatorCommand {
-    /// Everybody with a certificate, by name
+    /// List operators and their keys
     Ls,
     /// Issue a certificate with its key, as a context file for that person
     #[command(after_help = "\
@@ -427,20 +429,20 @@ Examples:
 
 The file holds the private key: hand it over safely. There: muster context import ada.context.json")]
     Add {
-        /// The person
+        /// The operator's name
         name: Name,
-        /// viewer looks; operator operates services, and runs drills that take no whole host; admin may do everything
+        /// `viewer` is read-only; `operator` also operates services and runs drills that affect no entire host; `admin` may do everything
         #[arg(long, value_enum)]
         role: OperatorRole,
         /// Where the context file goes; it must not exist yet
         #[arg(long, value_name = "FILE")]
         out: std::path::PathBuf,
     },
-    /// Take all keys of a person back: open connections end within 2 s
+    /// Revoke all keys of an operator; open connections end within 2 s
     Revoke {
-        /// The person
+        /// The operator's name
         name: Name,
-        /// Said in the audit log
+        /// Reason, for the audit log
         #[arg(long, default_value = "", value_name = "TEXT")]
         why: String,
     },
@@ -449,18 +451,18 @@ The file holds the private key: hand it over safely. There: muster context impor
 /// What a person may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum OperatorRole {
-    /// Looks
+    /// Read-only
     Viewer,
     /// Operates services
     Operator,
-    /// Everything
+    /// Full access
     Admin,
 }
 
 /// `snapshot ...`
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Write everything that the coordinators agreed on into a file, for `muster-coordinator restore`
+    /// Save the control plane's state to a file, for `muster-coordinator restore`
     ///
     /// The passwords in it are sealed with a key that is not in it: `seal.key` in a coordinator's directory.
     Save {
@@ -472,14 +474,14 @@ pub enum SnapshotCommand {
 /// `coordinator ...`
 #[derive(Debug, Subcommand)]
 pub enum CoordinatorCommand {
-    /// Who decides, how far each log is, who answers; also while no majority does
+    /// List coordinators with their roles and log positions; works without a quorum
     Ls,
-    /// Take one out for good, whether it runs or not
+    /// Remove a coordinator permanently, whether or not it is running
     ///
-    /// Leadership moves away from it first, and its keys are revoked. If it runs, it stops by itself. Refused when too few
-    /// of the others answer.
+    /// Leadership moves away from it first, and its keys are revoked. If it is running, it stops. Refused if too few
+    /// of the others respond.
     Remove {
-        /// Its name, number or endpoint
+        /// The coordinator's name, number or endpoint
         coordinator: String,
     },
 }
@@ -487,26 +489,26 @@ pub enum CoordinatorCommand {
 /// `whatif ...`
 #[derive(Debug, Subcommand)]
 pub enum WhatIfCommand {
-    /// Hosts are lost together: `muster whatif host down h1 h2`
+    /// Assume that these hosts fail together: `muster whatif host down h1 h2`
     Host {
-        /// What happens to them
+        /// The failure
         event: LossEvent,
-        /// Their names
+        /// The hosts' names
         #[arg(required = true)]
         hosts: Vec<Name>,
     },
-    /// A whole zone is lost: `muster whatif zone down fsn1`
+    /// Assume that a zone fails: `muster whatif zone down fsn1`
     Zone {
-        /// What happens to it
+        /// The failure
         event: LossEvent,
         /// Its name
         zone: String,
     },
-    /// Coordinators alone are lost: `muster whatif coordinator down h3`
+    /// Assume that these coordinators fail: `muster whatif coordinator down h3`
     Coordinator {
-        /// What happens to them
+        /// The failure
         event: LossEvent,
-        /// Their names, numbers or endpoints
+        /// The coordinators' names, numbers or endpoints
         #[arg(required = true)]
         coordinators: Vec<String>,
     },
@@ -515,7 +517,7 @@ pub enum WhatIfCommand {
 /// What happens to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LossEvent {
-    /// It is lost
+    /// A complete outage
     Down,
 }
 
@@ -539,9 +541,9 @@ pub enum ContextCommand {
         #[arg(long)]
         name: Option<Name>,
     },
-    /// Stored contexts
+    /// List stored contexts
     Ls,
-    /// Use this one unless told otherwise
+    /// Set the default context
     Use {
         /// Its name
         name: Name,

@@ -112,7 +112,7 @@ impl Home {
             bail!(
                 "{} belongs to coordinator {} of platform {} at {} already. To start it: `systemctl start \
                  muster-coordinator`. For another address remove it and join a new one in an empty directory: \
-                 docs/tasks/coordinators.md",
+                 docs/guides/coordinators.md",
                 self.0.display(),
                 node.name,
                 node.platform,

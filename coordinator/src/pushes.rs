@@ -266,7 +266,7 @@ impl Pushes {
                 if host.is_mute(now) {
                     let why = format!(
                         "its agent does not answer: is it older than the coordinator? `muster host show {}` \
-                         shows its version; how to upgrade it: docs/tasks/upgrade.md",
+                         shows its version; how to upgrade it: docs/guides/upgrade.md",
                         host.name
                     );
                     host.fail(&why);

@@ -1,5 +1,5 @@
 //! `rebuild`: a coordinator out of what the hosts' agents kept, when all coordinators and their disks are lost. Docs:
-//! `docs/tasks/all-coordinators-lost.md`, and why: `docs/adr/0017-rebuild-from-agents.md`.
+//! `docs/troubleshooting/control-plane-recovery.md`, and why: `docs/development/adr/0017-rebuild-from-agents.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
 //! `recover` and `restore`: a cluster of one out of what is left, on a coordinator that does not run. Docs:
-//! `docs/tasks/coordinators.md`, and why it is safe: `docs/adr/0014-recovery.md`.
+//! `docs/troubleshooting/control-plane-recovery.md`, and why it is safe: `docs/development/adr/0014-recovery.md`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -176,7 +176,7 @@ fn follow_ca(home: &Home, state: &mut State) -> Result<()> {
     let csr = home.key()?.csr(&who.name)?;
     let given = catch_up(state, &seal, &own, &csr, &who, SystemClock::shared().now_ms())?.context(
         "it is from before a rotation of the CA (`muster ca rotate`): agents, operators and the other coordinators no longer \
-         trust that one. Take a newer snapshot; without one, `rebuild` from the hosts: docs/tasks/all-coordinators-lost.md",
+         trust that one. Take a newer snapshot; without one, `rebuild` from the hosts: docs/troubleshooting/control-plane-recovery.md",
     )?;
     home.store_certificate(&given.pem, &given.ca_pem)?;
     let meta = LogMeta { index: state.index, at: state.at };

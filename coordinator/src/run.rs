@@ -130,7 +130,7 @@ pub async fn start(
     if let Some(other) = wish.advertise.filter(|other| *other != node.advertise) {
         return Err(Final(format!(
             "this is coordinator {} at {}, which cannot become {other}: others know it by that address. Remove it and \
-             join a new one with --advertise {other}: docs/tasks/coordinators.md",
+             join a new one with --advertise {other}: docs/guides/coordinators.md",
             node.name, node.advertise
         ))
         .into());

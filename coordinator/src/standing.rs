@@ -104,7 +104,7 @@ pub fn warn_of_foreign_address(node: &NodeFile) {
         tracing::warn!(
             address = %node.advertise,
             "others reach this coordinator at an address that this machine does not have: if the host got a new address, \
-             remove this coordinator and join a new one (docs/tasks/coordinators.md)"
+             remove this coordinator and join a new one (docs/guides/coordinators.md)"
         );
     }
 }
@@ -145,7 +145,7 @@ async fn look(
     if let Some(own) = own.filter(|own| own.node.endpoint != node.advertise.to_string()) {
         return Ok(Some(Lost::Unfit(format!(
             "{} says that this coordinator is at {}, but the others know it at {}: an address is not changed by hand. \
-             Remove it and join a new one: docs/tasks/coordinators.md",
+             Remove it and join a new one: docs/guides/coordinators.md",
             home.path("identity/node.json").display(),
             node.advertise,
             own.node.endpoint
@@ -199,7 +199,7 @@ async fn ask_the_way(
             endpoint,
             "this coordinator leads, and the one at this endpoint cannot connect to it at its address: if \
              the host got a new one, remove this coordinator and join a new one \
-             (docs/tasks/coordinators.md); else look for a firewall"
+             (docs/guides/coordinators.md); else look for a firewall"
         );
     }
     if let Some(next) = unreached.make_way(&parts.consensus.status(), parts.clock.monotonic()) {

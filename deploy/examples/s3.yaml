@@ -17,6 +17,6 @@ services:
         buckets: [photos]
       - name: shipper
         buckets: [logs]
-        access: writeonly   # readwrite (default), readonly, writeonly; or a policy of your own: docs/spec.md
+        access: writeonly   # readwrite (default), readonly, writeonly; or a policy of your own: docs/services/s3.md
     resources:
       memory: 1GiB

@@ -105,7 +105,7 @@ fn upgrades(root: &Path) -> Finding {
         check,
         "unattended-upgrades may restart Docker, and without live-restore all members, at any time",
         "put `Unattended-Upgrade::Package-Blacklist { \"docker\"; \"containerd\"; \"runc\"; };` into \
-         /etc/apt/apt.conf.d/52muster, and upgrade Docker host by host (docs/tasks/maintenance.md)",
+         /etc/apt/apt.conf.d/52muster, and upgrade Docker host by host (docs/guides/hosts.md)",
     )
 }
 

@@ -9,10 +9,10 @@ use muster_model::spec::Span;
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct AuditArgs {
-    /// Something else than who did what
+    /// Without a subcommand, the audit log is printed
     #[command(subcommand)]
     pub command: Option<AuditCommand>,
-    /// Newest entries only
+    /// Number of recent entries
     #[arg(long, default_value_t = 50, value_name = "N")]
     pub tail: u32,
 }
@@ -20,7 +20,7 @@ pub struct AuditArgs {
 /// `audit ...`
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
-    /// Which TCP ports of the hosts are open from here, and which of them the spec declares
+    /// Scan the hosts' TCP ports from this machine, and compare them with the spec
     Exposure(ExposureArgs),
 }
 
@@ -32,18 +32,18 @@ Examples:
   muster audit exposure platform.yaml --allow 22          SSH is open on purpose
   muster audit exposure platform.yaml --ports 1-65535     every port
 
-Connects to each port of each host's public address, from where this program runs: run it from outside. UDP is not tried.
+Connects to each port of each host's public address, from this machine, so run it from outside. UDP is not scanned.
 Exit code 1: something is open that is not declared.")]
 pub struct ExposureArgs {
-    /// Spec file; `-` reads standard input. ${VARIABLES} are filled in from the environment.
+    /// Spec file; `-` reads standard input. ${NAME} is replaced from the environment
     pub file: String,
-    /// Try these too: 8000 or 8000-8999; may be repeated
+    /// Also scan these ports: 8000 or 8000-8999; may be repeated
     #[arg(long, value_name = "A-B", value_parser = ports)]
     pub ports: Vec<RangeInclusive<u16>>,
-    /// Open on purpose, beside the spec: a port or a range; may be repeated
+    /// A port or range that may be open although the spec does not declare it; may be repeated
     #[arg(long, value_name = "A-B", value_parser = ports)]
     pub allow: Vec<RangeInclusive<u16>>,
-    /// How long one port has to answer, at most 30s
+    /// Timeout for each port, at most 30s
     #[arg(long, default_value = "1s", value_name = "SPAN")]
     pub timeout: Span,
 }

@@ -23,7 +23,7 @@ command cuts the power; {host} becomes the host's name. --undo-command gives the
         /// The drill to print
         name: Option<String>,
     },
-    /// Drills so far
+    /// List past drills
     Ls,
 }
 
@@ -36,7 +36,7 @@ pub struct DrillArgs {
     /// The service to test [default: the one that the drill names]
     #[arg(long)]
     pub service: Option<Name>,
-    /// Shell command that does the fault, when the drill waits for one
+    /// Shell command that injects the fault, when the drill waits for one
     #[arg(long, value_name = "CMD")]
     pub fault_command: Option<String>,
     /// Shell command that undoes it

@@ -11,77 +11,76 @@ use super::{AddArgs, WaitArgs};
 pub enum HostCommand {
     /// Install Muster on more servers over SSH, and join them to the platform
     Add(AddArgs),
-    /// All hosts
+    /// List hosts
     Ls,
-    /// One host
+    /// Show one host
     Show {
-        /// Its name or id
+        /// The host's name or id
         host: Name,
     },
-    /// Place nothing new on it; what it has stays
+    /// Stop placing members on a host; existing members stay
     Cordon {
-        /// Its name or id
+        /// The host's name or id
         host: Name,
     },
-    /// Empty it: leading roles move away, members that fit elsewhere are replaced there
+    /// Move primaries off a host, and replace its members on other hosts
     ///
     /// Exit code 3 if something must stay; the reasons are printed. `muster host uncordon` ends it.
     Drain {
-        /// Its name or id
+        /// The host's name or id
         host: Name,
-        /// Longest wait
+        /// Timeout
         #[arg(long, default_value = "30m", value_name = "SPAN")]
         timeout: Span,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Stop everything on it in order, so that it can be rebooted or worked on
+    /// Stop a host's members in order, for a reboot or other work
     ///
-    /// Leading roles move away first. Refused (exit code 3) while a service would stop without the host, naming each.
-    /// Nothing is replaced because of it, however long it takes. `muster host uncordon` ends it.
+    /// Primaries are switched over first. Refused (exit code 3) if a service would stop without the host.
+    /// Its members are not replaced, however long it takes. `muster host uncordon` ends it.
     Maintenance(MaintenanceArgs),
-    /// Reboot hosts one by one, each after everything on it was stopped in order, and with all well before the next
+    /// Reboot hosts one at a time: stop the members in order, reboot, and wait until all services are healthy
     #[command(after_help = "\
 Examples:
   muster host reboot h2
   muster host reboot --all --one-by-one --command 'hcloud server reboot {host}'
 
-The platform cannot reboot servers: your command does, from where you are. {host} and {address} are filled in. A host
-counts as rebooted when its agent has started anew. Exit code 4 if one does not come back, or something is not well
-again: it is named, and no further host is touched.")]
+--command runs on this machine, with {host} and {address} replaced. A host counts as rebooted when its agent has restarted.
+If a host does not return or a service does not recover, no further host is rebooted and the exit code is 4.")]
     Reboot(RebootArgs),
-    /// Take its agent's key back: it is cut off within 2 s and cannot return with that key
+    /// Revoke a host's key; its agent is disconnected within 2 s
     ///
-    /// The host then counts as down; its containers run on until somebody stops them there.
+    /// The host then counts as down; its containers keep running until you stop them there.
     Revoke {
-        /// Its name or id
+        /// The host's name or id
         host: Name,
-        /// Said in the audit log
+        /// Reason, for the audit log
         #[arg(long, default_value = "", value_name = "TEXT")]
         why: String,
     },
-    /// Take it off the platform for good; nothing may be left on it that is wanted
+    /// Remove a host permanently; it must have no members that are still needed
     ///
-    /// Its agent's keys are revoked. On the server itself nothing is touched any more. A coordinator on it goes on.
+    /// Its agent's keys are revoked. Nothing is changed on the server, and a coordinator on it keeps running.
     Remove {
-        /// Its name or id
+        /// The host's name or id
         host: Name,
     },
-    /// After a recovery: give up what was found on it and is not in the spec
+    /// After a control plane recovery, retire the members on a host that are not in the spec
     ///
-    /// What was found is stopped, its data is set aside on the host. `muster status` names it.
+    /// They are stopped, and their data is quarantined on the host. `muster status` lists them.
     Settle {
-        /// Its name or id
+        /// The host's name or id
         host: Name,
     },
-    /// Replace what was on hosts that went down together and never come back
+    /// End the mass-failure hold, so that the members of lost hosts are replaced
     ///
-    /// When more than a third of all hosts go down within a minute, nothing is retired or replaced: a common cause is
-    /// likelier than so many losses. This is your word that it was no such thing.
+    /// When more than a third of all hosts go down within a minute, nothing is retired or replaced: a network failure is
+    /// more likely than so many losses. Run this only if the hosts will not return.
     ReleaseBrake,
-    /// Place members on it again
+    /// End a cordon, drain or maintenance
     Uncordon {
-        /// Its name or id
+        /// The host's name or id
         host: Name,
     },
 }
@@ -89,12 +88,12 @@ again: it is named, and no further host is touched.")]
 /// Arguments of `host maintenance`.
 #[derive(Debug, Args)]
 pub struct MaintenanceArgs {
-    /// Its name or id
+    /// The host's name or id
     pub host: Name,
-    /// Go on although services stop without it
+    /// Proceed even if services stop without the host
     #[arg(long)]
     pub accept_outage: bool,
-    /// Longest wait
+    /// Timeout
     #[arg(long, default_value = "15m", value_name = "SPAN")]
     pub timeout: Span,
     #[command(flatten)]
@@ -110,16 +109,16 @@ pub struct RebootArgs {
     /// Every host of the platform
     #[arg(long, requires = "one_by_one")]
     pub all: bool,
-    /// Said with --all: never two at once
+    /// Required with --all; hosts are never rebooted concurrently
     #[arg(long)]
     pub one_by_one: bool,
     /// Shell command that reboots a host
     #[arg(long, default_value = "ssh root@{address} systemctl reboot", value_name = "CMD")]
     pub command: String,
-    /// Go on although services stop without a host
+    /// Proceed even if services stop without a host
     #[arg(long)]
     pub accept_outage: bool,
-    /// Longest wait of each step
+    /// Timeout for each step
     #[arg(long, default_value = "15m", value_name = "SPAN")]
     pub timeout: Span,
 }

@@ -9,9 +9,9 @@ use muster_model::spec::Span;
 /// `image ...`
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {
-    /// Bring an image to all hosts, or to some, without a registry
+    /// Copy an image to the hosts, without a registry
     ///
-    /// Hosts that have it are skipped. An interrupted push goes on where it stopped when the same command is given again.
+    /// Hosts that have it are skipped. Repeating the command resumes an interrupted push.
     /// Exit code 1 if a host did not get it.
     Push(PushArgs),
     /// Build Muster's own images ahead of time
@@ -28,7 +28,7 @@ pub enum ImageCommand {
         #[arg(long, value_name = "DIR", requires = "name")]
         out: Option<PathBuf>,
     },
-    /// Images of the platform on each host
+    /// List the platform's images on each host
     Ls,
 }
 
@@ -38,10 +38,10 @@ pub struct PushArgs {
     /// A file as `docker save` writes it, `-` for standard input, or the name of an image of the Docker Engine here
     #[arg(value_name = "FILE|NAME")]
     pub image: String,
-    /// Only to this host; may be given several times
+    /// Only to this host; may be repeated
     #[arg(long = "host", value_name = "HOST")]
     pub hosts: Vec<Name>,
-    /// Hosts that do not have it by then are given up
+    /// Hosts that do not have the image by then count as failed
     #[arg(long, default_value = "30m", value_name = "SPAN")]
     pub timeout: Span,
 }

@@ -5,10 +5,10 @@ use clap::Subcommand;
 /// `net ...`
 #[derive(Debug, Subcommand)]
 pub enum NetCommand {
-    /// Who reaches whom through the mesh, how fast, and what is wrong
+    /// Show connectivity and round-trip times between all hosts
     ///
-    /// Every host measures the way to every other one each 5 s. What answers and what does not is at most 10 s old, and
-    /// round-trip times 20 s. Exit code 1 if anything is wrong.
+    /// Every host probes every other one every 5 s. Reachability is at most 10 s old, and
+    /// round-trip times at most 20 s. Exit code 1 if there is a problem.
     #[command(after_help = "\
 Examples:
   muster net check             a matrix of round-trip times, and what is wrong below it

@@ -99,10 +99,10 @@ Examples:
 
 Agents are upgraded first, then the coordinators, the leader last. No container is restarted.")]
 pub struct UpgradeArgs {
-    /// The version; without it, that of this program
+    /// The target version [default: this CLI's]
     #[arg(long, value_name = "VERSION", default_value = env!("CARGO_PKG_VERSION"), conflicts_with = "ssh")]
     pub to: String,
-    /// It is an older one: coordinators come first
+    /// The target version is older, so coordinators come first
     #[arg(long)]
     pub back: bool,
     /// Install this installation's binaries and units over SSH, with health checks between the steps

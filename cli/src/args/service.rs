@@ -8,17 +8,17 @@ use super::{SlotOrIndex, Target, WaitArgs};
 /// `service ...`
 #[derive(Debug, Subcommand)]
 pub enum ServiceCommand {
-    /// Another member leads
+    /// Make another member the primary
     Switchover {
         /// The service
         service: Name,
-        /// Slot that is to lead [default: the best]
+        /// Slot of the new primary [default: the best replica]
         #[arg(long, value_name = "SLOT")]
         to: Option<SlotOrIndex>,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Restart its members one after the other, or one of them
+    /// Restart a service's members one at a time, or a single member
     Restart {
         /// The service, or one slot of it
         #[arg(value_name = "SERVICE[/SLOT]")]
@@ -26,59 +26,59 @@ pub enum ServiceCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Put a new member into a slot, on another host if one fits
+    /// Replace a member with a new one, on another host if one fits
     #[command(after_help = "\
 Examples:
-  muster service replace pg-main/2                  its data is copied anew; the old data is set aside
-  muster service replace bus/1 --confirm-lost       its host never comes back, and its data with it")]
+  muster service replace pg-main/2                  copies the data from its peers; the old data is quarantined
+  muster service replace bus/1 --confirm-lost       its host and its data are permanently lost")]
     Replace {
         /// The slot
         #[arg(value_name = "SERVICE/SLOT")]
         slot: Slot,
-        /// Its host never comes back: do not wait until the old member is known to have stopped
+        /// Confirm that the host is permanently off, so that the old member's stop is not awaited
         #[arg(long)]
         confirm_lost: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Change the number of its members
+    /// Change the number of members
     ///
     /// It changes the spec inside the platform, not your file, and prints the line to write there.
     Scale {
         /// The service
         service: Name,
-        /// How many
+        /// The new number of members
         members: u32,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Move its members to another image, one after the other, the leader last
+    /// Roll out an image, one member at a time and the primary last
     ///
-    /// Without --image to the newest revision of its spec: goes on with an update that was cancelled.
+    /// Without --image, resumes a cancelled update to the newest revision.
     Update {
         /// The service
         service: Name,
-        /// The image, which every host of the service must have
+        /// The image; its current name rolls out new content under the same tag
         #[arg(long)]
         image: Option<String>,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Back to its previous revision
+    /// Roll a service back to its previous revision
     Rollback {
         /// The service
         service: Name,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// After a recovery: take back one that was found on hosts, as it runs
+    /// After a control plane recovery, adopt a service that is running on the hosts
     ///
-    /// `muster status` names what was found. Nothing is started again; data and passwords stay.
+    /// `muster status` names what was found. Nothing is restarted; data and passwords are kept.
     Adopt {
         /// The service
         service: Name,
     },
-    /// Remove it, and say what becomes of its data
+    /// Remove a service, and keep or delete its data
     Remove {
         /// The service
         service: Name,
@@ -93,10 +93,10 @@ Examples:
 #[derive(Debug, Clone, Copy, Args)]
 #[group(required = true, multiple = false)]
 pub struct DataArgs {
-    /// Set the data aside on its hosts
+    /// Quarantine the data on its hosts
     #[arg(long)]
     pub keep_data: bool,
-    /// Delete the data for good
+    /// Delete the data permanently
     #[arg(long)]
     pub destroy_data: bool,
 }

@@ -62,7 +62,7 @@ async fn list(app: &App) -> Result<Exit> {
         let majority = voters.len() / 2 + 1;
         app.console.note(format!(
             "no majority answers ({majority} of {} are needed): this is what the asked coordinator knew last, log {}: \
-             docs/tasks/coordinators.md",
+             docs/troubleshooting/control-plane-recovery.md",
             voters.len(),
             group.last_log
         ));
@@ -101,7 +101,7 @@ async fn remove(app: &App, wanted: &str) -> Result<Exit> {
     if !group.agreed {
         let message = "no majority of the coordinators answers: nothing can be changed";
         return Err(Failure::new(Exit::Refused, message)
-            .hint("start the others: docs/tasks/coordinators.md")
+            .hint("start the others: docs/troubleshooting/control-plane-recovery.md")
             .into());
     }
     let is_it = |one: &&CoordinatorDetail| {

@@ -223,7 +223,9 @@ fn verdict(view: &OperationView, report: Option<&DrillReport>) -> Result<Exit> {
     let why = report.and_then(|report| report.failure.as_deref()).unwrap_or(&view.step);
     if why.starts_with("refused") {
         return Err(Failure::new(Exit::Refused, why)
-            .hint("a drill runs only while all is well (`muster status`); every reason: docs/drills.md")
+            .hint(
+                "a drill runs only while all is well (`muster status`); every reason: docs/guides/drills.md",
+            )
             .into());
     }
     match (view.state, report) {

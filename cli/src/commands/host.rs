@@ -209,7 +209,7 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
         ));
     }
     if host.liveness != Liveness::Down {
-        app.console.note("the server itself is as it was; to take Muster off it: docs/tasks/uninstall.md");
+        app.console.note("the server itself is as it was; to take Muster off it: docs/guides/uninstall.md");
     }
     Ok(Exit::Ok)
 }

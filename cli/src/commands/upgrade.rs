@@ -27,7 +27,7 @@ pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
     let client = app.client()?;
     let group = coordinator::fetch(&client).await?;
     if let Some(why) = unsafe_now(&group) {
-        let hint = "`muster coordinator ls` until all answer; one that is lost: docs/tasks/coordinators.md";
+        let hint = "`muster coordinator ls` until all answer; one that is lost: docs/guides/coordinators.md";
         return Err(Failure::new(Exit::Refused, why).hint(hint).into());
     }
     let mut hosts = client.status(PATIENCE).await?.hosts;

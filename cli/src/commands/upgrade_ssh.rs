@@ -236,14 +236,14 @@ fn check_start(
     if let Some(reason) = upgrade::unsafe_now(&others).filter(|_| !steps.is_empty()) {
         return refuse(
             reason,
-            "`muster coordinator ls` shows them; for a lost one see docs/tasks/coordinators.md",
+            "`muster coordinator ls` shows them; for a lost one see docs/guides/coordinators.md",
         );
     }
     let is_retried = |name: &Name| retried.is_some_and(|step| step.program == AGENT && step.host == name);
     match view.hosts.iter().find(|host| host.liveness == Liveness::Down && !is_retried(&host.name)) {
         Some(host) if !steps.is_empty() => refuse(
             format!("host {} is down", host.name),
-            "bring it back, or remove it: docs/tasks/lost-host.md",
+            "bring it back, or remove it: docs/troubleshooting/lost-host.md",
         ),
         _ => Ok(()),
     }

@@ -181,7 +181,7 @@ fn duplicate(server: &Server, earlier: &[Server], target: &Target<'_>) -> Option
         .iter()
         .find(|other| own.is_some() && other.facts.agent.as_ref().map(|agent| &agent.host) == own)
     {
-        let fix = "run `muster-agent uninstall --yes` on the copy (docs/tasks/uninstall.md)".to_owned();
+        let fix = "run `muster-agent uninstall --yes` on the copy (docs/guides/uninstall.md)".to_owned();
         return problem(format!("its disk is a copy of that of {}", same.remote.label()), fix);
     }
     let listed = earlier.iter().map(|other| (other.remote.label(), &other.name, other.address.to_string()));
@@ -216,7 +216,7 @@ fn membership(label: &str, facts: &Facts, target: &Target<'_>) -> Option<Problem
         return was_removed.then(|| Problem::new(label, "platform", message, fix));
     };
     let which = if name == target.name { "another platform that is also named" } else { "platform" };
-    let fix = "remove it from that platform and uninstall Muster there (docs/tasks/uninstall.md), or use another host";
+    let fix = "remove it from that platform and uninstall Muster there (docs/guides/uninstall.md), or use another host";
     Some(Problem::new(label, "platform", format!("it belongs to {which} {name}"), fix))
 }
 

@@ -111,8 +111,7 @@ pub async fn identify(
             )
         };
         let fixed = |value: String| {
-            let hint =
-                "omit the setting, or see docs/operations.md, \"Another address, zone or label\"".to_owned();
+            let hint = "omit the setting, or see docs/guides/hosts.md".to_owned();
             refuse(format!("it has joined as {value}, which this command does not change"), hint)
         };
         let joined_name = facts.agent.as_ref().map(|agent| agent.name.clone());

@@ -144,7 +144,7 @@ fn take_free_range(used: &mut Vec<Ipv4Net>) -> Result<Ipv4Net> {
         ranges.map(|[first, second]| Ipv4Net::new_assert(Ipv4Addr::new(first, second, 0, 0), 16));
     let free = ranges.find(|range| !used.iter().any(|other| overlap(*other, *range))).ok_or_else(|| {
         Failure::new(Exit::Refused, "the hosts' routes leave no free /16 in 10.0.0.0/8 or 172.16.0.0/12")
-            .hint("narrow those routes (`ip route`), or choose smaller subnets yourself: docs/install-manual.md")
+            .hint("narrow those routes (`ip route`), or choose smaller subnets yourself: docs/getting-started/install-manual.md")
     })?;
     used.push(free);
     Ok(free)

@@ -216,7 +216,7 @@ fn type_error(places: &Places, path: &str, message: &str) -> Diagnostic {
     let help = if message.starts_with("missing field") {
         "add the field"
     } else {
-        "correct the value; docs/spec.md lists every field with an example"
+        "correct the value; docs/reference/spec.md lists every field with an example"
     };
     places.diagnostic(path, message, help)
 }

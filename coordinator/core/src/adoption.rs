@@ -1,5 +1,5 @@
 //! What becomes of a service that is newer than the snapshot that the control plane was set back to: all that its hosts kept of
-//! it, or why it cannot be taken back as it runs. `docs/adr/0027-services-taken-back.md`. Pure.
+//! it, or why it cannot be taken back as it runs. `docs/development/adr/0027-services-taken-back.md`. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -153,7 +153,7 @@ fn blocks(state: &State, before: &State, members: &Members) -> Result<Vec<(HostI
             if let Some(other) = owner(state, network, *net) {
                 return Err(format!(
                     "its addresses in {network} ({net}) were given to {other} since: it cannot stay as it runs. Copy its \
-                     data out, then `muster host settle {}`: docs/tasks/coordinators.md",
+                     data out, then `muster host settle {}`: docs/troubleshooting/control-plane-recovery.md",
                     before.host_name(host)
                 ));
             }

@@ -1,5 +1,5 @@
 //! What agents keep for the day on which all coordinators and their disks are lost: the state without what passes, what
-//! is secret, and what each host has in its own plan anyway. `docs/adr/0017-rebuild-from-agents.md`. Pure.
+//! is secret, and what each host has in its own plan anyway. `docs/development/adr/0017-rebuild-from-agents.md`. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufReader, Read};

@@ -269,7 +269,7 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
         } else {
             format!(
                 "host {}: found there, not in the spec: {}; nothing is stopped or placed there. To keep a service: \
-                 `muster service adopt NAME`, else docs/tasks/coordinators.md",
+                 `muster service adopt NAME`, else docs/troubleshooting/control-plane-recovery.md",
                 host.name,
                 found.join(", ")
             )

@@ -7,6 +7,7 @@
 mod allowed;
 mod bombs;
 mod document;
+mod manual;
 mod meaning;
 mod mutate;
 mod properties;

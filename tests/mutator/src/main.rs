@@ -1,5 +1,5 @@
 //! `muster-mutator`: all small changes of the code that cargo-mutants lists, built into one program and tried one at a
-//! time. Building it anew for each of them takes a day (docs/adr/0026).
+//! time. Building it anew for each of them takes a day (docs/development/adr/0026).
 
 mod change;
 mod program;

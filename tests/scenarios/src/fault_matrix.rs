@@ -14,7 +14,7 @@ const GRAVE: [u8; 3] = [1, 3, 8];
 /// One kind of fault.
 struct Fault {
     what: &'static str,
-    /// By their numbers in `docs/promises.md`.
+    /// By their numbers in `docs/concepts/guarantees.md`.
     promises: &'static [u8],
     /// Those that make it.
     items: &'static [&'static str],

@@ -1,6 +1,6 @@
 //! Seeded simulation of the core and the agent's pure parts: one seed gives one run, down to the last message.
 //!
-//! See `docs/simulation.md` for what is simulated, what is judged, and how a failure is replayed.
+//! See `docs/development/simulation.md` for what is simulated, what is judged, and how a failure is replayed.
 
 pub mod apart;
 pub mod clocks;

@@ -2,6 +2,7 @@
 
 pub mod advisories;
 pub mod licences;
+pub mod manual;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -73,6 +74,14 @@ pub fn impure(core_tree: &str) -> BTreeSet<String> {
 /// # Errors
 /// A folder that cannot be read.
 pub fn sources(root: &Path) -> std::io::Result<Vec<PathBuf>> {
+    files(root, "rs")
+}
+
+/// Every file with this extension below `root`, without build output.
+///
+/// # Errors
+/// A folder that cannot be read.
+pub fn files(root: &Path, wanted: &str) -> std::io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut folders = vec![root.to_owned()];
     while let Some(folder) = folders.pop() {
@@ -81,7 +90,7 @@ pub fn sources(root: &Path) -> std::io::Result<Vec<PathBuf>> {
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             if path.is_dir() && name != "target" && !name.starts_with('.') {
                 folders.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+            } else if path.extension().is_some_and(|extension| extension == wanted) {
                 found.push(path);
             }
         }
@@ -145,7 +154,7 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    fn root() -> PathBuf {
+    pub fn root() -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
     }
 
@@ -185,14 +194,14 @@ mod tests {
     #[test]
     fn every_dependency_has_its_purpose_written_down() {
         let manifest = std::fs::read_to_string(root().join("Cargo.toml")).unwrap();
-        let purposes = std::fs::read_to_string(root().join("docs/dependencies.md")).unwrap();
+        let purposes = std::fs::read_to_string(root().join("docs/development/dependencies.md")).unwrap();
         let section = manifest.split("[workspace.dependencies]").nth(1).unwrap().split("\n[").next().unwrap();
         let names = section.lines().filter_map(|line| line.split_once(" = ")).map(|(name, _)| name);
         let missing: Vec<&str> = names
             .filter(|name| !name.starts_with('#') && !name.starts_with("muster-"))
             .filter(|name| !purposes.contains(&format!("`{name}`")))
             .collect();
-        assert!(missing.is_empty(), "no purpose in docs/dependencies.md: {missing:?}");
+        assert!(missing.is_empty(), "no purpose in docs/development/dependencies.md: {missing:?}");
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! `service adopt`: takes back a service that runs on hosts and is newer than what the control plane was set back to. What it is
-//! made of, its hosts are asked: `docs/adr/0027-services-taken-back.md`.
+//! made of, its hosts are asked: `docs/development/adr/0027-services-taken-back.md`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -194,11 +194,11 @@ async fn a_directory_on_two_machines_and_another_address_are_named() {
         let own = cluster.nodes[1].address.to_string();
         let moved = cluster.nodes[1].once(&["run", "--advertise", "127.0.0.9:7400"]).await;
         assert!(moved.code == Some(78) && moved.err.contains(&own), "{moved:?}");
-        assert!(moved.err.contains("docs/tasks/coordinators.md"), "{moved:?}");
+        assert!(moved.err.contains("docs/guides/coordinators.md"), "{moved:?}");
         let words =
             ["init", "--platform", "shop", "--advertise", "127.0.0.9:7400", "--context", "/nonexistent"];
         let made = cluster.nodes[1].once(&words).await;
-        assert!(!made.ok && made.err.contains(&own) && made.err.contains("docs/tasks"), "{made:?}");
+        assert!(!made.ok && made.err.contains(&own) && made.err.contains("docs/"), "{made:?}");
     }))
     .await;
 }

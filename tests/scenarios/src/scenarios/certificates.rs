@@ -198,7 +198,7 @@ fn host_stays_out(platform: &Platform, guest: &Host) -> Result<()> {
     Ok(())
 }
 
-/// What docs/install.md says of a host that was taken over.
+/// What docs/guides/access.md says of a host that was taken over.
 fn wipe(guest: &Host) -> Result<()> {
     for unit in [AGENT, "muster-mesh"] {
         guest.unit_stop(unit)?;

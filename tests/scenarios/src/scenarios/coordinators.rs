@@ -146,7 +146,7 @@ fn address(platform: &Platform) -> Result<Value> {
     Ok(json!({ "away": away, "back": back, "acked": acked, "gap_ms": gap }))
 }
 
-/// Another address for a host, and then what docs/tasks/coordinators.md says; seconds since the move.
+/// Another address for a host, and then what docs/guides/coordinators.md says; seconds since the move.
 fn moved(platform: &Platform, host: &Host, address: Ipv4Addr) -> Result<Value> {
     host.readdress(address)?;
     let begin = Instant::now();

@@ -1,5 +1,5 @@
 //! NATS on the testbed: three servers form, one is killed and comes back, all are restarted one by one; who may speak
-//! to them. The kind that docs/adding-a-kind.md walks through.
+//! to them. The kind that docs/development/adding-a-kind.md walks through.
 
 use std::time::{Duration, Instant};
 

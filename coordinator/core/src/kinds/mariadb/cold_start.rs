@@ -316,7 +316,7 @@ fn choose(
         return ProcedureStep::NeedsOperator {
             reason: format!("the volumes do not belong to one cluster: {}", table(volumes, recorded)),
             remedy: "nothing was changed; find out which is the true one, and set the volumes of the other aside on their hosts: \
-                     docs/tasks/full-outage.md"
+                     docs/troubleshooting/full-outage.md"
                 .to_owned(),
             word: false,
         };
@@ -344,7 +344,7 @@ fn choose(
             reason: format!("no volume has a position to begin from: {}", table(volumes, recorded)),
             remedy: format!(
                 "look whether their disks are mounted; if the data is gone: `muster service remove {} --keep-data`, apply your \
-                 file again, and load your own dump: docs/operations.md",
+                 file again, and load your own dump: docs/guides/dump-restore.md",
                 service.name
             ),
             word: false,

@@ -57,7 +57,7 @@ fn apart(service: &ServiceFacts<'_>) -> Option<String> {
     let alone = there.iter().find(|m| sees(m).is_some_and(|size| size < there.len()))?;
     Some(format!(
         "{} members serve, and {}/{} does not see them all: they take writes apart from each other. Keep the part that clients write \
-         to, save what only the other one has, then set its volumes aside on their hosts: docs/tasks/full-outage.md",
+         to, save what only the other one has, then set its volumes aside on their hosts: docs/troubleshooting/full-outage.md",
         there.len(),
         service.name,
         alone.slot
