@@ -69,6 +69,8 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::singles::SCENARIOS, prepare: s::singles::prepare },
     Table { scenarios: s::together::SCENARIOS, prepare: s::together::prepare },
     Table { scenarios: s::upgrade::SCENARIOS, prepare: s::upgrade::prepare },
+    Table { scenarios: s::upgrade::OVER_SSH, prepare: s::upgrade::prepare_for_ssh },
+    Table { scenarios: s::provision::SCENARIOS, prepare: s::provision::prepare },
     Table { scenarios: s::hosts::SCENARIOS, prepare: s::postgres::prepare },
     Table { scenarios: s::apps::SCENARIOS, prepare: s::apps::prepare },
     Table { scenarios: s::images::SCENARIOS, prepare: s::images::prepare },

@@ -53,6 +53,7 @@ pub mod partial_faults;
 pub mod postgres;
 mod postgres_lost;
 pub mod postgres_modes;
+pub mod provision;
 mod quorum;
 mod rebuild;
 pub mod redis;

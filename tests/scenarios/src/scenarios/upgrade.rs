@@ -3,6 +3,7 @@
 use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,10 +15,12 @@ use serde_json::{Value, json};
 
 use super::control_plane::all_starts;
 use super::each_step::{beside, update};
+use super::provision::{checkout, collect_binaries, empty_testbed, load, succeeded};
 use super::together::{end, spec, wait_whole, writers};
 use super::update::{samples, writer};
-use crate::clock::wait;
-use crate::platform::Platform;
+use crate::cli::Cli;
+use crate::clock::{step, wait};
+use crate::platform::{Platform, exec};
 use crate::run::Scenario;
 use crate::writer::judge_losses;
 
@@ -40,6 +43,16 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
+/// On hosts with sshd.
+pub const OVER_SSH: &[Scenario] = &[Scenario {
+    name: "upgrade-ssh",
+    what: "`muster upgrade --ssh` upgrades a manually installed platform of an earlier version under writes to every engine: nothing restarts",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: upgrade_over_ssh,
+}];
+
 /// On a platform with PostgreSQL alone, which this version made.
 pub const MIDWAY: Scenario = Scenario {
     name: "upgrade-midway",
@@ -55,6 +68,7 @@ const SOON: Duration = Duration::from_secs(60);
 const WATCHED: Duration = Duration::from_secs(15);
 /// Exit code of `muster upgrade`.
 const STEPS_LEFT: i32 = 2;
+const REFUSED: i32 = 3;
 const PROGRAMS: &str = "/usr/local/lib/muster";
 const COORDINATOR: &str = "muster-coordinator";
 const AGENT: &str = "muster-agent";
@@ -88,6 +102,82 @@ pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()?;
     platform.apply(&spec(platform)?)?;
     wait_whole(platform).map(drop)
+}
+
+/// The same on empty hosts, installed as the earlier version's guide says: its binaries, its units, and its CLI if that
+/// was kept. The directory of the earlier binaries is named after their commit.
+pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
+    let earlier = fs::canonicalize(earlier()?)?;
+    let commit = earlier.file_name().context("no commit")?.to_string_lossy();
+    let testbed = empty_testbed(platform)?;
+    let hosts = step("empty hosts", || testbed.up(platform.settings.hosts))?;
+    let current = collect_binaries(&testbed)?;
+    for host in &hosts {
+        exec(host, &["mkdir", "-p", PROGRAMS])?;
+        for program in [COORDINATOR, AGENT] {
+            install(host, &earlier, program)?;
+        }
+        for program in ["muster-writer", "gotatun"].into_iter().filter(|name| current.join(name).exists()) {
+            install(host, &current, program)?;
+        }
+        for unit in [AGENT, COORDINATOR, "muster-mesh"] {
+            let file = format!("{commit}:deploy/systemd/{unit}.service");
+            let text = succeeded(Command::new("git").arg("-C").arg(checkout()?).args(["show", &file]))?;
+            exec(host, &["sh", "-c", "printf %s \"$1\" >/etc/systemd/system/$0.service", unit, &text])?;
+        }
+        exec(host, &["systemctl", "daemon-reload"])?;
+    }
+    load(&testbed, &["etcd", "haproxy", "mariadb", "minio", "postgres", "redis"])?;
+    let context = testbed.config().dir.join("operator.context.json");
+    let cli = Some(earlier.join("muster")).filter(|path| path.exists());
+    let cli = cli.map_or_else(|| platform.cli.clone(), |path| Cli::new(&path, &context));
+    let released = Platform { settings: platform.settings.clone(), testbed, cli };
+    released.up()?;
+    step("all engines", || released.apply(&spec(&released)?))?;
+    wait_whole(platform).map(drop)
+}
+
+fn upgrade_over_ssh(platform: &Platform) -> Result<Value> {
+    let (hosts, testbed) = (platform.hosts()?, &platform.testbed);
+    let upgrade = |destinations: &[String]| {
+        let mut command = platform.cli.command(&["--yes", "-o", "json", "upgrade", "--ssh"]);
+        command.args(destinations).env("PATH", testbed.ssh().path());
+        command
+    };
+    let setup = testbed.config().dir.join("operator.context.setup.json");
+    if setup.exists() {
+        fs::remove_file(setup)?;
+    }
+    let unknown = upgrade(&[]).output()?;
+    ensure!(unknown.status.code() == Some(REFUSED), "without destinations: {unknown:?}");
+
+    let writers = writers(platform, hosts.first().context("no host")?)?;
+    let before = all_starts(&hosts)?;
+    let users = ["admin"].into_iter().chain(std::iter::repeat("root"));
+    let destinations: Vec<String> =
+        users.zip(&hosts).map(|(user, host)| format!("{user}@{}", host.address())).collect();
+    let begin = Instant::now();
+    let steps = step("muster upgrade --ssh", || succeeded(&mut upgrade(&destinations)))?;
+    let all_s = begin.elapsed().as_secs_f64();
+    let steps: Vec<Value> = serde_json::from_str(&steps)?;
+    let order: Vec<&str> = steps.iter().filter_map(|step| step["program"].as_str()).collect();
+    ensure!(order == [vec![AGENT; hosts.len()], vec![COORDINATOR; 3]].concat(), "steps: {steps:?}");
+    sleep(WATCHED);
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    let writes = end(writers, &[])?;
+
+    platform.cli.run(&["upgrade"]).context("somebody still runs the earlier version")?;
+    let again = succeeded(&mut upgrade(&[]))?;
+    ensure!(again.trim() == "[]", "a second upgrade took steps: {again}");
+    for host in &hosts {
+        exec(host, &["systemctl", "is-active", "muster-shutdown"]).context("the new unit does not run")?;
+    }
+    // The unchanged spec must not roll out anything either.
+    step("apply the same spec", || platform.apply(&spec(platform)?))?;
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "apply restarted containers: {before:?} became {after:?}");
+    Ok(json!({ "all_s": all_s, "writes": writes, "restarted_after": change(platform)? }))
 }
 
 fn all_answer(platform: &Platform) -> Result<()> {
