@@ -85,8 +85,8 @@ build_earlier() {
   mkdir -p "$source" "$MUSTER_EARLIER_BIN_DIR.part"
   # Files as of now: by their own times cargo would take what another commit left for up to date.
   git -C "$CLONE" archive "$commit" | tar -xm -C "$source"
-  (cd "$source" && cargo build --release --quiet -p muster-agent -p muster-coordinator --bins)
-  cp "$CARGO_TARGET_DIR"/release/muster-{agent,coordinator} "$MUSTER_EARLIER_BIN_DIR.part/"
+  (cd "$source" && cargo build --release --quiet -p muster-cli -p muster-agent -p muster-coordinator --bins)
+  cp "$CARGO_TARGET_DIR"/release/muster{,-agent,-coordinator} "$MUSTER_EARLIER_BIN_DIR.part/"
   mv "$MUSTER_EARLIER_BIN_DIR.part" "$MUSTER_EARLIER_BIN_DIR"
   rm -rf "$source"
   build_programs # both share a folder: cargo puts ours back
