@@ -93,7 +93,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         What::RemoveHost { host } => host::remove(state, host, meta)?,
         What::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
         What::ApplyPinnedSpec { spec, yaml, at, pins } => {
-            images::apply_spec(state, (spec, yaml, *at), pins, meta)?
+            images::apply_spec(state, (spec, yaml, *at), pins, meta)?;
         }
         What::PinImage { service, revision, replaces, pin } => {
             images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
