@@ -80,7 +80,8 @@ async fn run(
     let reader = tokio::task::spawn_blocking(move || {
         let mut last = VecDeque::new();
         for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-            let line: String = clean(String::from_utf8_lossy(&line).trim()).chars().take(200).collect();
+            let line: String =
+                clean(without_colours(&String::from_utf8_lossy(&line)).trim()).chars().take(200).collect();
             if !line.is_empty() {
                 progress.update(now(), &title, Tone::Plain, &line.chars().take(100).collect::<String>());
                 last.push_back(line);
@@ -95,6 +96,11 @@ async fn run(
     }
     let message = format!("`docker {}` of {about} failed:\n  {}", arguments[0], last.join("\n  "));
     Err(Failure::new(Exit::Error, message).hint(hint).into())
+}
+
+/// Docker's classic builder colours its steps' standard error even in a pipe.
+fn without_colours(line: &str) -> String {
+    line.replace("\x1b[91m", "").replace("\x1b[0m", "")
 }
 
 fn now() -> Timestamp {

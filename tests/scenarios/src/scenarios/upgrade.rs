@@ -263,7 +263,7 @@ fn upgrade(platform: &Platform) -> Result<Value> {
     )
 }
 
-/// The other way round: newer agents read what older coordinators write, too.
+/// The other way round: newer agents read what older coordinators write, too. Both versions must have the same state format.
 fn downgrade(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), fs::canonicalize(earlier()?)?);
