@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::stream::{FuturesOrdered, StreamExt as _};
 use muster_core::images::{Origin, Survey, honours_pins, sources};
 use muster_core::state::State;
 use muster_model::ids::HostId;
@@ -35,6 +36,7 @@ pub async fn ask<T: DeserializeOwned>(
 ) -> Result<T, String> {
     let message = |request| to_agent::Message::ImageRequest(ImageRequest { request, query: json(query) });
     let (number, mut chunks) = parts.sessions.request(host, message).ok_or("the agent is not connected")?;
+    let _pending = Pending { parts, number };
     let read = async {
         let mut body = Vec::new();
         while let Some(chunk) = chunks.recv().await.filter(|_| body.len() <= RESPONSE_MAX) {
@@ -50,8 +52,19 @@ pub async fn ask<T: DeserializeOwned>(
         Err("the agent's response broke off".to_owned())
     };
     let response = tokio::time::timeout(patience, read).await;
-    parts.sessions.end_logs(number);
     response.unwrap_or_else(|_| Err(format!("no response within {} s", patience.as_secs())))
+}
+
+/// Unregisters a request to an agent, also when its caller stops waiting.
+struct Pending<'a> {
+    parts: &'a Parts,
+    number: u64,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        self.parts.sessions.end_logs(self.number);
+    }
 }
 
 fn capable_hosts(parts: &Parts, state: &State) -> Vec<HostId> {
@@ -146,22 +159,25 @@ async fn first_manifest(
     queries: Vec<(String, ImageQuery)>,
     patience: Duration,
 ) -> Result<Manifest, ImageProblem> {
-    let asked = queries.into_iter().map(|(registry, query)| {
-        let (parts, host) = (parts.clone(), host.clone());
-        let lookup = async move {
-            let host = host.ok_or("no host with an agent of 0.2.0 or later is connected")?;
-            ask::<Result<Manifest, ImageProblem>>(&parts, &host, &query, patience).await
-        };
-        (registry, tokio::spawn(lookup))
-    });
+    let mut lookups = FuturesOrdered::new();
+    for (registry, query) in queries {
+        let host = host.clone();
+        lookups.push_back(async move {
+            let response = match host {
+                Some(host) => ask::<Result<Manifest, ImageProblem>>(parts, &host, &query, patience).await,
+                None => Err("no host with an agent of 0.2.0 or later is connected".to_owned()),
+            };
+            (registry, response)
+        });
+    }
     let mut result = Err(ImageProblem::local(ProblemCode::NotPushed));
-    for (registry, lookup) in asked.collect::<Vec<_>>() {
+    while let Some((registry, response)) = lookups.next().await {
         let problem = |code, detail: &str| ImageProblem {
             code,
             registry,
             detail: detail.chars().take(TEXT_MAX).collect(),
         };
-        result = match lookup.await.unwrap_or_else(|error| Err(error.to_string())) {
+        result = match response {
             Ok(Ok(manifest)) if is_content_id(&manifest.digest) => return Ok(manifest),
             Ok(Ok(_)) => Err(problem(ProblemCode::Unreachable, "it returned an unsupported digest")),
             Ok(Err(failed)) => Err(problem(failed.code, &failed.detail)),

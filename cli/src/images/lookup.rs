@@ -49,7 +49,7 @@ pub fn merge(plan: &mut PlanView, images: &ImagePlan) {
     for (image, problem) in &images.missing {
         match recipe_for(image, problem) {
             Some(_) => {
-                plan.placement.push(format!("image {image}: no host has it yet; `muster apply` builds it"))
+                plan.placement.push(format!("image {image}: no host has it yet; `muster apply` builds it"));
             }
             None => plan.warnings.push(format!("image {image}: {problem}")),
         }

@@ -44,7 +44,7 @@ impl Leader {
                 let source = &order.from[attempts % order.from.len()];
                 match Box::pin(self.copy(&order, source)).await {
                     Ok(()) => {
-                        tracing::info!(tags = ?order.tags, hosts = order.to.len(), "image copied between hosts")
+                        tracing::info!(tags = ?order.tags, hosts = order.to.len(), "image copied between hosts");
                     }
                     Err(error) => tracing::warn!(tags = ?order.tags, %source, error, "image copy failed"),
                 }

@@ -146,7 +146,7 @@ impl Leader {
             match origin {
                 Origin::Known(content) => self.record(need, content).await,
                 Origin::Missing(problem) => {
-                    self.record(need, Content::Unresolved { problem: Some(problem) }).await
+                    self.record(need, Content::Unresolved { problem: Some(problem) }).await;
                 }
                 Origin::Registry { .. } => {
                     in_registries.push(need);
