@@ -138,7 +138,8 @@ fn an_engine_that_does_not_answer_ends_no_push() {
 
 #[test]
 fn a_removal_is_said_with_its_size() {
-    let idle = Idle { names: vec!["app:1".to_owned(), "app:2".to_owned()], bytes: 5 << 20 };
+    let idle =
+        Idle { names: vec!["app:1".to_owned(), "app:2".to_owned()], digests: Vec::new(), bytes: 5 << 20 };
     let said = removal(&[idle]);
     assert_eq!((said.code.as_str(), said.text.contains("app:1, app:2")), ("images-removed", true));
     assert!(said.text.ends_with("5 MiB"), "{}", said.text);
