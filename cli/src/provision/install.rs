@@ -190,8 +190,9 @@ pub async fn diagnose(server: &Server, settings: Option<&Settings>, needs_mesh: 
             settings.mesh.mtu
         )
     });
+    let port = if server.is_coordinator { "" } else { "--coordinator-port 0" };
     // Exit code 1 means that a check failed, which the output tells too.
-    let script = format!("{BIN_DIR}/{AGENT} doctor -o json {options} || [ $? = 1 ]");
+    let script = format!("{BIN_DIR}/{AGENT} doctor -o json {options} {port} || [ $? = 1 ]");
     let output = server.remote.run("run `muster-agent doctor`", &script).await?;
     let findings: Vec<Finding> = serde_json::from_str(&output)
         .with_context(|| format!("{}: cannot read the output of `muster-agent doctor`", server.name))?;

@@ -315,7 +315,9 @@ fn format_3_is_read_and_written_without_loss() {
         What::RemoveRegistryLogin { registry: "registry.example".to_owned() },
     ];
     let commands = commands.map(Command::internal);
-    commands[..4].iter().for_each(|command| drop(world.command(command).unwrap()));
+    for command in &commands[..4] {
+        world.command(command).unwrap();
+    }
     world.lead();
     let state = committed(&fixture("state-3.json"), || encode_state(&world.state));
     let read = decode_state(&state).unwrap();
