@@ -186,16 +186,17 @@ pub fn host_build(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let (first, last) = (hosts.first().context("no host")?, hosts.last().context("no host")?);
     let remove = |host: &Host| {
-        let ids = host.docker(&["images", "--quiet", WRITER], SOON)?;
-        ids.lines().try_for_each(|id| host.docker(&["rmi", "--force", id], SOON).map(drop))
+        let ids = host.docker(&["images", "--quiet", "--filter", "reference=*/writer"], SOON)?;
+        ids.lines()
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .try_for_each(|id| host.docker(&["rmi", "--force", id], SOON).map(drop))
     };
+    // By content: a copy does not move a name that the receiving host already has.
     let everywhere = || {
+        let built = first.docker(&["inspect", "--format", "{{.Id}}", WRITER], SOON)?;
         wait("the image on every host", SOON, || {
-            let layers =
-                |host: &Host| host.docker(&["inspect", "--format", "{{.RootFS.Layers}}", WRITER], SOON);
-            let all: BTreeSet<String> = hosts.iter().map(layers).collect::<Result<_>>()?;
-            ensure!(all.len() == 1, "hosts differ: {all:?}");
-            Ok(())
+            hosts.iter().try_for_each(|host| host.docker(&["inspect", built.trim()], SOON).map(drop))
         })
     };
     hosts.iter().try_for_each(remove)?;
