@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use muster_agent::container::runtime::docker_networks::DockerNetworks;
 use muster_agent::network::{Network, device};
-use muster_agent::runtime::docker_networks::DockerNetworks;
 use muster_model::network::HostNetwork;
 
 const PLATFORM: &str = "trial";

@@ -15,11 +15,11 @@ use muster_runtime::clock::SystemClock;
 use muster_runtime::identity::{Identity, Role};
 use muster_runtime::keys::NodeKey;
 
-use crate::files::Files;
-use crate::identity_dir::{IdentityDir, Link, Record};
-use crate::runtime::fake::Fake;
-use crate::seen::{Seen, SeenState};
-use crate::shared::{Ours, Shared};
+use crate::container::runtime::fake::Fake;
+use crate::container::status::{ContainerPhase, ContainerStatus};
+use crate::control::identity_dir::{IdentityDir, Link, Record};
+use crate::state::shared::{Ours, Shared};
+use crate::storage::files::Files;
 
 pub const PLATFORM: &str = "platform-id";
 
@@ -106,7 +106,7 @@ pub fn agent(dir: &Path) -> Arc<Shared> {
     let (files, engine) = (Files::without_mount(&dir.join("run")), Arc::new(Fake::default()));
     let shared = Shared::open(ours, dir, files, engine, SystemClock::shared()).unwrap();
     let member = member(1);
-    shared.state().seen.push(Seen {
+    shared.state().seen.push(ContainerStatus {
         id: "c".to_owned(),
         name: "c".to_owned(),
         member: member.member,
@@ -116,7 +116,7 @@ pub fn agent(dir: &Path) -> Arc<Shared> {
         restarts: 0,
         first: false,
         addresses: BTreeMap::new(),
-        state: SeenState::Created,
+        state: ContainerPhase::Created,
     });
     shared
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use futures::FutureExt;
-use muster_agent::bundle;
-use muster_agent::dns::sockets;
+use muster_agent::control::bundle;
+use muster_agent::control::enroll::{self, JoinOptions};
 use muster_agent::doctor::{self, DoctorArgs};
-use muster_agent::enroll::{self, Wish};
-use muster_agent::run::{Settings, run};
-use muster_agent::uninstall::{self, UninstallArgs};
+use muster_agent::lifecycle::run::{Settings, run};
+use muster_agent::lifecycle::uninstall::{self, UninstallArgs};
+use muster_agent::network::dns::sockets;
 use muster_model::spec::Span;
 use muster_runtime::config::EXIT_USAGE;
 use muster_runtime::telemetry;
@@ -141,7 +141,7 @@ fn main() -> ExitCode {
 async fn carry_out(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
         Command::Join(join) => {
-            let wish = Wish {
+            let wish = JoinOptions {
                 coordinators: join.coordinator,
                 token: join.token,
                 name: join.name,
@@ -174,7 +174,7 @@ async fn carry_out(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Uninstall(args) => uninstall::run(&args, &cli.state_dir).await?,
         Command::ShutdownHook { docker } => {
             telemetry::init(telemetry::Format::Human)?;
-            muster_agent::shutdown::serve(&cli.state_dir, &docker).await?;
+            muster_agent::lifecycle::shutdown::serve(&cli.state_dir, &docker).await?;
         }
         Command::DnsSockets => sockets::hand_over()?,
         Command::MeshDevice { program } => {

@@ -11,12 +11,13 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use muster_agent::act;
-use muster_agent::ask::{self, Target};
-use muster_agent::runtime::docker::DockerEngine;
-use muster_core::kinds::{
-    Kind, MemberFacts, OPERATORS_WORD, Observed, Peer, ProcedureStep, RenderContext, ServiceFacts, kind,
-};
+use muster_agent::container::runtime::docker::DockerEngine;
+use muster_agent::probes::action;
+use muster_agent::probes::request::{self, Target};
+use muster_core::kind::{Kind, MemberFacts, Peer, ProcedureStep, RenderContext, ServiceFacts};
+use muster_core::kinds::kind;
+use muster_core::model::observed::Observed;
+use muster_core::model::procedure::OPERATORS_WORD;
 use muster_model::ids::{HostId, MemberId, Name, Revision, Slot};
 use muster_model::observed::{Answer, ContainerState, MemberStatus, ProbeResult, TaskOutcome};
 use muster_model::plan::{Act, Ask, Guard, Probe, Rendered, RespAsk, RespCall, RespKeep, TaskKind};
@@ -186,7 +187,7 @@ impl World {
     /// Whether the agent would stop the member of this slot now.
     async fn stops(&self, slot: u32) -> bool {
         let (node, target) = (&self.nodes[&slot], self.target(&self.nodes[&slot]));
-        ask::check(self.engine.as_ref(), &target, node.guard.as_ref().unwrap()).await.is_ok()
+        request::check(self.engine.as_ref(), &target, node.guard.as_ref().unwrap()).await.is_ok()
     }
 
     fn target(&self, node: &Node) -> Target {
@@ -198,7 +199,7 @@ impl World {
         let target = self.target(node);
         let mut probes = Vec::new();
         for probe in &node.rendered.probes {
-            let answer = ask::ask(self.engine.as_ref(), &target, &probe.probe).await;
+            let answer = request::ask(self.engine.as_ref(), &target, &probe.probe).await;
             probes.push(ProbeResult { name: probe.name.clone(), at: Timestamp(0), took_ms: 0, answer });
         }
         let state = match node.process {
@@ -319,10 +320,10 @@ impl World {
         }
     }
 
-    async fn carry_out(&self, node: &Node, task: &muster_core::command::TaskDraft) -> TaskOutcome {
+    async fn carry_out(&self, node: &Node, task: &muster_core::state::command::TaskDraft) -> TaskOutcome {
         let target = self.target(node);
         if let Some(guard) = &task.guard
-            && let Err(why) = ask::check(self.engine.as_ref(), &target, guard).await
+            && let Err(why) = request::check(self.engine.as_ref(), &target, guard).await
         {
             return TaskOutcome::Refused { why };
         }
@@ -331,7 +332,7 @@ impl World {
             TaskKind::Exec { argv } => return TaskOutcome::Done { answer: node.shell(&argv[2]) },
             other => panic!("{other:?}"),
         };
-        match act::perform(self.engine.as_ref(), &target, act, Duration::from_secs(10)).await {
+        match action::perform(self.engine.as_ref(), &target, act, Duration::from_secs(10)).await {
             Ok(answer) => TaskOutcome::Done { answer },
             Err(why) => TaskOutcome::Failed { why },
         }
@@ -352,7 +353,7 @@ impl World {
             calls: vec![call],
         };
         let probe = Probe { timeout_ms: 2_000, ask: Ask::Resp(resp) };
-        ask::ask(self.engine.as_ref(), &self.target(&self.nodes[&slot]), &probe).await
+        request::ask(self.engine.as_ref(), &self.target(&self.nodes[&slot]), &probe).await
     }
 
     /// Keys into the first shard; how many its replica has then.
@@ -444,9 +445,11 @@ async fn a_cluster_is_made_broken_and_mended() {
     let TaskKind::Act { act: Act::Resp(_) } = &task.what else { panic!("{task:?}") };
     let guard = task.guard.unwrap();
     let replica = world.target(&world.nodes[&12]);
-    assert_eq!(ask::check(world.engine.as_ref(), &replica, &guard).await, Ok(()));
+    assert_eq!(request::check(world.engine.as_ref(), &replica, &guard).await, Ok(()));
     let master = world.target(&world.nodes[&11]);
-    assert!(ask::check(world.engine.as_ref(), &master, &guard).await.unwrap_err().contains("does not hold"));
+    assert!(
+        request::check(world.engine.as_ref(), &master, &guard).await.unwrap_err().contains("does not hold")
+    );
 }
 
 /// The replica was started again while its master was already gone: it does not know how old its data is, and no vote

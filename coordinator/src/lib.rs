@@ -1,30 +1,7 @@
-//! The coordinator: serves agents, operators and its peers, and leads when elected. What it decides is `muster-core`'s.
+//! The coordinator: serves agents, operators and its peers, and leads when elected. Its decisions are in `muster-core`.
 
-pub mod ack;
-pub mod admin;
-pub mod authority;
-pub mod dialer;
-pub mod group;
-pub mod home;
-mod images;
-pub mod init;
-pub mod judge;
+pub mod cluster;
 pub mod leader;
-pub mod log_time;
-pub mod programs;
-pub mod proposer;
-pub mod pushes;
-pub mod rebuild;
-pub mod recovery;
-pub mod refusals;
-pub mod renew;
-pub mod replica;
-pub mod revoked;
+pub mod lifecycle;
+pub mod pki;
 pub mod rpc;
-pub mod run;
-pub mod saved;
-pub mod sessions;
-pub mod standing;
-pub mod status;
-pub mod steady;
-pub mod table;

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use muster_coordinator::home::Home;
-use muster_coordinator::{admin, init, rebuild, recovery, run, saved};
+use muster_coordinator::lifecycle::data_dir::DataDir;
+use muster_coordinator::lifecycle::{init, rebuild, recovery, run, snapshots};
+use muster_coordinator::rpc::admin;
 use muster_model::ids::Name;
 use muster_model::spec::Span;
 use muster_runtime::identity::Role;
@@ -196,7 +197,7 @@ fn say(lines: &[String]) {
 }
 
 async fn execute(arguments: Arguments) -> Result<()> {
-    let home = Home::new(&arguments.state_dir);
+    let home = DataDir::new(&arguments.state_dir);
     match arguments.command {
         Command::Init { platform, advertise, name, context, timings } => {
             let context = context.unwrap_or_else(|| home.path("admin.context.json"));
@@ -220,8 +221,8 @@ async fn execute(arguments: Arguments) -> Result<()> {
         }
         Command::Run { listen, advertise, snapshot_every, snapshot_keep, .. } => {
             let every = Duration::from_millis(snapshot_every.0.0);
-            let snapshots = saved::Schedule { every, keep: snapshot_keep };
-            run::run(&home, &run::Wish { listen, advertise, snapshots }).await
+            let snapshots = snapshots::Schedule { every, keep: snapshot_keep };
+            run::run(&home, &run::RunOptions { listen, advertise, snapshots }).await
         }
         Command::Recover { others, i_have_compared, advertise } => {
             let wish = recovery::Recover { others, compared: i_have_compared, advertise };
@@ -234,7 +235,7 @@ async fn execute(arguments: Arguments) -> Result<()> {
             Ok(())
         }
         Command::Snapshots => {
-            say(&saved::list(&home)?);
+            say(&snapshots::list(&home)?);
             Ok(())
         }
         Command::Rebuild { from, without, advertise, name, context, timings } => {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_coordinator::table::table;
+use muster_coordinator::rpc::access_table::table;
 use muster_model::ids::Name;
 use muster_runtime::access::{Access, Denied, Revocations};
 use muster_runtime::access_complete::{assert_complete, methods};

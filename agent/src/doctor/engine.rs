@@ -3,7 +3,7 @@
 use ipnet::Ipv4Net;
 
 use super::finding::Finding;
-use crate::runtime::docker_facts::EngineFacts;
+use crate::container::runtime::docker_facts::EngineFacts;
 
 /// Oldest API version that the agent speaks.
 const API_MIN: [u32; 2] = [1, 41];

@@ -18,9 +18,9 @@ use muster_model::spec::{DEFAULT_NETWORKS, MeshSpec};
 
 pub use self::finding::{Finding, Verdict};
 
+use crate::container::runtime::docker_facts;
 use crate::network::command::run as run_program;
 use crate::network::engine::EngineNetwork;
-use crate::runtime::docker_facts;
 
 /// How the findings are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

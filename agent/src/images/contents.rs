@@ -8,11 +8,11 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use muster_model::image::query::{Inventory, LocalImage, MemberImage, NamedImage};
 use muster_runtime::spool::Spool;
 
-use super::book::Book;
 use super::engine::{EngineImage, ImageEngine as _};
+use super::index::ImageIndex;
 use super::names::listed;
-use crate::runtime::EngineError;
-use crate::runtime::docker::DockerEngine;
+use crate::container::runtime::EngineError;
+use crate::container::runtime::docker::DockerEngine;
 
 /// Images that are inspected at the same time.
 const INSPECTIONS: usize = 4;
@@ -93,7 +93,7 @@ impl Contents {
     /// Docker does not respond.
     pub async fn inventory(&self, platform: &str, names: &[String]) -> Result<Inventory, EngineError> {
         let all = self.all().await?;
-        let book = Book::load(&self.state);
+        let book = ImageIndex::load(&self.state);
         let mut inventory = Inventory::default();
         for name in names {
             let wanted = listed(name);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::runtime::Call;
+use crate::container::runtime::Call;
 
 /// An image as the engine has it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

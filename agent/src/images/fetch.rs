@@ -12,8 +12,8 @@ use muster_runtime::spool::Spool;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::identity_dir::Link;
-use crate::line;
+use crate::control::identity_dir::Link;
+use crate::control::side_channel;
 
 /// Attempts at one part before it is left to the next offer.
 const ATTEMPTS: u32 = 5;
@@ -41,7 +41,7 @@ impl Line {
     /// # Errors
     /// It does not answer.
     pub async fn open(link: &Link) -> Result<Self, Status> {
-        Ok(Self { client: line::open(link).await?.max_decoding_message_size(4 * IMAGE_PART) })
+        Ok(Self { client: side_channel::open(link).await?.max_decoding_message_size(4 * IMAGE_PART) })
     }
 
     /// Says how far this host is.

@@ -1,16 +1,16 @@
 //! The platform's images on this host: pulled, pushed, copied from another host or built, and removed once nothing has needed
 //! them for a while.
 
-pub mod book;
 pub mod contents;
-pub mod desk;
 pub mod engine;
 mod fetch;
-mod keeper;
+mod free_space;
+pub mod index;
+pub mod mailbox;
+mod manager;
 pub mod names;
 pub mod queries;
 mod receive;
-mod room;
 pub mod supply;
 
-pub use keeper::{ImageKeeper, run};
+pub use manager::{ImageManager, run};

@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 
 use super::contents::Contents;
 use super::fetch::Line;
-use crate::identity_dir::Link;
-use crate::shared::Shared;
+use crate::control::identity_dir::Link;
+use crate::state::shared::Shared;
 
 /// Bytes of a response in one message, so that heartbeats are not held back.
 const CHUNK_MAX: usize = 16 * 1024;

@@ -25,7 +25,7 @@ const LAST_LINES: usize = 3;
 pub(super) async fn tag_copy(
     contents: &Contents,
     offer: &ImageOffer,
-) -> Result<bool, crate::runtime::EngineError> {
+) -> Result<bool, crate::container::runtime::EngineError> {
     let Some((image, _)) = contents.find(&offer.fingerprint).await? else { return Ok(false) };
     let all = contents.docker.all().await?;
     for name in offer.names.iter().filter(|name| !all.iter().any(|image| image.tags.contains(name))) {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::contents::Contents;
 use super::engine::ImageEngine as _;
-use crate::shared::{Shared, pause};
+use crate::state::shared::{Shared, pause};
 
 /// Pulls at the same time.
 const PULLS: usize = 2;
@@ -155,7 +155,8 @@ async fn pull_from(
     docker.pull(repository, digest, login.as_ref(), progress).await?;
     let pulled = format!("{repository}@{digest}");
     let failed = |code, detail: String| ImageProblem { code, registry: repository.clone(), detail };
-    let unusable = |error: crate::runtime::EngineError| failed(ProblemCode::Unreachable, error.to_string());
+    let unusable =
+        |error: crate::container::runtime::EngineError| failed(ProblemCode::Unreachable, error.to_string());
     let architecture = docker.describe_image(&pulled).await.map_err(unusable)?.architecture;
     if architecture != native_architecture() {
         docker.take_away(&pulled).await.ok();

@@ -8,7 +8,7 @@ use ipnet::Ipv4Net;
 use muster_model::network::NetworkPlan;
 
 use super::names::{DEVICE, bridge, engine_network};
-use crate::runtime::LABEL_PLATFORM;
+use crate::container::runtime::LABEL_PLATFORM;
 
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 

@@ -1,6 +1,7 @@
 //! Pure types shared by every part: ids, spec, host plan, observations, network, views. No I/O, no clock.
 
 pub mod ca;
+pub mod compat;
 pub mod ids;
 pub mod image;
 pub mod link;
@@ -8,6 +9,7 @@ pub mod network;
 pub mod observed;
 pub mod plan;
 pub mod predicate;
+pub mod reason;
 pub mod spec;
 pub mod time;
 pub mod view;

@@ -3,6 +3,10 @@
 //! Fields that only one kind knows stay in [`ServiceSpec::settings`]; the kind's folder gives them types. So a new
 //! kind touches no file here. Reading YAML, with line and column, is `muster-spec`'s work.
 
+mod settings;
+
+pub use settings::KindSettings;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -184,7 +188,8 @@ pub struct ServiceSpec {
     pub renamed_from: Option<Name>,
     /// Everything else, typed by the kind.
     #[serde(flatten)]
-    pub settings: serde_json::Map<String, serde_json::Value>,
+    #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
+    pub settings: KindSettings,
 }
 
 /// Where members may run.

@@ -7,10 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{HostId, LogIndex, MemberId, Name, OperationId, Revision, Slot};
 use crate::observed::{Condition, HostFacts};
+use crate::reason::{Reason, Signal, UNTYPED};
 use crate::time::Timestamp;
-
-/// In the remedy of an operation: to continue it is the operator's word for what nobody else can know.
-pub const IS_A_WORD: &str = "is that word";
 
 /// How a service is, in five words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,11 +40,37 @@ impl fmt::Display for HealthWord {
 
 /// Health with its reasons.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "HealthJson", into = "HealthJson")]
 pub struct Health {
     /// The word.
     pub word: HealthWord,
     /// Why it is not `healthy`; empty if it is.
-    pub reasons: Vec<String>,
+    pub reasons: Vec<Reason>,
+}
+
+/// [`Health`] in JSON, where `reasons` is a list of texts and `codes` has the code of each.
+#[derive(Serialize, Deserialize)]
+struct HealthJson {
+    word: HealthWord,
+    reasons: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    codes: Vec<String>,
+}
+
+impl From<Health> for HealthJson {
+    fn from(Health { word, reasons }: Health) -> Self {
+        let typed = reasons.iter().any(Reason::is_typed);
+        let root_cause = |reason: &Reason| reason.codes().last().unwrap_or(UNTYPED).to_owned();
+        let codes = reasons.iter().filter(|_| typed).map(root_cause).collect();
+        Self { word, reasons: reasons.iter().map(Reason::to_string).collect(), codes }
+    }
+}
+
+impl From<HealthJson> for Health {
+    fn from(HealthJson { word, reasons, codes }: HealthJson) -> Self {
+        let codes = codes.into_iter().chain(std::iter::repeat_with(|| UNTYPED.to_owned()));
+        Self { word, reasons: codes.zip(reasons).map(|(code, text)| Reason::received(code, text)).collect() }
+    }
 }
 
 /// Liveness of a host.
@@ -194,6 +218,9 @@ pub struct ServiceView {
     pub revision: Revision,
     /// How it is.
     pub health: Health,
+    /// It has never been available yet. People are shown `creating` in place of its health.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub creating: bool,
     /// Its members by slot.
     pub members: Vec<MemberView>,
     /// What it promises: what survives what, and what may be lost.
@@ -265,6 +292,15 @@ pub struct OperationView {
     pub state: OperationState,
     /// What it does now, or why it ended.
     pub step: String,
+    /// The stable code of `step`; empty from a coordinator of 0.1.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub code: String,
+    /// The data of `step`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub data: BTreeMap<String, String>,
+    /// What a client must react to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signals: Vec<Signal>,
     /// What to do, if it needs an operator.
     pub remedy: Option<String>,
     /// When it began.
@@ -275,6 +311,14 @@ pub struct OperationView {
     pub log: Vec<(Timestamp, String)>,
     /// Its result, if it has one (a drill's report).
     pub result: Option<serde_json::Value>,
+}
+
+impl OperationView {
+    /// Whether its present step has this signal.
+    #[must_use]
+    pub fn has(&self, signal: Signal) -> bool {
+        self.signals.contains(&signal)
+    }
 }
 
 /// What an apply would change.
@@ -318,6 +362,23 @@ pub struct EventView {
     pub about: String,
     /// One sentence.
     pub text: String,
+    /// Its stable code; empty for events that 0.1 recorded.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub code: String,
+    /// What other code must react to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signals: Vec<Signal>,
+}
+
+impl EventView {
+    /// Whether it has this signal.
+    #[must_use]
+    pub fn has(&self, signal: Signal) -> bool {
+        match self.code.is_empty() {
+            true => crate::compat::reason::has(&self.text, signal),
+            false => self.signals.contains(&signal),
+        }
+    }
 }
 
 /// Why something is as it is.
@@ -329,6 +390,18 @@ pub struct ExplainView {
     pub sections: Vec<ExplainSection>,
     /// What happened to it last, oldest first.
     pub events: Vec<EventView>,
+    /// For a host: its members, which one of the sections lists too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<HostMember>,
+}
+
+/// What a drain would do with one member of a host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostMember {
+    /// One sentence.
+    pub text: String,
+    /// It cannot be moved to another host.
+    pub stays: bool,
 }
 
 /// One subject of an explanation.

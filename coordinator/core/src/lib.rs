@@ -1,48 +1,41 @@
 //! Pure decisions: state, commands, apply, scheduler, reconcilers, kinds.
 //!
 //! ```text
-//!  operator, agents ──▶ Command ──▶ Raft ──▶ apply ──▶ State ──▶ view, dry_run ──▶ operator
+//!  operator, agents ──▶ Command ──▶ Raft ──▶ apply ──▶ State ──▶ query ──▶ operator
 //!                          ▲                             │
 //!                          └──── reconcile (leader) ◀────┤
 //!                                                        └──▶ plan ──▶ agents
 //! ```
 //!
 //! No clock, no randomness, no I/O: the same state and time give the same answer on every coordinator.
+//!
+//! A module imports only those listed before it; `tests/tidy` checks this.
 
-pub mod addresses;
-pub mod adoption;
-pub mod apply;
-pub mod certificates;
-pub mod command;
-mod detail;
-mod draft;
-pub mod drill;
-mod drill_report;
-pub mod dry_run;
-pub mod explain;
-pub mod facts;
-pub mod holders;
-pub mod images;
-pub mod keepsake;
-pub mod kinds;
-pub mod leave;
-pub mod liveness;
-pub mod observe;
-pub mod plan;
-pub mod ports;
-pub mod reconcile;
-pub mod recovery;
-mod refusals;
-mod rules;
-pub mod scheduler;
-pub mod schema;
-pub mod secrets;
-mod shut_out;
+pub mod model;
+
 pub mod state;
-pub mod survive;
-pub mod version;
-pub mod view;
-pub mod what_if;
+
+pub mod apply;
+
+pub mod kind;
+
+pub mod kinds;
+
+pub mod facts;
+
+pub mod observe;
+
+pub mod placement;
+
+pub mod images;
+
+pub mod plan;
+
+pub mod reconcile;
+
+pub mod recovery;
+
+pub mod query;
 
 #[cfg(test)]
 mod tests;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::read::ZlibDecoder;
-use muster_core::keepsake::Keepsake;
-use muster_core::version::{STATE_FORMAT, decode_state};
+use muster_core::recovery::state_copy::StateCopy;
+use muster_core::state::format::{STATE_FORMAT, decode_state};
 use muster_property::committed;
 
 fn fixture(name: &str) -> PathBuf {
@@ -19,7 +19,7 @@ fn fixture(name: &str) -> PathBuf {
 fn written(format: u32) -> Vec<u8> {
     let state = std::fs::read(fixture(&format!("state-{format}.json"))).expect("each format has a state");
     let state = decode_state(&state).expect("each format is read");
-    let mut keepsake = Keepsake::of(&state).expect("there is a platform in it");
+    let mut keepsake = StateCopy::of(&state).expect("there is a platform in it");
     keepsake.state.format = format;
     if format == 1 {
         serde_json::to_vec(&keepsake).expect("plain data always has a JSON form")
@@ -44,7 +44,7 @@ fn keepsakes_of_every_format_are_read_and_lose_nothing() {
     for format in 1..=STATE_FORMAT {
         let file = fixture(&format!("keepsake-{format}.txt"));
         let bytes = committed(&file, || written(format));
-        let keepsake = Keepsake::decode(&bytes).unwrap();
+        let keepsake = StateCopy::decode(&bytes).unwrap();
         assert_eq!((keepsake.state.members.len(), keepsake.renderings.len()), (8, 8));
         let again = serde_json::to_string(&keepsake).unwrap();
         assert!(again == text(&bytes), "keepsake-{format}.txt is not written as it was read");

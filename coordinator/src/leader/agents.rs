@@ -11,7 +11,7 @@ use muster_model::plan::{HostPlan, previous_secret};
 use muster_proto::agents::{PlanUpdate, to_agent};
 
 use super::{Leader, TICK};
-use crate::sessions::json;
+use crate::leader::sessions::json;
 
 impl Leader {
     pub(super) async fn tend_agents(&self) {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use muster_consensus::{Member, Status};
 
 use super::Leader;
-use crate::group::{self, reachable};
+use crate::cluster::group::{self, reachable};
+use crate::cluster::membership::{Answered, hello};
 use crate::rpc::identity::NO_ROOM;
-use crate::standing::{Answered, hello};
 
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(500);

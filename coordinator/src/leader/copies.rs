@@ -11,8 +11,8 @@ use muster_model::plan::mark_of;
 
 use super::Leader;
 use super::pins::Backoff;
-use crate::images::{ask, survey};
-use crate::pushes::{Order, Purpose};
+use crate::leader::image_queries::{ask, survey};
+use crate::leader::pushes::{Order, Purpose};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Longest wait for the hosts' inventories.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use muster_core::liveness::Tracker;
+use muster_core::observe::liveness::Tracker;
 use muster_core::state::State;
 use muster_model::ids::HostId;
 use muster_model::time::{Millis, Timestamp};
@@ -11,8 +11,8 @@ use muster_model::view::Liveness;
 use muster_runtime::clock::SharedClock;
 
 use super::Leader;
-use crate::ack::ack;
-use crate::sessions::Sessions;
+use crate::leader::ack::ack;
+use crate::leader::sessions::Sessions;
 
 /// Between two looks; adds at most this much to the time until a host counts as down.
 const LOOK: Duration = Duration::from_millis(100);

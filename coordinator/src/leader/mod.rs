@@ -3,28 +3,33 @@
 //! A leader that was cut off or stood still believes for a moment that it still leads. What it proposes then
 //! is neither agreed on nor passed on to the next leader, so nothing here needs to know better.
 
+pub mod ack;
 mod agents;
 mod coordinators;
 mod copies;
+pub mod exec;
+pub(crate) mod image_queries;
 mod images;
-mod keepsakes;
 mod liveness;
 mod observe;
 mod pins;
+pub mod pushes;
 mod reconcile;
+pub mod sessions;
+mod state_copies;
 
 pub use liveness::Heard;
 
 use std::time::Duration;
 
 use muster_consensus::Leadership;
-use muster_core::command::{Command, What};
+use muster_core::state::command::{Command, CommandKind};
 use muster_model::time::Timestamp;
 use tokio::sync::watch;
 
-use crate::group;
-use crate::proposer::ChangeError;
-use crate::run::Parts;
+use crate::cluster::group;
+use crate::cluster::proposer::ChangeError;
+use crate::lifecycle::run::Parts;
 
 /// Between two looks when nothing happens.
 const TICK: Duration = Duration::from_millis(250);
@@ -75,7 +80,7 @@ impl Leader {
     }
 
     /// Proposes something of the platform's own. False = it was not agreed on; the next look decides again.
-    async fn propose(&self, what: What) -> bool {
+    async fn propose(&self, what: CommandKind) -> bool {
         self.propose_command(&Command::internal(what)).await
     }
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use muster_core::command::What;
-use muster_core::observe::from_report;
+use muster_core::observe::reports::from_report;
 use muster_core::state::CaFollower;
+use muster_core::state::command::CommandKind;
 use muster_model::ids::HostId;
 
 use super::{Leader, TICK};
-use crate::sessions::SessionView;
+use crate::leader::sessions::SessionView;
 
 /// Reports that arrive within this span share one look.
 const GATHER: Duration = Duration::from_millis(50);
@@ -18,7 +18,7 @@ impl Leader {
     async fn note_ca(&self, host: &HostId, session: &SessionView, ca: &str) {
         let follower = CaFollower::Host(host.clone());
         if session.ca == ca && self.parts.replica.state().ca_waits_for().contains(&follower) {
-            self.propose(What::FollowCa { follower, mark: ca.to_owned() }).await;
+            self.propose(CommandKind::FollowCa { follower, mark: ca.to_owned() }).await;
         }
     }
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use muster_core::command::What;
 use muster_core::images::{self, Adoption, Need, Origin};
 use muster_core::state::State;
-use muster_core::version::STATE_FORMAT;
+use muster_core::state::command::CommandKind;
+use muster_core::state::format::STATE_FORMAT;
 use muster_model::ids::Name;
 use muster_model::image::pin::{Content, PINS_FEATURE};
 use muster_model::image::query::Pin;
@@ -14,9 +14,9 @@ use muster_model::observed::{ContainerState, Refusal};
 use muster_model::plan::mark_of;
 
 use super::Leader;
-use crate::images::{resolve, survey};
+use crate::cluster::membership::{Answered, greet};
+use crate::leader::image_queries::{resolve, survey};
 use crate::rpc::identity::format_feature;
-use crate::standing::{Answered, greet};
 
 /// Longest wait for the hosts' inventories, and for a registry.
 const SURVEY: Duration = Duration::from_secs(5);
@@ -91,7 +91,7 @@ impl Leader {
             if !wanted {
                 tokio::time::sleep(super::TICK).await;
             } else if !(self.all_read_newest_format().await
-                && self.propose(What::RaiseFormat { to: STATE_FORMAT }).await)
+                && self.propose(CommandKind::RaiseFormat { to: STATE_FORMAT }).await)
             {
                 tokio::time::sleep(GREETING).await;
             }
@@ -173,8 +173,13 @@ impl Leader {
             return;
         }
         let Need { service, image, revision, pinned } = need.clone();
-        self.propose(What::PinImage { service, revision, replaces: pinned, pin: Pin { image, content } })
-            .await;
+        self.propose(CommandKind::PinImage {
+            service,
+            revision,
+            replaces: pinned,
+            pin: Pin { image, content },
+        })
+        .await;
     }
 }
 

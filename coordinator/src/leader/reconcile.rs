@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::certificates::{is_certificate, needed_certificates};
-use muster_core::command::{Command, What};
 use muster_core::facts::needed_secrets;
-use muster_core::liveness::{GETS_TO_KNOW, down_since, seen_since};
+use muster_core::kind::parts::GETS_TO_KNOW;
+use muster_core::observe::liveness::{down_since, seen_since};
 use muster_core::plan::Plans;
+use muster_core::plan::certificates::{is_certificate, needed_certificates};
 use muster_core::reconcile;
 use muster_core::state::State;
+use muster_core::state::command::{Command, CommandKind};
 use muster_model::ids::LogIndex;
 use muster_model::time::Timestamp;
 use tokio::time::Instant;
@@ -115,7 +116,7 @@ impl Leader {
 /// A plan whose content was changed by what was agreed on before it in the same round: it would never be sent,
 /// and the next round publishes the right one.
 fn is_outdated(state: &State, command: &Command) -> bool {
-    let What::PublishPlan { host, hash, .. } = &command.what else { return false };
+    let CommandKind::PublishPlan { host, hash, .. } = &command.what else { return false };
     Plans::of(state).content_hash(host).as_ref() != Some(hash)
 }
 

@@ -26,13 +26,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::ack::ack;
-use crate::programs::{Line, Programs};
-use crate::pushes::Pushes;
-use crate::replica::Replica;
+use crate::cluster::group;
+use crate::cluster::replica::Replica;
+use crate::leader::ack::ack;
+use crate::leader::exec::{ExecSessions, ExecStreams};
+use crate::leader::pushes::Pushes;
+use crate::leader::sessions::{AgentRun, NoSession, Sessions};
+use crate::rpc;
 use crate::rpc::intake::Intake;
-use crate::sessions::{AgentRun, NoSession, Sessions};
-use crate::{group, rpc};
 use muster_runtime::spool::Spool;
 
 /// Beats a second are two.
@@ -61,7 +62,7 @@ pub struct AgentSessions {
     /// Their archives.
     pub spool: Spool,
     /// Programs that operators run inside members.
-    pub programs: Programs,
+    pub programs: ExecSessions,
     /// The time.
     pub clock: SharedClock,
     /// Tasks of the process.
@@ -151,7 +152,7 @@ impl Agents for AgentSessions {
         let first = first.map_err(|_| Status::deadline_exceeded("no first message"))??;
         let number = first.map_or(0, |message| message.request);
         let (to, out) = mpsc::channel(4);
-        if !self.programs.arrived(&host, number, Line { from, to }) {
+        if !self.programs.arrived(&host, number, ExecStreams { from, to }) {
             return Err(Status::not_found("nobody waits for this program any more"));
         }
         Ok(Response::new(Box::pin(ReceiverStream::new(out).map(Ok))))

@@ -4,10 +4,10 @@ mod adopt;
 mod ca;
 mod changes;
 mod coordinators;
+mod exec;
 mod images;
 mod net;
 mod pins;
-mod programs;
 mod registries;
 mod streams;
 
@@ -17,10 +17,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use muster_core::apply::CLIENT_LEN_MAX;
-use muster_core::command::Caller;
+use muster_core::plan::secrets;
+use muster_core::query::view::{self, Local};
+use muster_core::query::{dry_run, explain, view as views, what_if};
+use muster_core::state::command::Caller;
+use muster_core::state::key_holders;
 use muster_core::state::{Host, State};
-use muster_core::view::{self, Local};
-use muster_core::{dry_run, explain, holders, secrets, view as views, what_if};
 use muster_model::ids::{HostId, Name, OperationId, Slot};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::Timestamp;
@@ -36,10 +38,11 @@ use tokio::sync::Mutex;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::judge::judge;
-use crate::run::Parts;
-use crate::sessions::json;
-use crate::{group, status};
+use crate::cluster::group;
+use crate::leader::sessions::json;
+use crate::lifecycle::run::Parts;
+use crate::rpc::errors;
+use crate::rpc::validate::judge;
 
 /// Longest wait for a state that reflects everything acknowledged before the call.
 const READ: Duration = Duration::from_secs(5);
@@ -66,7 +69,7 @@ impl Controls {
 
     /// The state with everything that was acknowledged before the call.
     async fn read(&self) -> Result<Arc<State>, Status> {
-        self.parts.consensus.linearizable(READ).await.map_err(|error| status::read(&error))?;
+        self.parts.consensus.linearizable(READ).await.map_err(|error| errors::read(&error))?;
         Ok(self.parts.replica.state())
     }
 
@@ -385,7 +388,7 @@ impl Control for Controls {
     }
 
     async fn operators(&self, _: Request<pb::OperatorsRequest>) -> Result<Response<pb::View>, Status> {
-        Ok(view(&holders::operators(&*self.read().await?)))
+        Ok(view(&key_holders::operators(&*self.read().await?)))
     }
 
     async fn revoke(&self, request: Request<pb::RevokeRequest>) -> Result<Response<pb::Revoked>, Status> {

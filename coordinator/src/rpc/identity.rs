@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_consensus::{Consensus, Member, Node};
-use muster_core::command::{Command, HostRegistration, What};
+use muster_core::state::command::{Command, CommandKind, HostRegistration};
 use muster_core::state::{State, TokenRole};
 use muster_model::ids::{HostId, Name, is_label};
 use muster_model::time::{Millis, Timestamp};
@@ -23,13 +23,14 @@ use muster_runtime::server::Peer;
 use muster_runtime::token::{JoinToken, TokenKind};
 use tonic::{Code, Request, Response, Status};
 
-use crate::authority::Authority;
-use crate::init::certificate_life;
-use crate::proposer::Proposer;
-use crate::replica::Replica;
-use crate::standing::WAIT;
-use crate::steady::SteadyClock;
-use crate::{group, status};
+use crate::cluster::group;
+use crate::cluster::membership::WAIT;
+use crate::cluster::proposer::Proposer;
+use crate::cluster::replica::Replica;
+use crate::cluster::wall_clock::FilteredClock;
+use crate::lifecycle::init::certificate_life;
+use crate::pki::authority::Authority;
+use crate::rpc::errors;
 
 /// What this program says that it is.
 pub const PROGRAM: &str = concat!("muster-coordinator ", env!("CARGO_PKG_VERSION"));
@@ -71,13 +72,13 @@ pub struct Identities {
     /// Random text of this process.
     pub run: String,
     /// Others ask it about theirs.
-    pub clock: Arc<SteadyClock>,
+    pub clock: Arc<FilteredClock>,
 }
 
 /// The feature that a coordinator confirms if its newest state format is this version's.
 #[must_use]
 pub fn format_feature() -> String {
-    format!("state-format-{}", muster_core::version::STATE_FORMAT)
+    format!("state-format-{}", muster_core::state::format::STATE_FORMAT)
 }
 
 #[tonic::async_trait]
@@ -172,7 +173,7 @@ fn unknown_key(state: &State, asked: Vec<String>) -> Vec<String> {
 fn refused_request(error: &anyhow::Error) -> Status {
     match error.downcast_ref::<muster_runtime::ca::CaError>() {
         Some(reason) => Status::invalid_argument(reason.to_string()),
-        None => status::internal(error),
+        None => errors::internal(error),
     }
 }
 
@@ -228,10 +229,10 @@ impl Identities {
         let leads = self.consensus.watch_leadership().borrow().am_leader;
         // Only the leader can change the group.
         if token.kind() == TokenKind::Coordinator && !leads {
-            return Err(status::not_leader(group::leader_endpoint(&self.consensus).as_deref()));
+            return Err(errors::not_leader(group::leader_endpoint(&self.consensus).as_deref()));
         }
-        self.consensus.linearizable(GROUP).await.map_err(|error| status::read(&error))?;
-        let ours = self.authority.ca_digests().map_err(|error| status::internal(&error))?;
+        self.consensus.linearizable(GROUP).await.map_err(|error| errors::read(&error))?;
+        let ours = self.authority.ca_digests().map_err(|error| errors::internal(&error))?;
         if !ours.contains(token.ca()) {
             return Err(Status::permission_denied(
                 "this join token is another platform's, or from before a rotation of the CA: make a new one with `muster \
@@ -271,9 +272,9 @@ impl Identities {
 
     /// Uses the token up for this key. Of two users exactly one gets through; the same key may repeat it.
     async fn use_token(&self, token: &JoinToken, role: TokenRole, user: &str) -> Result<u64, Status> {
-        let what = What::UseToken { hash: token.hash().to_string(), role, user: user.to_owned() };
+        let what = CommandKind::UseToken { hash: token.hash().to_string(), role, user: user.to_owned() };
         let command = Command::from_actor(format!("joiner {}", &user[..16.min(user.len())]), None, what);
-        let reply = self.proposer.propose(&command).await.map_err(|error| status::change(&error))?;
+        let reply = self.proposer.propose(&command).await.map_err(|error| errors::change(&error))?;
         Ok(reply.index.0)
     }
 
@@ -312,7 +313,7 @@ impl Identities {
         let host =
             HostRegistration { id: id.clone(), name: name.clone(), address, zone, labels, key_digest: key };
         let command = Command::from_actor(format!("host {name}"), None, self.registration(host));
-        self.proposer.propose(&command).await.map_err(|error| status::change(&error))?;
+        self.proposer.propose(&command).await.map_err(|error| errors::change(&error))?;
         let id_name = name_of("id", id.as_str())?;
         let who = Identity { platform: platform.clone(), role: Role::Agent, id: id_name, name };
         let issued = self.authority.issue(&join.csr_pem, &who, &who.to_string()).await;
@@ -330,11 +331,11 @@ impl Identities {
     }
 
     /// After a recovery a host that is not known may have joined before.
-    fn registration(&self, host: HostRegistration) -> What {
+    fn registration(&self, host: HostRegistration) -> CommandKind {
         let state = self.replica.state();
         let recovered = state.platform.as_ref().is_some_and(|platform| platform.incarnation > 1);
         let found = recovered && !state.hosts.contains_key(&host.id);
-        if found { What::RegisterFoundHost(host) } else { What::RegisterHost(host) }
+        if found { CommandKind::RegisterFoundHost(host) } else { CommandKind::RegisterHost(host) }
     }
 
     /// Said before the token is used up, so that a mistyped name does not cost a token.
@@ -379,8 +380,8 @@ impl Identities {
         added.map_err(|error| {
             Status::unavailable(format!("adding the coordinator: {error}; run join again"))
         })?;
-        let naming = Command::internal(What::NameCoordinator { node, name });
-        self.proposer.propose(&naming).await.map_err(|error| status::change(&error))?;
+        let naming = Command::internal(CommandKind::NameCoordinator { node, name });
+        self.proposer.propose(&naming).await.map_err(|error| errors::change(&error))?;
         Ok(pb::JoinReply {
             certificate_pem: issued.pem,
             ca_pem: issued.ca_pem,

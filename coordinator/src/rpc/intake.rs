@@ -9,7 +9,7 @@ use muster_runtime::spool::Spool;
 use muster_runtime::tasks::{OnError, TaskGroup};
 use tonic::Status;
 
-use crate::pushes::Pushes;
+use crate::leader::pushes::Pushes;
 
 /// Where archives go.
 pub struct Intake<'a> {

@@ -18,7 +18,7 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use muster_coordinator::judge::judge;
+use muster_coordinator::rpc::validate::judge;
 use muster_model::view::Diagnostic;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use muster_coordinator::judge::judge;
+use muster_coordinator::rpc::validate::judge;
 
 fn pages(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {

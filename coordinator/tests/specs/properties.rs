@@ -1,6 +1,6 @@
 //! Damaged files for the whole judge, kinds included: refused at a place with a remedy, or read to the end.
 
-use muster_coordinator::judge::judge;
+use muster_coordinator::rpc::validate::judge;
 use muster_property::{Target, json, text};
 
 const WORDS: [&str; 26] = [

@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use muster_agent::enroll::{self, Wish};
-use muster_agent::files::Files;
-use muster_agent::identity_dir::IdentityDir;
-use muster_agent::keeper::{NetworkKeeper, keep_network};
+use muster_agent::container::runtime::fake::Fake;
+use muster_agent::control::enroll::{self, JoinOptions};
+use muster_agent::control::identity_dir::IdentityDir;
+use muster_agent::control::session;
 use muster_agent::network::Problem;
-use muster_agent::runtime::fake::Fake;
-use muster_agent::shared::{Ours, Shared};
-use muster_agent::{session, worker};
+use muster_agent::reconcile::upkeep::{NetworkKeeper, keep_network};
+use muster_agent::reconcile::worker;
+use muster_agent::state::shared::{Ours, Shared};
+use muster_agent::storage::files::Files;
 use muster_cluster_tests::operator::Operator;
 use muster_model::ids::BootId;
 use muster_model::network::HostNetwork;
@@ -101,7 +102,7 @@ impl Host {
     }
 
     async fn join(&self, operator: &Operator) -> anyhow::Result<()> {
-        let wish = Wish {
+        let wish = JoinOptions {
             coordinators: operator.context.endpoints.clone(),
             token: operator.token("host", 0).await?,
             name: Some(self.name.clone()),

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use muster_cluster_tests::operator::Operator;
 use muster_consensus::SnapshotPolicy;
-use muster_coordinator::home::Home;
-use muster_coordinator::init::{self, Init, Join};
-use muster_coordinator::run::{self, Parts, Wish};
-use muster_coordinator::saved::Schedule;
+use muster_coordinator::lifecycle::data_dir::DataDir;
+use muster_coordinator::lifecycle::init::{self, Init, Join};
+use muster_coordinator::lifecycle::run::{self, Parts, RunOptions};
+use muster_coordinator::lifecycle::snapshots::Schedule;
 use muster_model::ids::Name;
 use muster_runtime::clock::SystemClock;
 use tokio::sync::Notify;
@@ -69,7 +69,7 @@ impl Member {
             timings: "vps".to_owned(),
             context: self.context.clone(),
         };
-        init::init(&Home::new(&self.dir), &wish)
+        init::init(&DataDir::new(&self.dir), &wish)
     }
 
     /// The first administrator at this coordinator.
@@ -104,13 +104,13 @@ impl Member {
     /// Whether a coordinator lives here.
     #[must_use]
     pub fn is_joined(&self) -> bool {
-        Home::new(&self.dir).is_joined()
+        DataDir::new(&self.dir).is_joined()
     }
 
     /// Whether the coordinator that lived here knows that it was taken out.
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        Home::new(&self.dir).removed().is_ok_and(|why| why.is_some())
+        DataDir::new(&self.dir).removed().is_ok_and(|why| why.is_some())
     }
 
     /// The host's program. `others` are asked to let it join.
@@ -125,7 +125,7 @@ impl Member {
     }
 
     async fn serve(&self, others: &[Arc<Self>]) -> anyhow::Result<()> {
-        let home = Home::new(&self.dir);
+        let home = DataDir::new(&self.dir);
         let end = self.end.notified();
         while !home.is_joined() {
             for other in others {
@@ -137,7 +137,7 @@ impl Member {
         }
         let _lock = home.lock()?;
         let snapshots = Schedule { every: Duration::from_secs(3600), keep: 0 };
-        let wish = Wish { listen: None, advertise: None, snapshots };
+        let wish = RunOptions { listen: None, advertise: None, snapshots };
         // Often, so that a coordinator that was away needs one.
         let policy = SnapshotPolicy {
             entries: 60,
@@ -157,7 +157,7 @@ impl Member {
         }
     }
 
-    async fn join(&self, home: &Home, other: &Self) -> anyhow::Result<()> {
+    async fn join(&self, home: &DataDir, other: &Self) -> anyhow::Result<()> {
         if home.is_joined() {
             return Ok(());
         }

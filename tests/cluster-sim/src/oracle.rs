@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use muster_coordinator::run::Parts;
-use muster_core::version::encode_state;
+use muster_coordinator::lifecycle::run::Parts;
+use muster_core::state::format::encode_state;
 
 /// What was seen so far.
 #[derive(Debug, Default)]

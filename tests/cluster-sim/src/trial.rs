@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_agent::seen::SeenState;
+use muster_agent::container::status::ContainerPhase;
 use muster_cluster_tests::operator::Operator;
 use muster_cluster_tests::random::Random;
 use muster_cluster_tests::register::Register;
@@ -53,8 +53,8 @@ pub struct Outcome {
     pub trace: u64,
 }
 
-const fn is_running(state: &SeenState) -> bool {
-    matches!(state, SeenState::Running { .. })
+const fn is_running(state: &ContainerPhase) -> bool {
+    matches!(state, ContainerPhase::Running { .. })
 }
 
 /// A trial on its way.

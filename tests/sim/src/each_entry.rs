@@ -1,8 +1,8 @@
 //! The leader is lost behind each entry of an update, and of a replacement, in turn: all runs are the same until then, and
 //! each must end as if nothing had happened.
 
-use muster_core::command::What;
 use muster_core::state::OperationKind;
+use muster_core::state::command::CommandKind;
 use muster_model::ids::{MemberId, Slot};
 
 use crate::engines::NATS;
@@ -67,7 +67,7 @@ fn replace(world: &mut World, service: &str) -> Result<(), String> {
     let (slot, before) = first(world).ok_or("it has no members")?;
     for _ in 0..2 {
         let kind = OperationKind::Replace { slot: slot.index, confirm_lost: false };
-        world.enter(What::StartOperation { service: name(service), kind, seen: None });
+        world.enter(CommandKind::StartOperation { service: name(service), kind, seen: None });
         until_right(world)?;
         if first(world).is_some_and(|(_, now)| now != before) {
             return Ok(());

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use muster_core::command::{Verb, What};
 use muster_core::facts::brake;
 use muster_core::reconcile::replace_refusal;
+use muster_core::state::command::{CommandKind, Verb};
 use muster_core::state::{NeedsOperator, Operation, OperationKind, Phase};
 use muster_model::ids::{HostId, MemberId, Name, OperationId, Slot};
 use muster_model::time::Millis;
@@ -178,7 +178,7 @@ fn restart_leader(world: &mut World) {
     let Some(leader) = world.engines.protected().first().copied() else { return };
     let containers = world.hosts.iter_mut().filter_map(|host| host.containers.get_mut(&leader));
     for container in containers.filter(|container| container.seen.running()) {
-        container.seen.state = muster_agent::seen::SeenState::Stopped { code: 137 };
+        container.seen.state = muster_agent::container::status::ContainerPhase::Stopped { code: 137 };
     }
 }
 
@@ -236,7 +236,7 @@ fn answer(world: &mut World) {
             world.engines.begin_without();
         }
         world.words += 1;
-        world.enter(What::SteerOperation { operation, verb: Verb::Continue });
+        world.enter(CommandKind::SteerOperation { operation, verb: Verb::Continue });
     }
 }
 
@@ -248,7 +248,7 @@ pub fn bury(world: &mut World) {
         return;
     }
     if brake(&world.state).is_some() {
-        world.enter(What::ReleaseBrake);
+        world.enter(CommandKind::ReleaseBrake);
     }
     answer(world);
     let now = world.clock();
@@ -261,11 +261,11 @@ pub fn bury(world: &mut World) {
         let confirm_lost = service.as_str() == S3 && gone.len() > 1;
         if replace_refusal(&world.state, &service, index, confirm_lost, now).is_none() {
             let kind = OperationKind::Replace { slot: index, confirm_lost };
-            world.enter(What::StartOperation { service, kind, seen: None });
+            world.enter(CommandKind::StartOperation { service, kind, seen: None });
         }
     }
     for host in gone {
-        world.enter(What::RemoveHost { host });
+        world.enter(CommandKind::RemoveHost { host });
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_agent::diff::{Gates, Step, StepKind};
-use muster_agent::host::{Host as Agent, Outcome};
-use muster_agent::ledger::Ledger;
-use muster_agent::seen::{Seen, SeenState, container_name};
+use muster_agent::container::status::{ContainerPhase, ContainerStatus, container_name};
+use muster_agent::reconcile::diff::{Gates, Step, StepKind};
+use muster_agent::state::host::{Host as Agent, Outcome};
+use muster_agent::state::persistent::PersistentState;
 use muster_model::ids::{BootId, HostId, MemberId};
 use muster_model::plan::{HostPlan, MemberPlan};
 use muster_model::time::Timestamp;
@@ -19,7 +19,7 @@ use crate::world::stamp;
 #[derive(Debug, Clone)]
 pub struct Container {
     /// As the engine shows it.
-    pub seen: Seen,
+    pub seen: ContainerStatus,
     /// The plan that it was made of.
     pub made_of: MemberPlan,
     /// Its program serves from this time on, if it runs and nothing else is wrong.
@@ -55,7 +55,7 @@ pub struct FakeHost {
     /// The agent.
     pub agent: Agent,
     /// Its directory as its last run but one left it.
-    pub backup: Option<Ledger>,
+    pub backup: Option<PersistentState>,
     /// Containers by member.
     pub containers: BTreeMap<MemberId, Container>,
     /// Volumes by member.
@@ -142,7 +142,7 @@ impl FakeHost {
         self.cuts += 1;
         for container in self.containers.values_mut() {
             if container.seen.running() {
-                container.seen.state = SeenState::Stopped { code: 137 };
+                container.seen.state = ContainerPhase::Stopped { code: 137 };
             }
         }
         self.engine_at = until;
@@ -180,7 +180,7 @@ impl FakeHost {
 
     /// The engine's complete list.
     #[must_use]
-    pub fn list(&self) -> Vec<Seen> {
+    pub fn list(&self) -> Vec<ContainerStatus> {
         self.containers.values().map(|container| container.seen.clone()).collect()
     }
 
@@ -251,13 +251,13 @@ impl FakeHost {
             },
             StepKind::Start => {
                 if let Some(container) = self.containers.get_mut(&member) {
-                    container.seen.state = SeenState::Running { since: clock };
+                    container.seen.state = ContainerPhase::Running { since: clock };
                     container.serves_at = now + rng.between(1_000, 4_000);
                 }
             }
             StepKind::Stop { .. } => {
                 if let Some(container) = self.containers.get_mut(&member) {
-                    container.seen.state = SeenState::Stopped { code: 0 };
+                    container.seen.state = ContainerPhase::Stopped { code: 0 };
                     engines.stop(container, now);
                 }
             }
@@ -291,7 +291,7 @@ fn keep_hashes(present: &mut HostPlan, next: &mut HostPlan) {
 }
 
 fn container(plan: &MemberPlan, first: bool) -> Container {
-    let seen = Seen {
+    let seen = ContainerStatus {
         id: format!("c{}", plan.member),
         name: container_name(&plan.slot, plan.member),
         member: plan.member,
@@ -301,7 +301,7 @@ fn container(plan: &MemberPlan, first: bool) -> Container {
         restarts: plan.restarts,
         first,
         addresses: plan.addresses.iter().map(|a| (a.network.clone(), a.address)).collect(),
-        state: SeenState::Created,
+        state: ContainerPhase::Created,
     };
     Container { seen, made_of: plan.clone(), serves_at: u64::MAX }
 }

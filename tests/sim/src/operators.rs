@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use muster_core::command::{Verb, What};
 use muster_core::reconcile::{maintenance_refusal, replace_refusal, rollback_of};
+use muster_core::state::command::{CommandKind, Verb};
 use muster_core::state::{Host, Operation, OperationKind, Phase};
 use muster_model::ids::{OperationId, Slot};
 use muster_model::view::Scheduling;
@@ -30,10 +30,14 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
         2 => world.apply_spec(platform.spec(&format!("bad-{version}"), 2)),
         3 => {
             let to = Some(world.rng.between(1, 3) as u32);
-            world.enter(What::StartOperation { service, kind: OperationKind::Switchover { to }, seen: None });
+            world.enter(CommandKind::StartOperation {
+                service,
+                kind: OperationKind::Switchover { to },
+                seen: None,
+            });
         }
         4 => {
-            world.enter(What::StartOperation {
+            world.enter(CommandKind::StartOperation {
                 service,
                 kind: OperationKind::Restart { slot: None },
                 seen: None,
@@ -41,7 +45,7 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
         }
         5 => {
             let kind = rollback_of(&world.state, &service);
-            world.enter(What::StartOperation { service, kind, seen: None });
+            world.enter(CommandKind::StartOperation { service, kind, seen: None });
         }
         6 => {
             let host = host_id(world.rng.between(1, world.hosts.len() as u64) as usize);
@@ -52,7 +56,7 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
             };
             let asked = scheduling == Scheduling::Maintenance;
             if !asked || maintenance_refusal(&world.state, &host, false, &[], stamp(world.now)).is_none() {
-                world.enter(What::SetScheduling { host, scheduling, outage: false });
+                world.enter(CommandKind::SetScheduling { host, scheduling, outage: false });
             }
         }
         _ => {
@@ -67,7 +71,7 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
                 .collect();
             for (operation, verb) in open {
                 if verb == Verb::Cancel || may_continue(world, operation, None) {
-                    world.enter(What::SteerOperation { operation, verb });
+                    world.enter(CommandKind::SteerOperation { operation, verb });
                 }
             }
         }
@@ -94,7 +98,7 @@ pub fn advise(world: &mut World, fair_since: u64) {
         .collect();
     for (operation, verb) in waiting {
         if verb == Verb::Cancel || may_continue(world, operation, Some(fair_since)) {
-            world.enter(What::SteerOperation { operation, verb });
+            world.enter(CommandKind::SteerOperation { operation, verb });
         }
     }
     let held: Vec<_> = world
@@ -105,7 +109,7 @@ pub fn advise(world: &mut World, fair_since: u64) {
         .map(|(name, _)| name.clone())
         .collect();
     for service in held {
-        world.enter(What::StartOperation { service, kind: OperationKind::Update, seen: None });
+        world.enter(CommandKind::StartOperation { service, kind: OperationKind::Update, seen: None });
     }
 }
 
@@ -121,7 +125,7 @@ fn replace_lost(world: &mut World) {
     for Slot { service, index } in slots {
         if replace_refusal(&world.state, &service, index, false, stamp(world.now)).is_none() {
             let kind = OperationKind::Replace { slot: index, confirm_lost: false };
-            world.enter(What::StartOperation { service, kind, seen: None });
+            world.enter(CommandKind::StartOperation { service, kind, seen: None });
         }
     }
 }
@@ -134,7 +138,7 @@ pub fn answer(world: &mut World) {
     let open: Vec<OperationId> = open.map(|(id, _)| *id).collect();
     for operation in open {
         if may_continue(world, operation, None) {
-            world.enter(What::SteerOperation { operation, verb: Verb::Continue });
+            world.enter(CommandKind::SteerOperation { operation, verb: Verb::Continue });
         }
     }
 }
@@ -203,7 +207,7 @@ pub fn remove(world: &mut World, at: usize) -> bool {
     let host = host_id(world.hosts[at].number);
     let Some(row) = world.state.hosts.get(&host) else { return true };
     if row.scheduling != Scheduling::Draining {
-        world.enter(What::SetScheduling { host, scheduling: Scheduling::Draining, outage: false });
+        world.enter(CommandKind::SetScheduling { host, scheduling: Scheduling::Draining, outage: false });
         return false;
     }
     let up = row.is_up();
@@ -211,7 +215,7 @@ pub fn remove(world: &mut World, at: usize) -> bool {
     if up && !empty || !up && world.hosts[at].on(world.now) {
         return false;
     }
-    world.enter(What::RemoveHost { host: host.clone() });
+    world.enter(CommandKind::RemoveHost { host: host.clone() });
     let gone = !world.state.hosts.contains_key(&host);
     if gone {
         world.hosts[at].power_cut(u64::MAX);
@@ -224,11 +228,11 @@ pub fn remove(world: &mut World, at: usize) -> bool {
 /// member, and holds the update to a good one, until an operator ends it.
 pub fn keep(world: &mut World, at: usize) {
     let host = host_id(world.hosts[at].number);
-    world.enter(What::SetScheduling { host, scheduling: Scheduling::Open, outage: false });
+    world.enter(CommandKind::SetScheduling { host, scheduling: Scheduling::Open, outage: false });
     let begun = world.state.operations.iter().filter(|(_, op)| op.outcome.is_none());
     let begun: Vec<OperationId> =
         begun.filter(|(_, op)| op.kind.name() == "replace").map(|(id, _)| *id).collect();
     for operation in begun {
-        world.enter(What::SteerOperation { operation, verb: Verb::Cancel });
+        world.enter(CommandKind::SteerOperation { operation, verb: Verb::Cancel });
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use muster_core::command::{Act, Command, What};
 use muster_core::facts::{kind_of, layout_of, service_facts};
+use muster_core::state::command::{Act, Command, CommandKind};
 use muster_core::state::{Member, Phase, State};
 use muster_model::ids::{Generation, HostId, MemberId, Name, Slot};
 use muster_model::time::Timestamp;
@@ -42,13 +42,13 @@ impl Oracle {
     pub fn before(&self, state: &State, command: &Command, now: Timestamp) -> Judged {
         let mut judged = Judged::default();
         match &command.what {
-            What::Service { service, acts, .. } => self.stops(state, service, acts, now, &mut judged),
-            What::Advance(advance) => {
+            CommandKind::Service { service, acts, .. } => self.stops(state, service, acts, now, &mut judged),
+            CommandKind::Advance(advance) => {
                 for (service, acts) in &advance.acts {
                     self.stops(state, service, acts, now, &mut judged);
                 }
             }
-            What::RestHost { host, .. } => self.rests(state, host, &mut judged),
+            CommandKind::RestHost { host, .. } => self.rests(state, host, &mut judged),
             _ => {}
         }
         judged

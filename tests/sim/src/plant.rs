@@ -1,7 +1,7 @@
 //! Bugs that are planted in the harness, never in the product, to see that the simulation catches them.
 
-use muster_core::command::{Act, Advance, Command, LogMeta, Rejected, Reply, What};
 use muster_core::facts::{kind_of, layout_of, service_facts};
+use muster_core::state::command::{Act, Advance, Command, CommandKind, LogMeta, Rejected, Reply};
 use muster_core::state::{Phase, State, Step};
 use muster_model::ids::{LogIndex, MemberId, Name};
 
@@ -111,13 +111,13 @@ impl Plant {
 #[must_use]
 pub fn on_entry(plant: Plant, state: &State, mut command: Command) -> Command {
     match (plant, &mut command.what) {
-        (Plant::NoFences, What::Service { seen, .. }) => *seen = LogIndex(u64::MAX),
-        (Plant::NoFences, What::StartOperation { seen, .. }) => *seen = None,
-        (Plant::NoFences, What::Advance(advance)) => {
+        (Plant::NoFences, CommandKind::Service { seen, .. }) => *seen = LogIndex(u64::MAX),
+        (Plant::NoFences, CommandKind::StartOperation { seen, .. }) => *seen = None,
+        (Plant::NoFences, CommandKind::Advance(advance)) => {
             advance.seen = LogIndex(u64::MAX);
             advance.epoch = state.operations.get(&advance.operation).map_or(0, |op| op.epoch);
         }
-        (Plant::OldObservation, What::Observe(seen)) => {
+        (Plant::OldObservation, CommandKind::Observe(seen)) => {
             for (id, observed) in &mut seen.members {
                 let member = state.members.get(id);
                 let hash = member.and_then(|m| m.rendering.as_ref()).map(|r| r.container_hash.clone());
@@ -127,8 +127,8 @@ pub fn on_entry(plant: Plant, state: &State, mut command: Command) -> Command {
                 }
             }
         }
-        (Plant::NextEarly, What::Advance(advance)) => next_early(state, advance),
-        (Plant::LeaderFirst, What::Advance(advance)) => leader_first(state, advance),
+        (Plant::NextEarly, CommandKind::Advance(advance)) => next_early(state, advance),
+        (Plant::LeaderFirst, CommandKind::Advance(advance)) => leader_first(state, advance),
         _ => {}
     }
     command
@@ -178,7 +178,7 @@ pub fn apply(
     command: &Command,
     meta: LogMeta,
 ) -> Result<Reply, Rejected> {
-    let of_host = matches!(command.what, What::HostLiveness { .. });
+    let of_host = matches!(command.what, CommandKind::HostLiveness { .. });
     let services = (plant == Some(Plant::OldHosts) && of_host).then(|| state.services.clone());
     let result = muster_core::apply::apply(state, command, meta);
     if let Some(services) = services {

@@ -1,6 +1,6 @@
 //! One seed: a bootstrap, a time of faults and of operators, then fair weather in which everything must come right.
 
-use muster_core::command::What;
+use muster_core::state::command::CommandKind;
 use muster_model::ids::{MemberId, Name};
 use muster_model::time::Millis;
 use muster_model::view::Scheduling;
@@ -261,7 +261,7 @@ fn crash(world: &mut World, at: usize, may_ruin: bool) {
     let ruin = may_ruin && untouched && spare && world.rng.chance(500) && bearable;
     let host = &mut world.hosts[at];
     if let Some(container) = host.containers.get_mut(&member).filter(|c| c.seen.running()) {
-        container.seen.state = muster_agent::seen::SeenState::Stopped { code: 137 };
+        container.seen.state = muster_agent::container::status::ContainerPhase::Stopped { code: 137 };
         let empties = spare && world.rng.chance(300);
         let emptied =
             empties && bearable && service.is_some_and(|service| world.engines.empty(&service, member));
@@ -320,7 +320,7 @@ fn destroy(world: &mut World, chance: &mut Rng) {
     let Some((at, member)) = chance.pick(&candidates).copied() else { return };
     let host = &mut world.hosts[at];
     if let Some(container) = host.containers.get_mut(&member) {
-        container.seen.state = muster_agent::seen::SeenState::Stopped { code: 137 };
+        container.seen.state = muster_agent::container::status::ContainerPhase::Stopped { code: 137 };
     }
     host.volumes.remove(&member);
     host.ruined.insert(member);
@@ -340,7 +340,7 @@ fn repair(world: &mut World, platform: &Platform, mut leaves: Option<usize>) -> 
     }
     for number in (1..=world.hosts.len()).filter(|number| Some(number - 1) != leaves) {
         let host = host_id(number);
-        world.enter(What::SetScheduling { host, scheduling: Scheduling::Open, outage: false });
+        world.enter(CommandKind::SetScheduling { host, scheduling: Scheduling::Open, outage: false });
     }
     world.apply_spec(platform.spec("good-last", 2));
     let mut right_since = None;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_core::command::{Command, HostRegistration, LogMeta, Rejected, What};
 use muster_core::facts::needed_secrets;
-use muster_core::liveness::Tracker;
-use muster_core::observe::from_report;
+use muster_core::observe::liveness::Tracker;
+use muster_core::observe::reports::from_report;
+use muster_core::state::command::{Command, CommandKind, HostRegistration, LogMeta, Rejected};
 use muster_core::state::{Member, State};
 use muster_core::{plan, reconcile};
 use muster_model::ids::{HostId, LogIndex, MemberId, Name, TaskId};
@@ -139,7 +139,7 @@ impl World {
             settled: None,
             provided: None,
         };
-        world.enter(What::Init { id: "f00d".to_owned(), name: name("demo") });
+        world.enter(CommandKind::Init { id: "f00d".to_owned(), name: name("demo") });
         for number in 1..=hosts {
             world.register(number);
         }
@@ -147,7 +147,7 @@ impl World {
     }
 
     fn register(&mut self, number: usize) {
-        self.enter(What::RegisterHost(HostRegistration {
+        self.enter(CommandKind::RegisterHost(HostRegistration {
             id: host_id(number),
             name: name(&format!("vps-{number}")),
             address: std::net::Ipv4Addr::new(203, 0, 113, u8::try_from(number).unwrap_or(250)).into(),
@@ -165,13 +165,13 @@ impl World {
     }
 
     /// An entry of an operator, agreed on at once. A refusal is an answer, not an error.
-    pub fn enter(&mut self, what: What) {
+    pub fn enter(&mut self, what: CommandKind) {
         let _ = self.agree(&Command::internal(what));
     }
 
     /// A spec of an operator.
     pub fn apply_spec(&mut self, spec: PlatformSpec) {
-        self.enter(What::ApplySpec { spec: Arc::new(spec), yaml: "".into(), at: None });
+        self.enter(CommandKind::ApplySpec { spec: Arc::new(spec), yaml: "".into(), at: None });
     }
 
     fn agree(&mut self, command: &Command) -> Result<(), Rejected> {
@@ -261,10 +261,9 @@ impl World {
         let steps = host.agent.steps(host.stamp(now), &list, &gates);
         let probes = |member: MemberId| self.engines.probes(&self.hosts, at, member, now);
         let seen = engine.then_some(list.as_slice());
-        let members = host
-            .agent
-            .plan()
-            .map(|plan| muster_agent::status::status(plan, seen, &host.agent.facts(&gates), &steps, &probes));
+        let members = host.agent.plan().map(|plan| {
+            muster_agent::reconcile::report::status(plan, seen, &host.agent.facts(&gates), &steps, &probes)
+        });
         let members = members.unwrap_or_default();
         let good = |status: &&MemberStatus| status.probes.iter().any(|probe| probe.answer.ok);
         let good: Vec<MemberId> = members.iter().filter(good).map(|status| status.member).collect();
@@ -361,7 +360,7 @@ impl World {
         if self.provided.replace(self.state.index) != Some(self.state.index) {
             for name in needed_secrets(&self.state) {
                 let sealed = "eA==".to_owned();
-                self.enter(What::PutSecret { name, sealed, replaces: 0, certificate: None });
+                self.enter(CommandKind::PutSecret { name, sealed, replaces: 0, certificate: None });
             }
         }
         let (index, at) = self.reconciled;

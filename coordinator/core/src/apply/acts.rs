@@ -8,8 +8,8 @@ use muster_model::plan::Attachment;
 use muster_model::spec::ServiceSpec;
 
 use super::{event, platform, security, unfit, unknown};
-use crate::command::{Act, LogMeta, NewBlock, Rejected};
-use crate::secrets::is_of;
+use crate::state::command::{Act, LogMeta, NewBlock, Rejected};
+use crate::state::secret_is_of;
 use crate::state::{
     Member, Phase, RECORD_LEN_MAX, RECORDS_MAX, Removal, Rendering, Service, ServiceParent, State,
 };
@@ -47,7 +47,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Forget => forget(state, name, meta),
         Act::ForgetAll => {
             forget(state, name, meta)?;
-            state.secrets.retain(|secret, _| !is_of(secret, name));
+            state.secrets.retain(|secret, _| !secret_is_of(secret, name));
             Ok(())
         }
         Act::Place { slot, member, host, addresses, blocks, joins_existing } => {

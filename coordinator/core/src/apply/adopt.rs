@@ -5,7 +5,7 @@ use std::sync::Arc;
 use muster_model::ids::MemberId;
 
 use super::{acts, event, unfit, unknown};
-use crate::command::{Adoption, LogMeta, Rejected};
+use crate::state::command::{Adoption, LogMeta, Rejected};
 use crate::state::{Member, Service, State};
 
 /// No platform gives out so many. Behind the last number there is none for new members.

@@ -3,7 +3,7 @@
 use muster_model::ids::HostId;
 
 use super::{event, unfit, unknown};
-use crate::command::{LogMeta, NewCa, Rejected};
+use crate::state::command::{LogMeta, NewCa, Rejected};
 use crate::state::{CA_KEY, CaFollower, CaRotation, CaRow, SecretRow, State};
 
 /// Longest certificate of a CA, in bytes of PEM.

@@ -3,9 +3,9 @@
 use muster_model::ids::Name;
 
 use super::{event, unknown};
-use crate::command::{LogMeta, Rejected};
-use crate::holders;
 use crate::state::State;
+use crate::state::command::{LogMeta, Rejected};
+use crate::state::key_holders;
 
 pub fn name(state: &mut State, node: u64, name: &Name) {
     state.coordinators.insert(node, name.clone());
@@ -13,7 +13,7 @@ pub fn name(state: &mut State, node: u64, name: &Name) {
 
 /// To say it again changes nothing, as long as the certificates are remembered.
 pub fn remove(state: &mut State, node: u64, meta: LogMeta) -> Result<(), Rejected> {
-    let keys = holders::of_coordinator(state, node);
+    let keys = key_holders::of_coordinator(state, node);
     let name = state.coordinators.remove(&node);
     if keys.is_none() && name.is_none() {
         return Err(unknown("coordinator", node));

@@ -9,8 +9,8 @@ use muster_model::time::Timestamp;
 use muster_model::view::Scheduling;
 
 use super::{event, fresh, touch_services_on, unfit, unknown};
-use crate::command::{HostRegistration, LogMeta, Rejected};
-use crate::holders;
+use crate::state::command::{HostRegistration, LogMeta, Rejected};
+use crate::state::key_holders;
 use crate::state::{Host, Liveness, Member, Phase, State};
 
 /// Most hosts of one platform.
@@ -244,7 +244,7 @@ pub fn remove(state: &mut State, id: &HostId, meta: LogMeta) -> Result<(), Rejec
     if !left.is_empty() {
         return Err(unfit(format!("host {name} still has {}", left.join(", "))));
     }
-    for serial in holders::of_host(state, id).unwrap_or_default() {
+    for serial in key_holders::of_host(state, id).unwrap_or_default() {
         super::security::revoke(state, &serial, "its host was removed", meta)?;
     }
     touch_services_on(state, id, meta.index);

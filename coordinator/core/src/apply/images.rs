@@ -9,8 +9,8 @@ use muster_model::image::query::Pin;
 use muster_model::spec::PlatformSpec;
 
 use super::{event, platform, unfit, unknown};
-use crate::command::{LogMeta, Rejected};
-use crate::images::login_secret;
+use crate::state::command::{LogMeta, Rejected};
+use crate::state::login_secret;
 use crate::state::{PinRow, State};
 
 /// Applies a spec and its pins as one change, so that a service gets at most one new revision.

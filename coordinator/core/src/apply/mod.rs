@@ -17,12 +17,15 @@ mod summary;
 
 use std::sync::Arc;
 
+use crate::state::format::REASONS_FORMAT;
 pub(crate) use acts::SERVICES_MAX;
+use muster_model::compat;
 use muster_model::ids::{HostId, LogIndex, Name};
+use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 use muster_model::view::EventView;
 
-use crate::command::{Caller, Command, LogMeta, Rejected, Reply, What};
+use crate::state::command::{Caller, Command, CommandKind, LogMeta, Rejected, Reply};
 use crate::state::{EVENTS_KEPT, State};
 
 /// Who acts when nobody asked.
@@ -63,90 +66,92 @@ pub fn refusal(state: &State, command: &Command, at: Timestamp) -> Option<Reject
 }
 
 fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Rejected> {
-    if state.platform.is_none() && !matches!(command.what, What::Init { .. }) {
+    if state.platform.is_none() && !matches!(command.what, CommandKind::Init { .. }) {
         return Err(Rejected::NotInitialised);
     }
     let done = Reply { index: meta.index, operation: None, mesh_address: None };
     let actor = command.actor.as_deref().unwrap_or(PLATFORM);
     match &command.what {
-        What::Init { id, name } => platform::init(state, id, name, meta)?,
-        What::RegisterHost(host) => {
+        CommandKind::Init { id, name } => platform::init(state, id, name, meta)?,
+        CommandKind::RegisterHost(host) => {
             let mesh_address = host::register(state, host, meta)?;
             return Ok(Reply { mesh_address: Some(mesh_address), ..done });
         }
-        What::RegisterFoundHost(host) => {
+        CommandKind::RegisterFoundHost(host) => {
             let mesh_address = host::register_found(state, host, meta)?;
             return Ok(Reply { mesh_address: Some(mesh_address), ..done });
         }
-        What::HostLiveness { host, liveness, boot } => {
+        CommandKind::HostLiveness { host, liveness, boot } => {
             host::liveness(state, host, *liveness, boot.as_ref(), meta)?;
         }
-        What::HostFacts { host, boot, facts, engine, conditions } => {
+        CommandKind::HostFacts { host, boot, facts, engine, conditions } => {
             host::facts(state, host, boot, facts, *engine, conditions, meta)?;
         }
-        What::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
-        What::AdoptService(found) => adopt::service(state, found, meta)?,
-        What::SetScheduling { host, scheduling, outage } => {
+        CommandKind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
+        CommandKind::AdoptService(found) => adopt::service(state, found, meta)?,
+        CommandKind::SetScheduling { host, scheduling, outage } => {
             host::scheduling(state, host, *scheduling, *outage, meta)?;
         }
-        What::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
-        What::RemoveHost { host } => host::remove(state, host, meta)?,
-        What::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
-        What::ApplyPinnedSpec { spec, yaml, at, pins } => {
+        CommandKind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
+        CommandKind::RemoveHost { host } => host::remove(state, host, meta)?,
+        CommandKind::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
+        CommandKind::ApplyPinnedSpec { spec, yaml, at, pins } => {
             images::apply_spec(state, (spec, yaml, *at), pins, meta)?;
         }
-        What::PinImage { service, revision, replaces, pin } => {
+        CommandKind::PinImage { service, revision, replaces, pin } => {
             images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
         }
-        What::RaiseFormat { to } => state.format = state.format.max(*to),
-        What::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
-        What::Service { service, seen, acts } => {
+        CommandKind::RaiseFormat { to } => state.format = state.format.max(*to),
+        CommandKind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
+        CommandKind::Service { service, seen, acts } => {
             fresh(state, service, *seen)?;
             acts::all(state, &[(service.clone(), acts.clone())], meta)?;
         }
-        What::Observe(observation) => observe::observe(state, observation, meta)?,
-        What::PublishPlan { host, counter, hash, dropped, told } => {
+        CommandKind::Observe(observation) => observe::observe(state, observation, meta)?,
+        CommandKind::PublishPlan { host, counter, hash, dropped, told } => {
             host::publish(state, host, *counter, hash, (dropped, told))?;
         }
-        What::StartOperation { service, kind, seen } => {
+        CommandKind::StartOperation { service, kind, seen } => {
             if let Some(seen) = seen {
                 fresh(state, service, *seen)?;
             }
             let id = operation::start(state, service, kind, actor, meta)?;
             return Ok(Reply { operation: Some(id), ..done });
         }
-        What::Advance(advance) => operation::advance(state, advance, meta)?,
-        What::SteerOperation { operation, verb } => operation::steer(state, *operation, *verb, actor, meta)?,
-        What::AnswerOperation { operation, question } => {
+        CommandKind::Advance(advance) => operation::advance(state, advance, meta)?,
+        CommandKind::SteerOperation { operation, verb } => {
+            operation::steer(state, *operation, *verb, actor, meta)?
+        }
+        CommandKind::AnswerOperation { operation, question } => {
             operation::answer(state, *operation, question, actor, meta)?;
         }
-        What::PutSecret { name, sealed, replaces, certificate } => {
+        CommandKind::PutSecret { name, sealed, replaces, certificate } => {
             security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?;
         }
-        What::CreateToken { hash, role, expires } => {
+        CommandKind::CreateToken { hash, role, expires } => {
             security::create_token(state, hash, *role, *expires, meta)?;
         }
-        What::UseToken { hash, role, user } => security::use_token(state, hash, *role, user, meta)?,
-        What::RecordCertificate { serial, subject, key_digest, expires } => {
+        CommandKind::UseToken { hash, role, user } => security::use_token(state, hash, *role, user, meta)?,
+        CommandKind::RecordCertificate { serial, subject, key_digest, expires } => {
             security::record_certificate(state, serial, subject, key_digest, *expires, meta)?;
         }
-        What::RevokeCertificate { serial, why } => security::revoke(state, serial, why, meta)?,
-        What::BeginCaRotation(new) => ca::begin(state, new, meta)?,
-        What::FollowCa { follower, mark } => ca::follow(state, follower, mark, meta)?,
-        What::CaWithout { host } => ca::without(state, host, meta)?,
-        What::FinishCaRotation { version } => ca::finish(state, *version, meta)?,
-        What::NameCoordinator { node, name } => coordinator::name(state, *node, name),
-        What::RemoveCoordinator { node } => coordinator::remove(state, *node, meta)?,
-        What::RemoveService { service, destroy } => {
+        CommandKind::RevokeCertificate { serial, why } => security::revoke(state, serial, why, meta)?,
+        CommandKind::BeginCaRotation(new) => ca::begin(state, new, meta)?,
+        CommandKind::FollowCa { follower, mark } => ca::follow(state, follower, mark, meta)?,
+        CommandKind::CaWithout { host } => ca::without(state, host, meta)?,
+        CommandKind::FinishCaRotation { version } => ca::finish(state, *version, meta)?,
+        CommandKind::NameCoordinator { node, name } => coordinator::name(state, *node, name),
+        CommandKind::RemoveCoordinator { node } => coordinator::remove(state, *node, meta)?,
+        CommandKind::RemoveService { service, destroy } => {
             let id = operation::remove_service(state, service, *destroy, actor, meta)?;
             return Ok(Reply { operation: Some(id), ..done });
         }
-        What::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
-        What::ReleaseBrake => {
+        CommandKind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
+        CommandKind::ReleaseBrake => {
             state.brake_released = Some(meta.at);
             event(state, meta, "platform", "the brake was released by an operator");
         }
-        What::Audit { .. } => {}
+        CommandKind::Audit { .. } => {}
     }
     Ok(done)
 }
@@ -186,8 +191,11 @@ fn fresh(state: &State, service: &Name, seen: LogIndex) -> Result<(), Rejected> 
 }
 
 /// Adds a line to the history.
-fn event(state: &mut State, meta: LogMeta, about: &str, text: impl Into<String>) {
-    let line = EventView { index: meta.index, at: meta.at, about: about.to_owned(), text: text.into() };
+fn event(state: &mut State, meta: LogMeta, about: &str, reason: &Reason) {
+    // A coordinator of 0.1 may receive this state as a snapshot.
+    let text = if state.format < REASONS_FORMAT { compat::reason::text(reason) } else { reason.to_string() };
+    let (code, signals) = (reason.code().to_owned(), reason.signals());
+    let line = EventView { index: meta.index, at: meta.at, about: about.to_owned(), text, code, signals };
     let events = Arc::make_mut(&mut state.events);
     events.push_back(Arc::new(line));
     while events.len() > EVENTS_KEPT {
@@ -196,9 +204,9 @@ fn event(state: &mut State, meta: LogMeta, about: &str, text: impl Into<String>)
 }
 
 /// Writes down what happened outside of the log: an event, and a line in the audit log.
-pub fn record(state: &mut State, meta: LogMeta, actor: &str, about: &str, text: &str) {
-    Arc::make_mut(&mut state.audit).append(meta.index, meta.at, actor, text);
-    event(state, meta, about, text);
+pub fn record(state: &mut State, meta: LogMeta, actor: &str, about: &str, reason: &Reason) {
+    Arc::make_mut(&mut state.audit).append(meta.index, meta.at, actor, reason.text());
+    event(state, meta, about, reason);
 }
 
 /// Decisions about the services with members on this host, taken before, no longer hold.
@@ -215,6 +223,6 @@ fn unknown(what: &str, name: impl ToString) -> Rejected {
     Rejected::Unknown { what: what.to_owned(), name: name.to_string() }
 }
 
-fn unfit(why: impl Into<String>) -> Rejected {
-    Rejected::Unfit { why: why.into() }
+fn unfit(why: &Reason) -> Rejected {
+    Rejected::Unfit { why: why.to_string(), code: why.code().to_owned() }
 }

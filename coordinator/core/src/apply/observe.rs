@@ -5,8 +5,8 @@ use muster_model::time::Timestamp;
 
 use super::host::of_present_boot;
 use super::{event, unknown};
-use crate::command::{LogMeta, Observation, Rejected};
-use crate::kinds::Observed;
+use crate::model::observed::Observed;
+use crate::state::command::{LogMeta, Observation, Rejected};
 use crate::state::{Member, Phase, Start, State};
 
 pub fn observe(state: &mut State, seen: &Observation, meta: LogMeta) -> Result<(), Rejected> {

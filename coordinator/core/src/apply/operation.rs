@@ -7,9 +7,9 @@ use muster_model::observed::TaskOutcome;
 use muster_model::plan::Task;
 
 use super::{PLATFORM, acts, event, fresh, unfit, unknown};
-use crate::command::{Act, Advance, LogMeta, Rejected, TaskDraft, Verb};
-use crate::drill::{DrillProgress, DrillStep};
-use crate::kinds::{OPERATORS_WORD, ProcedureProgress};
+use crate::model::drill::{DrillProgress, DrillStep};
+use crate::model::procedure::{OPERATORS_WORD, ProcedureProgress};
+use crate::state::command::{Act, Advance, LogMeta, Rejected, TaskDraft, Verb};
 use crate::state::{
     DrillReport, OPERATIONS_KEPT, Operation, OperationKind, Outcome, State, Step, TaskRow, restarted_key,
 };
@@ -306,7 +306,7 @@ pub fn steer(
             let mut answers = operation.procedure.take().map(|progress| progress.answers).unwrap_or_default();
             answers.retain(|(label, _)| label == OPERATORS_WORD);
             answers.drain(..answers.len().saturating_sub(WORDS_MAX - 1));
-            answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: asked.reason }));
+            answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: asked.reason.identity() }));
             let procedure = matches!(operation.step, Step::Procedure { .. });
             operation.procedure = procedure.then(|| Box::new(ProcedureProgress { asked: None, answers }));
             if matches!(operation.step, Step::Settle { .. } | Step::Switching { .. }) {
@@ -342,7 +342,7 @@ pub fn answer(
     meta: LogMeta,
 ) -> Result<(), Rejected> {
     let asked = state.operations.get(&id).and_then(|operation| operation.needs_operator.as_ref());
-    if asked.is_some_and(|asked| asked.reason != question) {
+    if asked.is_some_and(|asked| asked.reason.text() != question) {
         return Err(unfit("the question changed: `muster op ls`"));
     }
     steer(state, id, Verb::Continue, actor, meta)

@@ -7,9 +7,9 @@ use muster_model::ids::{LogIndex, Name, Revision};
 use muster_model::spec::{PlatformSpec, SPEC_FORMAT, ServiceSpec};
 
 use super::{event, unfit};
-use crate::command::{LogMeta, Rejected};
+use crate::state::command::{LogMeta, Rejected};
+use crate::state::format;
 use crate::state::{PREVIOUS_KEPT, Pins, Platform, Service, State};
-use crate::version;
 
 pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(), Rejected> {
     if let Some(platform) = &state.platform {
@@ -24,7 +24,7 @@ pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(
         images: muster_model::spec::ImageSettings::default(),
         services: BTreeMap::new(),
     };
-    state.format = version::BASE_FORMAT;
+    state.format = format::BASE_FORMAT;
     state.platform = Some(Platform {
         id: id.to_owned(),
         name: name.clone(),

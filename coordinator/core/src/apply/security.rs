@@ -5,7 +5,7 @@ use muster_model::plan::{next_secret, previous_secret};
 use muster_model::time::Timestamp;
 
 use super::{event, unfit, unknown};
-use crate::command::{LogMeta, Rejected};
+use crate::state::command::{LogMeta, Rejected};
 use crate::state::{Certificate, CertificateNote, SecretRow, State, TokenRole, TokenRow};
 
 /// Most join tokens that have not expired. A used one counts, too: whoever used it may do so again.

@@ -3,8 +3,7 @@
 //! The leader collects a [`Survey`] from the agents and queries registries through them; everything here is pure.
 
 mod copies;
-mod pinning;
-mod review;
+pub(crate) mod pinning;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -16,25 +15,9 @@ use muster_model::spec::ImageSettings;
 
 pub use copies::{CopyOrder, copies};
 pub use pinning::{Adoption, adopt, is_lost};
-pub use review::{Reviewed, needs_after, review, upgrade_refusal};
 pub use survey::{Origin, Survey};
 
-use crate::state::{Member, Rendering, State};
-
-/// Prefix of the secrets that hold registry logins. No service name starts with an underscore.
-const LOGIN_PREFIX: &str = "_registry/";
-
-/// The secret that holds the login for a registry.
-#[must_use]
-pub fn login_secret(registry: &str) -> String {
-    format!("{LOGIN_PREFIX}{}", canonical_registry(registry))
-}
-
-/// The registry whose login a secret holds.
-#[must_use]
-pub fn registry_of(secret: &str) -> Option<&str> {
-    secret.strip_prefix(LOGIN_PREFIX)
-}
+use crate::state::{Member, Rendering, State, login_secret};
 
 /// Where a repository is pulled from, in order: its registry's mirrors, then the registry. Each gets only its own login.
 #[must_use]

@@ -25,7 +25,7 @@ fn members<'a>(state: &'a State, need: &'a Need) -> impl Iterator<Item = (Member
 }
 
 /// Fingerprints of the service's containers that were created for the image name.
-pub(super) fn running<'a>(
+pub(crate) fn running<'a>(
     state: &'a State,
     survey: &'a Survey,
     need: &'a Need,

@@ -13,11 +13,12 @@ use muster_property::committed;
 use serde_json::json;
 
 use super::*;
-use crate::command::{Command, What};
 use crate::plan::{published, secret_names};
+use crate::query::image_review::*;
 use crate::state::OperationKind;
+use crate::state::command::{Command, CommandKind};
+use crate::state::format::{PINS_FORMAT, decode_command, decode_state, encode_command, encode_state};
 use crate::tests::{World, all_ready, host_id, name, spec};
-use crate::version::{PINS_FORMAT, decode_command, decode_state, encode_command, encode_state};
 
 const APP: &str = "registry.example/shop:1";
 const POSTGRES: &str = "muster/postgres:15";
@@ -45,9 +46,9 @@ fn upgrade(world: &mut World, hosts: usize) {
         let (architecture, features) = ("amd64".to_owned(), vec![PINS_FEATURE.to_owned()]);
         let facts = Arc::new(HostFacts { architecture, features, ..(*row.facts).clone() });
         let (boot, engine) = (row.boot.clone().unwrap(), row.engine);
-        world.must(What::HostFacts { host, boot, facts, engine, conditions: Vec::new() });
+        world.must(CommandKind::HostFacts { host, boot, facts, engine, conditions: Vec::new() });
     }
-    world.must(What::RaiseFormat { to: PINS_FORMAT });
+    world.must(CommandKind::RaiseFormat { to: PINS_FORMAT });
 }
 
 fn running_web(upgraded: usize) -> World {
@@ -58,9 +59,9 @@ fn running_web(upgraded: usize) -> World {
     world
 }
 
-fn pin_command(need: Need, content: Content) -> What {
+fn pin_command(need: Need, content: Content) -> CommandKind {
     let pin = Pin { image: need.image, content };
-    What::PinImage { service: need.service, revision: need.revision, replaces: need.pinned, pin }
+    CommandKind::PinImage { service: need.service, revision: need.revision, replaces: need.pinned, pin }
 }
 
 fn pin_all(world: &mut World, content: &Content) {
@@ -69,9 +70,9 @@ fn pin_all(world: &mut World, content: &Content) {
     }
 }
 
-fn apply_pinned(spec: Arc<PlatformSpec>, service: &str, image: &str, content: Content) -> What {
+fn apply_pinned(spec: Arc<PlatformSpec>, service: &str, image: &str, content: Content) -> CommandKind {
     let pins = BTreeMap::from([(name(service), Pin { image: image.to_owned(), content })]);
-    What::ApplyPinnedSpec { spec, yaml: "".into(), at: None, pins }
+    CommandKind::ApplyPinnedSpec { spec, yaml: "".into(), at: None, pins }
 }
 
 /// For each host: the content that it has under `image`, and that its members run.
@@ -144,7 +145,11 @@ fn new_content_under_a_tag_is_one_revision_that_can_be_rolled_back() {
     assert_eq!([images.current.unwrap().content, images.next.unwrap().content], [pulled('a'), pulled('b')]);
     world.run_for(Millis::seconds(60));
     assert_eq!((world.restarts.len() - before, contents(&world)), (3, vec![pulled('b'); 3]));
-    world.must(What::StartOperation { service: name("web"), kind: OperationKind::Rollback, seen: None });
+    world.must(CommandKind::StartOperation {
+        service: name("web"),
+        kind: OperationKind::Rollback,
+        seen: None,
+    });
     world.run_for(Millis::seconds(60));
     assert_eq!((world.restarts.len() - before, contents(&world)), (6, vec![pulled('a'); 3]));
     assert_eq!(world.state.services[&name("web")].revision, Revision(3));
@@ -257,7 +262,7 @@ fn a_login_reaches_only_hosts_that_pull_from_its_registry_and_never_a_mirror() {
     let mut mirrored = (*web()).clone();
     mirrored.images.mirrors.insert("registry.example".to_owned(), vec!["mirror.example/cache".to_owned()]);
     let secret = login_secret("registry.example");
-    world.must(What::PutSecret {
+    world.must(CommandKind::PutSecret {
         name: secret.clone(),
         sealed: "eA==".to_owned(),
         replaces: 0,
@@ -308,11 +313,11 @@ fn format_3_is_read_and_written_without_loss() {
     let unresolved = Content::Unresolved { problem: Some(ImageProblem::local(ProblemCode::NotBuilt)) };
     let needs = needs(&world.state);
     let commands = [
-        What::RaiseFormat { to: PINS_FORMAT },
+        CommandKind::RaiseFormat { to: PINS_FORMAT },
         pin_command(needs[0].clone(), local('a')),
         pin_command(needs[1].clone(), unresolved),
         apply_pinned(Arc::new(spec), "pg-main", POSTGRES, pulled('b')),
-        What::RemoveRegistryLogin { registry: "registry.example".to_owned() },
+        CommandKind::RemoveRegistryLogin { registry: "registry.example".to_owned() },
     ];
     let commands = commands.map(Command::internal);
     for command in &commands[..4] {

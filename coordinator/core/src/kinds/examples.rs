@@ -30,7 +30,7 @@ fn drills_are_accepted() {
     assert!(files.len() >= 2);
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
-        let (drill, _) = muster_spec::parse_document::<crate::drill::DrillSpec>(&text).unwrap();
+        let (drill, _) = muster_spec::parse_document::<crate::model::drill::DrillSpec>(&text).unwrap();
         assert_eq!(drill.problem(), None, "{}", file.display());
     }
 }

@@ -14,7 +14,9 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::time::Timestamp;
 use serde_json::Value;
 
-use super::{Kind, MemberFacts, Observed, Peer, Problem, RenderContext, ServiceFacts, Used, kind};
+use super::kind;
+use crate::kind::{Kind, MemberFacts, Peer, Problem, RenderContext, ServiceFacts, Used};
+use crate::model::observed::Observed;
 
 /// The platform's id in all golden files.
 const PLATFORM_ID: &str = "p0123456789abcdef";

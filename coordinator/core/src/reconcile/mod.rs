@@ -4,55 +4,33 @@
 //! Each command is fenced with the state that it was decided on, so that late, repeated and reordered ones are
 //! harmless. To add one: a file with one public function, and one line in [`ALL`].
 
-mod admit;
-mod asked;
-mod authority;
-mod back;
-mod blocks;
-mod bootstrap;
-mod drain;
-mod drill;
-mod expand;
-mod maintenance;
-mod mend;
-mod operate;
-mod place;
-mod procedure;
-pub(crate) mod publish;
-mod render;
-mod replace;
-mod restart;
-mod retire;
-mod rollout;
-mod spare;
-mod start;
-mod step;
-mod switchover;
-mod unguard;
+pub(crate) mod hosts;
+mod members;
+mod operations;
 
-pub use back::{rollback_of, rollback_refusal};
-pub use drain::stays;
-pub use expand::kept_image;
-pub use maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
+pub use hosts::drain::stays;
+pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
+pub use members::expand::kept_image;
+pub use members::retire::surplus_waits;
+pub use members::start::may_start;
 #[cfg(test)]
-pub use operate::crossed;
-pub use operate::woken;
+pub use operations::operate::crossed;
+pub use operations::operate::woken;
 #[cfg(test)]
-pub use procedure::step_of;
-pub use replace::refusal as replace_refusal;
-pub use retire::surplus_waits;
-pub use rollout::held_updates;
-pub use start::may_start;
+pub use operations::procedure::step_of;
+pub use operations::replace::refusal as replace_refusal;
+pub use operations::rollback::{rollback_of, rollback_refusal};
+pub use operations::rollout::held_updates;
 #[cfg(test)]
-pub use step::Turn;
-pub use step::since_led;
-pub use switchover::refusal as role_refusal;
+pub use operations::step::Turn;
+pub use operations::step::since_led;
+pub use operations::switchover::refusal as role_refusal;
 
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
 
-use crate::command::{Act, Command, What};
 use crate::state::State;
+use crate::state::command::{Act, Command, CommandKind};
 
 /// Compares State with what it should be, and names the next steps.
 #[derive(Clone, Copy)]
@@ -76,24 +54,24 @@ impl Reconciler {
 
 /// All of them.
 pub const ALL: &[(&str, Reconciler)] = &[
-    ("expand", Reconciler::Changes(expand::expand)),
-    ("retire", Reconciler::Times(retire::retire)),
-    ("admit", Reconciler::Times(admit::admit)),
-    ("blocks", Reconciler::Changes(blocks::blocks)),
-    ("place", Reconciler::Times(place::place)),
-    ("render", Reconciler::Changes(render::render)),
-    ("bootstrap", Reconciler::Times(bootstrap::bootstrap)),
-    ("start", Reconciler::Times(start::start)),
-    ("procedure", Reconciler::Times(procedure::due)),
-    ("drain", Reconciler::Times(drain::drain)),
-    ("maintenance", Reconciler::Times(maintenance::maintenance)),
-    ("mend", Reconciler::Times(mend::mend)),
-    ("rollout", Reconciler::Changes(rollout::rollout)),
-    ("asked", Reconciler::Times(asked::asked)),
-    ("operate", Reconciler::Times(operate::operate)),
-    ("unguard", Reconciler::Times(unguard::unguard)),
-    ("authority", Reconciler::Changes(authority::authority)),
-    ("publish", Reconciler::Changes(publish::publish)),
+    ("expand", Reconciler::Changes(members::expand::expand)),
+    ("retire", Reconciler::Times(members::retire::retire)),
+    ("admit", Reconciler::Times(members::unfence::admit)),
+    ("blocks", Reconciler::Changes(hosts::blocks::blocks)),
+    ("place", Reconciler::Times(members::place::place)),
+    ("render", Reconciler::Changes(members::render::render)),
+    ("bootstrap", Reconciler::Times(members::bootstrap::bootstrap)),
+    ("start", Reconciler::Times(members::start::start)),
+    ("procedure", Reconciler::Times(operations::procedure::due)),
+    ("drain", Reconciler::Times(hosts::drain::drain)),
+    ("maintenance", Reconciler::Times(hosts::maintenance::maintenance)),
+    ("mend", Reconciler::Times(members::repair::mend)),
+    ("rollout", Reconciler::Changes(operations::rollout::rollout)),
+    ("asked", Reconciler::Times(operations::pending_restart::asked)),
+    ("operate", Reconciler::Times(operations::operate::operate)),
+    ("unguard", Reconciler::Times(members::unguard::unguard)),
+    ("authority", Reconciler::Changes(hosts::ca_rotation::authority)),
+    ("publish", Reconciler::Changes(hosts::publish::publish)),
 ];
 
 /// Runs all reconcilers.
@@ -120,9 +98,9 @@ pub fn run_again(state: &State, now: Timestamp) -> Vec<Command> {
 
 /// Steps on one service, fenced with the present state.
 fn fenced(state: &State, service: &Name, acts: Vec<Act>) -> Option<Command> {
-    let what = What::Service { service: service.clone(), seen: state.fence(service), acts };
+    let what = CommandKind::Service { service: service.clone(), seen: state.fence(service), acts };
     match &what {
-        What::Service { acts, .. } if acts.is_empty() => None,
+        CommandKind::Service { acts, .. } if acts.is_empty() => None,
         _ => Some(Command::internal(what)),
     }
 }

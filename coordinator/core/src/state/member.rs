@@ -4,13 +4,11 @@ use std::sync::Arc;
 
 use muster_model::ids::{HostId, MemberId, Name, Revision, Slot};
 use muster_model::plan::{Attachment, Guard, Rendered, hash_of};
+use muster_model::reason::MemberFlag;
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::{Observed, VOLUME_LOST};
-
-/// Ends what is told of a member whose guard does not let it be stopped.
-pub const NOT_HELD: &str = "does not hold";
+use crate::model::observed::Observed;
 
 /// A stored rendering. A new coordinator version alone never changes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -78,7 +76,7 @@ pub struct Start {
     /// When it was first seen.
     pub first_seen: Timestamp,
     /// Whoever has just begun to lead counts from here for how long it has run. Never stored, see
-    /// [`crate::liveness::seen_since`].
+    /// [`crate::observe::liveness::seen_since`].
     #[serde(skip)]
     pub counts_from: Timestamp,
 }
@@ -214,7 +212,7 @@ impl Member {
     /// Its data directory is empty or gone although it had data: what it had is lost, and nothing is lost with it any more.
     #[must_use]
     pub fn has_lost_data(&self) -> bool {
-        let lost = |seen: &Observed| !seen.running && !seen.stopped && seen.detail.starts_with(VOLUME_LOST);
+        let lost = |seen: &Observed| !seen.running && !seen.stopped && seen.has(MemberFlag::VolumeLost);
         self.started && self.obeys() && self.observed.as_ref().is_some_and(lost)
     }
 
@@ -225,11 +223,10 @@ impl Member {
         self.seen().is_none() && self.obeys() && self.observed.as_ref().is_some_and(serves)
     }
 
-    /// Why its agent does not stop it, although it is to be stopped.
+    /// The name of the guard that keeps its agent from stopping it.
     #[must_use]
-    pub fn refused(&self) -> Option<String> {
-        let guard = &self.observed.as_ref().filter(|seen| !seen.refused.is_empty())?.refused;
-        Some(format!("not stopped: {guard}: {NOT_HELD}"))
+    pub fn refused(&self) -> Option<&str> {
+        self.observed.as_ref().map(|seen| seen.refused.as_str()).filter(|guard| !guard.is_empty())
     }
 
     /// Its container name, for messages.

@@ -3,7 +3,11 @@
 mod blocks;
 mod ca;
 mod check;
+pub mod command;
+pub mod downgrade;
+pub mod format;
 mod host;
+pub mod key_holders;
 mod member;
 mod members;
 mod operation;
@@ -26,7 +30,7 @@ pub use blocks::{Block, Blocks};
 pub use ca::{CA_KEY, CaFollower, CaRotation, CaRow};
 pub use check::Violation;
 pub use host::{Host, Liveness};
-pub use member::{Member, NOT_HELD, Phase, Rendering, Start};
+pub use member::{Member, Phase, Rendering, Start};
 pub use members::Members;
 pub use operation::{
     ATTEMPTS_MAX, DrillReport, NeedsOperator, OPERATIONS_KEPT, Operation, OperationKind, Outcome, Step,
@@ -35,9 +39,11 @@ pub use operation::{
 pub use pins::{PinRow, Pins};
 pub use security::{
     AuditEntry, AuditLog, Certificate, CertificateNote, ClientRow, SecretRow, TokenRole, TokenRow,
+    login_secret, registry_of, secret_is_of,
 };
 pub use service::{
-    PREVIOUS_KEPT, RECORD_LEN_MAX, RECORDS_MAX, Removal, SERVED_IMAGE, Service, ServiceParent, restarted_key,
+    ChildOrder, PREVIOUS_KEPT, RECORD_LEN_MAX, RECORDS_MAX, Removal, SERVED_IMAGE, Service, ServiceParent,
+    restarted_key,
 };
 
 /// Events kept; older ones are forgotten.
@@ -63,7 +69,7 @@ pub struct Platform {
 /// The replicated state. Two coordinators at the same log index hold the same value.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
-    /// Format of this value, see [`crate::version`].
+    /// Format of this value, see [`crate::state::format`].
     pub format: u32,
     /// Last applied entry.
     pub index: LogIndex,
@@ -123,7 +129,7 @@ impl State {
     /// Whether revisions pin their images: every coordinator reads the format that stores pins.
     #[must_use]
     pub const fn pins_images(&self) -> bool {
-        self.format >= crate::version::PINS_FORMAT
+        self.format >= crate::state::format::PINS_FORMAT
     }
 
     /// Host of this name that has not gone.
@@ -190,7 +196,7 @@ impl State {
     #[must_use]
     pub fn gateway(&self, network: &Name, host: &HostId) -> Option<Ipv4Addr> {
         let net = self.blocks_of(network, host).first()?;
-        crate::addresses::gateway(*net, self.spec()?.network(network)?.subnet)
+        crate::model::addresses::gateway(*net, self.spec()?.network(network)?.subnet)
     }
 
     /// Whether a container that may exist on a host has an address in a network.

@@ -1,14 +1,16 @@
 //! Operations: everything that takes longer than one step, with its whole progress, so that a new leader goes on.
 
+use muster_model::compat;
 use muster_model::ids::{HostId, LogIndex, MemberId, Name, OperationId, Revision, TaskId};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::Task;
+use muster_model::reason::{Reason, Signal};
 use muster_model::time::Timestamp;
 use muster_model::view::OperationState;
 use serde::{Deserialize, Serialize};
 
-use crate::drill::{DrillProgress, DrillSpec, DrillStep};
-use crate::kinds::{Procedure, ProcedureProgress};
+use crate::model::drill::{DrillProgress, DrillSpec, DrillStep};
+use crate::model::procedure::{Procedure, ProcedureProgress};
 
 /// Tries of one step before an operator is asked.
 pub const ATTEMPTS_MAX: u32 = 5;
@@ -136,9 +138,23 @@ pub enum Outcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NeedsOperator {
     /// What is wrong, naming the member and what it waits for.
-    pub reason: String,
+    pub reason: Reason,
     /// What to do.
     pub remedy: String,
+    /// [`Signal::StepFailed`] or [`Signal::NeedsConfirmation`]. Read it through [`Self::signal`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<Signal>,
+}
+
+impl NeedsOperator {
+    /// What kind of pause this is for operation `id`, also if 0.1 stored it.
+    #[must_use]
+    pub fn signal(&self, id: OperationId) -> Option<Signal> {
+        match self.reason.is_typed() {
+            true => self.signal,
+            false => self.signal.or_else(|| compat::reason::hint_signal(id, &self.remedy)),
+        }
+    }
 }
 
 /// One operation.
@@ -178,7 +194,7 @@ pub struct Operation {
     /// When it ended, and how.
     pub outcome: Option<(Timestamp, Outcome)>,
     /// What it does or waits for now.
-    pub status: String,
+    pub status: Reason,
     /// What it did, oldest first, bounded.
     pub log: Vec<(Timestamp, String)>,
     /// Its result, if it has one.

@@ -3,11 +3,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use muster_model::ids::LogIndex;
+use muster_model::ids::Name;
+use muster_model::image::reference::canonical_registry;
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::command::Reply;
+use crate::state::command::Reply;
 
 /// Audit entries kept; the chain's head still covers the forgotten ones.
 pub const AUDIT_KEPT: usize = 5_000;
@@ -155,6 +157,27 @@ impl AuditLog {
         }
         hex::encode(hasher.finalize())
     }
+}
+
+/// Whether a secret is one of this service.
+#[must_use]
+pub fn secret_is_of(secret: &str, service: &Name) -> bool {
+    secret.split_once('/').is_some_and(|(owner, _)| owner == service.as_str())
+}
+
+/// Prefix of the secrets that hold registry logins. No service name starts with an underscore.
+const LOGIN_PREFIX: &str = "_registry/";
+
+/// The secret that holds the login for a registry.
+#[must_use]
+pub fn login_secret(registry: &str) -> String {
+    format!("{LOGIN_PREFIX}{}", canonical_registry(registry))
+}
+
+/// The registry whose login a secret holds.
+#[must_use]
+pub fn registry_of(secret: &str) -> Option<&str> {
+    secret.strip_prefix(LOGIN_PREFIX)
 }
 
 #[cfg(test)]

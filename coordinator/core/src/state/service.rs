@@ -8,7 +8,6 @@ use muster_model::spec::ServiceSpec;
 use serde::{Deserialize, Serialize};
 
 use super::Pins;
-use crate::kinds::ChildOrder;
 
 /// Earlier specs kept for a rollback.
 pub const PREVIOUS_KEPT: usize = 10;
@@ -20,6 +19,15 @@ pub const RECORD_LEN_MAX: usize = 1024;
 /// Record of a service whose kind does not go to every version: the image with which its members served last,
 /// or the first of them if that has no way back.
 pub const SERVED_IMAGE: &str = "served-image";
+
+/// Start order of a child.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChildOrder {
+    /// The owner waits for it.
+    BeforeOwner,
+    /// It waits for the owner.
+    AfterOwner,
+}
 
 /// The service that brought this one along.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,9 +9,9 @@ use muster_model::spec::{Egress, NetworkSpec};
 
 use super::recovering::{inventories, report, status};
 use super::*;
-use crate::adoption;
-use crate::keepsake::Keepsake;
-use crate::recovery::{Beginning, begin};
+use crate::recovery::adoption;
+use crate::recovery::incarnation::{Beginning, begin};
+use crate::recovery::state_copy::StateCopy;
 use crate::state::Certificate;
 
 /// Three hosts whose control plane was set back to before these services were made: it, what the hosts kept, and their plans.
@@ -26,7 +26,7 @@ fn set_back(services: serde_json::Value) -> (World, State, BTreeMap<HostId, Host
     let hosts = snapshot.hosts.keys();
     let plans: BTreeMap<_, _> =
         hosts.filter_map(|host| Some((host.clone(), plan::published(&world.state, host)?))).collect();
-    let before = Keepsake::of(&world.state).unwrap().rebuild(&plans).state;
+    let before = StateCopy::of(&world.state).unwrap().rebuild(&plans).state;
     (world.state, world.settled) = (snapshot, None);
     let (index, key, how) = (LogIndex(9_000), "own".to_owned(), "restored".to_owned());
     let beginning = Beginning { node: 1, key, incarnation: 2, index, at: world.now, how };
@@ -42,7 +42,7 @@ fn adopt(world: &mut World, before: &State, service: &str) -> Result<(), String>
     for (name, row) in &mut found.secrets {
         row.sealed = format!("value of {name}");
     }
-    world.must(What::AdoptService(Box::new(found)));
+    world.must(CommandKind::AdoptService(Box::new(found)));
     Ok(())
 }
 
@@ -65,7 +65,7 @@ fn a_database_that_was_found_is_known_again_and_nothing_is_started_again() {
     assert_eq!(needed_secrets(&world.state), Vec::<String>::new(), "a password would be made anew");
     assert_eq!(inventories(&world, &there), [None], "all of it is known");
     for number in 1..=3 {
-        world.must(What::HostInventory { host: host_id(number), found: None });
+        world.must(CommandKind::HostInventory { host: host_id(number), found: None });
     }
     world.run_for(Millis::seconds(120));
     assert!(all_ready(&world.state));
@@ -153,7 +153,7 @@ fn a_member_with_a_number_behind_which_there_are_none_is_refused() {
     let mut found = adoption::of(&world.state, &before, &name("pg-main")).unwrap();
     let (_, row) = found.members.pop_last().unwrap();
     found.members.insert(MemberId(u64::MAX - 1), row);
-    let why = world.propose(What::AdoptService(Box::new(found))).expect_err("no platform gave it out");
+    let why = world.propose(CommandKind::AdoptService(Box::new(found))).expect_err("no platform gave it out");
     assert!(why.to_string().contains("no member ever had the number"), "{why}");
 }
 
@@ -167,7 +167,7 @@ fn a_member_with_an_address_of_another_member_or_of_another_host_is_refused() {
         let other = found.members.values().find(|other| (other.host == row.host) == same_host).unwrap();
         row.addresses.clone_from(&other.addresses);
         found.members.insert(id, row);
-        let why = world.propose(What::AdoptService(Box::new(found))).expect_err(said);
+        let why = world.propose(CommandKind::AdoptService(Box::new(found))).expect_err(said);
         assert!(why.to_string().contains(said), "{why}");
     }
 }
@@ -176,7 +176,7 @@ fn a_member_with_an_address_of_another_member_or_of_another_host_is_refused() {
 fn what_is_taken_back_is_in_the_spec_and_newer_than_every_decision_before() {
     let (mut world, before, _) = set_back(postgres());
     let found = adoption::of(&world.state, &before, &name("pg-main")).unwrap();
-    let index = world.must(What::AdoptService(Box::new(found))).index;
+    let index = world.must(CommandKind::AdoptService(Box::new(found))).index;
     let platform = world.state.platform.as_ref().unwrap();
     assert_eq!((&platform.spec.services, platform.spec_index), (&spec(postgres()).services, index));
     assert!(world.state.services.values().all(|service| service.version == index));
@@ -199,7 +199,7 @@ fn a_service_comes_back_after_the_one_that_it_uses() {
 #[test]
 fn what_is_on_a_host_that_joined_before_a_recovery_is_not_stopped_when_it_joins_again() {
     let join = |number: usize| {
-        What::RegisterFoundHost(HostRegistration {
+        CommandKind::RegisterFoundHost(HostRegistration {
             id: host_id(number),
             name: name(&format!("vps-{number}")),
             address: "203.0.113.9".parse().unwrap(),

@@ -3,12 +3,12 @@
 use muster_model::ca::mark;
 
 use super::*;
-use crate::certificates::{needed_certificates, of_another_ca};
-use crate::command::NewCa;
+use crate::plan::certificates::{needed_certificates, of_another_ca};
+use crate::state::command::NewCa;
 use crate::state::{CA_KEY, CaFollower, CaRow, CertificateNote};
 
-fn new_ca(pem: &str, former: &str) -> What {
-    What::BeginCaRotation(Box::new(NewCa {
+fn new_ca(pem: &str, former: &str) -> CommandKind {
+    CommandKind::BeginCaRotation(Box::new(NewCa {
         pem: format!("{pem}\n"),
         vouched: "vouched\n".to_owned(),
         former: format!("{former}\n"),
@@ -16,20 +16,20 @@ fn new_ca(pem: &str, former: &str) -> What {
     }))
 }
 
-fn follow(follower: CaFollower, mark: &str) -> What {
-    What::FollowCa { follower, mark: mark.to_owned() }
+fn follow(follower: CaFollower, mark: &str) -> CommandKind {
+    CommandKind::FollowCa { follower, mark: mark.to_owned() }
 }
 
 /// Two hosts and a coordinator, none of which has followed.
 fn begun() -> (World, String) {
     let mut world = World::new(2);
-    world.must(What::PutSecret {
+    world.must(CommandKind::PutSecret {
         name: CA_KEY.to_owned(),
         sealed: "key of A".to_owned(),
         replaces: 0,
         certificate: None,
     });
-    world.must(What::NameCoordinator { node: 1, name: name("c1") });
+    world.must(CommandKind::NameCoordinator { node: 1, name: name("c1") });
     world.must(new_ca("B", "A"));
     (world, mark("B\nA\n"))
 }
@@ -49,7 +49,7 @@ fn it_ends_when_every_agent_and_coordinator_has_followed_and_not_before() {
     for (done, follower) in all.into_iter().enumerate() {
         world.run_for(Millis::seconds(5));
         assert!(rotates(&world), "{done} have followed");
-        assert!(world.propose(What::FinishCaRotation { version: 2 }).is_err());
+        assert!(world.propose(CommandKind::FinishCaRotation { version: 2 }).is_err());
         assert!(world.propose(follow(follower.clone(), "another mark")).is_err());
         world.must(follow(follower, &mark));
     }
@@ -81,22 +81,22 @@ fn a_host_that_is_given_up_or_removed_is_not_waited_for() {
     let (mut world, mark) = begun();
     world.must(follow(CaFollower::Coordinator(1), &mark));
     world.must(follow(CaFollower::Host(host_id(1)), &mark));
-    let refused = world.propose(What::CaWithout { host: host_id(1) }).unwrap_err();
+    let refused = world.propose(CommandKind::CaWithout { host: host_id(1) }).unwrap_err();
     assert!(refused.to_string().contains("has a certificate of the new CA already"), "{refused}");
-    assert!(world.propose(What::CaWithout { host: host_id(9) }).is_err());
+    assert!(world.propose(CommandKind::CaWithout { host: host_id(9) }).is_err());
     world.down(2);
     world.run_for(Millis::seconds(5));
     assert!(rotates(&world));
-    world.must(What::CaWithout { host: host_id(2) });
+    world.must(CommandKind::CaWithout { host: host_id(2) });
     world.run_for(Millis::seconds(1));
     assert!(!rotates(&world));
-    assert!(world.propose(What::CaWithout { host: host_id(2) }).is_err(), "none is under way");
+    assert!(world.propose(CommandKind::CaWithout { host: host_id(2) }).is_err(), "none is under way");
 
     let (mut world, mark) = begun();
     world.must(follow(CaFollower::Coordinator(1), &mark));
     world.must(follow(CaFollower::Host(host_id(1)), &mark));
     world.down(2);
-    world.must(What::RemoveHost { host: host_id(2) });
+    world.must(CommandKind::RemoveHost { host: host_id(2) });
     world.run_for(Millis::seconds(1));
     assert!(!rotates(&world));
 }
@@ -111,7 +111,7 @@ fn services_get_a_certificate_of_the_new_ca_before_the_end_and_no_member_is_rest
             let note = CertificateNote { names: need.names, renew: later, expires: later, ca };
             let (name, replaces) = (need.secret, need.replaces);
             let sealed = "made".to_owned();
-            world.must(What::PutSecret { name, sealed, replaces, certificate: Some(note) });
+            world.must(CommandKind::PutSecret { name, sealed, replaces, certificate: Some(note) });
         }
     };
     make(&mut world);
@@ -138,8 +138,8 @@ fn services_get_a_certificate_of_the_new_ca_before_the_end_and_no_member_is_rest
 fn what_is_stored_of_it_can_be_read_for_ever() {
     let entries = include_str!("../../fixtures/commands-2.jsonl");
     for line in entries.lines() {
-        let command = crate::version::decode_command(line.as_bytes()).unwrap();
-        assert_eq!(crate::version::encode_command(&command), line.as_bytes());
+        let command = crate::state::format::decode_command(line.as_bytes()).unwrap();
+        assert_eq!(crate::state::format::encode_command(&command), line.as_bytes());
     }
     assert_eq!(entries.lines().count(), 9);
     let row = r#"{"version":2,"pem":"B","vouched":"V","since":5,"rotation":{"former":"A","followed":[{"host":"0000000000000001"},{"coordinator":7}]}}"#;

@@ -1,16 +1,16 @@
 //! Entries about the platform's CA: how long its parts may be, how its key is counted, what ends a rotation.
 
 use super::*;
-use crate::command::NewCa;
 use crate::state::CA_KEY;
+use crate::state::command::NewCa;
 
 /// Longest part of a CA, in bytes.
 const LONGEST: usize = 8 * 1024;
 
 /// A CA whose certificates and key are so long.
-fn new_ca(lengths: [usize; 4]) -> What {
+fn new_ca(lengths: [usize; 4]) -> CommandKind {
     let [pem, vouched, former, sealed] = lengths.map(|length| "x".repeat(length));
-    What::BeginCaRotation(Box::new(NewCa { pem, vouched, former, sealed }))
+    CommandKind::BeginCaRotation(Box::new(NewCa { pem, vouched, former, sealed }))
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn a_ca_with_a_part_of_more_than_8_kib_is_refused() {
 fn the_key_of_a_new_ca_is_the_next_version_of_that_secret() {
     let mut world = World::new(0);
     let (name, sealed) = (CA_KEY.to_owned(), "key of A".to_owned());
-    world.must(What::PutSecret { name, sealed, replaces: 0, certificate: None });
+    world.must(CommandKind::PutSecret { name, sealed, replaces: 0, certificate: None });
     world.must(new_ca([1; 4]));
     assert_eq!(world.state.secrets[CA_KEY].version, 2);
 }
@@ -38,7 +38,7 @@ fn a_rotation_is_ended_once_and_by_its_own_version_only() {
     let mut world = World::new(0);
     world.must(new_ca([1; 4]));
     for (version, ends) in [(1, false), (2, true), (3, false)] {
-        let ended = world.propose(What::FinishCaRotation { version });
+        let ended = world.propose(CommandKind::FinishCaRotation { version });
         assert_eq!(ended.is_ok(), ends, "version {version}: {ended:?}");
     }
 }

@@ -2,14 +2,14 @@
 
 use super::*;
 use crate::apply::remembered;
-use crate::command::Caller;
+use crate::state::command::Caller;
 
 fn caller(client: &str, serial: u64) -> Caller {
     Caller { client: client.to_owned(), serial }
 }
 
 fn call(world: &mut World, caller: &Caller) {
-    let what = What::Audit { action: "a call".to_owned() };
+    let what = CommandKind::Audit { action: "a call".to_owned() };
     let command = Command { caller: Some(caller.clone()), actor: None, what };
     world.command(&command).expect("nothing speaks against it");
 }

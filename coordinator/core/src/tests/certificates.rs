@@ -7,11 +7,11 @@ use muster_model::view::OperationState;
 use serde_json::json;
 
 use super::{World, name, spec};
-use crate::certificates::{CertificateNeed, is_certificate, needed_certificates};
-use crate::command::{Verb, What};
-use crate::secrets::rotation_of;
+use crate::plan::certificates::{CertificateNeed, is_certificate, needed_certificates};
+use crate::plan::secrets::rotation_of;
+use crate::query::view::endpoints;
 use crate::state::CertificateNote;
-use crate::view::endpoints;
+use crate::state::command::{CommandKind, Verb};
 
 const TLS: &str = "pg-main/tls";
 
@@ -26,7 +26,12 @@ fn make(world: &mut World) {
         let ca = world.state.ca.as_ref().map(|ca| ca.signer()).unwrap_or_default();
         let note = CertificateNote { names: need.names, renew, expires: renew, ca };
         let (name, replaces) = (need.secret, need.replaces);
-        world.must(What::PutSecret { name, sealed: "made".to_owned(), replaces, certificate: Some(note) });
+        world.must(CommandKind::PutSecret {
+            name,
+            sealed: "made".to_owned(),
+            replaces,
+            certificate: Some(note),
+        });
     }
     assert_eq!(due(world), []);
 }
@@ -62,7 +67,7 @@ fn an_operator_can_have_a_new_one_and_nothing_is_restarted_for_it() {
     make(&mut world);
     let restarts = world.restarts.len();
     let kind = rotation_of(&world.state, &name("pg-main"), "tls").unwrap();
-    let started = What::StartOperation { service: name("pg-main"), kind, seen: None };
+    let started = CommandKind::StartOperation { service: name("pg-main"), kind, seen: None };
     let id = world.must(started).operation.unwrap().0;
     let need = due(&world).pop().unwrap();
     assert_eq!((need.secret.as_str(), need.replaces), ("pg-main/tls@next", 0));
@@ -104,11 +109,14 @@ fn a_wish_that_was_given_up_keeps_no_certificate_from_being_renewed() {
     make(&mut world);
     let ask = |world: &mut World| {
         let kind = rotation_of(&world.state, &name("pg-main"), "tls").unwrap();
-        world.must(What::StartOperation { service: name("pg-main"), kind, seen: None }).operation.unwrap()
+        world
+            .must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None })
+            .operation
+            .unwrap()
     };
     let operation = ask(&mut world);
     make(&mut world);
-    world.must(What::SteerOperation { operation, verb: Verb::Cancel });
+    world.must(CommandKind::SteerOperation { operation, verb: Verb::Cancel });
     assert_eq!(world.await_end(operation.0), OperationState::Cancelled);
     assert!(world.state.secrets.contains_key("pg-main/tls@next"));
     world.now = Timestamp(world.now.0 + 3_600_000);

@@ -1,8 +1,8 @@
 //! The steps of a drill, each on one given state: what it waits for, what it hands on, and how it ends.
 
 use super::*;
-use crate::command::{Act, Advance};
-use crate::drill::DrillStep;
+use crate::model::drill::DrillStep;
+use crate::state::command::{Act, Advance};
 use crate::state::{OperationKind, Outcome};
 
 const AT_ONCE: Millis = Millis(0);
@@ -17,7 +17,7 @@ fn begun(fault: &str) -> World {
     let file = serde_json::json!({
         "drill": 1, "name": "test", "service": "cache", "fault": fault, "hold": "10s" });
     let kind = OperationKind::Drill(Box::new(serde_json::from_value(file).expect("it is a drill file")));
-    world.must(What::StartOperation { service: name("cache"), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: name("cache"), kind, seen: None });
     world
 }
 
@@ -60,7 +60,7 @@ fn remove_writer(world: &mut World) {
 fn next(world: &World, span: Millis) -> Option<Advance> {
     let commands = reconcile::run(&world.state, world.now.after(span));
     commands.into_iter().find_map(|command| match command.what {
-        What::Advance(next) => Some(*next),
+        CommandKind::Advance(next) => Some(*next),
         _ => None,
     })
 }
@@ -68,7 +68,7 @@ fn next(world: &World, span: Millis) -> Option<Advance> {
 /// It takes its next step.
 fn go_on(world: &mut World) {
     let next = next(world, AT_ONCE).expect("it has a next step");
-    world.must(What::Advance(Box::new(next)));
+    world.must(CommandKind::Advance(Box::new(next)));
 }
 
 #[test]

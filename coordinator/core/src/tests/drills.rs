@@ -4,9 +4,10 @@ use muster_model::spec::Span;
 use muster_model::view::OperationState;
 
 use super::*;
-use crate::command::Verb;
-use crate::drill::{DrillSpec, Hand, Target, refusal};
+use crate::facts::drill::refusal;
+use crate::model::drill::{DrillSpec, Hand, Target};
 use crate::state::OperationKind;
+use crate::state::command::Verb;
 
 fn drill(fault: &str) -> DrillSpec {
     serde_json::from_value(serde_json::json!({
@@ -18,7 +19,11 @@ fn drill(fault: &str) -> DrillSpec {
 fn start(world: &mut World, fault: &str) -> u64 {
     let by = if fault == "kill-host" { Hand::Outside } else { Hand::Agent };
     let kind = OperationKind::Drill(Box::new(DrillSpec { by, ..drill(fault) }));
-    world.must(What::StartOperation { service: name("pg-main"), kind, seen: None }).operation.unwrap().0
+    world
+        .must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None })
+        .operation
+        .unwrap()
+        .0
 }
 
 #[test]
@@ -38,7 +43,7 @@ fn a_drill_places_its_writer_elsewhere_reports_and_removes_it() {
     assert_eq!((report["lost"].as_u64(), report["rto_ms"].as_u64()), (Some(0), Some(900)));
     assert_eq!(report["acted"], "restart in place");
     world.state.operations.clear();
-    let kept = crate::view::operations(&world.state, true);
+    let kept = crate::query::view::operations(&world.state, true);
     assert_eq!(
         (kept.len(), kept[0].id.0, kept[0].state),
         (1, id, OperationState::Done),
@@ -51,7 +56,7 @@ fn a_host_drill_waits_for_the_one_who_cuts_the_power() {
     let mut world = World::with_postgres();
     let id = start(&mut world, "kill-host");
     world.run_until("waits", |s| s.operations[&OperationId(id)].status.contains("cut the power of host"));
-    world.must(What::SteerOperation { operation: OperationId(id), verb: Verb::FaultDone });
+    world.must(CommandKind::SteerOperation { operation: OperationId(id), verb: Verb::FaultDone });
     assert_eq!(world.await_end(id), OperationState::Done);
 }
 
@@ -60,7 +65,7 @@ fn a_cancelled_drill_removes_its_writer() {
     let mut world = World::with_postgres();
     let id = start(&mut world, "kill-host");
     world.run_until("waits", |s| s.operations[&OperationId(id)].status.contains("cut the power of host"));
-    world.must(What::SteerOperation { operation: OperationId(id), verb: Verb::Cancel });
+    world.must(CommandKind::SteerOperation { operation: OperationId(id), verb: Verb::Cancel });
     assert_eq!(world.await_end(id), OperationState::Cancelled);
     assert_eq!(world.state.members.len(), 8);
 }
@@ -82,8 +87,11 @@ fn a_replica_is_killed_and_the_leader_stays() {
     let mut world = World::with_postgres();
     let spec = DrillSpec { target: Target::Replica, ..drill("kill-container") };
     let kind = OperationKind::Drill(Box::new(spec));
-    let id =
-        world.must(What::StartOperation { service: name("pg-main"), kind, seen: None }).operation.unwrap().0;
+    let id = world
+        .must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None })
+        .operation
+        .unwrap()
+        .0;
     world.run_until("a member is killed", |s| !s.tasks.is_empty());
     let leader = world.leaders[&name("pg-main")];
     let victims: Vec<MemberId> = world.state.tasks.values().map(|row| row.task.member).collect();
@@ -143,7 +151,7 @@ fn an_agent_loses_its_host_when_every_service_on_it_can_bear_that() {
     let why = refusal(&world.state, &short, world.now).unwrap();
     assert_eq!(why, "`observe` must be more than 45s: nothing counts as healthy before that");
     let kind = OperationKind::Drill(Box::new(spec));
-    let what = What::StartOperation { service: name("pg-main"), kind, seen: None };
+    let what = CommandKind::StartOperation { service: name("pg-main"), kind, seen: None };
     let id = world.must(what).operation.unwrap().0;
     world.run_until("the agent is told", |s| !s.tasks.is_empty());
     let row = world.state.tasks.values().next().unwrap();

@@ -4,7 +4,7 @@ use muster_model::view::PlanView;
 use muster_spec::Places;
 
 use super::*;
-use crate::dry_run;
+use crate::query::dry_run;
 
 /// A plan of a spec that was made without a file.
 fn plan(world: &World, spec: &Arc<PlatformSpec>) -> PlanView {
@@ -49,10 +49,10 @@ fn what_a_command_changed_and_the_file_takes_back_is_said_in_words_of_the_file()
     let mut world = World::with_postgres();
     let file = "muster: 1\nplatform: demo\nservices:\n  pg-main: { kind: postgres, members: 3 }\n";
     let written = json(r#"{"pg-main":{"kind":"postgres","members":3}}"#);
-    world.must(What::ApplySpec { spec: Arc::clone(&written), yaml: file.into(), at: None });
+    world.must(CommandKind::ApplySpec { spec: Arc::clone(&written), yaml: file.into(), at: None });
     world.join(4);
     let four = r#"{"pg-main":{"kind":"postgres","members":4,"parameters":{"work_mem":"8MB"}}}"#;
-    world.must(What::ApplySpec { spec: json(four), yaml: "".into(), at: None });
+    world.must(CommandKind::ApplySpec { spec: json(four), yaml: "".into(), at: None });
     let view = plan(&world, &written);
     let said = |text: &str| view.warnings.iter().any(|line| line.contains(text));
     assert!(

@@ -1,10 +1,11 @@
 //! Work that kinds ask for: when it begins, what it interrupts, what it gives way to, what it waits for.
 
 use super::*;
-use crate::command::Advance;
-use crate::drill::DrillStep;
-use crate::kinds::{Procedure, ProcedureProgress, rotate};
+use crate::kind::rotate;
+use crate::model::drill::DrillStep;
+use crate::model::procedure::{Procedure, ProcedureProgress};
 use crate::reconcile::Turn;
+use crate::state::command::Advance;
 use crate::state::{NeedsOperator, OperationKind, Outcome};
 
 /// A database of one member, and the member of etcd that belongs to it.
@@ -33,7 +34,7 @@ fn work(name: &str, can_wait: bool) -> OperationKind {
 }
 
 fn start(world: &mut World, service: &str, kind: OperationKind) -> OperationId {
-    let what = What::StartOperation { service: name(service), kind, seen: None };
+    let what = CommandKind::StartOperation { service: name(service), kind, seen: None };
     world.must(what).operation.expect("it starts one")
 }
 
@@ -46,7 +47,7 @@ fn asks() -> NeedsOperator {
 }
 
 /// What one reconciler proposes at this time.
-fn look(world: &World, which: &str, now: Timestamp) -> Vec<What> {
+fn look(world: &World, which: &str, now: Timestamp) -> Vec<CommandKind> {
     let found = reconcile::ALL.iter().find(|(name, _)| *name == which);
     let (_, reconciler) = found.expect("it is one of them");
     reconciler.look(&world.state, now).into_iter().map(|command| command.what).collect()
@@ -54,8 +55,8 @@ fn look(world: &World, which: &str, now: Timestamp) -> Vec<What> {
 
 /// The services for which work begins.
 fn begins(world: &World, now: Timestamp) -> Vec<Name> {
-    let service = |what: What| match what {
-        What::StartOperation { service, .. } => Some(service),
+    let service = |what: CommandKind| match what {
+        CommandKind::StartOperation { service, .. } => Some(service),
         _ => None,
     };
     look(world, "procedure", now).into_iter().filter_map(service).collect()
@@ -64,7 +65,7 @@ fn begins(world: &World, now: Timestamp) -> Vec<Name> {
 /// The next step of the operation that runs.
 fn next(world: &World, now: Timestamp) -> Option<Advance> {
     match look(world, "operate", now).pop()? {
-        What::Advance(next) => Some(*next),
+        CommandKind::Advance(next) => Some(*next),
         _ => None,
     }
 }
@@ -186,10 +187,10 @@ fn other_work_goes_on_waiting_by_itself_once_its_question_is_settled() {
 /// Nothing came within the whole span, and the operator is asked.
 fn wait_in_vain(world: &mut World, id: OperationId) {
     let waits = next(world, world.now).expect("it says what it waits for");
-    world.must(What::Advance(Box::new(waits)));
+    world.must(CommandKind::Advance(Box::new(waits)));
     world.now = row(world, id).deadline.expect("nothing is waited for for ever");
     let asks = next(world, world.now).expect("that was long enough");
-    world.must(What::Advance(Box::new(asks)));
+    world.must(CommandKind::Advance(Box::new(asks)));
     assert!(row(world, id).needs_operator.is_some());
 }
 
@@ -235,7 +236,7 @@ fn a_question_stays_and_tells_how_the_same_thing_is_now() {
     wait_in_vain(&mut world, id);
     observed(&mut world, 1).detail = "reads its log".to_owned();
     let told = next(&world, world.now).expect("that is news");
-    world.must(What::Advance(Box::new(told)));
+    world.must(CommandKind::Advance(Box::new(told)));
     let asked = row(&mut world, id).needs_operator.clone().expect("it is not ready yet");
     assert!(asked.reason.ends_with(": reads its log"), "{}", asked.reason);
     assert_eq!(next(&world, world.now), None);
@@ -250,7 +251,7 @@ fn a_question_of_its_kind_takes_the_place_of_a_wait_in_vain_and_of_no_other_ques
     let id = start(&mut world, "shop", work("cold-start", false));
     let turn = Turn { state: &world.state, id, operation: world.operation(id.0), now: world.now };
     let late = turn.fail("waits until the members have stopped");
-    world.must(What::Advance(Box::new(late)));
+    world.must(CommandKind::Advance(Box::new(late)));
     let question = next(&world, world.now).and_then(|next| next.needs_operator).expect("it has one");
     assert!(question.reason.starts_with("no volume has a position"), "{}", question.reason);
     row(&mut world, id).needs_operator = Some(asks());
@@ -265,7 +266,7 @@ fn an_operator_is_asked_for_as_long_as_members_do_not_stop() {
     }
     let stops = next(&world, world.now).expect("nothing is read before that");
     assert!(!stops.acts.is_empty());
-    world.must(What::Advance(Box::new(stops)));
+    world.must(CommandKind::Advance(Box::new(stops)));
     wait_in_vain(&mut world, id);
     assert_eq!(next(&world, world.now), None);
 }

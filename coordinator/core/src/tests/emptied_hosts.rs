@@ -11,11 +11,11 @@ use crate::state::{OperationKind, Outcome};
 fn a_replacement_that_was_cancelled_is_tried_again_after_ten_minutes() {
     let mut world = leaving(Scheduling::Draining);
     let kind = OperationKind::Replace { slot: 1, confirm_lost: false };
-    let begun = world.must(What::StartOperation { service: name("one"), kind, seen: None });
+    let begun = world.must(CommandKind::StartOperation { service: name("one"), kind, seen: None });
     let id = begun.operation.expect("it starts one");
     let turn = Turn { state: &world.state, id, operation: &world.state.operations[&id], now: world.now };
     let end = turn.end(Outcome::Cancelled, "cancelled by an operator");
-    world.must(What::Advance(Box::new(end)));
+    world.must(CommandKind::Advance(Box::new(end)));
     let cancelled = world.now;
     for (passed, next) in [(599_999, "two: replace"), (600_000, "one: replace")] {
         world.now = cancelled.after(Millis(passed));

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use muster_model::view::Scheduling;
 
 use super::*;
-use crate::command::{Act, Caller};
 use crate::state::TokenRole;
+use crate::state::command::{Act, Caller};
 
 #[test]
 fn a_decision_on_an_older_state_has_no_effect() {
@@ -17,7 +17,7 @@ fn a_decision_on_an_older_state_has_no_effect() {
     world.down(1);
     let before = world.state.members.clone();
     let acts = vec![Act::Restart { member }];
-    let refused = world.propose(What::Service { service, seen, acts }).unwrap_err();
+    let refused = world.propose(CommandKind::Service { service, seen, acts }).unwrap_err();
     assert!(matches!(refused, Rejected::Stale { .. }), "{refused}");
     assert_eq!(world.state.members, before);
 }
@@ -29,7 +29,7 @@ fn a_change_of_a_child_makes_decisions_about_its_owner_stale() {
     let child = name("pg-main-etcd");
     let (member, _) = world.state.members_of(&child)[&1];
     let acts = vec![Act::Restart { member }];
-    world.must(What::Service { service: child.clone(), seen: world.state.fence(&child), acts });
+    world.must(CommandKind::Service { service: child.clone(), seen: world.state.fence(&child), acts });
     assert!(world.state.fence(&name("pg-main")) > seen);
 }
 
@@ -41,7 +41,7 @@ fn a_refused_step_undoes_the_ones_before_it() {
     let before = world.state.members.clone();
     let acts = vec![Act::Restart { member }, Act::Adopt { member }];
     let seen = world.state.fence(&service);
-    assert!(world.propose(What::Service { service, seen, acts }).is_err());
+    assert!(world.propose(CommandKind::Service { service, seen, acts }).is_err());
     assert_eq!(world.state.members, before);
 }
 
@@ -49,7 +49,7 @@ fn a_refused_step_undoes_the_ones_before_it() {
 fn a_repeated_call_gets_the_first_answer_and_has_no_second_effect() {
     let mut world = World::new(1);
     let caller = Caller { client: "cli-1".to_owned(), serial: 7 };
-    let token = What::CreateToken {
+    let token = CommandKind::CreateToken {
         hash: "aa".to_owned(),
         role: TokenRole::Host,
         expires: world.now.after(Millis::seconds(900)),
@@ -65,8 +65,9 @@ fn a_repeated_call_gets_the_first_answer_and_has_no_second_effect() {
 fn of_two_users_of_a_token_exactly_one_succeeds() {
     let mut world = World::new(1);
     let expires = world.now.after(Millis::seconds(900));
-    world.must(What::CreateToken { hash: "aa".to_owned(), role: TokenRole::Host, expires });
-    let take = |role, user: &str| What::UseToken { hash: "aa".to_owned(), role, user: user.to_owned() };
+    world.must(CommandKind::CreateToken { hash: "aa".to_owned(), role: TokenRole::Host, expires });
+    let take =
+        |role, user: &str| CommandKind::UseToken { hash: "aa".to_owned(), role, user: user.to_owned() };
     let wrong = world.propose(take(TokenRole::Coordinator, "k1")).unwrap_err();
     assert!(wrong.to_string().contains("is for a host"), "{wrong}");
     world.must(take(TokenRole::Host, "k1"));
@@ -74,13 +75,13 @@ fn of_two_users_of_a_token_exactly_one_succeeds() {
     let second = world.propose(take(TokenRole::Host, "k2")).unwrap_err();
     assert!(second.to_string().contains("was used already"), "{second}");
     world.now = expires;
-    world.must(What::CreateToken {
+    world.must(CommandKind::CreateToken {
         hash: "bb".to_owned(),
         role: TokenRole::Host,
         expires: Timestamp(expires.0 + 1),
     });
     world.now = Timestamp(expires.0 + 1);
-    let late = What::UseToken { hash: "bb".to_owned(), role: TokenRole::Host, user: "k3".to_owned() };
+    let late = CommandKind::UseToken { hash: "bb".to_owned(), role: TokenRole::Host, user: "k3".to_owned() };
     assert!(world.propose(late).unwrap_err().to_string().contains("has expired"));
 }
 
@@ -89,7 +90,11 @@ fn the_time_of_the_state_never_goes_back() {
     let mut world = World::new(1);
     let at = world.state.at;
     world.now = Timestamp(5);
-    world.must(What::SetScheduling { host: host_id(1), scheduling: Scheduling::Cordoned, outage: false });
+    world.must(CommandKind::SetScheduling {
+        host: host_id(1),
+        scheduling: Scheduling::Cordoned,
+        outage: false,
+    });
     assert_eq!(world.state.at, at);
 }
 
@@ -98,14 +103,15 @@ fn a_spec_planned_on_an_older_one_is_refused() {
     let mut world = World::new(3);
     let planned = world.state.index;
     world.apply_spec(&spec(postgres()));
-    let second = What::ApplySpec { spec: spec(serde_json::json!({})), yaml: "".into(), at: Some(planned) };
+    let second =
+        CommandKind::ApplySpec { spec: spec(serde_json::json!({})), yaml: "".into(), at: Some(planned) };
     assert!(matches!(world.propose(second).unwrap_err(), Rejected::Stale { .. }));
 }
 
 #[test]
 fn absence_from_the_spec_never_deletes() {
     let mut world = World::with_postgres();
-    let empty = What::ApplySpec { spec: spec(serde_json::json!({})), yaml: "".into(), at: None };
+    let empty = CommandKind::ApplySpec { spec: spec(serde_json::json!({})), yaml: "".into(), at: None };
     let why = world.propose(empty).unwrap_err().to_string();
     assert!(why.contains("muster service remove pg-main --keep-data|--destroy-data"), "{why}");
     assert_eq!(world.state.members.len(), 8);
@@ -122,8 +128,8 @@ fn two_hosts_cannot_have_one_name_but_one_key_may_join_again() {
         labels: BTreeMap::new(),
         key_digest: String::new(),
     };
-    assert!(world.propose(What::RegisterHost(again(9, "vps-1"))).is_err());
-    let reply = world.must(What::RegisterHost(again(1, "vps-1")));
+    assert!(world.propose(CommandKind::RegisterHost(again(9, "vps-1"))).is_err());
+    let reply = world.must(CommandKind::RegisterHost(again(1, "vps-1")));
     assert_eq!(reply.mesh_address, Some(Ipv4Addr::new(10, 210, 0, 1)));
     assert_eq!(world.state.hosts[&host_id(1)].address.to_string(), "198.51.100.7");
 }
@@ -133,7 +139,7 @@ fn a_report_of_an_earlier_boot_is_refused() {
     let mut world = World::with_postgres();
     world.up(1, "boot-2");
     let (member, _) = world.state.members_on(&host_id(1)).next().unwrap();
-    let old = What::Observe(Observation {
+    let old = CommandKind::Observe(Observation {
         host: host_id(1),
         boot: BootId("boot-1".to_owned()),
         generation: generation(1),
@@ -155,7 +161,7 @@ fn a_start_counts_from_when_it_was_first_seen_whatever_its_hosts_clock_says() {
         world.up(1, boot);
         let (started_at, detail) = (Some(Timestamp(host_time)), detail.to_owned());
         let seen = Observed { running: true, started_at, detail, ..Observed::default() };
-        world.must(What::Observe(Observation {
+        world.must(CommandKind::Observe(Observation {
             host: host_id(1),
             boot: BootId(boot.to_owned()),
             generation: generation(1),
@@ -175,7 +181,7 @@ fn a_start_counts_from_when_it_was_first_seen_whatever_its_hosts_clock_says() {
 fn every_audited_action_is_chained_and_a_changed_line_is_found() {
     let mut world = World::new(1);
     for serial in 0..3 {
-        let what = What::Audit { action: format!("refused call {serial}") };
+        let what = CommandKind::Audit { action: format!("refused call {serial}") };
         world.command(&Command::from_actor("viewer", None, what)).unwrap();
     }
     assert_eq!(world.state.audit.broken_at(), None);
@@ -188,7 +194,7 @@ fn every_audited_action_is_chained_and_a_changed_line_is_found() {
 #[test]
 fn a_secret_is_replaced_only_by_who_knows_its_version() {
     let mut world = World::new(1);
-    let put = |replaces| What::PutSecret {
+    let put = |replaces| CommandKind::PutSecret {
         name: "a/b".to_owned(),
         sealed: "eA==".to_owned(),
         replaces,
@@ -203,32 +209,34 @@ fn a_secret_is_replaced_only_by_who_knows_its_version() {
 #[test]
 fn a_snapshot_is_the_same_state_again() {
     let world = World::with_postgres();
-    let bytes = crate::version::encode_state(&world.state);
-    assert_eq!(crate::version::decode_state(&bytes).unwrap(), world.state);
+    let bytes = crate::state::format::encode_state(&world.state);
+    assert_eq!(crate::state::format::decode_state(&bytes).unwrap(), world.state);
 }
 
 #[test]
 fn old_bytes_are_read_and_newer_ones_refused() {
-    let current = format!("{{\"format\":{}", crate::version::BASE_FORMAT);
+    let current = format!("{{\"format\":{}", crate::state::format::BASE_FORMAT);
     let fixtures = [include_str!("../../fixtures/state-1.json"), include_str!("../../fixtures/state-2.json")];
     for (format, bytes) in (1..).zip(fixtures) {
-        let state = crate::version::decode_state(bytes.as_bytes()).unwrap();
+        let state = crate::state::format::decode_state(bytes.as_bytes()).unwrap();
         assert_eq!(state.platform.as_ref().unwrap().name, name("demo"));
         assert_eq!(state.members.len(), 8);
         let again = bytes.trim_end().replacen(&format!("{{\"format\":{format}"), &current, 1);
         assert!(
-            crate::version::encode_state(&state) == again.as_bytes(),
+            crate::state::format::encode_state(&state) == again.as_bytes(),
             "format {format} is not written as it was read"
         );
     }
     let entries = include_str!("../../fixtures/commands-1.jsonl");
     for line in entries.lines() {
-        let command = crate::version::decode_command(line.as_bytes()).unwrap();
-        assert_eq!(crate::version::encode_command(&command), line.as_bytes());
+        let command = crate::state::format::decode_command(line.as_bytes()).unwrap();
+        assert_eq!(crate::state::format::encode_command(&command), line.as_bytes());
     }
     let newer = br#"{"format":99}"#;
-    assert!(crate::version::decode_state(newer).unwrap_err().to_string().contains("format 99"));
+    assert!(crate::state::format::decode_state(newer).unwrap_err().to_string().contains("format 99"));
     let known = entries.lines().next().unwrap();
     let newer = known.replacen('{', "{\"format\":99,", 1);
-    assert!(crate::version::decode_command(newer.as_bytes()).unwrap_err().to_string().contains("format 99"));
+    assert!(
+        crate::state::format::decode_command(newer.as_bytes()).unwrap_err().to_string().contains("format 99")
+    );
 }

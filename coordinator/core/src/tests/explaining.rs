@@ -1,7 +1,7 @@
 //! Why something is as it is, for people.
 
 use super::*;
-use crate::explain;
+use crate::query::explain;
 
 #[test]
 fn one_slot_is_explained_without_the_others() {

@@ -1,7 +1,7 @@
 //! Exporters: beside their members, out of everybody's way, readable in one network.
 
 use super::*;
-use crate::rules::rules;
+use crate::plan::rules::rules;
 use crate::state::Member;
 
 const METRICS: &str = "pg-main-metrics";
@@ -49,7 +49,7 @@ fn they_follow_their_members() {
     let mut world = with_exporters();
     world.join(4);
     let kind = crate::state::OperationKind::Replace { slot: 2, confirm_lost: false };
-    let reply = world.must(What::StartOperation { service: name("pg-main"), kind, seen: None });
+    let reply = world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
     assert_eq!(world.await_end(reply.operation.unwrap().0), OperationState::Done);
     assert!(hosts(&world.state, "pg-main").contains(&(2, host_id(4))));
     world.run_until("beside again", are_beside);

@@ -3,7 +3,7 @@
 use muster_model::view::Scheduling;
 
 use super::*;
-use crate::kinds::ChildOrder;
+use crate::state::ChildOrder;
 use crate::state::{OperationKind, ServiceParent};
 
 /// These services, once every member serves.
@@ -24,7 +24,7 @@ pub fn found(world: &World, which: &str) -> Vec<Command> {
 /// The operations that it would begin.
 pub fn begins(world: &World, which: &str) -> Vec<String> {
     let begun = found(world, which).into_iter().map(|command| match command.what {
-        What::StartOperation { service, kind, .. } => format!("{service}: {}", kind.name()),
+        CommandKind::StartOperation { service, kind, .. } => format!("{service}: {}", kind.name()),
         other => panic!("{other:?}"),
     });
     begun.collect()
@@ -42,7 +42,7 @@ pub fn leaving(scheduling: Scheduling) -> World {
     let mut world = world_of(1, serde_json::json!({ "one": app, "two": app }));
     make_part(&mut world, "one", "two");
     world.join(2);
-    world.must(What::SetScheduling { host: host_id(1), scheduling, outage: false });
+    world.must(CommandKind::SetScheduling { host: host_id(1), scheduling, outage: false });
     world
 }
 
@@ -52,7 +52,7 @@ fn a_host_that_is_left_gives_away_one_member_of_a_family_at_a_time() {
         let mut world = leaving(scheduling);
         assert_eq!(begins(&world, which), ["one: replace"]);
         let kind = OperationKind::Replace { slot: 1, confirm_lost: false };
-        world.must(What::StartOperation { service: name("one"), kind, seen: None });
+        world.must(CommandKind::StartOperation { service: name("one"), kind, seen: None });
         assert_eq!(begins(&world, which), [""; 0]);
     }
 }
@@ -65,6 +65,6 @@ fn a_restart_that_an_engine_asks_for_begins_once_and_not_beside_an_operation() {
     world.agents();
     assert_eq!(begins(&world, "asked"), ["pg-main: restart"]);
     let kind = OperationKind::Restart { slot: None };
-    world.must(What::StartOperation { service: name("pg-main"), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
     assert_eq!(begins(&world, "asked"), [""; 0]);
 }

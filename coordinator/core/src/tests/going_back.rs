@@ -3,7 +3,7 @@
 use super::families::{found, world_of};
 use super::*;
 use crate::facts::{layout_of, service_facts};
-use crate::kinds::versions::VERSION;
+use crate::kind::versions::VERSION;
 use crate::reconcile::{crossed, rollback_of, rollback_refusal};
 use crate::state::{Member, OperationKind, SERVED_IMAGE};
 
@@ -100,7 +100,7 @@ fn goes_back(world: &mut World, on_failure: &str) {
         world.run_until("it failed, or is done", |state| asks(state) || is_at_rest(state));
         let kind = rollback_of(&world.state, &service);
         assert_eq!(rollback_refusal(&world.state, &service, &kind), None);
-        world.must(What::StartOperation { service, kind, seen: None });
+        world.must(CommandKind::StartOperation { service, kind, seen: None });
     }
     world.run_until("all serve", is_at_rest);
     // Whatever is left to do would have begun by then.
@@ -118,7 +118,7 @@ fn a_database_goes_back_and_its_etcd_stays_with_the_version_that_served() {
         goes_back(&mut world, on_failure);
         assert_eq!(versions(&world, "pg-main"), ["15".to_owned()].into());
         assert_eq!(versions(&world, "pg-main-etcd"), ["3.6.1".to_owned()].into());
-        let page = crate::detail::details(&world.state, &name("pg-main"), world.now);
+        let page = crate::query::detail::details(&world.state, &name("pg-main"), world.now);
         let told = "pg-main-etcd stays with muster/etcd:3.6.1: 3.5.9 is older than 3.6.1";
         assert!(page.iter().any(|line| line.starts_with(told)), "{page:?}");
     }
@@ -203,7 +203,7 @@ fn the_version_that_served_can_be_written_again_after_one_that_never_did() {
     world.run_until("it asks", asks);
     let refused = |version: &str| -> Vec<String> {
         let (written, places) = (spec(cache(version, "pause")), muster_spec::Places::default());
-        let plan = crate::dry_run::plan(&world.state, &written, &places, world.now, &[]);
+        let plan = crate::query::dry_run::plan(&world.state, &written, &places, world.now, &[]);
         plan.refusals.into_iter().map(|one| one.message).collect()
     };
     let older = refused("7.0.14");

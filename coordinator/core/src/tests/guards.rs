@@ -4,10 +4,10 @@
 use muster_model::view::{OperationState, Scheduling};
 
 use super::*;
-use crate::command::Verb;
-use crate::explain;
+use crate::query::explain;
 use crate::reconcile::rests;
 use crate::state::OperationKind;
+use crate::state::command::Verb;
 
 const REFUSED: &str = "not stopped: another member leads: does not hold";
 
@@ -16,11 +16,11 @@ fn image(tag: &str) -> Arc<PlatformSpec> {
 }
 
 fn start(world: &mut World, service: &str, kind: OperationKind) -> u64 {
-    world.must(What::StartOperation { service: name(service), kind, seen: None }).operation.unwrap().0
+    world.must(CommandKind::StartOperation { service: name(service), kind, seen: None }).operation.unwrap().0
 }
 
 fn steer(world: &mut World, operation: u64, verb: Verb) {
-    world.must(What::SteerOperation { operation: OperationId(operation), verb });
+    world.must(CommandKind::SteerOperation { operation: OperationId(operation), verb });
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn one_that_hangs_once_it_is_to_be_stopped_is_not_left_alone_for_ever() {
 #[test]
 fn a_host_rests_only_when_its_guards_hold_or_an_outage_was_accepted() {
     let maintain = |world: &mut World, scheduling, outage| {
-        world.must(What::SetScheduling { host: host_id(1), scheduling, outage });
+        world.must(CommandKind::SetScheduling { host: host_id(1), scheduling, outage });
     };
     let mut world = World::with_postgres();
     world.refusing = true;

@@ -6,7 +6,7 @@ use super::*;
 use crate::state::EVENTS_KEPT;
 
 /// The lines that the history gets by this.
-fn told(world: &mut World, what: What) -> Vec<String> {
+fn told(world: &mut World, what: CommandKind) -> Vec<String> {
     let before = world.state.events.len();
     world.must(what);
     world.state.events.iter().skip(before).map(|event| event.text.clone()).collect()
@@ -17,10 +17,10 @@ fn once_it_is_full_its_oldest_line_goes_for_each_new_one() {
     let mut world = World::new(0);
     let kept = |world: &World| (world.state.events.len(), world.state.events[0].index);
     for _ in 1..EVENTS_KEPT {
-        world.must(What::ReleaseBrake);
+        world.must(CommandKind::ReleaseBrake);
     }
     assert_eq!(kept(&world), (EVENTS_KEPT, LogIndex(1)));
-    world.must(What::ReleaseBrake);
+    world.must(CommandKind::ReleaseBrake);
     assert_eq!(kept(&world), (EVENTS_KEPT, LogIndex(2)));
 }
 
@@ -30,7 +30,7 @@ fn an_agent_that_started_is_told_from_one_that_beats_again() {
     for (boot, text) in [("boot-1", "up: its agent beats again"), ("boot-2", "up: its agent started")] {
         world.down(1);
         let boot = Some(BootId(boot.to_owned()));
-        let up = What::HostLiveness { host: host_id(1), liveness: Liveness::Up, boot };
+        let up = CommandKind::HostLiveness { host: host_id(1), liveness: Liveness::Up, boot };
         assert_eq!(told(&mut world, up), [text]);
     }
 }
@@ -48,7 +48,7 @@ fn each_change_of_an_engine_and_each_new_complaint_of_a_host_is_told_once() {
         (true, vec![full], vec!["disk-full: look there"]),
     ];
     for (answers, conditions, lines) in steps {
-        let facts = What::HostFacts {
+        let facts = CommandKind::HostFacts {
             host: host_id(1),
             boot: BootId("boot-1".to_owned()),
             facts: Arc::default(),
@@ -90,7 +90,7 @@ fn each_change_of_a_member_that_matters_is_told_once() {
     ];
     for (seen, lines) in steps {
         let case = format!("{seen:?}");
-        let report = What::Observe(Observation {
+        let report = CommandKind::Observe(Observation {
             host: host.clone(),
             boot: BootId("boot-1".to_owned()),
             generation: generation(1),

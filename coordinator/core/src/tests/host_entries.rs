@@ -8,7 +8,7 @@ use super::*;
 fn there_can_be_256_hosts_each_with_an_address_in_the_mesh() {
     let mut world = World::new(0);
     let join = |number: usize| {
-        What::RegisterHost(HostRegistration {
+        CommandKind::RegisterHost(HostRegistration {
             id: host_id(number),
             name: name(&format!("vps-{number}")),
             address: "203.0.113.1".parse().expect("an address"),
@@ -41,10 +41,10 @@ fn what_is_known_of_an_agent_changes_nothing_when_it_is_said_again() {
 fn what_agents_were_told_before_a_rest_counts_no_more_on_that_host_and_still_does_on_others() {
     let mut world = World::with_postgres();
     let (host, scheduling) = (host_id(1), Scheduling::Maintenance);
-    world.must(What::SetScheduling { host: host.clone(), scheduling, outage: false });
+    world.must(CommandKind::SetScheduling { host: host.clone(), scheduling, outage: false });
     let before = world.state.members.clone();
     assert!(before.values().all(|member| member.told.is_some()), "{before:?}");
-    world.must(What::RestHost { host: host.clone(), seen: world.state.index });
+    world.must(CommandKind::RestHost { host: host.clone(), seen: world.state.index });
     for (id, member) in world.state.members.iter() {
         let told = before[id].told.filter(|_| member.host != host);
         assert_eq!(member.told, told, "{}", member.slot);

@@ -1,7 +1,7 @@
 //! Who is taken away and who stays: of removed services, on lost hosts, in slots that are no longer wanted.
 
 use super::*;
-use crate::command::Act;
+use crate::state::command::Act;
 use crate::state::{Member, NeedsOperator, OperationKind, Phase};
 
 /// Members of `web` wait so long for a lost host.
@@ -27,7 +27,7 @@ fn lose(world: &mut World, slot: u32) -> MemberId {
 
 /// An operation on `web` that waits for an operator.
 fn pause(world: &mut World, kind: OperationKind) {
-    let what = What::StartOperation { service: name("web"), kind, seen: None };
+    let what = CommandKind::StartOperation { service: name("web"), kind, seen: None };
     let id = world.must(what).operation.expect("it starts one");
     let asked = NeedsOperator { reason: "test".to_owned(), remedy: String::new() };
     world.state.operations.get_mut(&id).expect("it runs").needs_operator = Some(asked);
@@ -42,7 +42,7 @@ fn seen(world: &mut World, member: MemberId) -> &mut Observed {
 fn retired(world: &World) -> BTreeSet<MemberId> {
     let commands = reconcile::run(&world.state, world.now).into_iter();
     let acts = commands.filter_map(|command| match command.what {
-        What::Service { acts, .. } => Some(acts),
+        CommandKind::Service { acts, .. } => Some(acts),
         _ => None,
     });
     let members = acts.flatten().filter_map(|act| match act {
@@ -55,7 +55,7 @@ fn retired(world: &World) -> BTreeSet<MemberId> {
 #[test]
 fn what_a_removed_service_needs_stays_until_the_service_is_gone() {
     let mut world = World::with_postgres();
-    world.must(What::RemoveService { service: name("pg-main"), destroy: false });
+    world.must(CommandKind::RemoveService { service: name("pg-main"), destroy: false });
     let proxies = world.state.members_of(&name("pg-main-proxy")).into_values().map(|(member, _)| member);
     assert_eq!(retired(&world), proxies.collect());
 }
@@ -63,7 +63,7 @@ fn what_a_removed_service_needs_stays_until_the_service_is_gone() {
 #[test]
 fn a_removed_service_stays_until_what_connects_to_it_has_stopped() {
     let mut world = World::with_postgres();
-    world.must(What::RemoveService { service: name("pg-main"), destroy: false });
+    world.must(CommandKind::RemoveService { service: name("pg-main"), destroy: false });
     world.silent = (1..=3).map(host_id).collect();
     let told = |state: &State| state.members_of(&name("pg-main-proxy")).is_empty();
     world.run_until("the proxies are told to leave", told);
@@ -74,11 +74,11 @@ fn a_removed_service_stays_until_what_connects_to_it_has_stopped() {
 fn a_removal_waits_for_a_lost_host_only_until_that_is_removed() {
     let mut world = World::with_postgres();
     world.down(2);
-    world.must(What::RemoveService { service: name("pg-main"), destroy: false });
+    world.must(CommandKind::RemoveService { service: name("pg-main"), destroy: false });
     world.run_until("all are told to leave", |state| {
         state.members.values().all(|member| member.phase != Phase::Active)
     });
-    world.must(What::RemoveHost { host: host_id(2) });
+    world.must(CommandKind::RemoveHost { host: host_id(2) });
     world.run_until("its name is free", |state| state.services.is_empty());
 }
 
@@ -101,7 +101,7 @@ fn while_too_many_hosts_are_down_nobody_is_replaced_beside_an_operation_that_wai
     lose(&mut world, 2);
     world.now = world.now.after(PATIENCE);
     assert_eq!(retired(&world), BTreeSet::new());
-    world.must(What::ReleaseBrake);
+    world.must(CommandKind::ReleaseBrake);
     assert_eq!(retired(&world), BTreeSet::from([lost]));
 }
 
@@ -156,7 +156,7 @@ fn shrinking() -> World {
 /// The slot that is to lead, by a switchover that begins now.
 fn heir(world: &World) -> Option<u32> {
     reconcile::run(&world.state, world.now).into_iter().find_map(|command| match command.what {
-        What::StartOperation { kind: OperationKind::Switchover { to }, .. } => to,
+        CommandKind::StartOperation { kind: OperationKind::Switchover { to }, .. } => to,
         _ => None,
     })
 }
@@ -176,6 +176,6 @@ fn of_several_leaders_one_that_is_to_go_gives_its_role_to_its_own_replica_or_to_
 fn a_leader_that_is_to_go_keeps_its_role_while_an_operation_holds_the_service() {
     let mut world = shrinking();
     let kind = OperationKind::Restart { slot: None };
-    world.must(What::StartOperation { service: name("cache"), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: name("cache"), kind, seen: None });
     assert_eq!(heir(&world), None);
 }

@@ -4,7 +4,7 @@ use muster_model::view;
 
 use super::*;
 use crate::facts::brake;
-use crate::liveness::{Outages, Tracker};
+use crate::observe::liveness::{Outages, Tracker};
 
 fn beat_all(tracker: &mut Tracker, now: Timestamp, hosts: std::ops::RangeInclusive<usize>) {
     for number in hosts {
@@ -14,7 +14,7 @@ fn beat_all(tracker: &mut Tracker, now: Timestamp, hosts: std::ops::RangeInclusi
 
 fn downs(commands: &[Command]) -> Vec<HostId> {
     let down = commands.iter().filter_map(|command| match &command.what {
-        What::HostLiveness { host, liveness: Liveness::Down, .. } => Some(host.clone()),
+        CommandKind::HostLiveness { host, liveness: Liveness::Down, .. } => Some(host.clone()),
         _ => None,
     });
     down.collect()

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::facts::brake;
-use crate::leave;
+use crate::query::host_removal;
 use crate::state::{OperationKind, Phase};
 
 fn app(replicas: u32) -> Arc<PlatformSpec> {
@@ -61,7 +61,7 @@ fn a_switchover_that_waits_for_an_operator_holds_no_lost_member_up() {
     let leader = world.state.members[&world.leaders[&name("pg-main")]].host.clone();
     world.refuse_switch = Some("lag 5 MiB".to_owned());
     let kind = OperationKind::Switchover { to: None };
-    world.must(What::StartOperation { service: name("pg-main"), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
     world.run_until("paused", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     let lost = (1..=3).map(host_id).find(|host| *host != leader).unwrap();
     world.down((1..=3).find(|n| host_id(*n) == lost).unwrap());
@@ -71,18 +71,18 @@ fn a_switchover_that_waits_for_an_operator_holds_no_lost_member_up() {
 #[test]
 fn a_host_is_removed_only_when_nothing_that_is_wanted_is_left_on_it() {
     let mut world = World::with_postgres();
-    world.must(What::RecordCertificate {
+    world.must(CommandKind::RecordCertificate {
         serial: "0a".to_owned(),
         subject: format!("muster://demo/agent/{}", host_id(2)),
         key_digest: "k".to_owned(),
         expires: Timestamp(u64::MAX),
     });
-    let remove = || What::RemoveHost { host: host_id(2) };
-    let why = leave::refusal(&world.state, &host_id(2)).unwrap();
+    let remove = || CommandKind::RemoveHost { host: host_id(2) };
+    let why = host_removal::refusal(&world.state, &host_id(2)).unwrap();
     assert!(why.contains("muster host drain vps-2"), "{why}");
     assert!(world.propose(remove()).is_err());
     world.down(2);
-    let why = leave::refusal(&world.state, &host_id(2)).unwrap();
+    let why = host_removal::refusal(&world.state, &host_id(2)).unwrap();
     assert!(why.contains("muster service replace pg-main/"), "{why}");
     assert!(world.propose(remove()).unwrap_err().to_string().contains("still has"), "{why}");
     assert_eq!(world.state.certificates["0a"].revoked, None);
@@ -92,12 +92,12 @@ fn a_host_is_removed_only_when_nothing_that_is_wanted_is_left_on_it() {
         let whole = |service| state.members_of(&name(service)).len() == 3;
         state.members.values().filter(here).count() == 0 && whole("pg-main") && whole("pg-main-etcd")
     });
-    assert_eq!(leave::refusal(&world.state, &host_id(2)), None);
+    assert_eq!(host_removal::refusal(&world.state, &host_id(2)), None);
     world.must(remove());
     assert!(!world.state.hosts.contains_key(&host_id(2)));
     assert_eq!(world.state.check(), Vec::new());
     assert!(world.state.certificates["0a"].revoked.is_some(), "its agent cannot return");
-    let beats = What::HostLiveness {
+    let beats = CommandKind::HostLiveness {
         host: host_id(2),
         liveness: Liveness::Up,
         boot: Some(BootId("boot-2".to_owned())),
@@ -133,7 +133,7 @@ fn the_brake_holds_when_too_many_hosts_go_down_together_until_they_return_or_an_
     world.run_for(Millis::seconds(120));
     let placed: Vec<_> = world.state.members.keys().collect();
     assert_eq!(placed, before.keys().collect::<Vec<_>>());
-    world.must(What::ReleaseBrake);
+    world.must(CommandKind::ReleaseBrake);
     assert!(brake(&world.state).is_none());
     world.run_until("replaced", |s| {
         s.members_of(&name("web")).values().all(|(_, m)| m.host != host_id(1) && m.host != host_id(2))

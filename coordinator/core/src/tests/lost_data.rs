@@ -3,14 +3,14 @@
 use muster_model::view::{OperationState, Scheduling};
 
 use super::*;
-use crate::command::Act;
 use crate::facts::service_facts;
 use crate::reconcile::replace_refusal;
 use crate::state::OperationKind;
+use crate::state::command::Act;
 
-fn replace(service: &str) -> What {
+fn replace(service: &str) -> CommandKind {
     let kind = OperationKind::Replace { slot: 1, confirm_lost: false };
-    What::StartOperation { service: name(service), kind, seen: None }
+    CommandKind::StartOperation { service: name(service), kind, seen: None }
 }
 
 fn update(world: &mut World) -> u64 {
@@ -30,7 +30,7 @@ fn an_update_that_waits_for_a_lost_member_makes_way_for_its_replacement() {
     let lost = world.state.members_of(&name("pg-main-etcd"))[&1].0;
     world.emptied.insert(lost);
     let waits = update(&mut world);
-    let another = What::StartOperation {
+    let another = CommandKind::StartOperation {
         service: name("pg-main"),
         kind: OperationKind::Restart { slot: None },
         seen: None,
@@ -77,7 +77,7 @@ fn a_member_that_runs_on_until_a_new_one_serves_is_stopped_and_started_like_othe
     let (member, _) = world.state.members_of(&service)[&3];
     let act = |world: &mut World, act: Act| {
         let seen = muster_model::ids::LogIndex(u64::MAX);
-        world.must(What::Service { service: name("shop"), seen, acts: vec![act] })
+        world.must(CommandKind::Service { service: name("shop"), seen, acts: vec![act] })
     };
     act(&mut world, Act::Relieve { member });
     act(&mut world, Act::Stop { member });
@@ -103,7 +103,7 @@ fn what_was_nowhere_else_begins_anew_on_an_operators_word_only() {
     world.emptied.extend([web, cache]);
     for host in [host_id(1), host_id(2)] {
         for scheduling in [Scheduling::Draining, Scheduling::Open] {
-            world.must(What::SetScheduling { host: host.clone(), scheduling, outage: false });
+            world.must(CommandKind::SetScheduling { host: host.clone(), scheduling, outage: false });
             world.run_for(Millis::seconds(60));
         }
     }

@@ -8,11 +8,19 @@ use crate::reconcile::{maintenance_refusal, maintenance_waits, rests};
 use crate::state::{OperationKind, Phase};
 
 fn begin(world: &mut World, number: usize, outage: bool) {
-    world.must(What::SetScheduling { host: host_id(number), scheduling: Scheduling::Maintenance, outage });
+    world.must(CommandKind::SetScheduling {
+        host: host_id(number),
+        scheduling: Scheduling::Maintenance,
+        outage,
+    });
 }
 
 fn end(world: &mut World, number: usize) {
-    world.must(What::SetScheduling { host: host_id(number), scheduling: Scheduling::Open, outage: false });
+    world.must(CommandKind::SetScheduling {
+        host: host_id(number),
+        scheduling: Scheduling::Open,
+        outage: false,
+    });
 }
 
 fn number_of(world: &World, service: &str, slot: u32) -> usize {
@@ -78,7 +86,7 @@ fn a_leading_role_does_not_go_to_and_fro_between_hosts_that_are_both_left() {
         let others: Vec<u32> = (1..=3).filter(|slot| *slot != leader).collect();
         for slot in others.iter().take(if all_others { 2 } else { 1 }) {
             let host = host_id(number_of(&world, "pg-main", *slot));
-            world.must(What::SetScheduling { host, scheduling: Scheduling::Draining, outage: false });
+            world.must(CommandKind::SetScheduling { host, scheduling: Scheduling::Draining, outage: false });
         }
         world.run_for(Millis::seconds(60));
         let number = number_of(&world, "pg-main", leader);
@@ -231,10 +239,10 @@ fn a_rest_that_was_decided_on_an_older_state_is_refused() {
     let service = name("pg-main");
     let seen = world.state.fence(&service);
     begin(&mut world, 1, false);
-    let stale = world.propose(What::RestHost { host: host_id(1), seen }).unwrap_err();
+    let stale = world.propose(CommandKind::RestHost { host: host_id(1), seen }).unwrap_err();
     assert!(matches!(stale, Rejected::Stale { .. }), "{stale}");
     let seen = world.state.index;
-    let open = world.propose(What::RestHost { host: host_id(2), seen }).unwrap_err();
+    let open = world.propose(CommandKind::RestHost { host: host_id(2), seen }).unwrap_err();
     assert!(open.to_string().contains("not being prepared"), "{open}");
 }
 

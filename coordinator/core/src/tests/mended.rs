@@ -4,8 +4,8 @@ use muster_model::view::{OperationState, Scheduling};
 
 use super::families::{found, make_part, world_of};
 use super::*;
-use crate::kinds::Procedure;
-use crate::liveness::{down_since, seen_since};
+use crate::model::procedure::Procedure;
+use crate::observe::liveness::{down_since, seen_since};
 use crate::reconcile::{since_led, woken};
 use crate::state::{OperationKind, Phase};
 
@@ -156,7 +156,7 @@ fn two_services_are_not_emptied_into_the_same_room() {
     let both = ["vps-1", "vps-2"];
     let services = serde_json::json!({ "big": app("4GiB", &["vps-2"]), "one": app("2GiB", &both), "two": app("2GiB", &both) });
     let schedule = |world: &mut World, number: usize, scheduling: Scheduling| {
-        world.must(What::SetScheduling { host: host_id(number), scheduling, outage: false });
+        world.must(CommandKind::SetScheduling { host: host_id(number), scheduling, outage: false });
     };
     world.apply_spec(&spec(serde_json::json!({ "big": app("4GiB", &["vps-2"]) })));
     world.run_until("the big one runs", |s| s.members.len() == 1 && all_ready(s));
@@ -186,7 +186,7 @@ fn a_network_that_nobody_is_in_any_more_can_be_laid_out_anew() {
     let mut world = World::new(2);
     world.apply_spec(&network("172.31.90.0/24", web()));
     world.run_until("it runs", |s| s.members.len() == 2 && all_ready(s));
-    world.must(What::RemoveService { service: name("web"), destroy: true });
+    world.must(CommandKind::RemoveService { service: name("web"), destroy: true });
     world.run_until("gone", |s| s.members.is_empty() && s.services.is_empty());
     assert!(!world.state.blocks.is_empty(), "hosts keep their blocks for what comes back");
     world.apply_spec(&network("172.31.91.0/24", web()));
@@ -284,7 +284,7 @@ fn a_role_that_moved_late_needs_no_operator() {
     let mut world = World::with_postgres();
     world.refuse_switch = Some("lag 5 MiB".to_owned());
     let kind = OperationKind::Switchover { to: Some(3) };
-    let id = world.must(What::StartOperation { service: name("pg-main"), kind, seen: None }).operation;
+    let id = world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None }).operation;
     world.run_until("paused", is_paused);
     let (third, _) = world.state.members_of(&name("pg-main"))[&3];
     world.leaders.insert(name("pg-main"), third);
@@ -339,13 +339,16 @@ fn one_replacement_that_was_cancelled_keeps_no_other_member_on_a_host_that_is_em
     let before = world.state.members_of(&name("web")).into_values().map(|(id, m)| (id, m.host.clone()));
     let before: Vec<(MemberId, HostId)> = before.collect();
     let kind = OperationKind::Replace { slot: 1, confirm_lost: false };
-    let what = What::StartOperation { service: name("web"), kind, seen: None };
+    let what = CommandKind::StartOperation { service: name("web"), kind, seen: None };
     let operation = world.must(what).operation.unwrap();
-    world.must(What::SteerOperation { operation, verb: crate::command::Verb::Cancel });
+    world.must(CommandKind::SteerOperation { operation, verb: crate::state::command::Verb::Cancel });
     assert_eq!(world.await_end(operation.0), OperationState::Cancelled);
     for (_, host) in &before {
-        let what =
-            What::SetScheduling { host: host.clone(), scheduling: Scheduling::Draining, outage: false };
+        let what = CommandKind::SetScheduling {
+            host: host.clone(),
+            scheduling: Scheduling::Draining,
+            outage: false,
+        };
         world.must(what);
     }
     world.run_for(Millis::seconds(60));
@@ -369,7 +372,7 @@ fn an_update_that_is_held_up_gives_way_to_one_that_comes_first() {
     };
     let ids = renew(&mut world, &proxy);
     let kind = OperationKind::Update;
-    let started = world.must(What::StartOperation { service: proxy, kind, seen: None });
+    let started = world.must(CommandKind::StartOperation { service: proxy, kind, seen: None });
     let id = started.operation.unwrap().0;
     let row = world.state.members.get_mut(ids[1]).unwrap();
     row.pending = None;
@@ -377,7 +380,7 @@ fn an_update_that_is_held_up_gives_way_to_one_that_comes_first() {
     let look = |world: &World| crate::reconcile::run(&world.state, world.now);
     let ends = |commands: &[Command]| {
         commands.iter().any(|command| match &command.what {
-            What::Advance(advance) => {
+            CommandKind::Advance(advance) => {
                 advance.operation.0 == id && advance.status.contains("after pg-main, which")
             }
             _ => false,
@@ -399,7 +402,7 @@ fn what_comes_after_an_update_that_was_stopped_does_not_begin() {
         let row = world.state.services.get_mut(&name(service)).unwrap();
         row.held = Some(row.revision);
         let begun = found(&world, "rollout").into_iter().filter_map(|command| match command.what {
-            What::StartOperation { service, .. } => Some(service),
+            CommandKind::StartOperation { service, .. } => Some(service),
             _ => None,
         });
         begun.collect::<Vec<_>>()
@@ -416,7 +419,7 @@ fn what_comes_after_an_update_that_was_stopped_does_not_begin() {
 fn the_status_tells_of_an_update_that_was_stopped_while_it_has_something_left() {
     let mut world = World::with_postgres();
     let told = |state: &State| {
-        let view = crate::view::platform(state, &crate::view::Local::default()).unwrap();
+        let view = crate::query::view::platform(state, &crate::query::view::Local::default()).unwrap();
         view.notices.iter().filter(|line| line.contains("`muster service update pg-main` goes on")).count()
     };
     let stop = |state: &mut State, stopped: bool| {
@@ -454,7 +457,8 @@ fn only_the_single_member_of_a_part_is_mended_before_its_turn() {
     let (world, member) = waiting();
     let service = name("lone");
     let seen = world.state.fence(&service);
-    let adopt = What::Service { service, seen, acts: vec![crate::command::Act::Adopt { member }] };
+    let adopt =
+        CommandKind::Service { service, seen, acts: vec![crate::state::command::Act::Adopt { member }] };
     assert_eq!(found(&world, "mend"), [Command::internal(adopt)]);
 }
 

@@ -64,9 +64,9 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::OperationState;
 
 use crate::apply::apply;
-use crate::command::{Command, HostRegistration, LogMeta, Observation, Rejected, Reply, What};
 use crate::facts::needed_secrets;
-use crate::kinds::Observed;
+use crate::model::observed::Observed;
+use crate::state::command::{Command, CommandKind, HostRegistration, LogMeta, Observation, Rejected, Reply};
 use crate::state::{Liveness, Operation, State, Step};
 use crate::{plan, reconcile};
 
@@ -155,7 +155,7 @@ impl World {
             running: BTreeMap::new(),
             locks: locks::Locks::default(),
         };
-        world.must(What::Init { id: "f00d".to_owned(), name: name("demo") });
+        world.must(CommandKind::Init { id: "f00d".to_owned(), name: name("demo") });
         for number in 1..=hosts {
             world.join(number);
         }
@@ -164,7 +164,7 @@ impl World {
 
     pub fn join(&mut self, number: usize) {
         let id = host_id(number);
-        self.must(What::RegisterHost(HostRegistration {
+        self.must(CommandKind::RegisterHost(HostRegistration {
             id: id.clone(),
             name: name(&format!("vps-{number}")),
             address: format!("203.0.113.{number}").parse().unwrap(),
@@ -179,7 +179,7 @@ impl World {
             mesh_key: format!("key-{number}"),
             ..HostFacts::default()
         };
-        self.must(What::HostFacts {
+        self.must(CommandKind::HostFacts {
             host: id,
             boot: BootId("boot-1".to_owned()),
             facts: Arc::new(facts),
@@ -191,15 +191,15 @@ impl World {
     pub fn up(&mut self, number: usize, boot: &str) {
         self.silent.remove(&host_id(number));
         let boot = Some(BootId(boot.to_owned()));
-        self.must(What::HostLiveness { host: host_id(number), liveness: Liveness::Up, boot });
+        self.must(CommandKind::HostLiveness { host: host_id(number), liveness: Liveness::Up, boot });
     }
 
     pub fn down(&mut self, number: usize) {
         self.silent.insert(host_id(number));
-        self.must(What::HostLiveness { host: host_id(number), liveness: Liveness::Down, boot: None });
+        self.must(CommandKind::HostLiveness { host: host_id(number), liveness: Liveness::Down, boot: None });
     }
 
-    pub fn propose(&mut self, what: What) -> Result<Reply, Rejected> {
+    pub fn propose(&mut self, what: CommandKind) -> Result<Reply, Rejected> {
         self.command(&Command::internal(what))
     }
 
@@ -210,12 +210,12 @@ impl World {
         result
     }
 
-    pub fn must(&mut self, what: What) -> Reply {
+    pub fn must(&mut self, what: CommandKind) -> Reply {
         self.propose(what).unwrap()
     }
 
     pub fn apply_spec(&mut self, spec: &Arc<PlatformSpec>) -> Reply {
-        self.must(What::ApplySpec { spec: Arc::clone(spec), yaml: "".into(), at: None })
+        self.must(CommandKind::ApplySpec { spec: Arc::clone(spec), yaml: "".into(), at: None })
     }
 
     /// One round of the leader: secrets, reconcilers. Returns how many entries took effect.
@@ -223,7 +223,7 @@ impl World {
         let mut done = 0;
         for name in needed_secrets(&self.state) {
             let sealed = format!("value of {name}");
-            self.must(What::PutSecret { sealed, name, replaces: 0, certificate: None });
+            self.must(CommandKind::PutSecret { sealed, name, replaces: 0, certificate: None });
             done += 1;
         }
         let found = reconcile::run(&self.state, self.now);
@@ -282,7 +282,7 @@ impl World {
             return;
         }
         let boot = self.state.hosts[host].boot.clone().unwrap();
-        self.must(What::Observe(Observation {
+        self.must(CommandKind::Observe(Observation {
             host: host.clone(),
             boot,
             generation: plan.generation,
@@ -299,7 +299,7 @@ impl World {
             return;
         }
         let facts = HostFacts { shut_out: plan.network.shut_out.clone(), ..(*row.facts).clone() };
-        self.must(What::HostFacts {
+        self.must(CommandKind::HostFacts {
             host: host.clone(),
             boot: row.boot.clone().unwrap(),
             facts: Arc::new(facts),
@@ -353,7 +353,7 @@ impl World {
 
     fn see(&mut self, member: &muster_model::plan::MemberPlan) -> Observed {
         if self.emptied.contains(&member.member) {
-            let detail = format!("{}: an empty directory", crate::kinds::VOLUME_LOST);
+            let detail = format!("{}: an empty directory", crate::kind::VOLUME_LOST);
             return Observed { detail, ..Observed::default() };
         }
         let is_bad = |image: &str| image.contains(&self.bad_image);

@@ -1,7 +1,7 @@
 //! The next step of an operation on one given state: who is taken, who is waited for, and what is told.
 
 use super::*;
-use crate::command::{Act, Advance};
+use crate::state::command::{Act, Advance};
 use crate::state::{Member, OperationKind};
 
 /// Every member once.
@@ -21,7 +21,7 @@ pub fn web(replicas: usize) -> World {
 }
 
 pub fn start(world: &mut World, service: &str, kind: OperationKind) -> OperationId {
-    let what = What::StartOperation { service: name(service), kind, seen: None };
+    let what = CommandKind::StartOperation { service: name(service), kind, seen: None };
     world.must(what).operation.expect("it starts one")
 }
 
@@ -62,7 +62,7 @@ fn refuse(world: &mut World, slot: &str) {
 /// What the one operation does next; absent = nothing.
 pub fn next(world: &World) -> Option<Advance> {
     reconcile::run(&world.state, world.now).into_iter().find_map(|command| match command.what {
-        What::Advance(next) => Some(*next),
+        CommandKind::Advance(next) => Some(*next),
         _ => None,
     })
 }
@@ -164,7 +164,7 @@ fn a_member_that_serves_again_must_stay_so_for_a_while() {
     settles(&mut world, RESTART, 1);
     let soaks = next(&world).expect("it serves");
     assert!(soaks.status.ends_with("is ready, soaks"), "{}", soaks.status);
-    world.must(What::Advance(Box::new(soaks)));
+    world.must(CommandKind::Advance(Box::new(soaks)));
     assert_eq!(next(&world), None);
     world.now = world.now.after(Millis::seconds(2));
     assert_eq!(next(&world).and_then(|next| next.step), Some(Step::Choose));
@@ -252,10 +252,10 @@ fn a_restart_whose_stop_is_refused_is_left_for_nobody() {
 #[test]
 fn a_removal_tells_once_who_is_left() {
     let mut world = web(1);
-    world.must(What::RemoveService { service: name("web"), destroy: false });
+    world.must(CommandKind::RemoveService { service: name("web"), destroy: false });
     let left = next(&world).expect("it has something to tell");
     assert_eq!(left.status, "waits until these are gone: web/1 on vps-1");
-    world.must(What::Advance(Box::new(left)));
+    world.must(CommandKind::Advance(Box::new(left)));
     assert_eq!(next(&world), None);
 }
 

@@ -1,10 +1,10 @@
 //! Entries about operations: what each of them changes, what it leaves alone, and how much is kept.
 
 use super::*;
-use crate::command::{Act, Advance, TaskDraft, Verb};
-use crate::drill::DrillStep;
-use crate::kinds::{OPERATORS_WORD, Procedure};
+use crate::model::drill::DrillStep;
+use crate::model::procedure::{OPERATORS_WORD, Procedure};
 use crate::reconcile::Turn;
+use crate::state::command::{Act, Advance, TaskDraft, Verb};
 use crate::state::{NeedsOperator, OPERATIONS_KEPT, OperationKind, Outcome};
 
 const RESTART: OperationKind = OperationKind::Restart { slot: None };
@@ -24,7 +24,7 @@ fn drill() -> OperationKind {
 }
 
 fn start(world: &mut World, service: &str, kind: OperationKind) -> OperationId {
-    let what = What::StartOperation { service: name(service), kind, seen: None };
+    let what = CommandKind::StartOperation { service: name(service), kind, seen: None };
     world.must(what).operation.expect("it starts one")
 }
 
@@ -37,7 +37,7 @@ fn same(world: &World, id: OperationId) -> Advance {
 /// The next step of an operation: the same, but for one change.
 fn advance(world: &mut World, id: OperationId, change: impl FnOnce(Advance) -> Advance) {
     let next = change(same(world, id));
-    world.must(What::Advance(Box::new(next)));
+    world.must(CommandKind::Advance(Box::new(next)));
 }
 
 fn end(world: &mut World, id: OperationId) {
@@ -50,7 +50,7 @@ fn decisions_taken_before_an_operation_began_no_longer_hold() {
     let service = name("one");
     let seen = world.state.fence(&service);
     start(&mut world, "one", RESTART);
-    let late = What::Service { service, seen, acts: Vec::new() };
+    let late = CommandKind::Service { service, seen, acts: Vec::new() };
     assert!(matches!(world.propose(late), Err(Rejected::Stale { .. })));
 }
 
@@ -59,7 +59,7 @@ fn a_step_is_refused_once_its_operation_has_moved_on_or_ended() {
     let mut world = two_services();
     let id = start(&mut world, "one", RESTART);
     let refused = |world: &mut World, next: Advance| {
-        let why = world.propose(What::Advance(Box::new(next))).expect_err("it is late");
+        let why = world.propose(CommandKind::Advance(Box::new(next))).expect_err("it is late");
         assert_eq!(why.to_string(), format!("operation {id} has moved on"));
     };
     let before = same(&world, id);
@@ -80,7 +80,7 @@ fn the_epoch_grows_by_one_with_each_step_each_word_of_an_operator_and_the_end() 
     assert_eq!(epoch(&world), 0);
     advance(&mut world, id, |next| next);
     assert_eq!(epoch(&world), 1);
-    world.must(What::SteerOperation { operation: id, verb: Verb::Cancel });
+    world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Cancel });
     assert_eq!(epoch(&world), 2);
     end(&mut world, id);
     assert_eq!(epoch(&world), 4, "the last step, and the end");
@@ -110,7 +110,7 @@ fn the_newest_sixteen_answers_of_an_operations_tasks_are_kept() {
     advance(&mut world, id, |next| Advance { task: Some(task), more_tasks, ..next });
     let given: Vec<_> = world.state.tasks.keys().copied().collect();
     let answer = |id| TaskAnswer { id, at: Timestamp(1), outcome: TaskOutcome::Interrupted };
-    world.must(What::Observe(Observation {
+    world.must(CommandKind::Observe(Observation {
         host: host_id(1),
         boot: BootId("boot-1".to_owned()),
         generation: generation(1),
@@ -133,7 +133,7 @@ fn a_host_answers_only_tasks_of_its_own_members() {
     advance(&mut world, id, |next| Advance { task: Some(task), ..next });
     let given = *world.state.tasks.keys().next().expect("there is one");
     for (host, counts) in [(2, false), (1, true)] {
-        world.must(What::Observe(Observation {
+        world.must(CommandKind::Observe(Observation {
             host: host_id(host),
             boot: BootId("boot-1".to_owned()),
             generation: generation(1),
@@ -158,7 +158,7 @@ fn of_a_procedure_that_goes_on_the_newest_eight_words_of_operators_are_kept() {
         progress.answers.push(("looks".to_owned(), TaskOutcome::Interrupted));
         let (needs_operator, procedure) = (Some(asked), Some(progress));
         advance(&mut world, id, |next| Advance { needs_operator, procedure, ..next });
-        world.must(What::SteerOperation { operation: id, verb: Verb::Continue });
+        world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Continue });
     }
     let word = |at: u32| (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: format!("question {at}") });
     let kept = world.state.operations[&id].procedure.clone().unwrap_or_default();
@@ -173,7 +173,8 @@ fn an_answer_counts_for_the_question_that_was_read_only() {
         let asked = NeedsOperator { reason: reason.to_owned(), remedy: String::new() };
         advance(world, id, |next| Advance { needs_operator: Some(asked), ..next });
     };
-    let answer = |question: &str| What::AnswerOperation { operation: id, question: question.to_owned() };
+    let answer =
+        |question: &str| CommandKind::AnswerOperation { operation: id, question: question.to_owned() };
     asks(&mut world, "is h1 off?");
     asks(&mut world, "is h2 off?");
     let why = world.propose(answer("is h1 off?")).expect_err("nobody read the second one");
@@ -188,10 +189,10 @@ fn an_answer_counts_for_the_question_that_was_read_only() {
 #[test]
 fn a_removal_watches_the_members_go_and_cannot_be_cancelled() {
     let mut world = two_services();
-    let removal = world.must(What::RemoveService { service: name("one"), destroy: false });
+    let removal = world.must(CommandKind::RemoveService { service: name("one"), destroy: false });
     let operation = removal.operation.expect("an operation watches it");
     assert_eq!(world.state.operations[&operation].step, Step::Removing);
-    let cancel = What::SteerOperation { operation, verb: Verb::Cancel };
+    let cancel = CommandKind::SteerOperation { operation, verb: Verb::Cancel };
     let why = world.propose(cancel).expect_err("its members are going");
     assert!(why.to_string().contains("a removal cannot be cancelled"), "{why}");
     assert!(!world.state.operations[&operation].cancel);
@@ -201,7 +202,7 @@ fn a_removal_watches_the_members_go_and_cannot_be_cancelled() {
 fn a_fault_is_done_only_for_a_drill_that_waits_for_it() {
     let mut world = two_services();
     let id = start(&mut world, "one", drill());
-    let done = || What::SteerOperation { operation: id, verb: Verb::FaultDone };
+    let done = || CommandKind::SteerOperation { operation: id, verb: Verb::FaultDone };
     let said = |world: &World| world.state.operations[&id].drill.as_ref().and_then(|drill| drill.fault_said);
     assert!(world.propose(done()).is_err(), "it has no writer yet");
     assert_eq!(said(&world), None);
@@ -259,13 +260,16 @@ fn the_oldest_operations_are_forgotten_but_never_one_that_runs() {
 #[test]
 fn what_belongs_to_a_service_goes_back_only_after_that_service() {
     let mut world = World::with_postgres();
-    let back =
-        || What::StartOperation { service: name("pg-main-etcd"), kind: OperationKind::Rollback, seen: None };
+    let back = || CommandKind::StartOperation {
+        service: name("pg-main-etcd"),
+        kind: OperationKind::Rollback,
+        seen: None,
+    };
     let why = world.propose(back()).expect_err("its owner did not go back");
     assert!(why.to_string().contains("belongs to `pg-main`: roll that back"), "{why}");
     world.apply_spec(&spec(serde_json::json!({ "pg-main": { "kind": "postgres", "replace_after": "1h" } })));
     let owner = name("pg-main");
     let seen = world.state.fence(&owner);
-    world.must(What::Service { service: owner, seen, acts: vec![Act::GoBack] });
+    world.must(CommandKind::Service { service: owner, seen, acts: vec![Act::GoBack] });
     world.must(back());
 }

@@ -3,9 +3,9 @@
 use muster_model::view::OperationState;
 
 use super::*;
-use crate::command::Verb;
 use crate::reconcile::rollback_of;
 use crate::state::OperationKind;
+use crate::state::command::Verb;
 
 fn image(tag: &str) -> Arc<PlatformSpec> {
     spec(serde_json::json!({ "pg-main": { "kind": "postgres", "image": format!("muster/postgres:{tag}") } }))
@@ -61,7 +61,7 @@ fn an_image_that_never_becomes_healthy_pauses_after_one_member_and_rolls_back() 
     let reason = world.operation(1).needs_operator.clone().unwrap();
     assert!(reason.reason.contains("pg-main/") && reason.reason.contains("not ready"), "{reason:?}");
     assert!(reason.remedy.contains("muster service rollback pg-main"), "{reason:?}");
-    let back = world.must(What::StartOperation {
+    let back = world.must(CommandKind::StartOperation {
         service: name("pg-main"),
         kind: OperationKind::Rollback,
         seen: None,
@@ -87,7 +87,7 @@ fn after_two_images_that_do_not_work_back_means_the_one_that_did() {
     }
     let kind = rollback_of(&world.state, &name("pg-main"));
     assert_eq!(kind, OperationKind::RollbackTo { revision: revision(1) });
-    let id = world.must(What::StartOperation { service: name("pg-main"), kind, seen: None });
+    let id = world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
     assert_eq!(world.await_end(id.operation.unwrap().0), OperationState::Done);
     assert!(all_ready(&world.state));
     let spec = &world.state.services[&name("pg-main")].spec;
@@ -114,11 +114,15 @@ fn a_cancelled_update_does_not_begin_again_until_it_is_asked_for() {
     world.bad_image = "broken".to_owned();
     world.apply_spec(&image("broken"));
     world.run_until("an operation", |state| !state.operations.is_empty());
-    world.must(What::SteerOperation { operation: OperationId(1), verb: Verb::Cancel });
+    world.must(CommandKind::SteerOperation { operation: OperationId(1), verb: Verb::Cancel });
     assert_eq!(world.await_end(1), OperationState::Cancelled);
     world.run_for(Millis::seconds(60));
     assert_eq!(world.state.operations.len(), 1);
-    world.must(What::StartOperation { service: name("pg-main"), kind: OperationKind::Update, seen: None });
+    world.must(CommandKind::StartOperation {
+        service: name("pg-main"),
+        kind: OperationKind::Update,
+        seen: None,
+    });
     world.run_until("paused", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
 }
 
@@ -127,8 +131,10 @@ fn a_switchover_is_believed_when_the_new_leader_was_seen() {
     let mut world = World::with_postgres();
     let service = name("pg-main");
     let kind = OperationKind::Switchover { to: Some(3) };
-    let id =
-        world.must(What::StartOperation { service: service.clone(), kind, seen: None }).operation.unwrap();
+    let id = world
+        .must(CommandKind::StartOperation { service: service.clone(), kind, seen: None })
+        .operation
+        .unwrap();
     assert_eq!(world.await_end(id.0), OperationState::Done);
     assert_eq!(world.leaders[&service], world.state.members_of(&service)[&3].0);
 }
@@ -138,15 +144,17 @@ fn a_refused_switchover_is_tried_a_few_times_and_then_waits_for_an_operator() {
     let mut world = World::with_postgres();
     world.refuse_switch = Some("lag 5 MiB".to_owned());
     let kind = OperationKind::Switchover { to: Some(3) };
-    let id =
-        world.must(What::StartOperation { service: name("pg-main"), kind, seen: None }).operation.unwrap();
+    let id = world
+        .must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None })
+        .operation
+        .unwrap();
     world.run_until("paused", |s| s.operations[&id].needs_operator.is_some());
     let operation = world.operation(id.0);
     assert!(operation.needs_operator.as_ref().unwrap().reason.contains("lag 5 MiB"));
     let tries = operation.log.iter().filter(|(_, line)| line.starts_with("switchover to")).count();
     assert_eq!(tries, 5);
     world.refuse_switch = None;
-    world.must(What::SteerOperation { operation: id, verb: Verb::Continue });
+    world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Continue });
     assert_eq!(world.await_end(id.0), OperationState::Done);
 }
 
@@ -155,8 +163,10 @@ fn a_restart_takes_every_member_once_the_leader_last() {
     let mut world = World::with_postgres();
     let since = world.restarts.len();
     let kind = OperationKind::Restart { slot: None };
-    let id =
-        world.must(What::StartOperation { service: name("pg-main"), kind, seen: None }).operation.unwrap();
+    let id = world
+        .must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None })
+        .operation
+        .unwrap();
     assert_eq!(world.await_end(id.0), OperationState::Done);
     let order = slots_in_order(&world, since);
     assert_eq!(order, ["pg-main/2", "pg-main/3", "pg-main/1"]);
@@ -168,10 +178,12 @@ fn a_restart_that_is_told_to_go_on_does_not_end_before_its_member_is_back() {
     // Its agent does nothing that it is told.
     world.silent.insert(world.state.members_of(&name("pg-main"))[&2].1.host.clone());
     let kind = OperationKind::Restart { slot: Some(2) };
-    let id =
-        world.must(What::StartOperation { service: name("pg-main"), kind, seen: None }).operation.unwrap();
+    let id = world
+        .must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None })
+        .operation
+        .unwrap();
     world.run_until("paused", |s| s.operations[&id].needs_operator.is_some());
-    world.must(What::SteerOperation { operation: id, verb: Verb::Continue });
+    world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Continue });
     world.run_for(Millis::seconds(20));
     assert_eq!(world.operation(id.0).outcome, None);
     world.silent.clear();
@@ -181,7 +193,7 @@ fn a_restart_that_is_told_to_go_on_does_not_end_before_its_member_is_back() {
 #[test]
 fn one_operation_at_a_time_holds_a_service_and_its_children() {
     let mut world = World::with_postgres();
-    let restart = |service: &str| What::StartOperation {
+    let restart = |service: &str| CommandKind::StartOperation {
         service: name(service),
         kind: OperationKind::Restart { slot: None },
         seen: None,
@@ -195,10 +207,10 @@ fn one_operation_at_a_time_holds_a_service_and_its_children() {
 fn an_advance_on_an_older_epoch_is_refused() {
     let mut world = World::with_postgres();
     let kind = OperationKind::Restart { slot: None };
-    world.must(What::StartOperation { service: name("pg-main"), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
     let advance = reconcile::run(&world.state, world.now)
         .into_iter()
-        .find(|command| matches!(command.what, What::Advance(_)))
+        .find(|command| matches!(command.what, CommandKind::Advance(_)))
         .unwrap();
     world.command(&advance).unwrap();
     assert!(world.command(&advance).is_err());
@@ -207,7 +219,10 @@ fn an_advance_on_an_older_epoch_is_refused() {
 #[test]
 fn a_removed_service_goes_with_its_children_and_is_forgotten() {
     let mut world = World::with_postgres();
-    let id = world.must(What::RemoveService { service: name("pg-main"), destroy: false }).operation.unwrap();
+    let id = world
+        .must(CommandKind::RemoveService { service: name("pg-main"), destroy: false })
+        .operation
+        .unwrap();
     assert_eq!(world.await_end(id.0), OperationState::Done);
     assert!(world.state.services.is_empty());
     assert!(world.state.members.is_empty());
@@ -253,8 +268,8 @@ fn an_update_to_another_major_version_stops_after_the_first_member() {
     world.run_until("paused", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     let reason = world.operation(1).needs_operator.clone().unwrap().reason;
     assert!(reason.contains("16.1 is another major version of PostgreSQL than 15.20"), "{reason}");
-    let local = crate::view::Local { now: world.now, ..Default::default() };
-    let page = crate::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
+    let local = crate::query::view::Local { now: world.now, ..Default::default() };
+    let page = crate::query::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
     assert!(page.iter().any(|line| line.starts_with("versions: ")), "{page:?}");
     assert!(page.contains(&"backup: none yet".to_owned()), "{page:?}");
 }
@@ -270,8 +285,8 @@ fn only_an_update_that_went_back_by_itself_is_said_to_have_done_so() {
     world.run_until("rolled back", |s| calm(s) && all_ready(s));
     world.run_for(Millis::seconds(5));
     let said = |world: &World| {
-        let local = crate::view::Local { now: world.now, ..Default::default() };
-        let page = crate::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
+        let local = crate::query::view::Local { now: world.now, ..Default::default() };
+        let page = crate::query::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
         page.iter().any(|line| line.starts_with("went back by itself"))
     };
     assert!(said(&world));
@@ -279,7 +294,7 @@ fn only_an_update_that_went_back_by_itself_is_said_to_have_done_so() {
     world.run_until("updated", |s| calm(s) && all_ready(s));
     assert!(!said(&world));
     let kind = OperationKind::Rollback;
-    let back = What::StartOperation { service: name("pg-main"), kind, seen: None };
+    let back = CommandKind::StartOperation { service: name("pg-main"), kind, seen: None };
     let id = world.command(&Command::from_actor("admin", None, back)).unwrap().operation.unwrap();
     assert_eq!(world.await_end(id.0), OperationState::Done);
     assert!(!said(&world), "an operator wanted that");
@@ -288,13 +303,13 @@ fn only_an_update_that_went_back_by_itself_is_said_to_have_done_so() {
 #[test]
 fn what_does_not_fit_is_known_before_it_ends_any_housekeeping() {
     let mut world = World::with_postgres();
-    let housekeeping = crate::kinds::Procedure {
+    let housekeeping = crate::model::procedure::Procedure {
         name: "heal".to_owned(),
         why: String::new(),
         can_wait: true,
         arguments: BTreeMap::new(),
     };
-    let start = |kind| What::StartOperation { service: name("pg-main"), kind, seen: None };
+    let start = |kind| CommandKind::StartOperation { service: name("pg-main"), kind, seen: None };
     world.must(start(OperationKind::Procedure(housekeeping)));
     let refusal = |kind| {
         let command = Command::from_actor("admin", None, start(kind));
@@ -320,7 +335,7 @@ fn secrets_go_with_the_data_that_was_destroyed_unless_somebody_needs_them() {
             world.run_until("the app runs", |s| s.members.len() == 9 && all_ready(s));
         }
         assert!(!world.state.secrets.is_empty());
-        world.must(What::RemoveService { service: name("pg-main"), destroy });
+        world.must(CommandKind::RemoveService { service: name("pg-main"), destroy });
         world.run_until("removed", |s| !s.services.contains_key(&name("pg-main")));
         assert_eq!(world.state.secrets.is_empty(), destroy && !used, "{:?}", world.state.secrets.keys());
     }

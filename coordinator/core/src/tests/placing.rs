@@ -7,10 +7,10 @@ use muster_model::ids::BootId;
 use muster_model::observed::{Condition, DISK_NEARLY_FULL, FOUND_MEMBERS};
 
 use super::{World, host_id, name, spec};
-use crate::command::What;
 use crate::facts::layout_of;
-use crate::scheduler::choose;
+use crate::placement::scheduler::choose;
 use crate::state::Phase;
+use crate::state::command::CommandKind;
 
 /// A Redis Cluster on a platform with so many hosts.
 fn cluster(hosts: usize, shards: usize, replicas: usize) -> World {
@@ -95,7 +95,7 @@ fn all_on_the_other_host(code: &str, text: &str) {
     let mut world = World::new(2);
     let found = Condition { code: code.to_owned(), text: text.to_owned() };
     let facts = Arc::clone(&world.state.hosts[&host_id(1)].facts);
-    world.must(What::HostFacts {
+    world.must(CommandKind::HostFacts {
         host: host_id(1),
         boot: BootId("boot-1".to_owned()),
         facts,

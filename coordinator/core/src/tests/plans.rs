@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ipnet::Ipv4Net;
 
 use super::*;
-use crate::kinds::CA_SECRET;
+use crate::kind::CA_SECRET;
 
 fn plans(world: &World) -> Vec<HostPlan> {
     world.state.hosts.keys().map(|id| plan::published(&world.state, id).unwrap()).collect()
@@ -18,7 +18,7 @@ fn a_counter_stands_for_one_content_and_grows_only_when_it_changes() {
     world.run_for(Millis::seconds(30));
     assert_eq!(plans(&world), before);
     let id = host_id(1);
-    let stale = What::PublishPlan {
+    let stale = CommandKind::PublishPlan {
         host: id.clone(),
         counter: world.state.hosts[&id].plan_counter,
         hash: "other".to_owned(),

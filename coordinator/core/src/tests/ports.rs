@@ -4,7 +4,8 @@ use muster_model::view::{CoordinatorView, Diagnostic};
 use muster_spec::{Parsed, parse};
 
 use super::*;
-use crate::{dry_run, ports};
+use crate::placement::ports;
+use crate::query::dry_run;
 
 /// A service that publishes `port` on its line 8; `more` stands below it.
 fn publishing(service: &str, port: &str, more: &str) -> String {

@@ -9,10 +9,11 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::OperationState;
 
 use super::{World, name, spec};
-use crate::command::{Advance, Command, TaskDraft, Verb, What};
-use crate::drill::DrillStep;
-use crate::kinds::{Procedure, ProcedureProgress, ProcedureStep};
+use crate::kind::ProcedureStep;
+use crate::model::drill::DrillStep;
+use crate::model::procedure::{Procedure, ProcedureProgress};
 use crate::reconcile::{Turn, step_of};
+use crate::state::command::{Advance, Command, CommandKind, TaskDraft, Verb};
 use crate::state::{NeedsOperator, Operation, OperationKind, Phase, State, Step};
 
 fn procedure() -> Procedure {
@@ -34,7 +35,10 @@ fn with_procedure() -> (World, OperationId) {
     world.apply_spec(&spec(cache()));
     world.run_until("all ready", |state| state.members.len() == 2 && super::all_ready(state));
     let kind = OperationKind::Procedure(procedure());
-    let id = world.must(What::StartOperation { service: name("cache"), kind, seen: None }).operation.unwrap();
+    let id = world
+        .must(CommandKind::StartOperation { service: name("cache"), kind, seen: None })
+        .operation
+        .unwrap();
     (world, id)
 }
 
@@ -48,7 +52,7 @@ fn next(world: &World, id: OperationId, step: ProcedureStep) -> Option<Advance> 
 /// The same, applied.
 fn play(world: &mut World, id: OperationId, step: ProcedureStep) -> bool {
     let Some(advance) = next(world, id, step) else { return false };
-    world.must(What::Advance(Box::new(advance)));
+    world.must(CommandKind::Advance(Box::new(advance)));
     true
 }
 
@@ -64,7 +68,11 @@ fn wait() -> ProcedureStep {
 }
 
 fn question() -> ProcedureStep {
-    ProcedureStep::NeedsOperator { reason: "two uuids".to_owned(), remedy: "look".to_owned(), word: false }
+    ProcedureStep::NeedsOperator {
+        reason: "two uuids".to_owned(),
+        remedy: "look".to_owned(),
+        confirms: false,
+    }
 }
 
 fn operation(state: &State, id: OperationId) -> &Operation {
@@ -136,7 +144,7 @@ fn a_record_stays_and_is_bounded() {
     let operation = operation(&world.state, id);
     let turn = Turn { state: &world.state, id, operation, now: world.now };
     let advance = step_of(&turn, record(&long), Default::default()).unwrap();
-    assert!(world.propose(What::Advance(Box::new(advance))).is_err());
+    assert!(world.propose(CommandKind::Advance(Box::new(advance))).is_err());
     assert_eq!(world.state.services[&name("cache")].records["uuid"], "7301");
 }
 
@@ -164,11 +172,11 @@ fn it_asks_an_operator_and_judges_afresh_when_told_to_go_on() {
     assert!(needs.reason == "two uuids" && needs.remedy.contains("muster op continue"), "{needs:?}");
     world.lead();
     assert_eq!(operation(&world.state, id).state(), OperationState::NeedsOperator);
-    world.must(What::SteerOperation { operation: id, verb: Verb::Continue });
+    world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Continue });
     let kept = operation(&world.state, id).procedure.clone().unwrap_or_default();
     assert_eq!(kept.asked, None);
     let labels: Vec<&str> = kept.answers.iter().map(|(label, _)| label.as_str()).collect();
-    assert_eq!(labels, [crate::kinds::OPERATORS_WORD], "nothing is left but the operator's word");
+    assert_eq!(labels, [crate::model::procedure::OPERATORS_WORD], "nothing is left but the operator's word");
     let is_word = |reason: &str, word: bool| {
         let (reason, remedy) = (reason.to_owned(), "look".to_owned());
         ProcedureStep::NeedsOperator { reason, remedy, word }.is_answered(&kept.answers)
@@ -187,12 +195,12 @@ fn the_answers_that_a_question_rests_on_are_kept_with_it() {
     let stuck = ProcedureStep::NeedsOperator {
         reason: "one unread".to_owned(),
         remedy: "look".to_owned(),
-        word: true,
+        confirms: true,
     };
     let advance = step_of(&turn, stuck, progress).unwrap();
     let remedy = &advance.needs_operator.as_ref().unwrap().remedy;
     assert!(remedy.contains(&format!("`muster op continue {id}` is that word")), "{remedy}");
-    world.must(What::Advance(Box::new(advance)));
+    world.must(CommandKind::Advance(Box::new(advance)));
     let kept = operation(&world.state, id).procedure.clone().unwrap_or_default();
     assert_eq!((kept.asked, kept.answers), (None, vec![answer]));
 }
@@ -216,7 +224,7 @@ fn an_answered_task_is_kept_with_its_outcome() {
 #[test]
 fn work_that_can_wait_gives_way_to_an_operator_and_to_nobody_else() {
     let (mut world, id) = with_procedure();
-    let restart = What::StartOperation {
+    let restart = CommandKind::StartOperation {
         service: name("cache"),
         kind: OperationKind::Restart { slot: None },
         seen: None,
@@ -225,7 +233,10 @@ fn work_that_can_wait_gives_way_to_an_operator_and_to_nobody_else() {
     assert!(world.command(&by_operator).is_err(), "a cold start does not give way");
     assert_eq!(world.await_end(id.0), OperationState::Done);
     let kind = OperationKind::Procedure(Procedure { can_wait: true, ..procedure() });
-    let id = world.must(What::StartOperation { service: name("cache"), kind, seen: None }).operation.unwrap();
+    let id = world
+        .must(CommandKind::StartOperation { service: name("cache"), kind, seen: None })
+        .operation
+        .unwrap();
     assert!(world.propose(restart).is_err());
     let taken = world.command(&by_operator).unwrap().operation.unwrap();
     assert_eq!(operation(&world.state, id).state(), OperationState::Cancelled);

@@ -1,6 +1,7 @@
 //! What is stored and what agents report, of any content: an entry of the log that cannot be meant is answered and never
 //! stops a coordinator, a snapshot is read or refused, and an engine's answer is read or not understood.
 
+use crate::tests::Observed;
 use std::path::Path;
 
 use muster_model::ids::{LogIndex, MemberId, Name, Revision, Slot};
@@ -13,10 +14,10 @@ use proptest::prelude::{Strategy, any, prop_oneof};
 use proptest::sample::select;
 
 use crate::apply::apply;
-use crate::command::LogMeta;
 use crate::kinds;
 use crate::state::State;
-use crate::version::{decode_command, decode_state, encode_command, encode_state};
+use crate::state::command::LogMeta;
+use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
 
 fn target(name: &'static str) -> Target {
     Target::new(name, env!("CARGO_MANIFEST_DIR"))
@@ -151,6 +152,6 @@ fn an_engine_answers_what_it_likes() {
         assert_eq!(kind.interpret(&spec, &status), seen);
         // What it says goes into the log and must be read there.
         let json = serde_json::to_vec(&seen).unwrap();
-        assert_eq!(serde_json::from_slice::<kinds::Observed>(&json).unwrap(), seen);
+        assert_eq!(serde_json::from_slice::<Observed>(&json).unwrap(), seen);
     });
 }

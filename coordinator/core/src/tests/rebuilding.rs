@@ -7,21 +7,21 @@ use muster_model::plan::HostPlan;
 use muster_model::time::Millis;
 
 use super::*;
-use crate::keepsake::Keepsake;
-use crate::recovery::{Beginning, begin};
+use crate::recovery::incarnation::{Beginning, begin};
+use crate::recovery::state_copy::StateCopy;
 use crate::state::Phase;
 
 fn plans(state: &State) -> BTreeMap<HostId, HostPlan> {
     state.hosts.keys().filter_map(|host| Some((host.clone(), plan::published(state, host)?))).collect()
 }
 
-fn kept(state: &State) -> Keepsake {
-    let keepsake = Keepsake::of(state).unwrap();
+fn kept(state: &State) -> StateCopy {
+    let keepsake = StateCopy::of(state).unwrap();
     // As it is packed now, and as the first version wrote it.
     let plain = serde_json::to_vec(&keepsake).unwrap();
     assert!(!String::from_utf8(plain.clone()).unwrap().contains("value of "), "a secret's value is in it");
-    let read = Keepsake::decode(&keepsake.encode()).unwrap();
-    assert_eq!((&read, &Keepsake::decode(&plain).unwrap()), (&keepsake, &keepsake));
+    let read = StateCopy::decode(&keepsake.encode()).unwrap();
+    assert_eq!((&read, &StateCopy::decode(&plain).unwrap()), (&keepsake, &keepsake));
     read
 }
 
@@ -43,7 +43,7 @@ fn join_again(world: &mut World, number: usize) {
     for _ in 0..4 {
         world.round();
     }
-    world.must(What::HostInventory { host: host_id(number), found: None });
+    world.must(CommandKind::HostInventory { host: host_id(number), found: None });
 }
 
 #[test]
@@ -103,12 +103,12 @@ fn a_host_that_has_not_joined_again_is_not_taken_for_lost_although_another_is_fr
 fn what_passes_makes_no_new_keepsake() {
     let mut world = World::with_postgres();
     let before = kept(&world.state);
-    world.must(What::Audit { action: "somebody looked".to_owned() });
+    world.must(CommandKind::Audit { action: "somebody looked".to_owned() });
     world.down(2);
     world.up(2, "boot-3");
     world.run_until("all ready", all_ready);
     assert_eq!(kept(&world.state), before);
-    world.must(What::SetScheduling {
+    world.must(CommandKind::SetScheduling {
         host: host_id(2),
         scheduling: muster_model::view::Scheduling::Cordoned,
         outage: false,
@@ -181,10 +181,10 @@ fn plans_and_what_was_kept_may_be_of_different_ages() {
 
 #[test]
 fn a_damaged_keepsake_is_refused_in_words() {
-    let whole = Keepsake::of(&World::with_postgres().state).unwrap().encode();
+    let whole = StateCopy::of(&World::with_postgres().state).unwrap().encode();
     for bytes in [&b""[..], b"{", b"not packed", &whole[..whole.len() / 2]] {
-        let error = Keepsake::decode(bytes).unwrap_err();
+        let error = StateCopy::decode(bytes).unwrap_err();
         assert!(error.to_string().contains("keepsake cannot be read"), "{error}");
     }
-    assert!(whole.len() * 3 < serde_json::to_vec(&Keepsake::decode(&whole).unwrap()).unwrap().len());
+    assert!(whole.len() * 3 < serde_json::to_vec(&StateCopy::decode(&whole).unwrap()).unwrap().len());
 }

@@ -7,8 +7,8 @@ use muster_model::observed::{ContainerState, EngineStatus, MemberStatus, Report}
 use muster_model::time::Timestamp;
 
 use super::*;
-use crate::observe::from_report;
-use crate::recovery::{Beginning, begin};
+use crate::observe::reports::from_report;
+use crate::recovery::incarnation::{Beginning, begin};
 
 pub fn status(member: u64, slot: &str) -> MemberStatus {
     MemberStatus {
@@ -45,7 +45,7 @@ pub fn report(world: &World, generation: Generation, members: Vec<MemberStatus>)
 pub fn inventories(world: &World, report: &Report) -> Vec<Option<Vec<String>>> {
     let commands = from_report(&world.state, &host_id(1), report).into_iter();
     let found = commands.filter_map(|command| match command.what {
-        What::HostInventory { found, .. } => Some(found),
+        CommandKind::HostInventory { found, .. } => Some(found),
         _ => None,
     });
     found.collect()
@@ -93,7 +93,7 @@ fn nothing_is_stopped_or_placed_until_the_inventory_is_known() {
     let found = report(&world, plan.generation, vec![mine(), status(900, "web/1")]);
     let told = vec!["web/1 (member 900)".to_owned()];
     assert_eq!(inventories(&world, &found), [Some(told.clone())]);
-    world.must(What::HostInventory { host: host_id(1), found: Some(told) });
+    world.must(CommandKind::HostInventory { host: host_id(1), found: Some(told) });
     assert_eq!(inventories(&world, &found), []);
     world.apply_spec(&spec(serde_json::json!({
         "a": { "kind": "app", "image": "a:1" }, "b": { "kind": "app", "image": "a:1" }
@@ -107,7 +107,7 @@ fn nothing_is_stopped_or_placed_until_the_inventory_is_known() {
     // It is gone, or an operator gives it up.
     let clean = report(&world, plan.generation, vec![mine()]);
     assert_eq!(inventories(&world, &clean), [None]);
-    world.must(What::HostInventory { host: host_id(1), found: None });
+    world.must(CommandKind::HostInventory { host: host_id(1), found: None });
     for _ in 0..8 {
         world.lead();
     }

@@ -4,7 +4,7 @@ use muster_model::view::{Diagnostic, PlanView};
 use muster_spec::{Parsed, parse};
 
 use super::*;
-use crate::dry_run;
+use crate::query::dry_run;
 
 /// One service of each kind that data binds, with members.
 const PLACED: &str = "\
@@ -225,7 +225,7 @@ fn networks_that_members_are_in_are_refused_at_their_field() {
 #[test]
 fn what_is_being_removed_is_refused_at_its_name() {
     let mut world = with_members();
-    world.must(What::RemoveService { service: name("cache"), destroy: false });
+    world.must(CommandKind::RemoveService { service: name("cache"), destroy: false });
     let yaml = PLACED.replace("  cache: {kind: redis}\n", "  cache: {kind: redis} # <-\n");
     check(&world, vec![("removing", yaml, "still being removed", "take it out of the file")]);
 }

@@ -19,7 +19,7 @@ fn nobody_is_rendered_before_its_secrets_exist() {
     assert!(found(&world, "render").is_empty());
     for name in needed_secrets(&world.state) {
         let sealed = format!("value of {name}");
-        world.must(What::PutSecret { sealed, name, replaces: 0, certificate: None });
+        world.must(CommandKind::PutSecret { sealed, name, replaces: 0, certificate: None });
     }
     assert_eq!(found(&world, "render").len(), 1);
 }

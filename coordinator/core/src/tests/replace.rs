@@ -5,13 +5,13 @@ use muster_model::view::{OperationState, Scheduling};
 use super::families::found;
 use super::next_steps::{next, seen, web};
 use super::*;
-use crate::command::{Act, Verb};
 use crate::reconcile::{replace_refusal, rests};
+use crate::state::command::{Act, Verb};
 use crate::state::{OperationKind, Phase};
 
 fn replace(world: &mut World, service: &str, slot: u32, confirm_lost: bool) -> u64 {
     let kind = OperationKind::Replace { slot, confirm_lost };
-    let reply = world.must(What::StartOperation { service: name(service), kind, seen: None });
+    let reply = world.must(CommandKind::StartOperation { service: name(service), kind, seen: None });
     reply.operation.unwrap().0
 }
 
@@ -95,9 +95,9 @@ fn a_service_is_removed_with_whoever_was_to_be_replaced() {
     let (mut world, slot, old) = galera(4);
     let operation = OperationId(replace(&mut world, "shop", slot, false));
     world.run_until("both", |s| s.members_of(&name("shop")).get(&slot).is_some_and(|(new, _)| *new != old));
-    world.must(What::SteerOperation { operation, verb: Verb::Cancel });
+    world.must(CommandKind::SteerOperation { operation, verb: Verb::Cancel });
     world.run_until("cancelled", |s| s.operations[&operation].outcome.is_some());
-    world.must(What::RemoveService { service: name("shop"), destroy: false });
+    world.must(CommandKind::RemoveService { service: name("shop"), destroy: false });
     world.run_until("gone", |s| s.members.is_empty() && s.services.is_empty());
 }
 
@@ -163,7 +163,7 @@ fn of_those_that_are_shut_out_only_the_one_that_is_replaced_stays_so() {
     world.state.members.values_mut().for_each(|row| row.shut_out = Some(now));
     let (other, _) = world.state.members_of(&service)[&2];
     let seen = world.state.fence(&service);
-    let let_in = What::Service { service, seen, acts: vec![Act::LetIn { member: other }] };
+    let let_in = CommandKind::Service { service, seen, acts: vec![Act::LetIn { member: other }] };
     assert_eq!(found(&world, "admit"), [Command::internal(let_in)]);
 }
 
@@ -254,7 +254,7 @@ fn a_member_whose_data_is_nowhere_else_is_replaced_only_when_its_host_is_said_to
     assert!(refused(&world, true).contains("nowhere else"), "{}", refused(&world, true));
     let host = host_of(&world, "web", 1);
     let maintain = |world: &mut World, scheduling| {
-        world.must(What::SetScheduling { host: host.clone(), scheduling, outage: true });
+        world.must(CommandKind::SetScheduling { host: host.clone(), scheduling, outage: true });
     };
     maintain(&mut world, Scheduling::Maintenance);
     world.run_until("at rest", |s| rests(s, &host));
@@ -320,7 +320,7 @@ fn a_place_that_was_found_late_needs_no_operator() {
     world.run_until("taken away", |s| !s.members_of(&name("pg-main")).contains_key(&2));
     let schedule = |world: &mut World, scheduling| {
         for host in (1..=4).map(host_id) {
-            world.must(What::SetScheduling { host, scheduling, outage: false });
+            world.must(CommandKind::SetScheduling { host, scheduling, outage: false });
         }
     };
     schedule(&mut world, Scheduling::Cordoned);

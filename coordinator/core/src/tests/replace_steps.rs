@@ -5,8 +5,8 @@ use muster_model::plan::{Ask, Guard, Predicate, Probe};
 use super::families::world_of;
 use super::next_steps::{RESTART, next, seen, start, web};
 use super::*;
-use crate::command::Act;
 use crate::reconcile::replace_refusal;
+use crate::state::command::Act;
 use crate::state::{Member, NeedsOperator, OperationKind, Outcome, Phase};
 
 const REPLACE: OperationKind = OperationKind::Replace { slot: 1, confirm_lost: false };
@@ -68,10 +68,10 @@ fn a_guard_that_holds_at_last_is_not_looked_at_once_more() {
     let operation = world.state.operations.get_mut(&id).expect("it runs");
     (operation.needs_operator, operation.deadline) =
         (Some(NeedsOperator { reason, remedy: String::new() }), Some(world.now));
-    world.must(What::Advance(Box::new(next(&world).expect("its agent looks again"))));
+    world.must(CommandKind::Advance(Box::new(next(&world).expect("its agent looks again"))));
     let task = world.state.tasks.values_mut().next().expect("the look");
     task.answer = Some((world.now, TaskOutcome::Done { answer: String::new() }));
-    world.must(What::Advance(Box::new(next(&world).expect("it goes on"))));
+    world.must(CommandKind::Advance(Box::new(next(&world).expect("it goes on"))));
     let goes = next(&world).expect("the answer is there");
     assert!(goes.task.is_none() && !goes.acts.is_empty(), "{goes:?}");
 }
@@ -98,7 +98,7 @@ fn a_replacement_is_done_when_the_new_member_serves_and_not_when_it_runs() {
     seen(&mut world, "web/1").ready = false;
     let waits = next(&world).expect("it waits");
     assert_eq!(waits.outcome, None);
-    world.must(What::Advance(Box::new(waits)));
+    world.must(CommandKind::Advance(Box::new(waits)));
     world.now = world.operation(id.0).deadline.expect("not for ever");
     let asked = next(&world).and_then(|next| next.needs_operator).expect("it took too long");
     assert_eq!(asked.reason, "waits for web/1 on vps-1: it is not ready");

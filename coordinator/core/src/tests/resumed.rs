@@ -2,7 +2,7 @@
 
 use super::next_steps::{RESTART, next, seen, start, web};
 use super::*;
-use crate::kinds::Procedure;
+use crate::model::procedure::Procedure;
 use crate::reconcile::woken;
 use crate::state::{NeedsOperator, OperationKind};
 
@@ -94,10 +94,10 @@ fn an_operation_that_missed_another_members_stop_goes_on_once_that_was_carried_o
     let id = start(&mut world, "web", RESTART);
     let ordered = refuse(&mut world);
     let waits = next(&world).expect("it says what it waits for");
-    world.must(What::Advance(Box::new(waits)));
+    world.must(CommandKind::Advance(Box::new(waits)));
     world.now = operation(&mut world, id).deadline.expect("it does not wait for ever");
     let asks = next(&world).expect("that was long enough");
-    world.must(What::Advance(Box::new(asks)));
+    world.must(CommandKind::Advance(Box::new(asks)));
     assert!(operation(&mut world, id).needs_operator.is_some());
     assert_eq!(goes_on(&world), None);
     seen(&mut world, "web/2").refused.clear();

@@ -7,17 +7,23 @@ use muster_model::time::Millis;
 use muster_model::view::OperationState;
 
 use super::{World, host_id, name, spec};
-use crate::command::What;
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, rotate};
 use crate::kinds::golden::{facts, member};
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, kind, rotate};
-use crate::secrets::{list, rotation_of};
+use crate::kinds::kind;
+use crate::model::procedure::Procedure;
+use crate::plan::secrets::{list, rotation_of};
+use crate::state::command::CommandKind;
 use crate::state::{OperationKind, SecretRow, State};
 
 const USER: &str = "pg-main/user-app";
 
 fn rotate(world: &mut World, which: &str) -> u64 {
     let kind = rotation_of(&world.state, &name("pg-main"), which).unwrap();
-    world.must(What::StartOperation { service: name("pg-main"), kind, seen: None }).operation.unwrap().0
+    world
+        .must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None })
+        .operation
+        .unwrap()
+        .0
 }
 
 #[test]
@@ -120,7 +126,7 @@ fn a_rotation_that_waits_for_an_operator_is_not_done_by_itself() {
     world.run_until("ready", |state| state.members_of(&shop).len() == 3 && super::all_ready(state));
     world.run_for(Millis::seconds(20));
     let kind = rotation_of(&world.state, &shop, "app").unwrap();
-    let started = world.must(What::StartOperation { service: shop, kind, seen: None });
+    let started = world.must(CommandKind::StartOperation { service: shop, kind, seen: None });
     let id = started.operation.unwrap().0;
     world.lead();
     let row = world.state.operations.get_mut(&muster_model::ids::OperationId(id)).unwrap();
@@ -197,7 +203,7 @@ fn next_with(
         can_wait: false,
         arguments: arguments.iter().map(|what| (format!("svc/{what}"), "1".to_owned())).collect(),
     };
-    rotate::proceed(kind(kind_name).unwrap(), &facts, &procedure, answers)
+    rotate::proceed(kind(kind_name).unwrap().require_rotation().unwrap(), &facts, &procedure, answers)
 }
 
 #[test]
@@ -287,7 +293,7 @@ fn one_whose_host_was_lost_before_it_stopped_starts_anew_with_the_new_login() {
     let mut world = super::shut_out::files();
     let files = name("files");
     let kind = rotation_of(&world.state, &files, "root").unwrap();
-    world.must(What::StartOperation { service: files.clone(), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: files.clone(), kind, seen: None });
     let started = |state: &State| state.members_of(&files).values().filter(|(_, m)| m.started).count();
     let all = started(&world.state);
     while started(&world.state) == all {

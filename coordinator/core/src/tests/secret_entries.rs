@@ -3,11 +3,11 @@
 use muster_model::plan::next_secret;
 
 use super::*;
-use crate::command::Act;
+use crate::state::command::Act;
 use crate::state::{CertificateNote, SecretRow, TokenRole};
 
-fn put(secret: &str, sealed: &str, replaces: u64) -> What {
-    What::PutSecret { name: secret.to_owned(), sealed: sealed.to_owned(), replaces, certificate: None }
+fn put(secret: &str, sealed: &str, replaces: u64) -> CommandKind {
+    CommandKind::PutSecret { name: secret.to_owned(), sealed: sealed.to_owned(), replaces, certificate: None }
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_certificate_is_for_at_most_a_thousand_names() {
             ca: String::new(),
         };
         let (name, sealed) = (secret.to_owned(), "eA==".to_owned());
-        What::PutSecret { name, sealed, replaces: 0, certificate: Some(note) }
+        CommandKind::PutSecret { name, sealed, replaces: 0, certificate: Some(note) }
     };
     world.must(certificate("a/tls", 1_000));
     assert!(world.propose(certificate("b/tls", 1_001)).is_err());
@@ -56,7 +56,7 @@ fn a_secret_is_as_old_as_its_change_and_not_as_the_making_of_its_value() {
     world.now = world.now.after(Millis::seconds(60));
     let acts = vec![Act::PromoteSecrets { names: vec!["web/key".to_owned()] }];
     let seen = world.state.fence(&service);
-    world.must(What::Service { service, seen, acts });
+    world.must(CommandKind::Service { service, seen, acts });
     let row = &world.state.secrets["web/key"];
     assert_eq!((row.sealed.as_str(), row.version, row.changed), ("new", 2, world.now));
 }
@@ -65,17 +65,17 @@ fn a_secret_is_as_old_as_its_change_and_not_as_the_making_of_its_value() {
 fn a_join_token_is_forgotten_from_the_moment_at_which_it_expires() {
     let mut world = World::new(1);
     let (role, expires) = (TokenRole::Host, world.now.after(Millis::seconds(900)));
-    world.must(What::CreateToken { hash: "aa".to_owned(), role, expires });
+    world.must(CommandKind::CreateToken { hash: "aa".to_owned(), role, expires });
     world.now = expires;
     let expires = expires.after(Millis::seconds(900));
-    world.must(What::CreateToken { hash: "bb".to_owned(), role, expires });
+    world.must(CommandKind::CreateToken { hash: "bb".to_owned(), role, expires });
     assert_eq!(world.state.tokens.keys().collect::<Vec<_>>(), ["bb"]);
 }
 
 #[test]
 fn a_certificate_is_forgotten_a_year_after_its_end_and_a_revoked_one_never() {
     let mut world = World::new(1);
-    let record = |serial: &str, expires| What::RecordCertificate {
+    let record = |serial: &str, expires| CommandKind::RecordCertificate {
         serial: serial.to_owned(),
         subject: "muster://demo/admin/eve".to_owned(),
         key_digest: "k".to_owned(),
@@ -85,7 +85,7 @@ fn a_certificate_is_forgotten_a_year_after_its_end_and_a_revoked_one_never() {
     let forgotten = end.after(Millis::seconds(365 * 86_400));
     world.must(record("01", end));
     world.must(record("02", end));
-    world.must(What::RevokeCertificate { serial: "02".to_owned(), why: "lost".to_owned() });
+    world.must(CommandKind::RevokeCertificate { serial: "02".to_owned(), why: "lost".to_owned() });
     world.now = Timestamp(forgotten.0 - 1);
     world.must(record("03", forgotten));
     assert_eq!(world.state.certificates.keys().collect::<Vec<_>>(), ["01", "02", "03"]);

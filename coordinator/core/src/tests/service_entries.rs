@@ -1,13 +1,13 @@
 //! Steps on services: whose members they may touch, and what becomes of renderings, records and blocks.
 
 use super::*;
-use crate::command::{Act, NewBlock};
+use crate::state::command::{Act, NewBlock};
 use crate::state::{RECORD_LEN_MAX, RECORDS_MAX, Rendering};
 
 fn act(world: &mut World, service: &str, act: Act) -> Result<Reply, Rejected> {
     let service = name(service);
     let seen = world.state.fence(&service);
-    world.propose(What::Service { service, seen, acts: vec![act] })
+    world.propose(CommandKind::Service { service, seen, acts: vec![act] })
 }
 
 /// A platform with a service of which nothing was placed.
@@ -110,9 +110,9 @@ fn a_host_gives_back_its_own_blocks_only() {
     let own = name("own");
     take(&mut world, 1, "10.44.0.16/28").expect("nobody has it");
     take(&mut world, 2, "10.44.0.32/28").expect("nobody has it");
-    world.must(What::FreeBlocks { network: own.clone(), host: host_id(1) });
+    world.must(CommandKind::FreeBlocks { network: own.clone(), host: host_id(1) });
     let left = |number: usize| world.state.blocks_of(&own, &host_id(number)).len();
     assert_eq!((left(1), left(2)), (0, 1));
-    world.must(What::FreeBlocks { network: own.clone(), host: host_id(2) });
+    world.must(CommandKind::FreeBlocks { network: own.clone(), host: host_id(2) });
     assert!(!world.state.blocks.contains_key(&own), "nothing is left of a network without blocks");
 }

@@ -3,7 +3,8 @@
 use muster_model::view::OperationState;
 
 use super::*;
-use crate::kinds::{Procedure, ProcedureProgress, ProcedureStep};
+use crate::kind::ProcedureStep;
+use crate::model::procedure::{Procedure, ProcedureProgress};
 use crate::reconcile::{Turn, step_of};
 use crate::state::{Member, OperationKind, Phase};
 
@@ -98,7 +99,7 @@ fn a_server_that_serves_is_replaced_in_the_same_way() {
     let mut world = files();
     let (old, _) = server(&world, 2);
     let kind = OperationKind::Replace { slot: 2, confirm_lost: false };
-    let reply = world.must(What::StartOperation { service: name("files"), kind, seen: None });
+    let reply = world.must(CommandKind::StartOperation { service: name("files"), kind, seen: None });
     given_up(&mut world, old);
     assert_eq!(world.await_end(reply.operation.unwrap().0), OperationState::Done);
     assert_ne!(server(&world, 2).0, old);
@@ -113,10 +114,10 @@ fn of_two_lost_servers_the_first_is_replaced_on_an_operators_word_and_the_other_
         crate::reconcile::replace_refusal(&world.state, &name("files"), 1, confirm_lost, world.now)
     };
     let why = refusal(false).unwrap();
-    assert!(why.contains("--confirm-lost") && why.ends_with(crate::kinds::HOST_DOWN), "{why}");
+    assert!(why.contains("--confirm-lost") && why.ends_with(crate::kind::HOST_DOWN), "{why}");
     assert_eq!(refusal(true), None);
     let kind = OperationKind::Replace { slot: 1, confirm_lost: true };
-    let reply = world.must(What::StartOperation { service: name("files"), kind, seen: None });
+    let reply = world.must(CommandKind::StartOperation { service: name("files"), kind, seen: None });
     assert_eq!(world.await_end(reply.operation.unwrap().0), OperationState::Done);
     assert_ne!(server(&world, 1).0, lost[0].0);
     assert_eq!(refusing(&world.state, lost[0].0), 4, "the old one is refused should it return after all");
@@ -136,14 +137,17 @@ fn a_lost_server_is_replaced_while_what_is_declared_waits_for_an_operator() {
         arguments: BTreeMap::new(),
     };
     let kind = OperationKind::Procedure(declare);
-    let id = world.must(What::StartOperation { service: name("files"), kind, seen: None }).operation.unwrap();
+    let id = world
+        .must(CommandKind::StartOperation { service: name("files"), kind, seen: None })
+        .operation
+        .unwrap();
     // The servers refused what the spec declares as often as it is tried.
     let refused = ("users".to_owned(), TaskOutcome::Failed { why: "no such policy".to_owned() });
     let progress = ProcedureProgress { asked: None, answers: vec![refused; 10] };
     let turn = Turn { state: &world.state, id, operation: &world.state.operations[&id], now: world.now };
     let stuck = ProcedureStep::stuck("files", 1, "no such policy".to_owned());
     let advance = step_of(&turn, stuck, progress).unwrap();
-    world.must(What::Advance(Box::new(advance)));
+    world.must(CommandKind::Advance(Box::new(advance)));
     world.run_for(Millis::seconds(60));
     assert!(world.operation(id.0).needs_operator.is_some(), "{:?}", world.operation(id.0));
     let (lost, row) = server(&world, 1);

@@ -6,7 +6,7 @@ use crate::state::{NeedsOperator, OperationKind, Outcome};
 const REPLACE: OperationKind = OperationKind::Replace { slot: 1, confirm_lost: false };
 
 fn start(world: &mut World, service: &str, kind: OperationKind) {
-    world.must(What::StartOperation { service: name(service), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: name(service), kind, seen: None });
 }
 
 /// Two services of so many members each. The first member of `one` is about to be restarted.
@@ -41,7 +41,7 @@ fn seen<'a>(world: &'a mut World, service: &str, slot: u32) -> &'a mut Observed 
 fn waits(world: &World) -> Option<String> {
     let (id, _) = world.state.holder(&name("one")).expect("it is about to be restarted");
     let found = reconcile::run(&world.state, world.now).into_iter().find_map(|command| match command.what {
-        What::Advance(next) if next.operation == id => Some(*next),
+        CommandKind::Advance(next) if next.operation == id => Some(*next),
         _ => None,
     });
     let next = found.expect("it begins, or says why not");

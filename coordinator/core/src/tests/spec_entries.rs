@@ -10,7 +10,7 @@ fn web(tag: u64) -> Arc<PlatformSpec> {
 fn a_spec_planned_on_the_one_in_force_is_accepted() {
     let mut world = World::new(1);
     let planned = world.apply_spec(&web(1)).index;
-    world.must(What::ApplySpec { spec: web(2), yaml: "".into(), at: Some(planned) });
+    world.must(CommandKind::ApplySpec { spec: web(2), yaml: "".into(), at: Some(planned) });
     assert_eq!(world.state.services[&name("web")].revision, revision(2));
 }
 
@@ -18,14 +18,14 @@ fn a_spec_planned_on_the_one_in_force_is_accepted() {
 fn a_spec_with_a_service_that_is_being_removed_or_belongs_to_another_one_is_refused() {
     let mut world = World::with_postgres();
     let refused = |world: &mut World, services: serde_json::Value, service: &str| {
-        let what = What::ApplySpec { spec: spec(services), yaml: "".into(), at: None };
+        let what = CommandKind::ApplySpec { spec: spec(services), yaml: "".into(), at: None };
         let why = world.propose(what).expect_err("that name is taken").to_string();
         assert!(why.contains(&format!("service `{service}` is being removed, or belongs to")), "{why}");
     };
     let mut services = postgres();
     services["pg-main-etcd"] = serde_json::json!({ "kind": "redis" });
     refused(&mut world, services, "pg-main-etcd");
-    world.must(What::RemoveService { service: name("pg-main"), destroy: false });
+    world.must(CommandKind::RemoveService { service: name("pg-main"), destroy: false });
     refused(&mut world, postgres(), "pg-main");
 }
 

@@ -1,10 +1,10 @@
 //! When members start and updates begin: in the order of their family, and one operation at a time.
 
 use super::*;
-use crate::command::Act;
-use crate::kinds::Wait;
 use crate::reconcile::may_start;
+use crate::state::command::Act;
 use crate::state::{OperationKind, Phase};
+use muster_model::reason::Reason;
 
 /// A service of one member.
 fn web() -> World {
@@ -27,7 +27,7 @@ fn database() -> World {
 }
 
 /// Why the first member of a service is not started.
-fn waits(world: &World, service: &str) -> Result<(), Wait> {
+fn waits(world: &World, service: &str) -> Result<(), Reason> {
     let service = name(service);
     let (_, row) = world.state.members_of(&service)[&1];
     may_start(&world.state, &service, row, world.now)
@@ -44,7 +44,7 @@ fn renew(world: &mut World) {
 fn updates(world: &World) -> Vec<Name> {
     let commands = reconcile::run(&world.state, world.now).into_iter();
     let begin = commands.filter_map(|command| match command.what {
-        What::StartOperation { service, kind: OperationKind::Update, .. } => Some(service),
+        CommandKind::StartOperation { service, kind: OperationKind::Update, .. } => Some(service),
         _ => None,
     });
     begin.collect()
@@ -57,7 +57,7 @@ fn a_member_that_was_stopped_is_started_again_if_it_is_to_run_until_the_new_one_
     let row = world.state.members.get_mut(member).expect("it is placed");
     (row.phase, row.started) = (Phase::Outgoing, false);
     let starts = |command: &Command| match &command.what {
-        What::Service { acts, .. } => acts.contains(&Act::Start { member }),
+        CommandKind::Service { acts, .. } => acts.contains(&Act::Start { member }),
         _ => false,
     };
     assert!(reconcile::run(&world.state, world.now).iter().any(starts));
@@ -93,7 +93,7 @@ fn no_update_begins_while_another_operation_holds_the_service() {
     renew(&mut world);
     assert_eq!(updates(&world), [name("web")]);
     let kind = OperationKind::Restart { slot: None };
-    world.must(What::StartOperation { service: name("web"), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: name("web"), kind, seen: None });
     assert!(updates(&world).is_empty());
 }
 

@@ -11,7 +11,7 @@ fn restart() -> World {
     world.apply_spec(&spec(serde_json::json!({ "web": app })));
     world.run_until("ready", |state| state.members.len() == 1 && all_ready(state));
     let kind = OperationKind::Restart { slot: None };
-    world.must(What::StartOperation { service: name("web"), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: name("web"), kind, seen: None });
     let deadline = world.now.after(Millis::seconds(10));
     let operation = operation(&mut world);
     (operation.attempts, operation.deadline) = (3, Some(deadline));
@@ -94,7 +94,7 @@ fn an_update_that_failed_goes_back_only_if_there_is_an_earlier_spec() {
     let mut world = World::new(1);
     world.apply_spec(&web("demo/web:1"));
     world.run_until("ready", |state| state.members.len() == 1 && all_ready(state));
-    world.must(What::StartOperation { service: name("web"), kind: OperationKind::Update, seen: None });
+    world.must(CommandKind::StartOperation { service: name("web"), kind: OperationKind::Update, seen: None });
     let (member, _) = world.state.members_of(&name("web"))[&1];
     operation(&mut world).todo = vec![member];
     let outcome = |world: &World| turn(world).fail("it does not serve").outcome;

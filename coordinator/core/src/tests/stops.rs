@@ -1,13 +1,14 @@
 //! What counts as a confirmed stop: the word of an agent that knows of the order.
 
+use crate::reconcile::hosts::publish;
 use muster_model::ids::LogIndex;
 use muster_model::observed::{ContainerState, EngineStatus, MemberStatus, Refusal, Report};
 
 use super::*;
-use crate::command::Act;
 use crate::facts::service_facts;
-use crate::kinds::MemberFacts;
-use crate::observe::from_report;
+use crate::kind::MemberFacts;
+use crate::observe::reports::from_report;
+use crate::state::command::Act;
 
 const SERVICE: &str = "pg-main";
 
@@ -21,7 +22,7 @@ fn fact(world: &World) -> MemberFacts {
 }
 
 fn act(world: &mut World, act: Act) {
-    let what = What::Service { service: name(SERVICE), seen: LogIndex(u64::MAX), acts: vec![act] };
+    let what = CommandKind::Service { service: name(SERVICE), seen: LogIndex(u64::MAX), acts: vec![act] };
     world.must(what);
 }
 
@@ -29,8 +30,8 @@ fn act(world: &mut World, act: Act) {
 fn publish(world: &mut World) -> u64 {
     let host = world.state.members[&first(world)].host.clone();
     let of_host =
-        |command: &Command| matches!(&command.what, What::PublishPlan { host: of, .. } if *of == host);
-    let commands = reconcile::publish::publish(&world.state);
+        |command: &Command| matches!(&command.what, CommandKind::PublishPlan { host: of, .. } if *of == host);
+    let commands = publish::publish(&world.state);
     if let Some(command) = commands.into_iter().find(of_host) {
         world.must(command.what);
     }
@@ -74,7 +75,7 @@ fn report_with(world: &mut World, counter: u64, state: ContainerState, change: i
     };
     change(&mut report.members[0]);
     for command in from_report(&world.state, &host, &report) {
-        if let What::Observe(_) = command.what {
+        if let CommandKind::Observe(_) = command.what {
             world.must(command.what);
         }
     }
@@ -123,9 +124,9 @@ fn an_agent_that_does_not_know_yet_confirms_nothing() {
     // The host goes down, and its agent begins anew: what it said before is void.
     let host = world.state.members[&member].host.clone();
     let boot = Some(BootId("another".to_owned()));
-    world.must(What::HostLiveness { host: host.clone(), liveness: Liveness::Down, boot: None });
+    world.must(CommandKind::HostLiveness { host: host.clone(), liveness: Liveness::Down, boot: None });
     assert!(!fact(&world).stopped);
-    world.must(What::HostLiveness { host, liveness: Liveness::Up, boot });
+    world.must(CommandKind::HostLiveness { host, liveness: Liveness::Up, boot });
     assert!(!fact(&world).stopped);
     report(&mut world, order, ContainerState::Absent);
     assert!(fact(&world).stopped);

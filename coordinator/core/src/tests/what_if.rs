@@ -3,7 +3,7 @@
 use muster_model::view::{CoordinatorView, LossView};
 
 use super::*;
-use crate::what_if::{coordinators_down, hosts_down};
+use crate::query::what_if::{coordinators_down, hosts_down};
 
 fn group() -> Vec<CoordinatorView> {
     let one = |id: u64| CoordinatorView {
@@ -75,7 +75,7 @@ fn one_coordinator_is_one_too_few_wherever_it_is() {
     let world = World::new(1);
     let line = |endpoint: &str| {
         let one = CoordinatorView { endpoint: endpoint.to_owned(), ..group().remove(0) };
-        crate::survive::lines(&world.state, world.now, &[one]).pop().unwrap()
+        crate::facts::survivability::lines(&world.state, world.now, &[one]).pop().unwrap()
     };
     assert!(line("203.0.113.1:7400").starts_with("losing host vps-1 stops changes"));
     assert!(
@@ -105,7 +105,7 @@ fn a_coordinator_that_is_dead_already_is_not_left() {
     let told = |number| hosts_down(&world.state, &[host_id(number)], world.now, &group).control_plane;
     assert!(told(2).is_some_and(|line| line.contains("1 of 3") && line.contains("changes stop")));
     assert!(told(3).is_some_and(|line| line.contains("2 of 3") && line.contains("go on")), "nothing new");
-    let lines = crate::survive::coordinator_lines(&world.state, &group);
+    let lines = crate::facts::survivability::coordinator_lines(&world.state, &group);
     let stops = ["vps-1", "vps-2"].map(|host| {
         format!("losing host {host} stops changes: 1 of 3 coordinators are left; what runs goes on")
     });

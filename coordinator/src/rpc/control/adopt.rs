@@ -9,11 +9,11 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
-use muster_core::adoption;
-use muster_core::command::{Adoption, What};
 use muster_core::facts::secrets_of;
-use muster_core::keepsake::Keepsake;
-use muster_core::secrets::is_of;
+use muster_core::recovery::adoption;
+use muster_core::recovery::state_copy::StateCopy;
+use muster_core::state::command::{Adoption, CommandKind};
+use muster_core::state::secret_is_of;
 use muster_core::state::{SecretRow, State};
 use muster_model::ids::{HostId, Name};
 use muster_proto::agents::{LogChunk, LogRequest};
@@ -25,7 +25,8 @@ use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
 use super::{Controls, name};
-use crate::{group, status};
+use crate::cluster::group;
+use crate::rpc::errors;
 
 /// Longest wait for all that a host knows: the caller waits no longer than ten seconds.
 const BUNDLE: Duration = Duration::from_secs(5);
@@ -40,7 +41,7 @@ impl Controls {
     ) -> Result<Response<pb::Adopted>, Status> {
         // Agents talk to the leader alone.
         if !self.parts.consensus.watch_leadership().borrow().am_leader {
-            return Err(status::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
+            return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
         }
         let state = self.read().await?;
         if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
@@ -52,8 +53,8 @@ impl Controls {
             .ok_or_else(|| Status::failed_precondition(nothing_found(&state, &service)))?;
         let mut found = adoption::of(&state, &before, &service).map_err(Status::failed_precondition)?;
         let sealed = self.seal_found(&state, &mut found, &bundles);
-        let made_anew = sealed.map_err(|error| status::internal(&error))?;
-        let reply = self.propose(actor, request.caller, What::AdoptService(Box::new(found))).await?;
+        let made_anew = sealed.map_err(|error| errors::internal(&error))?;
+        let reply = self.propose(actor, request.caller, CommandKind::AdoptService(Box::new(found))).await?;
         Ok(Response::new(pb::Adopted { index: reply.index.0, made_anew }))
     }
 
@@ -147,7 +148,7 @@ fn before(state: &State, bundles: &[HostBundle], service: &Name) -> Option<State
     let mut kept: Vec<&Kept> = kept.filter(|kept| kept.incarnation < platform.incarnation).collect();
     kept.sort_by_key(|kept| Reverse(kept.age()));
     kept.dedup();
-    let mut read = kept.into_iter().filter_map(|kept| Keepsake::decode(kept.body.as_bytes()).ok());
+    let mut read = kept.into_iter().filter_map(|kept| StateCopy::decode(kept.body.as_bytes()).ok());
     // A host may have been another platform's before.
     let ours = |before: &State| before.platform.as_ref().is_some_and(|before| before.id == platform.id);
     let keepsake = read.find(|kept| ours(&kept.state) && kept.state.services.contains_key(service))?;

@@ -1,7 +1,7 @@
 //! The platform's CA: which ones are trusted, and rotating it.
 
-use muster_core::certificates::of_another_ca;
-use muster_core::command::What;
+use muster_core::plan::certificates::of_another_ca;
+use muster_core::state::command::CommandKind;
 use muster_core::state::{CaFollower, State};
 use muster_model::time::Timestamp;
 use muster_model::view::{CaLine, CaView, CaWait};
@@ -11,7 +11,7 @@ use muster_runtime::certificate::CaFacts;
 use tonic::{Response, Status};
 
 use super::{Controls, host_of, view};
-use crate::status;
+use crate::rpc::errors;
 
 /// Most hosts in one call.
 const WITHOUT_MAX: usize = 1_000;
@@ -37,7 +37,7 @@ impl Controls {
     ) -> Result<Response<pb::Changed>, Status> {
         let state = self.read().await?;
         if request.without.is_empty() {
-            let what = self.parts.authority.new_ca().map_err(|error| status::internal(&error))?;
+            let what = self.parts.authority.new_ca().map_err(|error| errors::internal(&error))?;
             let reply = self.propose(actor, request.caller, what).await?;
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
@@ -50,7 +50,7 @@ impl Controls {
         let mut index = 0;
         for host in hosts {
             // To say it again changes nothing.
-            index = self.propose(actor.clone(), None, What::CaWithout { host }).await?.index.0;
+            index = self.propose(actor.clone(), None, CommandKind::CaWithout { host }).await?.index.0;
         }
         Ok(Response::new(pb::Changed { index }))
     }

@@ -5,18 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_core::apply::{refusal as apply_refusal, remembered};
-use muster_core::command::{Caller, Command, Rejected, Reply, Verb, What};
-use muster_core::drill::{DrillSpec, refusal as drill_refusal};
+use muster_core::facts::drill::refusal as drill_refusal;
 use muster_core::facts::{brake, kind_of as kind_of_service};
-use muster_core::holders;
-use muster_core::kinds::CA;
-use muster_core::leave;
+use muster_core::kind::CA;
+use muster_core::model::drill::DrillSpec;
+use muster_core::plan::secrets::rotation_of;
+use muster_core::query::host_removal;
+use muster_core::query::view::endpoints;
 use muster_core::reconcile::{
     maintenance_refusal, replace_refusal, role_refusal, rollback_of, rollback_refusal, woken,
 };
-use muster_core::secrets::rotation_of;
+use muster_core::state::command::{Caller, Command, CommandKind, Rejected, Reply, Verb};
+use muster_core::state::key_holders;
 use muster_core::state::{Operation, OperationKind, State, TokenRole};
-use muster_core::view::endpoints;
 use muster_model::ids::{HostId, LogIndex, Name, OperationId};
 use muster_model::image::query::Pin;
 use muster_model::spec::PlatformSpec;
@@ -28,9 +29,10 @@ use muster_runtime::token::{JoinToken, TokenKind};
 use tonic::{Code, Response, Status};
 
 use super::{Controls, caller, host_of, name, view};
-use crate::authority::{Given, record};
-use crate::proposer::ChangeError;
-use crate::{group, status};
+use crate::cluster::group;
+use crate::cluster::proposer::ChangeError;
+use crate::pki::authority::{Given, record};
+use crate::rpc::errors;
 
 /// Life of a join token unless told otherwise.
 const TOKEN_LIFE: Duration = Duration::from_secs(15 * 60);
@@ -48,7 +50,7 @@ impl Controls {
         &self,
         actor: String,
         from: Option<pb::Caller>,
-        what: What,
+        what: CommandKind,
     ) -> Result<Reply, Status> {
         let command = Command::from_actor(actor, caller(from)?, what);
         let proposer = &self.parts.proposer;
@@ -59,7 +61,7 @@ impl Controls {
                 proposer.propose(&command).await
             }
         };
-        answer.map_err(|error| status::change(&error))
+        answer.map_err(|error| errors::change(&error))
     }
 
     pub(super) async fn apply_spec(
@@ -72,9 +74,9 @@ impl Controls {
         let at = (request.at > 0).then_some(LogIndex(request.at));
         let yaml = Arc::from(request.yaml);
         let what = if pins.is_empty() {
-            What::ApplySpec { spec, yaml, at }
+            CommandKind::ApplySpec { spec, yaml, at }
         } else {
-            What::ApplyPinnedSpec { spec, yaml, at, pins }
+            CommandKind::ApplyPinnedSpec { spec, yaml, at, pins }
         };
         let before = self.parts.replica.state();
         let index = self.propose(actor, request.caller, what).await?.index.0;
@@ -137,7 +139,7 @@ impl Controls {
                 return Err(Status::failed_precondition(why));
             }
         }
-        let index = self.change_host(actor, request.caller, &host, |host| What::SetScheduling {
+        let index = self.change_host(actor, request.caller, &host, |host| CommandKind::SetScheduling {
             host,
             scheduling,
             outage,
@@ -152,7 +154,7 @@ impl Controls {
         actor: String,
         from: Option<pb::Caller>,
         host: &Name,
-        what: impl Fn(HostId) -> What,
+        what: impl Fn(HostId) -> CommandKind,
     ) -> Result<u64, Status> {
         let id = |state: &State| state.host_named(host).map(|(id, _)| id.clone());
         let known = id(&self.parts.replica.state());
@@ -179,10 +181,10 @@ impl Controls {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
         let (id, _) = host_of(&state, "host", &request.host)?;
-        if let Some(why) = leave::refusal(&state, id) {
+        if let Some(why) = host_removal::refusal(&state, id) {
             return Err(Status::failed_precondition(why));
         }
-        let what = What::RemoveHost { host: id.clone() };
+        let what = CommandKind::RemoveHost { host: id.clone() };
         let reply = self.propose(actor, request.caller, what).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
@@ -193,8 +195,10 @@ impl Controls {
         request: pb::SettleHostRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let host = name("host", &request.host)?;
-        let index =
-            self.change_host(actor, request.caller, &host, |host| What::HostInventory { host, found: None });
+        let index = self.change_host(actor, request.caller, &host, |host| CommandKind::HostInventory {
+            host,
+            found: None,
+        });
         Ok(Response::new(pb::Changed { index: index.await? }))
     }
 
@@ -212,7 +216,7 @@ impl Controls {
                 "the brake does not hold: nothing waits for hosts that are down",
             ));
         }
-        let reply = self.propose(actor, request.caller, What::ReleaseBrake).await?;
+        let reply = self.propose(actor, request.caller, CommandKind::ReleaseBrake).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
 
@@ -273,10 +277,10 @@ impl Controls {
         {
             return Err(Status::permission_denied("only an admin may take a whole host away"));
         }
-        let what = What::StartOperation { service, kind, seen: None };
+        let what = CommandKind::StartOperation { service, kind, seen: None };
         let command = Command::from_actor(actor.clone(), None, what.clone());
         if let Some(why @ Rejected::Unfit { .. }) = apply_refusal(&state, &command, self.now(&state)) {
-            return Err(status::change(&why.into()));
+            return Err(errors::change(&why.into()));
         }
         let reply = self.propose(actor, request.caller, what).await?;
         Ok(started(&reply))
@@ -302,7 +306,7 @@ impl Controls {
         if let Some((id, holder)) = state.holder(service).filter(|(_, holder)| busy(holder)) {
             let kind = holder.kind.name().to_owned();
             let held = Rejected::Held { service: service.clone(), operation: id, kind };
-            return Err(status::change(&ChangeError::Rejected(held)));
+            return Err(errors::change(&ChangeError::Rejected(held)));
         }
         Ok(())
     }
@@ -366,7 +370,7 @@ impl Controls {
         let (spec, plan) = self.judge_now(&yaml).await.map_err(|found| {
             let lines: Vec<String> =
                 found.iter().map(|d| format!("{}: {}; {}", d.path, d.message, d.help)).collect();
-            status::mistakes(lines)
+            errors::mistakes(lines)
         })?;
         if let Some(refusal) = plan.refusals.first() {
             return Err(Status::failed_precondition(format!("{}; {}", refusal.message, refusal.help)));
@@ -406,9 +410,9 @@ impl Controls {
         let what = match verb {
             // An older program does not say what it answers.
             Verb::Continue if !request.question.is_empty() => {
-                What::AnswerOperation { operation, question: request.question }
+                CommandKind::AnswerOperation { operation, question: request.question }
             }
-            _ => What::SteerOperation { operation, verb },
+            _ => CommandKind::SteerOperation { operation, verb },
         };
         let reply = self.propose(actor, request.caller, what).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
@@ -420,7 +424,7 @@ impl Controls {
         request: pb::RemoveServiceRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let service = name("service", &request.service)?;
-        let what = What::RemoveService { service, destroy: request.destroy_data };
+        let what = CommandKind::RemoveService { service, destroy: request.destroy_data };
         let reply = self.propose(actor, request.caller, what).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
@@ -492,7 +496,7 @@ impl Controls {
             return Err(Status::invalid_argument("life: a join token lives at most 24 hours"));
         }
         let authority = &self.parts.authority;
-        let ca = authority.ca_digest().map_err(|error| status::internal(&error))?;
+        let ca = authority.ca_digest().map_err(|error| errors::internal(&error))?;
         let token = match caller(request.caller.clone())? {
             // A repeated call must name the token that the first one made.
             Some(from) => {
@@ -502,7 +506,8 @@ impl Controls {
             None => JoinToken::generate(kind, ca).map_err(|error| Status::internal(error.to_string()))?,
         };
         let (hash, expires) = (token.hash().to_string(), self.parts.time.now().after(life.into()));
-        self.propose(actor, request.caller, What::CreateToken { hash: hash.clone(), role, expires }).await?;
+        self.propose(actor, request.caller, CommandKind::CreateToken { hash: hash.clone(), role, expires })
+            .await?;
         let state = self.read().await?;
         let row = state.tokens.get(&hash).ok_or_else(|| {
             Status::failed_precondition("the token of this repeated call has expired: make a new one")
@@ -528,7 +533,7 @@ impl Controls {
         let keys = match (request.host.as_str(), request.operator.as_str()) {
             (host, "") if !host.is_empty() => {
                 let host = name("host", host)?;
-                let known = state.host_named(&host).and_then(|(id, _)| holders::of_host(&state, id));
+                let known = state.host_named(&host).and_then(|(id, _)| key_holders::of_host(&state, id));
                 known.ok_or_else(|| Status::not_found(format!("there is no host `{host}`")))?
             }
             ("", operator) if !operator.is_empty() => {
@@ -539,14 +544,14 @@ impl Controls {
                          revoke`",
                     ));
                 }
-                let known = holders::of_operator(&state, &operator);
+                let known = key_holders::of_operator(&state, &operator);
                 known.ok_or_else(|| Status::not_found(format!("there is no operator `{operator}`")))?
             }
             _ => return Err(Status::invalid_argument("say one of `host` and `operator`")),
         };
         let why = if request.why.is_empty() { "no reason was given".to_owned() } else { request.why };
         for serial in &keys {
-            let what = What::RevokeCertificate { serial: serial.clone(), why: why.clone() };
+            let what = CommandKind::RevokeCertificate { serial: serial.clone(), why: why.clone() };
             self.propose(actor.clone(), None, what).await?;
         }
         Ok(Response::new(pb::Revoked { serials: keys }))
@@ -563,7 +568,7 @@ impl Controls {
     ) -> Result<Given, Status> {
         let sign = |expires: Option<Timestamp>| {
             let signed = self.parts.authority.sign_for_call(csr, identity, actor, &from, expires);
-            signed.map_err(|error| status::internal(&error))
+            signed.map_err(|error| errors::internal(&error))
         };
         let fresh = sign(None)?.certificate;
         if !state.certificates.contains_key(&fresh.serial) {
@@ -602,7 +607,7 @@ impl Controls {
             Some(from) => self.issue_once(&request.csr_pem, &identity, &actor, from, &state).await?,
             None => {
                 let issued = self.parts.authority.issue(&request.csr_pem, &identity, &actor).await;
-                issued.map_err(|error| status::internal(&error))?
+                issued.map_err(|error| errors::internal(&error))?
             }
         };
         Ok(Response::new(pb::Issued { certificate_pem: issued.pem, ca_pem: issued.ca_pem }))
@@ -650,7 +655,7 @@ fn drill(yaml: &str, service: &Name) -> Result<OperationKind, Status> {
     let parsed = muster_spec::parse_document::<DrillSpec>(yaml).map_err(|found| {
         let lines: Vec<String> =
             found.iter().map(|d| format!("line {}: {}: {}; {}", d.line, d.path, d.message, d.help)).collect();
-        status::mistakes(lines)
+        errors::mistakes(lines)
     });
     let (spec, _) = parsed?;
     if spec.service != *service {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_consensus::{ChangeError, Member, Status as Group};
-use muster_core::command::What;
 use muster_core::state::State;
+use muster_core::state::command::CommandKind;
 use muster_model::ids::Name;
 use muster_model::view::{CoordinatorDetail, GroupView};
 use muster_proto::control as pb;
@@ -14,8 +14,9 @@ use tokio::task::JoinSet;
 use tonic::{Response, Status};
 
 use super::{Controls, view};
-use crate::standing::{Answered, hello};
-use crate::{group, status};
+use crate::cluster::group;
+use crate::cluster::membership::{Answered, hello};
+use crate::rpc::errors;
 
 /// Longest wait for the word of a majority, before the view is one coordinator's own.
 const AGREED: Duration = Duration::from_secs(3);
@@ -29,7 +30,7 @@ impl Controls {
         let agreed = consensus.linearizable(AGREED).await.is_ok();
         let group = consensus.status();
         if agreed && !group.am_leader {
-            return Err(status::not_leader(group::leader_endpoint(consensus).as_deref()));
+            return Err(errors::not_leader(group::leader_endpoint(consensus).as_deref()));
         }
         let answers = self.greet(&group).await;
         if answers.values().any(|answer| matches!(answer, Answered::Revoked)) {
@@ -65,7 +66,7 @@ impl Controls {
         let consensus = &self.parts.consensus;
         let group = consensus.status();
         if !group.am_leader {
-            return Err(status::not_leader(group::leader_endpoint(consensus).as_deref()));
+            return Err(errors::not_leader(group::leader_endpoint(consensus).as_deref()));
         }
         let node = named(&state, &group, &request.coordinator)?;
         if let Some(member) = group.members.iter().find(|member| member.node.id == node) {
@@ -86,7 +87,7 @@ impl Controls {
             )));
         }
         // A call that ended here before had its first half: the keys are what is left of it.
-        let reply = self.propose(actor, request.caller, What::RemoveCoordinator { node }).await?;
+        let reply = self.propose(actor, request.caller, CommandKind::RemoveCoordinator { node }).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
 
@@ -101,7 +102,7 @@ impl Controls {
             );
         };
         match self.parts.consensus.transfer_leader(Some(next), CHANGE).await {
-            Ok(_) => status::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()),
+            Ok(_) => errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()),
             Err(error) => unchanged(&error),
         }
     }

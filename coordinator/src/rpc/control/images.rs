@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use muster_core::command::What;
 use muster_core::state::State;
+use muster_core::state::command::CommandKind;
 use muster_model::ids::{HostId, Name};
 use muster_model::image::pin::PINS_FEATURE;
 use muster_model::image::{
@@ -15,9 +15,10 @@ use muster_runtime::simulated;
 use tonic::{Response, Status};
 
 use super::{Controls, audited, host_of, view};
-use crate::pushes::{Order, Purpose};
+use crate::cluster::group;
+use crate::leader::pushes::{Order, Purpose};
+use crate::rpc::errors;
 use crate::rpc::intake::Intake;
-use crate::{group, status};
 
 /// Longest time for one push.
 const DEADLINE_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -27,7 +28,7 @@ impl Controls {
         if self.parts.consensus.watch_leadership().borrow().am_leader {
             return Ok(());
         }
-        Err(status::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()))
+        Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()))
     }
 
     pub(super) async fn begin_push(
@@ -44,7 +45,7 @@ impl Controls {
         let hosts = order.hosts.iter().map(|(_, name)| name.as_str()).collect::<Vec<_>>().join(", ");
         let verb = if matches!(order.purpose, Purpose::Build(_)) { "build" } else { "push" };
         let action = format!("{verb} image {names} ({size} bytes, sha256 {sha256}) to {hosts}");
-        self.propose(actor, None, What::Audit { action }).await?;
+        self.propose(actor, None, CommandKind::Audit { action }).await?;
         let now = self.parts.clock.monotonic();
         self.parts.pushes.begin(order, now).map_err(Status::resource_exhausted)?;
         if have == size {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::images::{self, Need, Origin, Reviewed, Survey};
+use muster_core::images::{self, Need, Origin, Survey};
+use muster_core::query::image_review::Reviewed;
 use muster_core::state::State;
 use muster_model::ids::Name;
 use muster_model::image::pin::{Content, ImageProblem, PINS_FEATURE, ProblemCode};
@@ -19,8 +20,8 @@ use muster_spec::Parsed;
 use tonic::{Response, Status};
 
 use super::{Controls, limited, name, view};
-use crate::images::{resolve, survey};
-use crate::judge::judge;
+use crate::leader::image_queries::{resolve, survey};
+use crate::rpc::validate::judge;
 
 /// Together below a client's deadline for one call.
 const SURVEY: Duration = Duration::from_secs(3);

@@ -1,7 +1,8 @@
 //! Registry logins: sealed secrets that a host receives only for the registries of its own members.
 
-use muster_core::command::What;
-use muster_core::images::{login_secret, registry_of};
+use muster_core::images::registry_of;
+use muster_core::state::command::CommandKind;
+use muster_core::state::login_secret;
 use muster_model::image::pin::RegistryLogin;
 use muster_model::image::query::RegistryView;
 use muster_model::image::reference::is_registry_host;
@@ -10,7 +11,7 @@ use muster_runtime::secret::Secret;
 use tonic::{Response, Status};
 
 use super::{Controls, view};
-use crate::status;
+use crate::rpc::errors;
 
 /// Longest user name and password, in bytes. Cloud registries use tokens and key files of some KiB.
 const USERNAME_MAX: usize = 256;
@@ -38,10 +39,10 @@ impl Controls {
         let plain = serde_json::to_vec(&RegistryLogin { username, password });
         let plain = Secret::new(plain.expect("plain data always has a JSON form"));
         let sealed =
-            self.parts.authority.sealed(&name, plain.expose()).map_err(|error| status::internal(&error))?;
+            self.parts.authority.sealed(&name, plain.expose()).map_err(|error| errors::internal(&error))?;
         let replaces = self.read().await?.secrets.get(&name).map_or(0, |row| row.version);
         let reply = self
-            .propose(actor, caller, What::PutSecret { name, sealed, replaces, certificate: None })
+            .propose(actor, caller, CommandKind::PutSecret { name, sealed, replaces, certificate: None })
             .await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
@@ -59,7 +60,7 @@ impl Controls {
                 "finish the upgrade first: `muster upgrade` names what is left",
             ));
         }
-        let what = What::RemoveRegistryLogin { registry: request.registry };
+        let what = CommandKind::RemoveRegistryLogin { registry: request.registry };
         Ok(Response::new(pb::Changed { index: self.propose(actor, request.caller, what).await?.index.0 }))
     }
 

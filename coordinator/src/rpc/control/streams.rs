@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::command::What;
+use muster_core::query::view::events;
+use muster_core::state::command::CommandKind;
 use muster_core::state::{AuditEntry, Phase, State};
-use muster_core::view::events;
 use muster_model::ids::{HostId, MemberId, Slot};
 use muster_model::view::AuditView;
 use muster_proto::agents::{LogChunk, LogRequest};
@@ -18,8 +18,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 use super::{Controls, Lines, Snapshot, Views};
-use crate::sessions::json;
-use crate::{group, status};
+use crate::cluster::group;
+use crate::leader::sessions::json;
+use crate::rpc::errors;
 
 /// Bytes of one message of a snapshot.
 const CHUNK: usize = 256 * 1024;
@@ -72,10 +73,11 @@ pub fn audit(state: &State, request: &pb::EventsRequest) -> Views {
 impl Controls {
     /// The whole state as a file, in chunks; its reader may be slow, but not for ever.
     pub(super) async fn snapshot(&self, actor: String) -> Result<Response<Snapshot>, Status> {
-        self.propose(actor, None, What::Audit { action: "save a snapshot of the state".to_owned() }).await?;
+        self.propose(actor, None, CommandKind::Audit { action: "save a snapshot of the state".to_owned() })
+            .await?;
         let state = self.read().await?;
         let term = self.parts.consensus.status().term;
-        let made = simulated::blocking(move || crate::saved::file(&state, term)).await;
+        let made = simulated::blocking(move || crate::lifecycle::snapshots::file(&state, term)).await;
         let file = made.map_err(|error| Status::internal(error.to_string()))?;
         let file = file.ok_or_else(|| Status::unavailable("the platform is not ready"))?;
         if file.len() as u64 > muster_runtime::snapshot_file::STATE_MAX {
@@ -139,7 +141,7 @@ impl Controls {
 
     pub(super) async fn member_logs(&self, request: pb::LogsRequest) -> Result<Response<Lines>, Status> {
         if !self.parts.consensus.watch_leadership().borrow().am_leader {
-            return Err(status::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
+            return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
         }
         let tail = if request.tail == 0 { TAIL_MAX } else { request.tail.min(TAIL_MAX) };
         let ask = LogRequest { tail, follow: request.follow, ..LogRequest::default() };

@@ -4,8 +4,8 @@
 use std::net::Ipv4Addr;
 
 use anyhow::{Context as _, Result};
-use muster_core::addresses;
 use muster_core::facts::layout_of;
+use muster_core::model::addresses;
 use muster_core::state::{Host, Member, State};
 use muster_model::ids::{HostId, Name, Slot};
 use muster_model::plan::Attachment;

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use muster_core::apply::apply;
-use muster_core::command::{Command, HostRegistration, LogMeta, What};
-use muster_core::observe::from_report;
+use muster_core::observe::reports::from_report;
+use muster_core::state::command::{Command, CommandKind, HostRegistration, LogMeta};
 use muster_core::state::{Liveness, State};
 use muster_core::{plan, reconcile};
 use muster_model::ids::{BootId, HostId, Name};
@@ -53,14 +53,14 @@ impl Filling {
         apply(&mut self.state, command, meta).map(drop).map_err(|rejected| anyhow!("{rejected}"))
     }
 
-    fn enter(&mut self, what: What) -> Result<()> {
+    fn enter(&mut self, what: CommandKind) -> Result<()> {
         self.agree(&Command::internal(what))
     }
 
     /// The first host, as an agent brings it in. The others are like it.
     fn first_host(&mut self) -> Result<()> {
         let id = beyond::host_id(1)?;
-        self.enter(What::RegisterHost(HostRegistration {
+        self.enter(CommandKind::RegisterHost(HostRegistration {
             id: id.clone(),
             name: Name::new("vps-1")?,
             address: Ipv4Addr::new(10, 64, 0, 1).into(),
@@ -69,7 +69,7 @@ impl Filling {
             key_digest: String::new(),
         }))?;
         let boot = Some(BootId("first".to_owned()));
-        self.enter(What::HostLiveness { host: id, liveness: Liveness::Up, boot })
+        self.enter(CommandKind::HostLiveness { host: id, liveness: Liveness::Up, boot })
     }
 
     fn report(&self, id: &HostId) -> Option<Report> {
@@ -155,13 +155,13 @@ pub fn paper(hosts: usize, members: usize) -> Result<Paper> {
 /// Hosts and members are written into the state; rendering, starting, plans and reports are the real ones.
 fn filled(hosts: usize, members: usize) -> Result<Filling> {
     let mut filling = Filling { state: State::default(), now: 1_000_000, reported: BTreeMap::new() };
-    filling.enter(What::Init { id: "f00d".to_owned(), name: Name::new("shop")? })?;
+    filling.enter(CommandKind::Init { id: "f00d".to_owned(), name: Name::new("shop")? })?;
     filling.first_host()?;
     beyond::add_hosts(&mut filling.state, hosts)?;
     let yaml = fleet::spec(hosts, members);
     let parsed = muster_spec::parse(&yaml).map_err(|found| anyhow!("{found:?}"))?;
     filling.settle()?;
-    filling.enter(What::ApplySpec { spec: Arc::new(parsed.spec), yaml: Arc::from(yaml), at: None })?;
+    filling.enter(CommandKind::ApplySpec { spec: Arc::new(parsed.spec), yaml: Arc::from(yaml), at: None })?;
     beyond::place_all(&mut filling.state)?;
     filling.settle()?;
     let broken = filling.state.check();

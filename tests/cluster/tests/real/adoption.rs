@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use muster_agent::enroll::{Wish, join};
-use muster_agent::identity_dir::IdentityDir;
+use muster_agent::control::enroll::{JoinOptions, join};
+use muster_agent::control::identity_dir::IdentityDir;
 use muster_cluster_tests::agent::Agent;
 use muster_cluster_tests::cluster::Cluster;
 use muster_cluster_tests::wait::{bounded, until};
@@ -21,8 +21,8 @@ services:
   pg-main: { kind: postgres, mode: single }
 ";
 
-async fn wish(cluster: &Cluster, adopt: bool) -> Wish {
-    Wish {
+async fn wish(cluster: &Cluster, adopt: bool) -> JoinOptions {
+    JoinOptions {
         coordinators: vec![cluster.nodes[0].address.to_string()],
         token: cluster.token("host").await,
         name: Some("h1".to_owned()),
@@ -59,7 +59,7 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
         assert_eq!(kept.each_ref().map(|file| read(file)), before);
         assert!(state.join("identity.before/host.json").exists());
 
-        // What the agent then says of what it runs: `agent/src/worker_tests.rs`.
+        // What the agent then says of what it runs: `agent/src/reconcile/worker_tests.rs`.
         let (key, at) = (IdentityDir::new(&state).key().expect("the key"), rebuilt.nodes[0].address);
         let token = rebuilt.token("host").await;
         let agent = Agent::join_with(key, at, &token, "h1", &rebuilt.clock()).await.expect("the same key");

@@ -8,8 +8,8 @@ use muster_model::view::ServiceView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::members::hosts_needed;
-use super::network::container;
+use super::all_engines::members::hosts_needed;
+use super::network::audiences::container;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;

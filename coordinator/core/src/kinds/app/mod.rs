@@ -14,11 +14,13 @@ use muster_model::view::Health;
 use self::settings::Settings;
 use serde_json::Value;
 
-use super::describe::describe;
-use super::{
-    HostPort, Kind, Layout, Observed, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, Wait,
-    parts,
+use crate::kind::settings_schema::describe;
+use crate::kind::{
+    Configurable, HostPort, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
+    Survivability, UpdateStep, parts,
 };
+use crate::model::observed::Observed;
+use muster_model::reason::Reason;
 
 /// The kind `app`.
 pub struct App;
@@ -34,8 +36,8 @@ impl Kind for App {
         problems
     }
 
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy { independent_members: true, ..Policy::DEFAULT }
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -49,7 +51,7 @@ impl Kind for App {
             slots: settings.replicas,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: settings.networks,
+            networks: settings.networks.clone(),
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: !host_ports.is_empty(),
             never_with: Vec::new(),
@@ -60,39 +62,7 @@ impl Kind for App {
     }
 
     fn uses(&self, spec: &ServiceSpec) -> Vec<Name> {
-        Settings::of(spec).uses.into_iter().map(|used| used.service).collect()
-    }
-
-    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Wait> {
-        let settings = Settings::of(spec);
-        if count < settings.replicas && !settings.volumes.is_empty() {
-            let why = "the data of a member that leaves is nowhere else: write fewer `replicas` in the file if that is meant";
-            return Err(Wait(why.to_owned()));
-        }
-        Ok(("replicas", Value::from(count)))
-    }
-
-    fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
-        let (old, new) = (Settings::of(old), Settings::of(new));
-        if old.user == new.user || old.volumes.is_empty() {
-            return Ok(());
-        }
-        let message = format!("the volumes of `{name}` belong to user {}", old.user);
-        Err(Problem::new("user", message, "write it as it was, or make another service and copy the data"))
-    }
-
-    fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
-        let (present, written) = (Settings::of(present), Settings::of(written));
-        let leave = present.replicas.saturating_sub(written.replicas);
-        let line = || format!("{name}: {leave} members leave, and their data is put aside on their hosts");
-        let aside = (leave > 0 && !present.volumes.is_empty()).then(line);
-        // A volume is known by its name: under another one it begins empty.
-        let left =
-            present.volumes.iter().filter(|old| written.volumes.iter().all(|new| new.name != old.name));
-        let unused = left.map(|old| {
-            format!("{name}: volume `{}` is no longer mounted: its data stays on the host, unused", old.name)
-        });
-        aside.into_iter().chain(unused).collect()
+        Settings::of(spec).uses.clone().into_iter().map(|used| used.service).collect()
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
@@ -122,19 +92,59 @@ impl Kind for App {
         parts::stateless_health(service)
     }
 
-    fn serves_alone(&self) -> bool {
-        true
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        parts::stateless_survivability(service)
     }
 
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for App {
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         parts::one_at_a_time(service, |member| self.may_stop(service, member))
     }
 
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         parts::others_ready(service, member)
     }
+}
 
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        parts::stateless_survivability(service)
+impl Configurable for App {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
+    }
+
+    fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
+        let (old, new) = (Settings::of(old), Settings::of(new));
+        if old.user == new.user || old.volumes.is_empty() {
+            return Ok(());
+        }
+        let message = format!("the volumes of `{name}` belong to user {}", old.user);
+        Err(Problem::new("user", message, "write it as it was, or make another service and copy the data"))
+    }
+
+    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        let settings = Settings::of(spec);
+        if count < settings.replicas && !settings.volumes.is_empty() {
+            let why = "the data of a member that leaves is nowhere else: write fewer `replicas` in the file if that is meant";
+            return Err(Wait(why.to_owned()));
+        }
+        Ok(("replicas", Value::from(count)))
+    }
+
+    fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
+        let (present, written) = (Settings::of(present), Settings::of(written));
+        let leave = present.replicas.saturating_sub(written.replicas);
+        let line = || format!("{name}: {leave} members leave, and their data is put aside on their hosts");
+        let aside = (leave > 0 && !present.volumes.is_empty()).then(line);
+        // A volume is known by its name: under another one it begins empty.
+        let left =
+            present.volumes.iter().filter(|old| written.volumes.iter().all(|new| new.name != old.name));
+        let unused = left.map(|old| {
+            format!("{name}: volume `{}` is no longer mounted: its data stays on the host, unused", old.name)
+        });
+        aside.into_iter().chain(unused).collect()
     }
 }

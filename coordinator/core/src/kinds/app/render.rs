@@ -6,7 +6,8 @@ use std::net::Ipv4Addr;
 use muster_model::plan::{Ask, FileSpec, Limits, OnChange, Rendered, UserIds, VolumeSpec};
 
 use super::settings::{AppProbe, Settings, Use};
-use crate::kinds::{CONSOLE, RenderContext, kind, parts, tls};
+use crate::kind::{CONSOLE, RenderContext, parts, tls};
+use crate::kinds::kind;
 
 pub const LIMITS: Limits =
     Limits { memory_bytes: 256 * parts::MIB, cpu_millis: 0, pids: 200, shm_bytes: 64 * parts::MIB };
@@ -30,7 +31,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     let mut files: Vec<FileSpec> =
         own.chain(settings.uses.iter().flat_map(|used| connection_files(context, used))).collect();
     files.extend(tls::ca_file(&files, OnChange::None));
-    if let Some(names) = names(context, &settings, &files) {
+    if let Some(names) = names(context, settings, &files) {
         files.push(names);
         // A file outside of our folder is there only in a container that was made with it: this one has it made anew.
         files.push(parts::file("/muster/names", format!("{HOSTS}\n"), 0o444, OnChange::Restart));

@@ -10,8 +10,8 @@ use muster_model::spec::{PlatformSpec, ServiceSpec, Span};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::kinds::settings::Fields;
-use crate::kinds::{Problem, parts};
+use crate::kind::settings::Fields;
+use crate::kind::{Problem, parts};
 
 const REPLICAS_MAX: u64 = 100;
 const LIST_MAX: usize = 64;
@@ -70,8 +70,8 @@ pub struct Settings {
 
 impl Settings {
     /// The settings of a spec that was accepted.
-    pub fn of(spec: &ServiceSpec) -> Self {
-        Self::read(spec, None).0
+    pub fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
     /// Reads and judges.

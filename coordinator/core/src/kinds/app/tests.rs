@@ -1,15 +1,17 @@
 //! Golden files and decisions of this kind.
 
+use crate::kind::Configurable;
+use crate::kind::Lifecycle;
 use std::collections::BTreeMap;
 
 use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::App;
+use crate::kind::{Kind, UpdateStep};
 use crate::kinds::golden::{
     Scene, compare, facts, member, name, peer, platform, problems, refused, running, spec,
 };
-use crate::kinds::{Kind, UpdateStep};
 
 const DATABASE: (&str, &str) = ("orders", r#"{"kind":"postgres"}"#);
 const FULL: &str = r#"{"kind":"app","image":"muster/busybox:1.35","command":["httpd","-f","-p","8080","-h","/www"],
@@ -142,7 +144,7 @@ fn members_are_updated_one_by_one_and_broken_ones_first() {
     let mut members = vec![member(1, "", true), member(2, "", true)];
     members.iter_mut().for_each(|member| member.current = false);
     let step =
-        |members: &[crate::kinds::MemberFacts]| App.next_update(&facts(&service, &spec, members.to_vec()));
+        |members: &[crate::kind::MemberFacts]| App.next_update(&facts(&service, &spec, members.to_vec()));
     assert_eq!(step(&members), UpdateStep::Recreate(members[0].member));
     members[0].current = true;
     members[0].seen.as_mut().unwrap().ready = false;

@@ -7,7 +7,9 @@ use muster_model::ids::MemberId;
 
 use super::join;
 use super::observe::is_in_step;
-use crate::kinds::{HOST_DOWN, MemberFacts, Procedure, ProcedureStep, ServiceFacts, Wait, parts};
+use crate::kind::{HOST_DOWN, MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
+use muster_model::reason::Reason;
 
 /// The procedure's name.
 pub const NAME: &str = "etcd-made-anew";
@@ -25,7 +27,7 @@ pub fn is_alone(service: &ServiceFacts<'_>) -> bool {
 }
 
 /// Whether another one may take its place: it serves nobody, and the database is there to start anew.
-pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
     if service.members.iter().any(|m| m.member == member && is_in_step(m)) {
         let way = if service.slots == 1 { "`mode: ha` gives it some" } else { "those are not placed yet" };
         return Err(Wait(format!("{} has no other member: {way}", service.name)));
@@ -33,7 +35,7 @@ pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), W
     owner_is_there(service)
 }
 
-fn owner_is_there(service: &ServiceFacts<'_>) -> Result<(), Wait> {
+fn owner_is_there(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     let away = service.owner_members.iter().find(|owner| !owner.host_up);
     away.map_or(Ok(()), |owner| {
         Err(Wait(format!("the database that needs it is on {}: {HOST_DOWN}", owner.host_name)))
@@ -58,7 +60,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
 /// Stops the database once the new one serves, and starts it. That it is known is recorded in between: whatever ends this, what was
 /// stopped is started by itself.
 pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
-    if let Err(Wait(why)) = owner_is_there(service) {
+    if let Err(why) = owner_is_there(service) {
         return ProcedureStep::Failed(why);
     }
     let ids = |fits: fn(&MemberFacts) -> bool| -> Vec<MemberId> {
@@ -84,11 +86,13 @@ pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
 
 #[cfg(test)]
 mod tests {
+    use crate::kind::Lifecycle;
     use muster_model::time::Millis;
 
     use super::super::Etcd;
     use super::*;
-    use crate::kinds::{Kind, golden};
+    use crate::kind::Kind;
+    use crate::kinds::golden;
     use crate::state::State;
     use crate::tests::{World, all_ready, host_id, name, spec};
 

@@ -9,9 +9,10 @@ use muster_model::time::Millis;
 
 use super::observe::is_in_step;
 use super::{join, render};
-use crate::command::TaskDraft;
-use crate::kinds::gone::Rest;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, parts};
+use crate::kind::lost_members::Rest;
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 pub const NAME: &str = "etcd-begin-anew";
@@ -104,7 +105,7 @@ fn go_through(
                 "if its image does not know `begin-anew`, build the etcd image anew and `muster image push` it to {}",
                 first.host_name
             ),
-            word: false,
+            confirms: false,
         };
     }
     let command = [render::SERVER, "begin-anew", render::CONFIG].map(str::to_owned).to_vec();
@@ -130,7 +131,7 @@ fn question(service: &ServiceFacts<'_>, left: &MemberFacts, rest: &Rest<'_>) -> 
             left.host_name,
             left.host_name
         ),
-        word: true,
+        confirms: true,
     }
 }
 
@@ -155,14 +156,16 @@ fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
 
 #[cfg(test)]
 mod tests {
+    use crate::kind::Procedures;
     use std::collections::BTreeMap;
 
     use muster_model::time::Timestamp;
     use muster_model::view::Scheduling;
 
     use super::*;
+    use crate::kind::Kind;
     use crate::kinds::golden::{facts, member, name, spec};
-    use crate::kinds::{Kind, OPERATORS_WORD};
+    use crate::model::procedure::OPERATORS_WORD;
 
     const NOW: Timestamp = Timestamp(100_000);
 
@@ -232,7 +235,8 @@ mod tests {
         };
         let mut members = alone([0, 0]);
         let mut answers = Vec::new();
-        let ProcedureStep::NeedsOperator { reason, remedy, word: true } = step(&members, &answers, &records)
+        let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } =
+            step(&members, &answers, &records)
         else {
             panic!("nobody was asked")
         };
@@ -284,7 +288,7 @@ mod tests {
         (stopped[0].started, stopped[0].stopped) = (false, true);
         let end = step(stopped, &answers, "1");
         assert!(
-            matches!(&end, ProcedureStep::NeedsOperator { reason, word: false, .. } if reason.contains("damaged")),
+            matches!(&end, ProcedureStep::NeedsOperator { reason, confirms: false, .. } if reason.contains("damaged")),
             "{end:?}"
         );
         let mut both = alone([0, 0]);

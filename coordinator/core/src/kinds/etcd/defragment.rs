@@ -9,8 +9,9 @@ use serde::Deserialize;
 use super::observe::{NOSPACE, is_full, is_in_step, size_of};
 use super::render::QUOTA;
 use super::{LEADER, hand_over};
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, parts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 pub const NAME: &str = "defragment";
@@ -247,7 +248,7 @@ fn lift(service: &ServiceFacts<'_>, rows: &[Row<'_>], answers: &[(String, TaskOu
             "those of Patroni are below /muster and take less than one MiB: `muster exec {name}/{slot} -- etcdctl get / --prefix \
              --keys-only --limit=50` shows whose the others are, `etcdctl del` deletes them"
         ),
-        word: false,
+        confirms: false,
     }
 }
 

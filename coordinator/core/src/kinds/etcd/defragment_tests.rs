@@ -1,5 +1,6 @@
 //! When etcd's files are made smaller, in which order, and what stops it.
 
+use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
@@ -8,9 +9,10 @@ use muster_model::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::Etcd;
-use crate::command::TaskDraft;
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
 use crate::kinds::golden::{facts, member, name, spec};
-use crate::kinds::{Kind, MemberFacts, Procedure, ProcedureStep, ServiceFacts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 const MIB: u64 = 1 << 20;
 
@@ -231,7 +233,7 @@ fn keys_that_fill_the_file_are_an_operators_matter() {
     three.full = true;
     let (done, end) = three.run();
     assert_eq!(done, ["compacted"], "the alarm stays");
-    let ProcedureStep::NeedsOperator { reason, remedy, word: false } = end else { panic!("{end:?}") };
+    let ProcedureStep::NeedsOperator { reason, remedy, confirms: false } = end else { panic!("{end:?}") };
     assert!(
         reason.contains("take 480 of the 512 MiB") && remedy.contains("muster exec locks/1"),
         "{reason} {remedy}"

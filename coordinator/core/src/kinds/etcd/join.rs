@@ -13,8 +13,10 @@ use serde_json::{Value, json};
 use super::observe::is_in_step;
 use super::render::{HEALTH, PEER_PORT};
 use super::{CLIENT_PORT, LEARNER, anew};
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, Wait, parts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
+use muster_model::reason::Reason;
 
 /// The procedure's name.
 pub const JOIN: &str = "etcd-join";
@@ -94,7 +96,7 @@ fn teller<'a>(service: &'a ServiceFacts<'_>, new: MemberId) -> Option<&'a Member
 }
 
 /// Only one member at a time, also while its host is away: the new one's first start compares its list with the cluster's.
-pub fn may_place(service: &ServiceFacts<'_>) -> Result<(), Wait> {
+pub fn may_place(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     if service.formed && !service.members.is_empty() && !service.members.iter().any(is_in_step) {
         return Err(Wait(format!("no member of {} has a leader that could let it in", service.name)));
     }

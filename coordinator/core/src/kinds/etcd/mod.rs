@@ -19,18 +19,22 @@ use muster_model::view::{Health, HealthWord};
 use serde_json::json;
 
 use super::exporter::relay::Page;
-use super::settings::Fields;
-use super::versions::Line;
-use super::{
-    Kind, Layout, Observed, Problem, Procedure, ProcedureStep, RenderContext, ServiceFacts, Survivability,
-    UpdateStep, Wait, parts, votes,
+use crate::kind::settings::Fields;
+use crate::kind::versions::ReleaseLine;
+use crate::kind::{
+    Kind, Layout, Lifecycle, Policy, Problem, ProcedureStep, Procedures, RenderContext, ServiceFacts,
+    Survivability, UpdateStep, parts, quorum,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
+use muster_model::reason::Reason;
 
 /// The image if the spec names none.
 pub const IMAGE: &str = "muster/etcd:3.6.16";
 /// Its members change their common version only together, and never back.
-pub const LINE: Line = Line { engine: "etcd", fixed: 1, back: false, instead: "write it as it was" };
+pub const LINE: ReleaseLine =
+    ReleaseLine { engine: "etcd", fixed: 1, back: false, instead: "write it as it was" };
 /// Clients, and the gateway that speaks JSON.
 pub const CLIENT_PORT: u16 = 2379;
 
@@ -65,6 +69,10 @@ struct Settings {
 }
 
 impl Settings {
+    fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
+    }
+
     fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let members = fields.number("members", 1, 7).unwrap_or(3) as u32;
@@ -90,13 +98,17 @@ impl Kind for Etcd {
         problems
     }
 
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy { release_line: Some(LINE), elects_leader: true, ..Policy::DEFAULT }
+    }
+
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
-        let settings = Settings::read(spec, None).0;
+        let settings = Settings::of(spec);
         Layout {
             slots: settings.members,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![settings.network],
+            networks: vec![settings.network.clone()],
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: true,
             never_with: Vec::new(),
@@ -107,46 +119,17 @@ impl Kind for Etcd {
         }
     }
 
-    fn line(&self) -> Option<Line> {
-        Some(LINE)
-    }
-
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
-        render::render(context, &Settings::read(context.spec, None).0)
-    }
-
-    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        votes::stop_guard(context, &Settings::read(context.spec, None).0.network, CLIENT_PORT, "/health")
+        render::render(context, Settings::of(context.spec))
     }
 
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         observe::interpret(status)
     }
 
-    fn may_place(&self, service: &ServiceFacts<'_>) -> Result<(), Wait> {
-        join::may_place(service)
-    }
-
-    /// All at once, but only when every address is known: the first start writes the member list for good. One that
-    /// comes later only when the others know it.
-    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Wait> {
-        let stranger = |m: &&super::MemberFacts| m.slot == slot && join::is_stranger(service, m);
-        let others = alone::successor(service).is_none();
-        if service.formed && others && service.members.iter().any(|m| stranger(&m)) {
-            return Err(Wait(format!("the other members of {} do not know it yet", service.name)));
-        }
-        votes::all_placed(service)
-    }
-
-    /// Whether it takes writes or not: its list of members is written.
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        let in_step = service.members.iter().filter(|member| observe::is_in_step(member)).count();
-        in_step >= parts::majority(service.slots as usize)
-    }
-
     /// One that is in step follows a leader, so there is a majority, of however many the cluster is since it began anew.
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        let health = votes::health(service);
+        let health = quorum::health(service);
         let fewer = service.members.len() < service.slots as usize;
         match fewer && service.members.iter().any(parts::is_ready) {
             true => parts::health(health.word.min(HealthWord::Critical), health.reasons),
@@ -158,44 +141,61 @@ impl Kind for Etcd {
         observe::largest(service).into_iter().collect()
     }
 
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        quorum::survivability(service)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Etcd {
+    /// Whether it takes writes or not: its list of members is written.
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        let in_step = service.members.iter().filter(|member| observe::is_in_step(member)).count();
+        in_step >= parts::majority(service.slots as usize)
+    }
+
+    fn may_place(&self, service: &ServiceFacts<'_>) -> Result<(), Reason> {
+        join::may_place(service)
+    }
+
+    /// All at once, but only when every address is known: the first start writes the member list for good. One that
+    /// comes later only when the others know it.
+    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
+        let stranger = |m: &&crate::kind::MemberFacts| m.slot == slot && join::is_stranger(service, m);
+        let others = alone::successor(service).is_none();
+        if service.formed && others && service.members.iter().any(|m| stranger(&m)) {
+            return Err(Wait(format!("the other members of {} do not know it yet", service.name)));
+        }
+        quorum::all_placed(service)
+    }
+
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         parts::one_at_a_time(service, |member| self.may_stop(service, member))
     }
 
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         parts::others_ready(service, member)
     }
 
-    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
-        let joins = || alone::due(service).or_else(|| join::due(service));
-        anew::due(service).or_else(joins).or_else(|| defragment::due(service))
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        quorum::stop_guard(context, &Settings::of(context.spec).network, CLIENT_PORT, "/health")
     }
 
-    fn proceed(
-        &self,
-        service: &ServiceFacts<'_>,
-        procedure: &Procedure,
-        answers: &[(String, TaskOutcome)],
-    ) -> ProcedureStep {
-        match procedure.name.as_str() {
-            alone::NAME => alone::proceed(service),
-            anew::NAME => anew::proceed(service, answers),
-            defragment::NAME => defragment::proceed(service, procedure, answers),
-            _ => join::proceed(service, procedure, answers),
-        }
+    /// A member that is only stopped would still be counted in every majority.
+    fn may_retire(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
+        Err(Wait(format!("{} is not made smaller", service.name)))
     }
 
-    /// The hosts that were gone are back, and there is a majority; or a new member runs at last.
-    fn goes_on_by_itself(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
-        match procedure.name.as_str() {
-            anew::NAME => true,
-            join::JOIN => join::goes_on(service, procedure),
-            _ => false,
-        }
+    /// Two members have no majority as soon as one of them is lost: it goes on to three.
+    fn keeps_members(&self, highest: u32) -> Option<(&'static str, u32)> {
+        Some(("members", highest | 1))
     }
 
     /// Only with a majority that can agree on the change, and one change at a time.
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         if alone::is_alone(service) {
             return alone::may_replace(service, member);
         }
@@ -218,22 +218,34 @@ impl Kind for Etcd {
         }
         Ok(())
     }
+}
 
-    /// Two members have no majority as soon as one of them is lost: it goes on to three.
-    fn keeps_members(&self, highest: u32) -> Option<(&'static str, u32)> {
-        Some(("members", highest | 1))
+impl Procedures for Etcd {
+    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
+        let joins = || alone::due(service).or_else(|| join::due(service));
+        anew::due(service).or_else(joins).or_else(|| defragment::due(service))
     }
 
-    /// A member that is only stopped would still be counted in every majority.
-    fn may_retire(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Wait> {
-        Err(Wait(format!("{} is not made smaller", service.name)))
+    fn proceed(
+        &self,
+        service: &ServiceFacts<'_>,
+        procedure: &Procedure,
+        answers: &[(String, TaskOutcome)],
+    ) -> ProcedureStep {
+        match procedure.name.as_str() {
+            alone::NAME => alone::proceed(service),
+            anew::NAME => anew::proceed(service, answers),
+            defragment::NAME => defragment::proceed(service, procedure, answers),
+            _ => join::proceed(service, procedure, answers),
+        }
     }
 
-    fn elects_by_itself(&self) -> bool {
-        true
-    }
-
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        votes::survivability(service)
+    /// The hosts that were gone are back, and there is a majority; or a new member runs at last.
+    fn resumes_automatically(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
+        match procedure.name.as_str() {
+            anew::NAME => true,
+            join::JOIN => join::goes_on(service, procedure),
+            _ => false,
+        }
     }
 }

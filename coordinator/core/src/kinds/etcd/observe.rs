@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use super::render::QUOTA;
 use super::{LEADER, LEARNER};
-use crate::kinds::{MemberFacts, Observed, ServiceFacts, parts};
+use crate::kind::{MemberFacts, ServiceFacts, parts};
+use crate::model::observed::Observed;
 
 /// The alarm of a file that has reached its quota: etcd takes no writes until it is lifted.
 pub const NOSPACE: &str = "NOSPACE";

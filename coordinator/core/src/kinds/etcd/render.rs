@@ -6,7 +6,7 @@ use muster_model::network::Audience;
 use muster_model::plan::{Ask, Limits, OnChange, Rendered, StopSpec, UserIds, VolumeSpec};
 
 use super::{CLIENT_PORT, Settings};
-use crate::kinds::{Peer, RenderContext, parts};
+use crate::kind::{Peer, RenderContext, parts};
 
 /// The server's program, and what it reads.
 pub const SERVER: &str = "/usr/local/bin/etcd";

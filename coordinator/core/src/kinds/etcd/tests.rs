@@ -1,5 +1,7 @@
 //! Golden files and decisions of this kind.
 
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
@@ -8,10 +10,11 @@ use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::{Etcd, join};
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{
     child_of_postgres, compare, facts, locks, member, name, peer, refused, running, spec,
 };
-use crate::kinds::{Kind, MemberFacts, Procedure, ProcedureStep, ServiceFacts, UpdateStep};
+use crate::model::procedure::Procedure;
 
 const POSTGRES: &str = r#"{"kind":"postgres"}"#;
 
@@ -135,7 +138,7 @@ fn a_new_member_that_starts_late_gets_its_vote_without_an_operator() {
     let goes_on = |third: MemberFacts| {
         let members = vec![member(1, "leader", true), member(2, "follower", true), third];
         let known = ServiceFacts { records: &records, ..facts(&service, &spec, members) };
-        Etcd.goes_on_by_itself(&known, &joining())
+        Etcd.resumes_automatically(&known, &joining())
     };
     let new = |role, ready| MemberFacts { joins_existing: true, ..member(3, role, ready) };
     let missing = MemberFacts { seen: None, ..new("", false) };
@@ -164,7 +167,7 @@ fn once_the_majority_is_lost_the_work_that_is_due_begins_with_a_question() {
     let it = ServiceFacts { now: Timestamp(100_000), ..known };
     let due = Etcd.due(&it).expect("nobody is left who could agree");
     let next = Etcd.proceed(&it, &due, &[]);
-    assert!(matches!(next, ProcedureStep::NeedsOperator { word: true, .. }), "{next:?}");
+    assert!(matches!(next, ProcedureStep::NeedsOperator { confirms: true, .. }), "{next:?}");
 }
 
 #[test]

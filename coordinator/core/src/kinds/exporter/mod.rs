@@ -15,12 +15,15 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 use self::relay::Page;
-use super::metrics::{self, Metrics};
-use super::settings::Fields;
-use super::{
-    Child, ChildOrder, Endpoint, Kind, Layout, Observed, Peer, Problem, RenderContext, ServiceFacts,
-    Survivability, UpdateStep, Wait, parts,
+use crate::kind::metrics::{self, Metrics};
+use crate::kind::settings::Fields;
+use crate::kind::{
+    Child, Endpoint, Kind, Layout, Lifecycle, Peer, Policy, Problem, Provider, RenderContext, ServiceFacts,
+    Survivability, UpdateStep, parts,
 };
+use crate::model::observed::Observed;
+use crate::state::ChildOrder;
+use muster_model::reason::Reason;
 
 pub use render::AGAIN;
 
@@ -44,6 +47,10 @@ struct Settings {
 }
 
 impl Settings {
+    fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
+    }
+
     fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let network = parts::network(&mut fields, "dbnet", platform);
@@ -85,7 +92,7 @@ pub fn child(owner: &ServiceSpec, metrics: &Metrics, network: &Name, slots: Vec<
         update: owner.update.clone(),
         replace_after: None,
         renamed_from: None,
-        settings: own.as_object().cloned().unwrap_or_default(),
+        settings: own.as_object().cloned().unwrap_or_default().into(),
     };
     Child { role: parts::known_name(metrics::WHAT), spec, order: ChildOrder::AfterOwner }
 }
@@ -107,12 +114,16 @@ impl Kind for Exporter {
         problems
     }
 
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy { sidecar: true, ..Policy::DEFAULT }
+    }
+
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
-        let settings = Settings::read(spec, None).0;
+        let settings = Settings::of(spec);
         Layout {
             slots: settings.slots.len() as u32,
             networks: settings.networks(),
-            numbers: settings.slots,
+            numbers: settings.slots.clone(),
             apart: Vec::new(),
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: false,
@@ -124,11 +135,11 @@ impl Kind for Exporter {
     }
 
     fn uses(&self, spec: &ServiceSpec) -> Vec<Name> {
-        Settings::read(spec, None).0.pages.into_iter().map(|page| page.service).collect()
+        Settings::of(spec).pages.clone().into_iter().map(|page| page.service).collect()
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
-        render::render(context, &Settings::read(context.spec, None).0)
+        render::render(context, Settings::of(context.spec))
     }
 
     /// Ready = it answers; whether it reaches its member is for whoever reads its answer, which says so.
@@ -149,22 +160,26 @@ impl Kind for Exporter {
         parts::health(word, health.reasons)
     }
 
-    fn beside_owner(&self) -> bool {
-        true
-    }
-
-    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        parts::one_at_a_time(service, |member| self.may_stop(service, member))
-    }
-
-    fn may_stop(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Wait> {
-        Ok(())
-    }
-
     fn survivability(&self, _service: &ServiceFacts<'_>) -> Survivability {
         Survivability::default()
     }
 
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Exporter {
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        parts::one_at_a_time(service, |member| self.may_stop(service, member))
+    }
+
+    fn may_stop(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
+        Ok(())
+    }
+}
+
+impl Provider for Exporter {
     /// What Prometheus reads.
     fn endpoints(
         &self,
@@ -174,13 +189,13 @@ impl Kind for Exporter {
         served: &BTreeMap<Name, Vec<Peer>>,
         _user: Option<&str>,
     ) -> Vec<Endpoint> {
-        let settings = Settings::read(spec, None).0;
+        let settings = Settings::of(spec);
         let url = |peer: &Peer| {
             format!("http://{}:{}/metrics", parts::address(peer, &settings.readers), settings.port)
         };
         let urls: Vec<String> = match settings.pages.is_empty() {
             true => peers.iter().map(url).collect(),
-            false => relay::urls(&settings, peers, served),
+            false => relay::urls(settings, peers, served),
         };
         urls.into_iter().map(|url| Endpoint { role: metrics::WHAT.to_owned(), url }).collect()
     }

@@ -12,8 +12,9 @@ use serde_json::json;
 
 use super::render::AGAIN;
 use super::{Settings, child as exporters};
-use crate::kinds::metrics::{Metrics, Source};
-use crate::kinds::{Child, Peer, Used, haproxy, parts};
+use crate::kind::metrics::{Metrics, Source};
+use crate::kind::{Child, Peer, Used, parts};
+use crate::kinds::haproxy;
 
 /// Port of the relays.
 const PORT: u16 = 9290;

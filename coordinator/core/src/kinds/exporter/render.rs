@@ -6,8 +6,9 @@ use muster_model::network::Audience;
 use muster_model::plan::{Act, ActionSpec, Ask, Limits, PortSpec, Rendered, StopSpec, UserIds};
 
 use super::{Settings, relay};
-use crate::kinds::metrics::Source;
-use crate::kinds::{Peer, RenderContext, kind, parts};
+use crate::kind::metrics::Source;
+use crate::kind::{Peer, RenderContext, parts};
+use crate::kinds::kind;
 
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 9187, gid: 9187 };
@@ -57,7 +58,7 @@ fn source(context: &RenderContext<'_>) -> Source {
     let said = context.owner.and_then(|(name, spec, members)| {
         let nobody = Peer { addresses: BTreeMap::new(), ..context.me.clone() };
         let member = members.iter().find(|member| member.slot == context.me.slot).unwrap_or(&nobody);
-        kind(spec.kind.as_str())?.metrics(name, spec, member)
+        kind(spec.kind.as_str())?.provider()?.metrics(name, spec, member)
     });
     said.unwrap_or_else(|| Source {
         command: Vec::new(),

@@ -1,5 +1,6 @@
 //! What is shared by the exporters of all kinds.
 
+use crate::kind::Provider;
 use std::collections::BTreeMap;
 
 use muster_model::plan::{OnChange, Rendered};
@@ -7,11 +8,12 @@ use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::{AGAIN, Exporter, Settings};
+use crate::kind::{Kind, Peer};
 use crate::kinds::golden::{
     Scene, alone, child_of, compare, databases, exporters_of, facts, locks, member, name, owner_of, peer,
     problems, refused, relays_of, running, spec,
 };
-use crate::kinds::{Kind, Peer, kind};
+use crate::kinds::kind;
 
 const OWN: &str = r#"{"kind":"exporter","network":"dbnet","readers":"monnet","port":9187,"slots":[3,5]}"#;
 
@@ -42,14 +44,14 @@ fn all_of_them_gone_is_no_more_than_degraded_and_stops_nothing() {
     assert_eq!(health(false, false), HealthWord::Degraded);
     // An image that is nowhere: its agents say so.
     let none = |missing| {
-        let unmade = |slot| crate::kinds::MemberFacts { seen: None, missing, ..member(slot, "", false) };
+        let unmade = |slot| crate::kind::MemberFacts { seen: None, missing, ..member(slot, "", false) };
         Exporter.health(&facts(&it, &spec, vec![unmade(1), unmade(2)]))
     };
     assert_eq!((none(false).word, none(true).word), (HealthWord::Unknown, HealthWord::Degraded));
     assert!(none(true).reasons[0].contains("muster ps"), "{:?}", none(true).reasons);
     // The ones before serve on.
-    let kept = |slot| crate::kinds::MemberFacts { seen: None, kept: true, ..member(slot, "", false) };
-    let health = crate::kinds::parts::stateless_health(&facts(&it, &spec, vec![kept(1), kept(2)]));
+    let kept = |slot| crate::kind::MemberFacts { seen: None, kept: true, ..member(slot, "", false) };
+    let health = crate::kind::parts::stateless_health(&facts(&it, &spec, vec![kept(1), kept(2)]));
     assert_eq!(health.word, HealthWord::Degraded);
     assert!(health.reasons[0].contains("serves as before"), "{:?}", health.reasons);
 }
@@ -88,11 +90,18 @@ fn each_member_of_each_kind_has_one_and_none_unless_it_is_asked_for() {
         assert!(secrets(json).iter().any(|need| need.name == "it/metrics"), "{json}");
         let without = json.replace(",\"metrics\":true", "");
         assert!(find(&without).is_none() && secrets(&without).len() + 1 == secrets(json).len(), "{json}");
-        assert!(owner.rotation(&service, "metrics").is_ok_and(|rotation| !rotation.stops), "{json}");
+        assert!(
+            owner
+                .require_rotation()
+                .unwrap()
+                .rotation(&service, "metrics")
+                .is_ok_and(|rotation| !rotation.stops),
+            "{json}"
+        );
     }
 }
 
-fn six() -> Vec<crate::kinds::Peer> {
+fn six() -> Vec<crate::kind::Peer> {
     let slots = [(11, 17), (12, 33), (21, 49), (22, 18), (31, 34), (32, 50)];
     slots.map(|(slot, last)| peer(slot, slot.into(), last)).to_vec()
 }

@@ -1,6 +1,5 @@
 //! HAProxy in front of another service: stable addresses that find the members that serve. What they are is the owner's.
 
-pub mod front;
 mod render;
 #[cfg(test)]
 mod tests;
@@ -12,10 +11,12 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
 use super::exporter::relay::Page;
-use super::settings::Fields;
-use super::{
-    Kind, Layout, Observed, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, Wait, parts,
+use crate::kind::settings::Fields;
+use crate::kind::{
+    Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts,
 };
+use crate::model::observed::Observed;
+use muster_model::reason::Reason;
 
 /// The image if the spec names none.
 pub const IMAGE: &str = "muster/haproxy:2.6";
@@ -41,6 +42,10 @@ struct Settings {
 }
 
 impl Settings {
+    fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
+    }
+
     fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let replicas = fields.number("replicas", 1, 9).unwrap_or(2) as u32;
@@ -56,11 +61,6 @@ impl Kind for Haproxy {
         "haproxy"
     }
 
-    /// Clients' writes may be there until it leaves.
-    fn follows_outgoing(&self) -> bool {
-        true
-    }
-
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
         problems.extend(parts::judge_resources(spec, 32 * parts::MIB));
@@ -73,13 +73,21 @@ impl Kind for Haproxy {
         problems
     }
 
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy {
+            // Clients' writes may be there until it leaves.
+            follows_outgoing: true,
+            ..Policy::DEFAULT
+        }
+    }
+
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
-        let settings = Settings::read(spec, None).0;
+        let settings = Settings::of(spec);
         Layout {
             slots: settings.replicas,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: std::iter::once(settings.network).chain(settings.entrance).collect(),
+            networks: std::iter::once(settings.network.clone()).chain(settings.entrance.clone()).collect(),
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: true,
             never_with: Vec::new(),
@@ -90,7 +98,7 @@ impl Kind for Haproxy {
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
-        render::render(context, &Settings::read(context.spec, None).0)
+        render::render(context, Settings::of(context.spec))
     }
 
     /// Ready = it works; whether anybody serves behind it is its owner's health, and holds up no update of it.
@@ -115,15 +123,17 @@ impl Kind for Haproxy {
         parts::stateless_health(service)
     }
 
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        parts::stateless_survivability(service)
+    }
+}
+
+impl Lifecycle for Haproxy {
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         parts::one_at_a_time(service, |member| self.may_stop(service, member))
     }
 
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         parts::others_ready(service, member)
-    }
-
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        parts::stateless_survivability(service)
     }
 }

@@ -1,5 +1,6 @@
 //! A proxy's container: the listeners that the owner's kind wants. Decides nothing.
 
+use crate::kinds::Kind;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -7,8 +8,9 @@ use muster_model::network::Audience;
 use muster_model::plan::{Act, ActionSpec, Ask, Limits, OnChange, PortSpec, Rendered, StopSpec, UserIds};
 
 use super::Settings;
-use super::front::{Check, Front, Listener, Mode, Port, Server, Vital};
-use crate::kinds::{RenderContext, kind, parts, tls};
+use crate::kind::front::{Check, Front, Listener, Mode, Port, Server, Vital};
+use crate::kind::{RenderContext, parts, tls};
+use crate::kinds::kind;
 
 const TEMPLATE: &str = include_str!("haproxy.cfg");
 const HOLD: &str = include_str!("hold.lua");
@@ -70,7 +72,10 @@ fn open(port: Port, listener: &Listener) -> PortSpec {
 /// What the owner's kind wants; nothing if there is no owner, or it wants no proxy.
 fn front(context: &RenderContext<'_>) -> Front {
     let Some((name, spec, members)) = context.owner else { return Front::default() };
-    kind(spec.kind.as_str()).map(|kind| kind.front(name, spec, members)).unwrap_or_default()
+    kind(spec.kind.as_str())
+        .and_then(Kind::provider)
+        .map(|kind| kind.front(name, spec, members))
+        .unwrap_or_default()
 }
 
 fn config(front: &Front) -> String {

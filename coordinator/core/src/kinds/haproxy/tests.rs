@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::Haproxy;
-use crate::kinds::Kind;
+use crate::kind::Kind;
 use crate::kinds::golden::{child_of_postgres, compare, peer, refused, running, spec};
 
 #[test]

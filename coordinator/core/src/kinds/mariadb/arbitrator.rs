@@ -12,11 +12,13 @@ use serde_json::json;
 
 use super::settings::{self, Settings as Owner};
 use super::{guard, render};
-use crate::kinds::settings::Fields;
-use crate::kinds::{
-    Child, ChildOrder, Kind, Layout, Observed, Problem, RenderContext, ServiceFacts, Survivability,
-    UpdateStep, Wait, parts,
+use crate::kind::settings::Fields;
+use crate::kind::{
+    Child, Kind, Layout, Lifecycle, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts,
 };
+use crate::model::observed::Observed;
+use crate::state::ChildOrder;
+use muster_model::reason::Reason;
 
 /// What it is for its owner.
 pub const ROLE: &str = "arbitrator";
@@ -36,6 +38,10 @@ struct Settings {
 }
 
 impl Settings {
+    fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
+    }
+
     fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let network = parts::network(&mut fields, "dbnet", platform);
@@ -65,7 +71,7 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child>
         update: spec.update.clone(),
         replace_after: None,
         renamed_from: None,
-        settings: own.as_object().cloned().unwrap_or_default(),
+        settings: own.as_object().cloned().unwrap_or_default().into(),
     };
     Some(Child { role: parts::known_name(ROLE), spec, order: ChildOrder::AfterOwner })
 }
@@ -84,15 +90,15 @@ impl Kind for Arbitrator {
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
-        let settings = Settings::read(spec, None).0;
+        let settings = Settings::of(spec);
         Layout {
             slots: 1,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![settings.network],
+            networks: vec![settings.network.clone()],
             limits: parts::limits(spec, &LIMITS),
             one_per_host: true,
-            never_with: vec![settings.owner],
+            never_with: vec![settings.owner.clone()],
             host_ports: Vec::new(),
             has_data: false,
             exclusive: false,
@@ -100,7 +106,7 @@ impl Kind for Arbitrator {
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
-        let settings = Settings::read(context.spec, None).0;
+        let settings = Settings::of(context.spec);
         Rendered {
             image: settings.image.clone(),
             content: None,
@@ -109,7 +115,7 @@ impl Kind for Arbitrator {
             env: BTreeMap::new(),
             user: UserIds { uid: 3306, gid: 3306 },
             // Read only at its start, as by members: one of them that is replaced restarts nothing.
-            files: vec![parts::file(CONFIG, config(context, &settings), 0o444, OnChange::None)],
+            files: vec![parts::file(CONFIG, config(context, settings), 0o444, OnChange::None)],
             volumes: Vec::new(),
             tmpfs: Vec::new(),
             limits: parts::limits(context.spec, &LIMITS),
@@ -121,10 +127,6 @@ impl Kind for Arbitrator {
             release: None,
             system_id: None,
         }
-    }
-
-    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        guard::of_arbitrator(context, &Settings::read(context.spec, None).0.network)
     }
 
     /// Whether the members count its vote, they say themselves: by the size of the view that they see.
@@ -139,12 +141,18 @@ impl Kind for Arbitrator {
         parts::stateless_health(service)
     }
 
+    fn survivability(&self, _service: &ServiceFacts<'_>) -> Survivability {
+        Survivability::default()
+    }
+}
+
+impl Lifecycle for Arbitrator {
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         parts::one_at_a_time(service, |member| self.may_stop(service, member))
     }
 
     /// While a member of its owner is missing, the other one has a majority only with it.
-    fn may_stop(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Wait> {
+    fn may_stop(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
         match service.owner_members.iter().find(|member| !parts::is_ready(member)) {
             Some(missing) => Err(Wait(format!(
                 "slot {} of the members is not in step: the other one needs this vote",
@@ -154,8 +162,8 @@ impl Kind for Arbitrator {
         }
     }
 
-    fn survivability(&self, _service: &ServiceFacts<'_>) -> Survivability {
-        Survivability::default()
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        guard::of_arbitrator(context, &Settings::of(context.spec).network)
     }
 }
 

@@ -11,8 +11,10 @@ use serde::Deserialize;
 
 use super::observe::{JOINING, NO_HISTORY, WAITS};
 use super::{HISTORY, HOLDERS, decide, render};
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, Observed, Procedure, ProcedureStep, ServiceFacts, parts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 const RECORD: &str = "record-history";
 const COLD_START: &str = "cold-start";
@@ -318,7 +320,7 @@ fn choose(
             remedy: "nothing was changed; find out which is the true one, and set the volumes of the other aside on their hosts: \
                      docs/troubleshooting/full-outage.md"
                 .to_owned(),
-            word: false,
+            confirms: false,
         };
     }
     if let Some(only) = histories.first().filter(|only| recorded.is_some_and(|ours| ours != **only)) {
@@ -330,7 +332,7 @@ fn choose(
             remedy: format!(
                 "put the right volumes back; to continue is your word that {only} is the true one"
             ),
-            word: true,
+            confirms: true,
         };
         let value = (*only).to_owned();
         let taken = ProcedureStep::Record { key: HISTORY.to_owned(), value };
@@ -347,7 +349,7 @@ fn choose(
                  file again, and load your own dump: docs/guides/dump-restore.md",
                 service.name
             ),
-            word: false,
+            confirms: false,
         };
     };
     if let Some(question) = ask_operator(volumes, best, unread).filter(|q| !q.is_answered(answers)) {
@@ -384,7 +386,7 @@ fn ask_operator(volumes: &[Volume<'_>], best: &Volume<'_>, unread: &Unread) -> O
             unread.remedies.iter().map(|remedy| format!("{remedy}; or ")).collect::<String>(),
             best.member.slot
         ),
-        word: true,
+        confirms: true,
     })
 }
 

@@ -1,5 +1,7 @@
 //! How a cluster that stopped as a whole begins again, and when an operator is asked.
 
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
@@ -12,8 +14,9 @@ use serde_json::json;
 
 use super::tests::{HA, UUID, cluster};
 use super::{HISTORY, HOLDERS, Mariadb};
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
 use crate::kinds::golden::{facts, member, name, spec};
-use crate::kinds::{Kind, MemberFacts, OPERATORS_WORD, Procedure, ProcedureStep, ServiceFacts};
+use crate::model::procedure::{OPERATORS_WORD, Procedure};
 
 fn stand(started: bool) -> impl Fn(&mut MemberFacts) {
     move |member| {
@@ -252,7 +255,7 @@ fn cold_start() -> Procedure {
 fn asked(facts: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> (String, ProcedureStep) {
     let procedure = cold_start();
     let step = Mariadb.proceed(facts, &procedure, answers);
-    let ProcedureStep::NeedsOperator { reason, word: true, .. } = step else { panic!("{step:?}") };
+    let ProcedureStep::NeedsOperator { reason, confirms: true, .. } = step else { panic!("{step:?}") };
     let mut answers = answers.to_vec();
     let other = "left out: something else".to_owned();
     answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: other }));

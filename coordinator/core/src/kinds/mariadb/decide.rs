@@ -9,8 +9,9 @@ use muster_model::view::{Health, HealthWord};
 use super::arbitrator;
 use super::observe::{JOINING, LEADER, SEES, gives_a_copy, takes_a_copy};
 use super::settings::Settings;
-use crate::detail::slots;
-use crate::kinds::{MemberFacts, ServiceFacts, Survivability, UpdateStep, Wait, parts};
+use crate::kind::parts::slots;
+use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
+use muster_model::reason::Reason;
 
 /// What was seen unchanged for so long is no view that is just changing.
 const STEADY: Millis = Millis::seconds(10);
@@ -65,7 +66,7 @@ fn apart(service: &ServiceFacts<'_>) -> Option<String> {
 }
 
 /// The member in the lowest slot begins alone; then one at a time, so that one copy is under way at once.
-pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Wait> {
+pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
     if !service.formed {
         return match service.members.iter().map(|member| member.slot).min() {
             Some(first) if first != slot => {
@@ -194,7 +195,7 @@ fn serving(service: &ServiceFacts<'_>, reasons: &mut Vec<String>) -> HealthWord 
 
 /// A step that takes `member` away for a moment is safe: everybody else is in step and in one view, nobody gives or
 /// takes a copy, no queue is long. The writer may go too: it hands the writing over before its stop.
-pub fn may_stop(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+pub fn may_stop(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
     parts::others_ready(service, member)?;
     let others = || service.members.iter().filter(|other| other.member != member);
     if let Some(busy) = service.members.iter().find(|m| gives_a_copy(m) || parts::has_role(m, JOINING)) {
@@ -228,7 +229,7 @@ fn is_in_view(service: &ServiceFacts<'_>, member: MemberId) -> bool {
 }
 
 /// A new member copies one that is in step; the old one, should it return, is not in anybody's addresses any more.
-pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
     let lost = || service.members.iter().any(|m| m.member == member && m.lost);
     match leader(service) {
         // Nothing was written yet, and whoever is to make the database cannot.
@@ -242,7 +243,7 @@ pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), W
 }
 
 /// The member that the writing can move to: the one in slot `to`, or the first in step.
-pub fn candidate<'a>(service: &'a ServiceFacts<'_>, to: Option<u32>) -> Result<&'a MemberFacts, Wait> {
+pub fn candidate<'a>(service: &'a ServiceFacts<'_>, to: Option<u32>) -> Result<&'a MemberFacts, Reason> {
     let fits = |m: &&MemberFacts| {
         !parts::has_role(m, LEADER) && m.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up)
     };

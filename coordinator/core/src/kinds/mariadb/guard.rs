@@ -6,7 +6,7 @@ use muster_model::plan::{Guard, Predicate};
 use super::observe::QUEUE_MAX;
 use super::settings::Settings;
 use super::{CHECK_PORT, arbitrator};
-use crate::kinds::{Peer, RenderContext, parts};
+use crate::kind::{Peer, RenderContext, parts};
 
 fn name(service: &Name, peer: &Peer) -> String {
     parts::member_name(service, peer.slot, peer.member)
@@ -34,7 +34,7 @@ pub fn of_member(context: &RenderContext<'_>) -> Option<Guard> {
     let me = name(context.service, context.me);
     let lacks = Predicate::AtMost { pointer: format!("/{me}/size"), value: missing };
     accept.push(Predicate::Not(Box::new(Predicate::All(vec![is(&me, "synced", true), lacks]))));
-    let network = Settings::of(context.spec).network;
+    let network = Settings::of(context.spec).network.clone();
     Some(Guard {
         name: "all others are in step, and no vote is missing".to_owned(),
         probe: parts::ask_each(context.service, &network, context.peers.iter(), CHECK_PORT, "/status"),

@@ -9,10 +9,10 @@ use muster_model::spec::ServiceSpec;
 use super::PORT;
 use super::router::choice::Router;
 use super::settings::{Mode, Settings};
+use crate::kind::metrics::{self, PASSWORD_FILE, Source, USER};
+use crate::kind::tls::{self, Tls};
+use crate::kind::{Child, Peer, parts};
 use crate::kinds::exporter::{self, AGAIN, relay};
-use crate::kinds::metrics::{self, PASSWORD_FILE, Source, USER};
-use crate::kinds::tls::{self, Tls};
-use crate::kinds::{Child, Peer, parts};
 
 /// Port of the exporter.
 const METRICS_PORT: u16 = 9104;

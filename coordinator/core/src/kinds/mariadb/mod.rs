@@ -25,17 +25,21 @@ use serde_json::Value;
 
 use self::router::choice::Router;
 use self::settings::{Mode, Settings};
-use super::describe::describe;
-use super::haproxy::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
-use super::metrics::{Source, WHAT};
-use super::rotate::{self, Rotation};
-use super::tls::{self, Tls};
-use super::versions::Line;
-use super::{
-    Child, Endpoint, Kind, Layout, Observed, Peer, Problem, Procedure, ProcedureStep, RenderContext,
-    SecretNeed, ServiceFacts, Survivability, UpdateStep, Wait, WriterEngine, parts,
+use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
+use crate::kind::metrics::{Source, WHAT};
+use crate::kind::rotate::{self, Rotation};
+use crate::kind::settings_schema::describe;
+use crate::kind::tls::{self, Tls};
+use crate::kind::versions::ReleaseLine;
+use crate::kind::{
+    Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Survivability, UpdateStep, WriterEngine, parts,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
+use muster_model::reason::Reason;
 
 /// Clients of a member itself; of the proxies, the way to the one that takes writes.
 pub const PORT: u16 = 3306;
@@ -48,7 +52,7 @@ const CHECK_PORT: u16 = 9200;
 const PROXIES: u32 = 2;
 /// A series (10.11) is what other engines call a major version: its tables are upgraded once, and members of two series
 /// replicate only by luck.
-const LINE: Line = Line {
+const LINE: ReleaseLine = ReleaseLine {
     engine: "MariaDB",
     fixed: 2,
     back: true,
@@ -75,6 +79,15 @@ impl Kind for Mariadb {
         problems
     }
 
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        Policy {
+            release_line: Some(LINE),
+            tls: Settings::of(spec).tls,
+            adds_before_removing: Settings::of(spec).mode == Mode::Ha,
+            ..Policy::DEFAULT
+        }
+    }
+
     fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
         let settings = Settings::of(spec);
         let proxies = || {
@@ -83,52 +96,19 @@ impl Kind for Mariadb {
             proxy
         };
         let proxies = (settings.mode == Mode::Ha).then(proxies);
-        let arbitrator = arbitrator::child(name, spec, &settings);
-        proxies.into_iter().chain(arbitrator).chain(metrics::children(name, spec, &settings)).collect()
-    }
-
-    fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
-        if Settings::of(present).mode != Settings::of(written).mode {
-            let help = "write it as it was, or make another service beside it and copy the data";
-            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), help));
-        }
-        if Settings::of(present).router != Settings::of(written).router {
-            let help = "write it as it was, or make another service beside it and copy the data";
-            return Err(Problem::new("router", format!("the router of `{name}` cannot be changed"), help));
-        }
-        LINE.judge("image", &Settings::of(present).image, &Settings::of(written).image)
-    }
-
-    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Wait> {
-        parts::among_several(Settings::of(spec).mode != Mode::Single)
-    }
-
-    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Wait> {
-        match Settings::of(spec).mode {
-            Mode::Ha => Ok(("members", Value::from(count))),
-            Mode::Single => {
-                Err(Wait("it is `single`: make another service beside it and copy the data".to_owned()))
-            }
-        }
-    }
-
-    fn line(&self) -> Option<Line> {
-        Some(LINE)
-    }
-
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
+        let arbitrator = arbitrator::child(name, spec, settings);
+        proxies.into_iter().chain(arbitrator).chain(metrics::children(name, spec, settings)).collect()
     }
 
     fn layout(&self, name: &Name, spec: &ServiceSpec) -> Layout {
         let settings = Settings::of(spec);
         let arbitrated = settings.arbitrators() > 0;
-        let limits = render::limits(spec, &settings);
+        let limits = render::limits(spec, settings);
         Layout {
             slots: settings.members,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![settings.network],
+            networks: vec![settings.network.clone()],
             limits,
             one_per_host: true,
             never_with: arbitrated.then(|| arbitrator::name_of(name)).into_iter().collect(),
@@ -149,32 +129,12 @@ impl Kind for Mariadb {
         all.map(|what| SecretNeed { name: render::secret(name, &what) }).collect()
     }
 
-    fn tls(&self, spec: &ServiceSpec) -> Tls {
-        Settings::of(spec).tls
-    }
-
-    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
-        Some(metrics::source(name, &Settings::of(spec), member))
-    }
-
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
     }
 
-    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        guard::of_member(context)
-    }
-
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         observe::interpret(spec, status)
-    }
-
-    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Wait> {
-        decide::may_start(service, slot)
-    }
-
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        decide::is_formed(service)
     }
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
@@ -185,59 +145,109 @@ impl Kind for Mariadb {
         decide::detail(service)
     }
 
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        decide::survivability(service)
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn failover(&self) -> Option<&dyn Failover> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn secret_rotation(&self) -> Option<&dyn SecretRotation> {
+        Some(self)
+    }
+
+    fn drillable(&self) -> Option<&dyn Drillable> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Mariadb {
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        decide::is_formed(service)
+    }
+
+    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
+        decide::may_start(service, slot)
+    }
+
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         decide::next_update(service)
     }
 
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         decide::may_stop(service, member)
     }
 
-    fn rotation(&self, spec: &ServiceSpec, _what: &str) -> Result<Rotation, Wait> {
-        let router = Settings::of(spec).router;
-        if router != Router::Haproxy {
-            return Err(Wait(format!("router {} reads its passwords only when it is made", router.name())));
-        }
-        Ok(Rotation::smooth(
-            "open sessions stay; a user has one password, so a new login with the old one is refused within a second",
-        ))
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        guard::of_member(context)
     }
 
-    /// Only the one that clients write to does it; it reaches the others as a row does.
-    fn enforce(&self, service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        let give = |member: &super::MemberFacts| {
-            let label = format!("{}/{} is given the new passwords", service.name, member.slot);
-            (label, rotate::action(member.member, "converge", render::CONVERGE_MS))
-        };
-        service.members.iter().map(give).collect()
-    }
-
-    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
-        (Settings::of(service.spec).mode == Mode::Ha).then(|| cold_start::due(service))?
-    }
-
-    fn proceed(
-        &self,
-        service: &ServiceFacts<'_>,
-        procedure: &Procedure,
-        answers: &[(String, TaskOutcome)],
-    ) -> ProcedureStep {
-        cold_start::proceed(service, procedure, answers)
-    }
-
-    fn goes_on_by_itself(&self, _service: &ServiceFacts<'_>, _procedure: &Procedure) -> bool {
-        true
-    }
-
-    fn adds_first(&self, spec: &ServiceSpec) -> bool {
-        Settings::of(spec).mode == Mode::Ha
-    }
-
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         decide::may_replace(service, member)
     }
+}
 
-    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Wait> {
+impl Configurable for Mariadb {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
+    }
+
+    fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
+        if Settings::of(present).mode != Settings::of(written).mode {
+            let help = "write it as it was, or make another service beside it and copy the data";
+            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), help));
+        }
+        if Settings::of(present).router != Settings::of(written).router {
+            let help = "write it as it was, or make another service beside it and copy the data";
+            return Err(Problem::new("router", format!("the router of `{name}` cannot be changed"), help));
+        }
+        LINE.judge("image", &Settings::of(present).image, &Settings::of(written).image)
+    }
+
+    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        match Settings::of(spec).mode {
+            Mode::Ha => Ok(("members", Value::from(count))),
+            Mode::Single => {
+                Err(Wait("it is `single`: make another service beside it and copy the data".to_owned()))
+            }
+        }
+    }
+
+    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
+        let settings = Settings::of(spec);
+        let votes = (settings.arbitrators() > 0).then(|| {
+            "two members have the data, an arbitrator on a third host only votes: a lost host keeps writes; a member that needs \
+             a whole copy is given it by the one that takes the writes"
+                .to_owned()
+        });
+        let remarks = settings.router.remark().into_iter().chain(votes);
+        remarks.map(|remark| format!("{name}: {remark}")).collect()
+    }
+}
+
+impl Failover for Mariadb {
+    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason> {
+        parts::among_several(Settings::of(spec).mode != Mode::Single)
+    }
+
+    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
+        decide::leader(service).map(|member| member.slot)
+    }
+
+    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
         let router = Settings::of(service.spec).router;
         if router != Router::Haproxy {
             return Err(Wait(format!(
@@ -267,9 +277,97 @@ impl Kind for Mariadb {
             timeout_ms: SWITCHOVER_TIMEOUT_MS,
         })
     }
+}
 
-    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
-        decide::leader(service).map(|member| member.slot)
+impl Procedures for Mariadb {
+    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
+        (Settings::of(service.spec).mode == Mode::Ha).then(|| cold_start::due(service))?
+    }
+
+    fn proceed(
+        &self,
+        service: &ServiceFacts<'_>,
+        procedure: &Procedure,
+        answers: &[(String, TaskOutcome)],
+    ) -> ProcedureStep {
+        cold_start::proceed(service, procedure, answers)
+    }
+
+    fn resumes_automatically(&self, _service: &ServiceFacts<'_>, _procedure: &Procedure) -> bool {
+        true
+    }
+}
+
+impl SecretRotation for Mariadb {
+    fn rotation(&self, spec: &ServiceSpec, _what: &str) -> Result<Rotation, Reason> {
+        let router = Settings::of(spec).router;
+        if router != Router::Haproxy {
+            return Err(Wait(format!("router {} reads its passwords only when it is made", router.name())));
+        }
+        Ok(Rotation::smooth(
+            "open sessions stay; a user has one password, so a new login with the old one is refused within a second",
+        ))
+    }
+
+    /// Only the one that clients write to does it; it reaches the others as a row does.
+    fn enforce(&self, service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        let give = |member: &crate::kind::MemberFacts| {
+            let label = format!("{}/{} is given the new passwords", service.name, member.slot);
+            (label, rotate::action(member.member, "converge", render::CONVERGE_MS))
+        };
+        service.members.iter().map(give).collect()
+    }
+}
+
+impl Drillable for Mariadb {
+    fn writer(&self) -> WriterEngine {
+        WriterEngine::Mariadb
+    }
+
+    /// It makes a table: only who owns a database surely may.
+    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
+        Ok(Settings::of(spec).databases.clone().into_iter().next().map(|database| database.owner))
+    }
+}
+
+impl Provider for Mariadb {
+    fn endpoints(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        children: &BTreeMap<Name, Vec<Peer>>,
+        user: Option<&str>,
+    ) -> Vec<Endpoint> {
+        let settings = Settings::of(spec);
+        let Some(user) = user.or_else(|| settings.users.first().map(String::as_str)) else {
+            return Vec::new();
+        };
+        if !settings.users.iter().any(|known| known == user) {
+            return Vec::new();
+        }
+        let owned = settings.databases.iter().find(|database| database.owner == user);
+        let Some(database) = owned.or_else(|| settings.databases.first()) else { return Vec::new() };
+        let password = format!("${{secret:{}}}", render::secret(name, &format!("user-{user}")));
+        // The words of MySQL's own strings: the certificate must be of this CA, and for the address that is dialled.
+        let secured = match tls::offered(settings.tls, peers) {
+            true => format!("?ssl-mode=VERIFY_IDENTITY&ssl-ca={}", tls::CA),
+            false => String::new(),
+        };
+        let url = |servers: &[Peer], port: u16| {
+            let servers: Vec<String> = servers
+                .iter()
+                .map(|peer| format!("{}:{port}", parts::address(peer, &settings.network)))
+                .collect();
+            format!("mysql://{user}:{password}@{}/{}{secured}", servers.join(","), database.name)
+        };
+        let endpoint = |role: &str, url: String| Endpoint { role: role.to_owned(), url };
+        match children.get(&parts::known_name("proxy")) {
+            Some(proxies) => {
+                vec![endpoint("write", url(proxies, PORT)), endpoint("read", url(proxies, READ_PORT))]
+            }
+            None => vec![endpoint("write", url(peers, PORT)), endpoint("read", url(peers, PORT))],
+        }
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
@@ -314,66 +412,7 @@ impl Kind for Mariadb {
         }
     }
 
-    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
-        let settings = Settings::of(spec);
-        let votes = (settings.arbitrators() > 0).then(|| {
-            "two members have the data, an arbitrator on a third host only votes: a lost host keeps writes; a member that needs \
-             a whole copy is given it by the one that takes the writes"
-                .to_owned()
-        });
-        let remarks = settings.router.remark().into_iter().chain(votes);
-        remarks.map(|remark| format!("{name}: {remark}")).collect()
-    }
-
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        decide::survivability(service)
-    }
-
-    fn endpoints(
-        &self,
-        name: &Name,
-        spec: &ServiceSpec,
-        peers: &[Peer],
-        children: &BTreeMap<Name, Vec<Peer>>,
-        user: Option<&str>,
-    ) -> Vec<Endpoint> {
-        let settings = Settings::of(spec);
-        let Some(user) = user.or_else(|| settings.users.first().map(String::as_str)) else {
-            return Vec::new();
-        };
-        if !settings.users.iter().any(|known| known == user) {
-            return Vec::new();
-        }
-        let owned = settings.databases.iter().find(|database| database.owner == user);
-        let Some(database) = owned.or_else(|| settings.databases.first()) else { return Vec::new() };
-        let password = format!("${{secret:{}}}", render::secret(name, &format!("user-{user}")));
-        // The words of MySQL's own strings: the certificate must be of this CA, and for the address that is dialled.
-        let secured = match tls::offered(settings.tls, peers) {
-            true => format!("?ssl-mode=VERIFY_IDENTITY&ssl-ca={}", tls::CA),
-            false => String::new(),
-        };
-        let url = |servers: &[Peer], port: u16| {
-            let servers: Vec<String> = servers
-                .iter()
-                .map(|peer| format!("{}:{port}", parts::address(peer, &settings.network)))
-                .collect();
-            format!("mysql://{user}:{password}@{}/{}{secured}", servers.join(","), database.name)
-        };
-        let endpoint = |role: &str, url: String| Endpoint { role: role.to_owned(), url };
-        match children.get(&parts::known_name("proxy")) {
-            Some(proxies) => {
-                vec![endpoint("write", url(proxies, PORT)), endpoint("read", url(proxies, READ_PORT))]
-            }
-            None => vec![endpoint("write", url(peers, PORT)), endpoint("read", url(peers, PORT))],
-        }
-    }
-
-    fn writer(&self, _spec: &ServiceSpec) -> Option<WriterEngine> {
-        Some(WriterEngine::Mariadb)
-    }
-
-    /// It makes a table: only who owns a database surely may.
-    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Wait> {
-        Ok(Settings::of(spec).databases.into_iter().next().map(|database| database.owner))
+    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
+        Some(metrics::source(name, Settings::of(spec), member))
     }
 }

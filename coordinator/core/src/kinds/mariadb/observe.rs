@@ -5,8 +5,9 @@ use muster_model::spec::ServiceSpec;
 use serde_json::Value;
 
 use super::settings::{Mode, Settings};
-use crate::kinds::versions::VERSION;
-use crate::kinds::{MemberFacts, Observed, parts};
+use crate::kind::versions::VERSION;
+use crate::kind::{MemberFacts, parts};
+use crate::model::observed::Observed;
 
 /// Clients write here.
 pub const LEADER: &str = "leader";
@@ -56,13 +57,13 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
     seen.ready = synced && has_history && said["leaving"] != true && seen.writes != Some(false);
     seen.caught_up = seen.ready && said["queue"].as_u64().unwrap_or(0) <= QUEUE_MAX;
     seen.facts.extend(said["version"].as_str().map(|version| (VERSION.to_owned(), version.to_owned())));
-    seen.facts.extend(size(&said, &settings, synced).map(|size| (SEES.to_owned(), size.to_string())));
+    seen.facts.extend(size(&said, settings, synced).map(|size| (SEES.to_owned(), size.to_string())));
     for (what, fact) in [("donor", GIVES), ("copying", TAKES)] {
         if said[what] == true {
             seen.facts.insert(fact.to_owned(), "yes".to_owned());
         }
     }
-    seen.detail = detail(&said, &settings, synced, has_history).join(", ");
+    seen.detail = detail(&said, settings, synced, has_history).join(", ");
     seen
 }
 

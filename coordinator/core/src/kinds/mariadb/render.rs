@@ -14,9 +14,9 @@ use serde_json::{Map, Value, json};
 use super::router::choice::Router;
 use super::settings::{Mode, Settings};
 use super::{CHECK_PORT, MONITOR, PORT};
-use crate::kinds::metrics::WHAT;
-use crate::kinds::tls::{self, Tls};
-use crate::kinds::{RenderContext, parts};
+use crate::kind::metrics::WHAT;
+use crate::kind::tls::{self, Tls};
+use crate::kind::{RenderContext, parts};
 
 const TEMPLATE: &str = include_str!("mariadb.cnf");
 const CLUSTER: &str = include_str!("cluster.cnf");
@@ -82,20 +82,20 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         first_command: forms.then(|| program(&["run", "--form"])),
         env: BTreeMap::new(),
         user: USER,
-        files: files(context, &settings),
+        files: files(context, settings),
         volumes: vec![VolumeSpec {
             name: parts::known_name("data"),
             path: "/data".to_owned(),
             may_be_empty: false,
         }],
         tmpfs: vec![TmpfsSpec { path: "/run/mysqld".to_owned(), bytes: parts::MIB }],
-        limits: limits(context.spec, &settings),
+        limits: limits(context.spec, settings),
         capabilities: Vec::new(),
         // It hands the writing over first, and the server writes out what it has.
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 120_000 },
         ports,
         probes: vec![parts::probe("status", 1_000, 1_500, get("/status"))],
-        actions: actions(&settings),
+        actions: actions(settings),
         release: None,
         system_id: Some(Probe { timeout_ms: 2_000, ask: get("/uuid") }),
     }

@@ -9,11 +9,12 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::router::choice::Router;
-use crate::kinds::accounts::{self, Database, Reserved};
-use crate::kinds::metrics::{self, Metrics};
-use crate::kinds::settings::Fields;
-use crate::kinds::tls::{self, Tls};
-use crate::kinds::{Problem, haproxy, parts};
+use crate::kind::accounts::{self, Database, Reserved};
+use crate::kind::metrics::{self, Metrics};
+use crate::kind::settings::Fields;
+use crate::kind::tls::{self, Tls};
+use crate::kind::{Problem, parts};
+use crate::kinds::haproxy;
 
 /// The image if the spec names none.
 pub const IMAGE: &str = "muster/mariadb:10.11";
@@ -111,8 +112,8 @@ pub struct Settings {
 
 impl Settings {
     /// The settings of a spec that was accepted.
-    pub fn of(spec: &ServiceSpec) -> Self {
-        Self::read(spec, None).0
+    pub fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
     /// Votes that hold no data.

@@ -1,5 +1,10 @@
 //! Golden files and decisions of this kind.
 
+use crate::kind::Configurable;
+use crate::kind::Failover;
+use crate::kind::Lifecycle;
+use crate::kind::Provider;
+use crate::kind::rotate::SecretRotation;
 use muster_model::ids::{MemberId, Name};
 use muster_model::spec::ServiceSpec;
 use muster_model::time::Millis;
@@ -10,12 +15,12 @@ use super::Mariadb;
 use super::arbitrator::Arbitrator;
 use super::observe::QUEUE_MAX;
 use super::router::PROXYSQL;
+use crate::kind::tls::Tls;
+use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{
     arbitrated, arbitrator_of, child_of, compare, facts, member, name, owner_of, peer, platform, problems,
     refused, running, spec,
 };
-use crate::kinds::tls::Tls;
-use crate::kinds::{Kind, MemberFacts, ServiceFacts, UpdateStep};
 
 pub(super) const HA: &str = r#"{"kind":"mariadb"}"#;
 const WRITTEN: &str = r#"{"kind":"mariadb","members":5,"image":"registry.example/db:11","gcache":"1GiB",
@@ -65,7 +70,7 @@ fn a_router_of_the_operators_says_what_it_costs_and_takes_over_what_it_decides()
         assert!(remarks.contains(licence) && remarks.contains("nobody has run it"), "{remarks}");
         let all = cluster(&service, &spec, ["leader", "replica", "replica"]);
         assert!(Mariadb.switchover(&all, None).is_err() && Mariadb.rotation(&spec, "user-shop").is_err());
-        assert_eq!(Mariadb.tls(&spec), Tls::None);
+        assert_eq!(Mariadb.policy(&spec).tls, Tls::None);
         assert!(Mariadb.may_become(&service, &crate::kinds::golden::spec(HA), &spec).is_err());
     }
     let (service, spec) = (name("orders"), spec(HA));

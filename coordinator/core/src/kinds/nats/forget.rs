@@ -8,8 +8,9 @@ use muster_model::plan::TaskKind;
 use serde_json::Value;
 
 use super::render::{CLIENT_PORT, CONFIG};
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, parts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 const NAME: &str = "forget-server";

@@ -7,9 +7,9 @@ use muster_model::spec::ServiceSpec;
 
 use super::render::MONITOR_PORT;
 use super::settings::Settings;
+use crate::kind::metrics::Source;
+use crate::kind::{Child, Peer, parts};
 use crate::kinds::exporter;
-use crate::kinds::metrics::Source;
-use crate::kinds::{Child, Peer, parts};
 
 /// Port of the exporter.
 const METRICS_PORT: u16 = 7777;

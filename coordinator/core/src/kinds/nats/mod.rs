@@ -17,12 +17,16 @@ use muster_model::view::Health;
 use serde_json::Value;
 
 use self::settings::Settings;
-use super::describe::describe;
-use super::metrics::Source;
-use super::{
-    Child, Endpoint, Kind, Layout, MemberFacts, Observed, Peer, Problem, Procedure, ProcedureStep,
-    RenderContext, SecretNeed, ServiceFacts, Survivability, UpdateStep, Wait, parts, votes,
+use crate::kind::metrics::Source;
+use crate::kind::settings_schema::describe;
+use crate::kind::{
+    Child, Configurable, Endpoint, Kind, Layout, Lifecycle, MemberFacts, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, ServiceFacts, Survivability, UpdateStep,
+    parts, quorum,
 };
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use muster_model::reason::Reason;
 
 /// Longest part of a server's own words that is passed on, in characters.
 const WHY_MAX: usize = 120;
@@ -45,16 +49,12 @@ impl Kind for Nats {
         problems
     }
 
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy { elects_leader: true, ..Policy::DEFAULT }
     }
 
     fn children(&self, _name: &Name, spec: &ServiceSpec) -> Vec<Child> {
-        metrics::child(spec, &Settings::of(spec)).into_iter().collect()
-    }
-
-    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
-        Some(metrics::source(name, &Settings::of(spec), member))
+        metrics::child(spec, Settings::of(spec)).into_iter().collect()
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -63,7 +63,7 @@ impl Kind for Nats {
             slots: settings.members,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![settings.network],
+            networks: vec![settings.network.clone()],
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: true,
             never_with: Vec::new(),
@@ -74,18 +74,8 @@ impl Kind for Nats {
         }
     }
 
-    /// A server that stood alone cannot join others, and one that leaves takes the streams with it that only it has.
-    fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
-        let (old, new) = (Settings::of(old).members, Settings::of(new).members);
-        if old == new || (old > 1 && new > old) {
-            return Ok(());
-        }
-        let message = format!("streams of `{name}` would be lost: {old} servers cannot become {new}");
-        Err(Problem::new("members", message, "make another service beside it and copy the streams"))
-    }
-
     fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
-        let users = Settings::of(spec).users;
+        let users = Settings::of(spec).users.clone();
         let own = ["route", "system"].map(str::to_owned);
         own.into_iter()
             .chain(users.iter().map(|user| format!("user-{user}")))
@@ -95,11 +85,6 @@ impl Kind for Nats {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
-    }
-
-    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        let network = Settings::of(context.spec).network;
-        votes::stop_guard(context, &network, render::MONITOR_PORT, render::HEALTH)
     }
 
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
@@ -134,27 +119,94 @@ impl Kind for Nats {
         seen
     }
 
-    /// All at once, when every address is known.
-    fn may_start(&self, service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Wait> {
-        votes::all_placed(service)
-    }
-
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        votes::has_majority(service)
-    }
-
-    fn scaled(&self, _spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Wait> {
-        Ok(("members", Value::from(count)))
-    }
-
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        votes::health(service)
+        quorum::health(service)
     }
 
     fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
         forget::left(service).into_iter().collect()
     }
 
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        let may_lose =
+            "messages outside of streams, and streams with one replica when their server's disk is lost";
+        Survivability { may_lose: may_lose.to_owned(), ..quorum::survivability(service) }
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Nats {
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        quorum::has_majority(service)
+    }
+
+    /// All at once, when every address is known.
+    fn may_start(&self, service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Reason> {
+        quorum::all_placed(service)
+    }
+
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        parts::one_at_a_time(service, |member| self.may_stop(service, member))
+    }
+
+    /// One whose streams are off has no part in them before its new start: of two such servers neither waits for the other.
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        let is_off = |m: &MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(OFF));
+        if service.members.iter().any(|m| m.member == member && is_off(m)) {
+            return Ok(());
+        }
+        parts::others_ready(service, member)
+    }
+
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        let network = Settings::of(context.spec).network.clone();
+        quorum::stop_guard(context, &network, render::MONITOR_PORT, render::HEALTH)
+    }
+
+    /// Of several that lost their data none before those are there that have it: empty servers would agree that there are no streams. While a
+    /// majority serves they cannot: two of five that are gone for good do not wait for each other.
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        if quorum::has_majority(service) {
+            return Ok(());
+        }
+        let runs = |other: &MemberFacts| other.seen.as_ref().is_some_and(|seen| seen.running);
+        let away = service.members.iter().find(|m| m.member != member && !m.lost && !runs(m));
+        away.map_or(Ok(()), |away| Err(Wait(parts::why_not_ready(service, away))))
+    }
+}
+
+impl Configurable for Nats {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
+    }
+
+    /// A server that stood alone cannot join others, and one that leaves takes the streams with it that only it has.
+    fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
+        let (old, new) = (Settings::of(old).members, Settings::of(new).members);
+        if old == new || (old > 1 && new > old) {
+            return Ok(());
+        }
+        let message = format!("streams of `{name}` would be lost: {old} servers cannot become {new}");
+        Err(Problem::new("members", message, "make another service beside it and copy the streams"))
+    }
+
+    fn scaled(&self, _spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        Ok(("members", Value::from(count)))
+    }
+}
+
+impl Procedures for Nats {
     fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
         forget::due(service)
     }
@@ -167,41 +219,9 @@ impl Kind for Nats {
     ) -> ProcedureStep {
         forget::proceed(service, procedure, answers)
     }
+}
 
-    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        parts::one_at_a_time(service, |member| self.may_stop(service, member))
-    }
-
-    /// One whose streams are off has no part in them before its new start: of two such servers neither waits for the other.
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        let is_off = |m: &MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(OFF));
-        if service.members.iter().any(|m| m.member == member && is_off(m)) {
-            return Ok(());
-        }
-        parts::others_ready(service, member)
-    }
-
-    /// Of several that lost their data none before those are there that have it: empty servers would agree that there are no streams. While a
-    /// majority serves they cannot: two of five that are gone for good do not wait for each other.
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        if votes::has_majority(service) {
-            return Ok(());
-        }
-        let runs = |other: &MemberFacts| other.seen.as_ref().is_some_and(|seen| seen.running);
-        let away = service.members.iter().find(|m| m.member != member && !m.lost && !runs(m));
-        away.map_or(Ok(()), |away| Err(Wait(parts::why_not_ready(service, away))))
-    }
-
-    fn elects_by_itself(&self) -> bool {
-        true
-    }
-
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        let may_lose =
-            "messages outside of streams, and streams with one replica when their server's disk is lost";
-        Survivability { may_lose: may_lose.to_owned(), ..votes::survivability(service) }
-    }
-
+impl Provider for Nats {
     fn endpoints(
         &self,
         name: &Name,
@@ -222,6 +242,10 @@ impl Kind for Nats {
         };
         let servers: Vec<String> = peers.iter().map(server).collect();
         vec![Endpoint { role: "write".to_owned(), url: servers.join(",") }]
+    }
+
+    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
+        Some(metrics::source(name, Settings::of(spec), member))
     }
 }
 

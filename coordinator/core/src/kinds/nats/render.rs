@@ -7,7 +7,7 @@ use muster_model::network::Audience;
 use muster_model::plan::{Act, ActionSpec, Ask, Limits, OnChange, Rendered, StopSpec, UserIds, VolumeSpec};
 
 use super::settings::Settings;
-use crate::kinds::{RenderContext, parts};
+use crate::kind::{RenderContext, parts};
 
 const TEMPLATE: &str = include_str!("nats.conf");
 /// Where it lies in the container.
@@ -47,7 +47,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         user: USER,
         files: vec![parts::file(
             CONFIG,
-            config(context, &settings),
+            config(context, settings),
             0o400,
             OnChange::Reload("reload".to_owned()),
         )],

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec, Size};
 
-use crate::kinds::metrics::{self, Metrics};
-use crate::kinds::settings::Fields;
-use crate::kinds::{Problem, parts};
+use crate::kind::metrics::{self, Metrics};
+use crate::kind::settings::Fields;
+use crate::kind::{Problem, parts};
 
 const IMAGE: &str = "muster/nats:2.9";
 /// Image of the exporters if the spec names none.
@@ -33,8 +33,8 @@ pub struct Settings {
 
 impl Settings {
     /// The settings of a spec that was accepted.
-    pub fn of(spec: &ServiceSpec) -> Self {
-        Self::read(spec, None).0
+    pub fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
     /// Reads and judges.

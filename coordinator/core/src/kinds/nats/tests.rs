@@ -1,5 +1,9 @@
 //! Golden files and decisions of this kind.
 
+use crate::kind::Configurable;
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
+use crate::kind::Provider;
 use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
@@ -9,8 +13,8 @@ use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::{Nats, WHY_MAX};
+use crate::kind::{Kind, ProcedureStep, UpdateStep};
 use crate::kinds::golden::{alone, compare, facts, member, name, peer, refused, running, spec};
-use crate::kinds::{Kind, ProcedureStep, UpdateStep};
 
 const NATS: &str = r#"{"kind":"nats","users":[{"name":"shop"},{"name":"mail"}],"storage":"2GiB"}"#;
 

@@ -6,7 +6,9 @@
 use muster_model::observed::TaskOutcome;
 
 use super::decide;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, etcd, parts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::kinds::etcd;
+use crate::model::procedure::Procedure;
 
 /// Both leaders are on one host, everything is well, and another member of etcd can lead.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {

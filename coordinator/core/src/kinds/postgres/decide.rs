@@ -9,8 +9,9 @@ use muster_model::view::{Health, HealthWord};
 use super::lower;
 use super::observe::{ASKS_FOR_RESTART, LEADER, PAUSED, REPLICA, SYNC_STANDBY, takes_a_copy};
 use super::settings::Settings;
-use crate::detail::slots;
-use crate::kinds::{MemberFacts, ServiceFacts, Survivability, UpdateStep, Wait, parts};
+use crate::kind::parts::slots;
+use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
+use muster_model::reason::Reason;
 
 /// The member that leads, as far as is known.
 pub fn leader<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
@@ -36,7 +37,7 @@ fn ready_of(service: &ServiceFacts<'_>) -> usize {
 }
 
 /// First etcd, then the member of the lowest slot alone, then the others.
-pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Wait> {
+pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
     if service.formed {
         return Ok(());
     }
@@ -61,7 +62,7 @@ pub fn is_formed(service: &ServiceFacts<'_>, settings: &Settings) -> bool {
 }
 
 /// While an operator has paused it, Patroni starts no server: whoever is stopped stays away.
-fn not_paused(service: &ServiceFacts<'_>) -> Result<(), Wait> {
+fn not_paused(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     let paused = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.detail.ends_with(PAUSED));
     match service.members.iter().find(paused) {
         Some(member) => Err(Wait(format!(
@@ -217,7 +218,7 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<St
 }
 
 /// A step that takes `member` away for a moment is safe: everything else stands, and it does not lead.
-pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     not_paused(service)?;
     let etcd_stands = match child(service, "etcd") {
         Some(etcd) => {
@@ -226,7 +227,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
         None => None,
     };
     if let Some(why) = etcd_stands {
-        return Err(Wait(why));
+        return Err(why);
     }
     if service.slots > 1 && leader(service).is_some_and(|leader| leader.member == member) {
         return Err(Wait(format!("it leads: `muster service switchover {}` first", service.name)));
@@ -240,7 +241,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
 }
 
 /// A new member copies a leader that takes writes; its name is new, so the old one can never be taken for it.
-pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     match standing(service, settings) {
         Some(leader) if leader.member != member => Ok(()),
         _ => Err(Wait(format!("{} has no other member that leads and takes writes", service.name))),
@@ -252,7 +253,7 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     let outdated = || service.members.iter().filter(|member| !member.current);
     let leads = |member: &MemberFacts| leader(service).is_some_and(|leader| leader.member == member.member);
     if outdated().next().is_some()
-        && let Err(Wait(why)) = not_paused(service)
+        && let Err(why) = not_paused(service)
     {
         return UpdateStep::Wait(why);
     }
@@ -275,12 +276,12 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     if service.slots > 1 && leads(next) {
         return match candidate(service, settings, None) {
             Ok(to) => UpdateStep::Switch { from: next.member, to: to.member },
-            Err(Wait(why)) => UpdateStep::Wait(why),
+            Err(why) => UpdateStep::Wait(why),
         };
     }
     match may_stop(service, settings, next.member) {
         Ok(()) => UpdateStep::Recreate(next.member),
-        Err(Wait(why)) => UpdateStep::Wait(why),
+        Err(why) => UpdateStep::Wait(why),
     }
 }
 
@@ -289,7 +290,7 @@ pub fn candidate<'a>(
     service: &'a ServiceFacts<'_>,
     settings: &Settings,
     to: Option<u32>,
-) -> Result<&'a MemberFacts, Wait> {
+) -> Result<&'a MemberFacts, Reason> {
     let role = if settings.synchronous { SYNC_STANDBY } else { REPLICA };
     let fits = |m: &&MemberFacts| {
         parts::has_role(m, role) && m.seen.as_ref().is_some_and(|s| s.ready && s.caught_up)

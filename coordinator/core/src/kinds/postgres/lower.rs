@@ -14,8 +14,9 @@ use serde_json::{Value, json};
 use super::observe::{ASKS_FOR_RESTART, LOWERED, RAISED};
 use super::settings::Settings;
 use super::{REST_PORT, decide, render};
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, parts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 pub const LOWER: &str = "lower-parameters";

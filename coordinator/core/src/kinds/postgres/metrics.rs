@@ -8,10 +8,11 @@ use muster_model::spec::ServiceSpec;
 
 use super::settings::{Mode, Settings};
 use super::{PORT, REST_PORT};
+use crate::kind::metrics::{self, PASSWORD_FILE, Source, USER};
+use crate::kind::{Child, Peer, parts};
 use crate::kinds::exporter::relay::{self, Page};
 use crate::kinds::exporter::{self, AGAIN};
-use crate::kinds::metrics::{self, PASSWORD_FILE, Source, USER};
-use crate::kinds::{Child, Peer, etcd, haproxy, parts};
+use crate::kinds::{etcd, haproxy};
 
 /// Port of the exporter.
 const METRICS_PORT: u16 = 9187;

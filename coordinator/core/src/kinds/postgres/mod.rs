@@ -28,17 +28,22 @@ use muster_model::view::Health;
 use serde_json::{Map, Value, json};
 
 use self::settings::{Mode, Settings};
-use super::describe::describe;
-use super::haproxy::front::{Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
-use super::metrics::{Source, WHAT};
-use super::rotate::Rotation;
-use super::tls::{self, Tls};
-use super::versions::Line;
-use super::{
-    Child, ChildOrder, Endpoint, Kind, Layout, Observed, Peer, Problem, Procedure, ProcedureStep,
-    RenderContext, SecretNeed, ServiceFacts, Survivability, UpdateStep, Wait, WriterEngine, parts,
+use crate::kind::front::{Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
+use crate::kind::metrics::{Source, WHAT};
+use crate::kind::rotate::Rotation;
+use crate::kind::settings_schema::describe;
+use crate::kind::tls::{self, Tls};
+use crate::kind::versions::ReleaseLine;
+use crate::kind::{
+    Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Survivability, UpdateStep, WriterEngine, parts,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::ChildOrder;
+use crate::state::command::TaskDraft;
+use muster_model::reason::Reason;
 
 /// Clients and replication.
 pub const PORT: u16 = 5432;
@@ -50,7 +55,7 @@ const WRITE_PORT: u16 = 5000;
 const READ_PORT: u16 = 5001;
 const PROXIES: u32 = 2;
 /// The data of one major version cannot be read by another one.
-const LINE: Line = Line {
+const LINE: ReleaseLine = ReleaseLine {
     engine: "PostgreSQL",
     fixed: 1,
     back: true,
@@ -72,6 +77,15 @@ impl Kind for Postgres {
         problems
     }
 
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        Policy {
+            release_line: Some(LINE),
+            tls: Settings::of(spec).tls,
+            marks_newcomers: Settings::of(spec).holds_newcomers(),
+            ..Policy::DEFAULT
+        }
+    }
+
     fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
         let settings = Settings::of(spec);
         let child = |role: &str, kind: &str, order, own: Value| {
@@ -86,7 +100,7 @@ impl Kind for Postgres {
                 update: spec.update.clone(),
                 replace_after: None,
                 renamed_from: None,
-                settings: map,
+                settings: map.into(),
             };
             Child { role: parts::known_name(role), spec, order }
         };
@@ -102,12 +116,8 @@ impl Kind for Postgres {
             let proxy = json!({ "replicas": PROXIES, "image": settings.proxy_image });
             children.push(child("proxy", "haproxy", ChildOrder::AfterOwner, proxy));
         }
-        children.extend(metrics::children(name, spec, &settings));
+        children.extend(metrics::children(name, spec, settings));
         children
-    }
-
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -116,8 +126,8 @@ impl Kind for Postgres {
             slots: settings.members,
             numbers: Vec::new(),
             apart: Vec::new(),
-            limits: render::limits(spec, &settings),
-            networks: vec![settings.network],
+            limits: render::limits(spec, settings),
+            networks: vec![settings.network.clone()],
             one_per_host: true,
             never_with: Vec::new(),
             host_ports: Vec::new(),
@@ -128,17 +138,93 @@ impl Kind for Postgres {
         }
     }
 
-    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Wait> {
-        match Settings::of(spec).mode {
-            Mode::Ha => Ok(("members", json!(count))),
-            Mode::Single => Err(Wait(
-                "it is `single`: write `mode: ha` in the file and apply it; the data stays".to_owned(),
-            )),
-        }
+    fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
+        let settings = Settings::of(spec);
+        let own = ["superuser", "replication", "rewind", "restapi", "probe"];
+        let own = own.into_iter().chain(settings.metrics.as_ref().map(|_| WHAT)).map(str::to_owned);
+        own.chain(settings.users.iter().map(|user| format!("user-{user}")))
+            .map(|what| SecretNeed { name: render::secret(name, &what) })
+            .collect()
     }
 
-    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Wait> {
-        parts::among_several(Settings::of(spec).mode != Mode::Single)
+    fn render(&self, context: &RenderContext<'_>) -> Rendered {
+        render::render(context)
+    }
+
+    fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
+        observe::interpret(spec, status)
+    }
+
+    fn health(&self, service: &ServiceFacts<'_>) -> Health {
+        decide::health(service, Settings::of(service.spec))
+    }
+
+    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
+        decide::detail(service, Settings::of(service.spec))
+    }
+
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        decide::survivability(service, Settings::of(service.spec))
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn failover(&self) -> Option<&dyn Failover> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn secret_rotation(&self) -> Option<&dyn SecretRotation> {
+        Some(self)
+    }
+
+    fn drillable(&self) -> Option<&dyn Drillable> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Postgres {
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        decide::is_formed(service, Settings::of(service.spec))
+    }
+
+    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
+        decide::may_start(service, slot)
+    }
+
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        decide::next_update(service, Settings::of(service.spec))
+    }
+
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_stop(service, Settings::of(service.spec), member)
+    }
+
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        release::stop_guard(context, Settings::of(context.spec))
+    }
+
+    fn asks_for_restart(&self, service: &ServiceFacts<'_>) -> Vec<u32> {
+        decide::asks_for_restart(service)
+    }
+
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_replace(service, Settings::of(service.spec), member)
+    }
+}
+
+impl Configurable for Postgres {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
@@ -151,175 +237,13 @@ impl Kind for Postgres {
         LINE.judge("image", &old.image, &new.image)
     }
 
-    fn line(&self) -> Option<Line> {
-        Some(LINE)
-    }
-
-    fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
-        let settings = Settings::of(spec);
-        let own = ["superuser", "replication", "rewind", "restapi", "probe"];
-        let own = own.into_iter().chain(settings.metrics.as_ref().map(|_| WHAT)).map(str::to_owned);
-        own.chain(settings.users.iter().map(|user| format!("user-{user}")))
-            .map(|what| SecretNeed { name: render::secret(name, &what) })
-            .collect()
-    }
-
-    fn tls(&self, spec: &ServiceSpec) -> Tls {
-        Settings::of(spec).tls
-    }
-
-    fn render(&self, context: &RenderContext<'_>) -> Rendered {
-        render::render(context)
-    }
-
-    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        release::stop_guard(context, &Settings::of(context.spec))
-    }
-
-    fn tells_newcomers(&self, spec: &ServiceSpec) -> bool {
-        Settings::of(spec).holds_newcomers()
-    }
-
-    fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
-        observe::interpret(spec, status)
-    }
-
-    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Wait> {
-        decide::may_start(service, slot)
-    }
-
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        decide::is_formed(service, &Settings::of(service.spec))
-    }
-
-    fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        decide::health(service, &Settings::of(service.spec))
-    }
-
-    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
-        decide::detail(service, &Settings::of(service.spec))
-    }
-
-    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        decide::next_update(service, &Settings::of(service.spec))
-    }
-
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_stop(service, &Settings::of(service.spec), member)
-    }
-
-    /// A Patroni that stood still can go on taking writes until its next look at the lock.
-    fn may_freeze(&self, _service: &ServiceFacts<'_>) -> Result<(), Wait> {
-        Err(Wait("Patroni is never frozen: what wakes up would still believe that it leads".to_owned()))
-    }
-
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_replace(service, &Settings::of(service.spec), member)
-    }
-
-    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Wait> {
-        let settings = Settings::of(service.spec);
-        let from = decide::leader(service).ok_or_else(|| Wait("no leader is known".to_owned()))?;
-        if to == Some(from.slot) {
-            return Err(Wait(format!("{}/{} leads already", service.name, from.slot)));
+    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        match Settings::of(spec).mode {
+            Mode::Ha => Ok(("members", json!(count))),
+            Mode::Single => Err(Wait(
+                "it is `single`: write `mode: ha` in the file and apply it; the data stays".to_owned(),
+            )),
         }
-        let to = decide::candidate(service, &settings, to)?;
-        let pair = |member: &super::MemberFacts| (member.slot, member.member);
-        Ok(release::switchover(service.name, &settings, pair(from), pair(to)))
-    }
-
-    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Wait> {
-        rotate::rotation(what)
-    }
-
-    fn enforce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        rotate::enforce(service, secrets)
-    }
-
-    fn confirm(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        rotate::confirm(service, secrets)
-    }
-
-    fn asks_for_restart(&self, service: &ServiceFacts<'_>) -> Vec<u32> {
-        decide::asks_for_restart(service)
-    }
-
-    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
-        let settings = Settings::of(service.spec);
-        let orphaned = (settings.mode == Mode::Ha).then(|| takeover::due(service)).flatten();
-        let stuck = orphaned.or_else(|| reclone::due(service, &settings));
-        stuck.or_else(|| lower::due(service)).or_else(|| apart::due(service))
-    }
-
-    fn proceed(
-        &self,
-        service: &ServiceFacts<'_>,
-        procedure: &Procedure,
-        answers: &[(String, TaskOutcome)],
-    ) -> ProcedureStep {
-        match procedure.name.as_str() {
-            reclone::RECLONE => reclone::proceed(service, procedure, answers),
-            takeover::TAKEOVER => takeover::proceed(service, answers),
-            lower::LOWER => lower::proceed(service, procedure, answers),
-            _ => apart::proceed(service, answers),
-        }
-    }
-
-    /// Whoever has every row is back.
-    fn goes_on_by_itself(&self, _service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
-        procedure.name == takeover::TAKEOVER
-    }
-
-    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
-        decide::leader(service).map(|member| member.slot)
-    }
-
-    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        let Settings { network, metrics, .. } = Settings::of(spec);
-        let server = |peer: &Peer| Server {
-            name: parts::member_name(name, peer.slot, peer.member),
-            address: parts::address(peer, &network),
-            port: PORT,
-            check_port: Some(REST_PORT),
-            options: "",
-        };
-        let listener = |name, port, note, options, uri| Listener {
-            name,
-            ports: vec![Port::Plain(port)],
-            only: None,
-            mode: ProxyMode::Tcp,
-            note,
-            options,
-            check: Check::Http { method: "OPTIONS", uri },
-            servers: members.iter().map(server).collect(),
-        };
-        let (write, read) = (
-            "Only the holder of the lock answers 200 here.",
-            "Replicas that are not far behind, as far as they know.",
-        );
-        Front {
-            listeners: vec![
-                listener("write", WRITE_PORT, write, Vec::new(), "/primary"),
-                listener(
-                    "read",
-                    READ_PORT,
-                    read,
-                    // With one member left, reads go on as long as writes do.
-                    vec![
-                        "use_backend write if { nbsrv(read) eq 0 }".to_owned(),
-                        "balance leastconn".to_owned(),
-                    ],
-                    "/replica?lag=16MB&replication_state=streaming",
-                ),
-            ],
-            vital: Some(Vital { listener: "write", stands: "leader", fails: "no leader" }),
-            holds: false,
-            metrics: metrics.is_some(),
-        }
-    }
-
-    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
-        Some(metrics::source(name, &Settings::of(spec), member))
     }
 
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
@@ -343,11 +267,88 @@ impl Kind for Postgres {
         };
         stops.then(line).into_iter().collect()
     }
+}
 
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        decide::survivability(service, &Settings::of(service.spec))
+impl Failover for Postgres {
+    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason> {
+        parts::among_several(Settings::of(spec).mode != Mode::Single)
     }
 
+    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
+        decide::leader(service).map(|member| member.slot)
+    }
+
+    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
+        let settings = Settings::of(service.spec);
+        let from = decide::leader(service).ok_or_else(|| Wait("no leader is known".to_owned()))?;
+        if to == Some(from.slot) {
+            return Err(Wait(format!("{}/{} leads already", service.name, from.slot)));
+        }
+        let to = decide::candidate(service, settings, to)?;
+        let pair = |member: &crate::kind::MemberFacts| (member.slot, member.member);
+        Ok(release::switchover(service.name, settings, pair(from), pair(to)))
+    }
+}
+
+impl Procedures for Postgres {
+    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
+        let settings = Settings::of(service.spec);
+        let orphaned = (settings.mode == Mode::Ha).then(|| takeover::due(service)).flatten();
+        let stuck = orphaned.or_else(|| reclone::due(service, settings));
+        stuck.or_else(|| lower::due(service)).or_else(|| apart::due(service))
+    }
+
+    fn proceed(
+        &self,
+        service: &ServiceFacts<'_>,
+        procedure: &Procedure,
+        answers: &[(String, TaskOutcome)],
+    ) -> ProcedureStep {
+        match procedure.name.as_str() {
+            reclone::RECLONE => reclone::proceed(service, procedure, answers),
+            takeover::TAKEOVER => takeover::proceed(service, answers),
+            lower::LOWER => lower::proceed(service, procedure, answers),
+            _ => apart::proceed(service, answers),
+        }
+    }
+
+    /// Whoever has every row is back.
+    fn resumes_automatically(&self, _service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
+        procedure.name == takeover::TAKEOVER
+    }
+}
+
+impl SecretRotation for Postgres {
+    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Reason> {
+        rotate::rotation(what)
+    }
+
+    fn enforce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        rotate::enforce(service, secrets)
+    }
+
+    fn confirm(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        rotate::confirm(service, secrets)
+    }
+}
+
+impl Drillable for Postgres {
+    fn writer(&self) -> WriterEngine {
+        WriterEngine::Postgres
+    }
+
+    /// It makes a table: only who owns a database surely may.
+    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
+        Ok(Settings::of(spec).databases.clone().into_iter().next().map(|database| database.owner))
+    }
+
+    /// A Patroni that stood still can go on taking writes until its next look at the lock.
+    fn may_freeze(&self, _service: &ServiceFacts<'_>) -> Result<(), Reason> {
+        Err(Wait("Patroni is never frozen: what wakes up would still believe that it leads".to_owned()))
+    }
+}
+
+impl Provider for Postgres {
     fn endpoints(
         &self,
         name: &Name,
@@ -396,12 +397,51 @@ impl Kind for Postgres {
         }
     }
 
-    fn writer(&self, _spec: &ServiceSpec) -> Option<WriterEngine> {
-        Some(WriterEngine::Postgres)
+    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
+        let Settings { network, metrics, .. } = Settings::of(spec);
+        let server = |peer: &Peer| Server {
+            name: parts::member_name(name, peer.slot, peer.member),
+            address: parts::address(peer, &network),
+            port: PORT,
+            check_port: Some(REST_PORT),
+            options: "",
+        };
+        let listener = |name, port, note, options, uri| Listener {
+            name,
+            ports: vec![Port::Plain(port)],
+            only: None,
+            mode: ProxyMode::Tcp,
+            note,
+            options,
+            check: Check::Http { method: "OPTIONS", uri },
+            servers: members.iter().map(server).collect(),
+        };
+        let (write, read) = (
+            "Only the holder of the lock answers 200 here.",
+            "Replicas that are not far behind, as far as they know.",
+        );
+        Front {
+            listeners: vec![
+                listener("write", WRITE_PORT, write, Vec::new(), "/primary"),
+                listener(
+                    "read",
+                    READ_PORT,
+                    read,
+                    // With one member left, reads go on as long as writes do.
+                    vec![
+                        "use_backend write if { nbsrv(read) eq 0 }".to_owned(),
+                        "balance leastconn".to_owned(),
+                    ],
+                    "/replica?lag=16MB&replication_state=streaming",
+                ),
+            ],
+            vital: Some(Vital { listener: "write", stands: "leader", fails: "no leader" }),
+            holds: false,
+            metrics: metrics.is_some(),
+        }
     }
 
-    /// It makes a table: only who owns a database surely may.
-    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Wait> {
-        Ok(Settings::of(spec).databases.into_iter().next().map(|database| database.owner))
+    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
+        Some(metrics::source(name, Settings::of(spec), member))
     }
 }

@@ -7,8 +7,9 @@ use serde_json::Value;
 use super::lower::BOUND;
 use super::settings::Settings;
 use super::slots;
-use crate::kinds::versions::VERSION;
-use crate::kinds::{MemberFacts, Observed, parts};
+use crate::kind::versions::VERSION;
+use crate::kind::{MemberFacts, parts};
+use crate::model::observed::Observed;
 
 /// Holds the lock and takes writes.
 pub const LEADER: &str = "leader";

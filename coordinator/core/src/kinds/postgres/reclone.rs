@@ -16,9 +16,10 @@ use serde_json::json;
 use super::observe::{LEADER, NOT_STREAMING};
 use super::settings::Settings;
 use super::{REST_PORT, decide, render};
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, parts};
-use crate::liveness::GETS_TO_KNOW;
+use crate::kind::parts::GETS_TO_KNOW;
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 pub const RECLONE: &str = "reclone";

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::settings::Settings;
 use super::{REST_PORT, render};
-use crate::kinds::{RenderContext, etcd, parts};
+use crate::kind::{RenderContext, parts};
+use crate::kinds::etcd;
 
 /// Largest lag of a candidate, in bytes.
 const LAG_MAX: f64 = 1_048_576.0;
@@ -72,7 +73,7 @@ fn lock_store(context: &RenderContext<'_>, settings: &Settings) -> (Vec<SocketAd
 /// Holds while this member does not have the lock, somebody else has it, and, among three or more, another replica
 /// streams. Absent for a member that is alone.
 pub fn stop_guard(context: &RenderContext<'_>, settings: &Settings) -> Option<Guard> {
-    let names = |peer: &crate::kinds::Peer| parts::member_name(context.service, peer.slot, peer.member);
+    let names = |peer: &crate::kind::Peer| parts::member_name(context.service, peer.slot, peer.member);
     let others: Vec<String> =
         context.peers.iter().filter(|peer| peer.member != context.me.member).map(names).collect();
     if others.is_empty() {

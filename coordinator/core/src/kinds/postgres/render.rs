@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 
 use super::settings::{Mode, Settings};
 use super::{PORT, REST_PORT, release, slots};
-use crate::kinds::tls::{self, Tls};
-use crate::kinds::{Peer, RenderContext, etcd, metrics, parts};
+use crate::kind::tls::{self, Tls};
+use crate::kind::{Peer, RenderContext, metrics, parts};
+use crate::kinds::etcd;
 
 const TEMPLATE: &str = include_str!("patroni.yml");
 const CONVERGE: &str = include_str!("converge.py");
@@ -88,14 +89,14 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         first_command: None,
         env: BTreeMap::new(),
         user: USER,
-        files: files(context, &settings),
+        files: files(context, settings),
         volumes: vec![VolumeSpec {
             name: parts::known_name("data"),
             path: "/data".to_owned(),
             may_be_empty: false,
         }],
         tmpfs: vec![TmpfsSpec { path: "/run/postgresql".to_owned(), bytes: parts::MIB }],
-        limits: limits(context.spec, &settings),
+        limits: limits(context.spec, settings),
         capabilities: Vec::new(),
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 60_000 },
         ports: vec![parts::port(PORT, Audience::Network), parts::port(REST_PORT, Audience::Members)],
@@ -107,7 +108,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
             parts::probe("recovery", 30_000, 5_000, Ask::Exec { argv: RECOVERY.map(str::to_owned).to_vec() }),
         ],
         actions: actions(service),
-        release: Some(release::release(context, &settings)),
+        release: Some(release::release(context, settings)),
         system_id: Some(Probe { timeout_ms: 2_000, ask: sql(SYSTEM_ID) }),
     }
 }

@@ -5,16 +5,17 @@ use muster_model::plan::{Ask, Guard, Predicate, Probe, SqlAsk};
 
 use super::decide;
 use super::render::{self, CONVERGE_MS, RELOAD_MS};
-use crate::command::TaskDraft;
-use crate::kinds::rotate::{CONFIRMED_MAX, Rotation, action, check, what};
-use crate::kinds::{ServiceFacts, Wait, metrics};
+use crate::kind::rotate::{CONFIRMED_MAX, Rotation, action, check, what};
+use crate::kind::{ServiceFacts, metrics};
+use crate::state::command::TaskDraft;
+use muster_model::reason::Reason;
 
 /// Begins the name of a user's secret.
 const USER: &str = "user-";
 /// What Patroni itself logs in with, or is asked with.
 const PATRONIS: [&str; 4] = ["superuser", "replication", "rewind", "restapi"];
 
-pub fn rotation(what: &str) -> Result<Rotation, Wait> {
+pub fn rotation(what: &str) -> Result<Rotation, Reason> {
     Ok(Rotation::smooth(if what.starts_with(USER) {
         "open sessions stay; a role has one password, so a new login with the old one is refused within a second"
     } else {

@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::parameters;
-use crate::kinds::accounts::{self, Database, Reserved};
-use crate::kinds::metrics::{self, Metrics};
-use crate::kinds::settings::Fields;
-use crate::kinds::tls::{self, Tls};
-use crate::kinds::{Problem, etcd, haproxy, parts};
+use crate::kind::accounts::{self, Database, Reserved};
+use crate::kind::metrics::{self, Metrics};
+use crate::kind::settings::Fields;
+use crate::kind::tls::{self, Tls};
+use crate::kind::{Problem, parts};
+use crate::kinds::{etcd, haproxy};
 
 /// The image if the spec names none.
 pub const IMAGE: &str = "muster/postgres:15";
@@ -160,8 +161,8 @@ pub struct Extension {
 
 impl Settings {
     /// The settings of a spec that was accepted.
-    pub fn of(spec: &ServiceSpec) -> Self {
-        Self::read(spec, None).0
+    pub fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
     /// Reads and judges.

@@ -4,7 +4,7 @@
 use muster_model::observed::MemberStatus;
 
 use super::decide;
-use crate::kinds::{ServiceFacts, parts};
+use crate::kind::{ServiceFacts, parts};
 
 /// Name of the probe, and of the fact: the slots that are over three quarters, separated by blanks.
 pub const FILLING: &str = "slots-filling";

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 
 use super::observe::SYNC_STANDBY;
 use super::{REST_PORT, decide, render};
-use crate::command::TaskDraft;
-use crate::kinds::gone::Rest;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, parts};
+use crate::kind::lost_members::Rest;
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 pub const TAKEOVER: &str = "takeover";
@@ -114,7 +115,7 @@ fn question(service: &ServiceFacts<'_>, best: &MemberFacts, rest: &Rest<'_>) -> 
             best.slot,
             best.host_name
         ),
-        word: true,
+        confirms: true,
     }
 }
 
@@ -150,13 +151,15 @@ fn task(
 
 #[cfg(test)]
 mod tests {
+    use crate::kind::Procedures;
     use muster_model::time::Timestamp;
 
     use super::super::Postgres;
     use super::super::tests::{parts as names, service, trio};
     use super::*;
+    use crate::kind::Kind;
     use crate::kinds::golden::member;
-    use crate::kinds::{Kind, OPERATORS_WORD};
+    use crate::model::procedure::OPERATORS_WORD;
 
     /// The leader and the one that has every row are gone, a replica that follows nobody is left.
     fn orphaned() -> Vec<MemberFacts> {
@@ -207,7 +210,7 @@ mod tests {
                 other => break other,
             }
         };
-        let ProcedureStep::NeedsOperator { reason, remedy, word: true } = question else {
+        let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = question else {
             panic!("{question:?}")
         };
         assert!(remedy.contains("it/4 on host-3 leads"), "{remedy}");

@@ -1,5 +1,10 @@
 //! Golden files and decisions of this kind.
 
+use crate::kind::Configurable;
+use crate::kind::Failover;
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
+use crate::kind::Provider;
 use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
@@ -11,11 +16,11 @@ use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
 use super::Postgres;
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{
     child_of_postgres, compare, exporters_of, facts, member, name, peer, platform, postgres_ha, problems,
     refused, running, spec,
 };
-use crate::kinds::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
 
 const HA: &str = r#"{"kind":"postgres"}"#;
 const WRITTEN: &str = r#"{"kind":"postgres","synchronous":false,"image":"registry.example/pg:16",
@@ -502,7 +507,7 @@ fn a_parameter_that_asks_for_a_restart_gets_it_replicas_first_the_leader_last() 
     let (service, spec) = (name("orders"), spec(r#"{"kind":"postgres"}"#));
     let mut members =
         vec![member(1, "leader", true), member(2, "sync_standby", true), member(3, "replica", true)];
-    let asked = |members: &Vec<crate::kinds::MemberFacts>| {
+    let asked = |members: &Vec<crate::kind::MemberFacts>| {
         Postgres.asks_for_restart(&facts(&service, &spec, members.clone()))
     };
     assert_eq!(asked(&members), Vec::<u32>::new());
@@ -531,7 +536,7 @@ fn a_replica_that_cannot_follow_is_copied_anew_only_after_a_while_and_only_when_
     let mut members =
         vec![member(1, "leader", true), member(2, "sync_standby", true), member(3, "replica", false)];
     members[2].seen.as_mut().unwrap().detail = "does not stream, timeline 2".to_owned();
-    let due = |spec, members: &Vec<crate::kinds::MemberFacts>, now: u64| {
+    let due = |spec, members: &Vec<crate::kind::MemberFacts>, now: u64| {
         let mut facts = facts(&service, spec, members.clone());
         facts.now = Timestamp(now);
         Postgres.due(&facts)

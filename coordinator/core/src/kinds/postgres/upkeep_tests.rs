@@ -1,5 +1,9 @@
 //! What is done for members that run: restarts in an order, copies anew, writes that wait, slots that fill.
 
+use crate::kind::Configurable;
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
+use crate::kind::rotate::SecretRotation;
 use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
@@ -12,8 +16,9 @@ use serde_json::{Value, json};
 use super::observe::{ASKS_FOR_RESTART, LOWERED, NOT_STREAMING, RAISED};
 use super::tests::{parts, service, trio};
 use super::{Postgres, lower, slots};
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{member, name, running, spec};
-use crate::kinds::{Kind, MemberFacts, Observed, ProcedureStep, ServiceFacts, UpdateStep};
+use crate::model::observed::Observed;
 
 const ASYNCHRONOUS: &str = r#"{"kind":"postgres","synchronous":false}"#;
 const STRICT: &str = r#"{"kind":"postgres","synchronous_strict":true}"#;

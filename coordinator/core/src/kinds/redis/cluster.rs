@@ -8,7 +8,7 @@ use muster_model::view::Scheduling;
 
 use super::observe::{AT, FOLLOWS, KNOWS, MASTER, OPEN, SLOT_COUNT, STATE, YOUNG};
 use super::settings::Settings;
-use crate::kinds::{Apart, MemberFacts, ServiceFacts, parts};
+use crate::kind::{Apart, MemberFacts, ServiceFacts, parts};
 
 /// Hash slots of every cluster.
 pub const HASH_SLOTS: u32 = 16_384;

@@ -11,8 +11,9 @@ use super::cluster::{self, Node, master_of, masters_by_host, nodes};
 use super::observe::{FULL, GROWS, LACKS};
 use super::settings::{Mode, Settings};
 use super::{master, render, replicated, term};
-use crate::detail::slots;
-use crate::kinds::{MemberFacts, ServiceFacts, Survivability, UpdateStep, Wait, parts};
+use crate::kind::parts::slots;
+use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
+use muster_model::reason::Reason;
 
 /// The cluster's own votes take this long at most once they have begun.
 const FAILOVER_TIMEOUT_MS: u64 = 8_000;
@@ -185,7 +186,7 @@ pub fn heir(service: &ServiceFacts<'_>, settings: &Settings, slot: u32) -> Optio
 }
 
 /// A step that takes `member` away for a moment is safe: everything else stands, and it takes no writes.
-pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     if settings.mode == Mode::Single {
         return Ok(());
     }
@@ -201,7 +202,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
 }
 
 /// Whether everybody else serves who has a part in it.
-fn others_ready(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+fn others_ready(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     match missing(service, settings).into_iter().find(|other| other.member != member) {
         Some(other) => Err(Wait(parts::why_not_ready(service, other))),
         None => Ok(()),
@@ -230,7 +231,7 @@ pub fn settled(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId
 /// A member that is no longer wanted leaves once it has no hash slots; then the others forget it.
 ///
 /// Replicas too stay until the shards that remain have everything: a shard that is being emptied must not have one copy only.
-pub fn may_retire(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+pub fn may_retire(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     if settings.mode == Mode::Cluster {
         let stays = cluster::numbers(settings);
         let nodes = nodes(service);
@@ -276,7 +277,7 @@ fn leaves_with_slots(service: &ServiceFacts<'_>, settings: &Settings, slot: u32)
 }
 
 /// A new member copies the master of its shard; the others forget the old one.
-pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     let refused = |why: &str| Err(Wait(why.to_owned()));
     if settings.mode == Mode::Single {
         return refused("it is the only copy of its data");
@@ -331,12 +332,12 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     }
     match may_stop(service, settings, next.member) {
         Ok(()) => UpdateStep::Recreate(next.member),
-        Err(Wait(why)) => UpdateStep::Wait(why),
+        Err(why) => UpdateStep::Wait(why),
     }
 }
 
 /// The task that makes the member in slot `to` the master of its shard, with the old master's help: nothing is lost.
-pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u32>) -> Result<Task, Wait> {
+pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u32>) -> Result<Task, Reason> {
     if settings.mode == Mode::Single {
         return Err(Wait("a single member has nobody to give its role to".to_owned()));
     }

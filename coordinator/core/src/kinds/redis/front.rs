@@ -5,9 +5,9 @@ use muster_model::spec::ServiceSpec;
 
 use super::settings::{Mode, Settings};
 use super::{PORT, TLS_PORT, render};
-use crate::kinds::haproxy::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
-use crate::kinds::tls::Tls;
-use crate::kinds::{Child, Peer, parts};
+use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
+use crate::kind::tls::Tls;
+use crate::kind::{Child, Peer, parts};
 
 /// The proxies' way to any member that has the master's data.
 pub const READ_PORT: u16 = 6_380;

@@ -8,7 +8,7 @@ use super::cluster::shard_of;
 use super::master::{is_role, role};
 use super::render::{admin, table};
 use super::settings::{Mode, Settings};
-use crate::kinds::{Peer, RenderContext, parts};
+use crate::kind::{Peer, RenderContext, parts};
 
 /// Words of a row of the table of nodes that come before its hash slots, as [`table`] keeps them.
 const BEFORE_SLOTS: usize = 5;

@@ -15,8 +15,9 @@ use super::settings::Settings;
 use super::succession::{Loss, forgetful, has_keys, heirs};
 use super::term::{self, KEY, NOBODY, Term};
 use super::{PORT, render};
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, Observed, ServiceFacts, parts};
+use crate::kind::{MemberFacts, ServiceFacts, parts};
+use crate::model::observed::Observed;
+use crate::state::command::TaskDraft;
 
 const GUARD_TIMEOUT_MS: u64 = 3_000;
 /// A master that gives its role away and is refused leads again long before.

@@ -10,7 +10,7 @@ use super::cluster::{self, Node, OpenSlot, master_of, shard_of};
 use super::need::{Need, commands};
 use super::repair::{at, by_tool, recorded};
 use super::settings::Settings;
-use crate::kinds::ServiceFacts;
+use crate::kind::ServiceFacts;
 
 const NAME: &str = "mend-slots";
 /// Until then whoever moves it may still be at work.

@@ -8,9 +8,9 @@ use muster_model::spec::ServiceSpec;
 
 use super::settings::{Mode, Settings};
 use super::{PORT, cluster};
+use crate::kind::metrics::{self, PASSWORD_FILE, Source};
+use crate::kind::{Child, Peer, parts};
 use crate::kinds::exporter::{self, AGAIN, relay};
-use crate::kinds::metrics::{self, PASSWORD_FILE, Source};
-use crate::kinds::{Child, Peer, parts};
 
 /// Port of the exporter.
 const METRICS_PORT: u16 = 9121;

@@ -41,17 +41,21 @@ use muster_model::view::Health;
 use serde_json::{Value, json};
 
 use self::settings::{Mode, Settings};
-use super::describe::describe;
-use super::haproxy::front::Front;
-use super::metrics::{Source, WHAT};
-use super::rotate::Rotation;
-use super::tls::{self, Tls};
-use super::versions::Line;
-use super::{
-    Child, Endpoint, Kind, Layout, Observed, Peer, Problem, Procedure, ProcedureStep, RenderContext,
-    SecretNeed, ServiceFacts, Survivability, UpdateStep, Wait, WriterEngine, parts,
+use crate::kind::front::Front;
+use crate::kind::metrics::{Source, WHAT};
+use crate::kind::rotate::Rotation;
+use crate::kind::settings_schema::describe;
+use crate::kind::tls::{self, Tls};
+use crate::kind::versions::ReleaseLine;
+use crate::kind::{
+    Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Survivability, UpdateStep, WriterEngine, parts,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
+use muster_model::reason::Reason;
 
 /// Clients.
 pub const PORT: u16 = 6379;
@@ -62,7 +66,7 @@ const BUS_PORT: u16 = 16_379;
 /// What the server needs for itself.
 const MAXMEMORY_MIN: u64 = 4 * parts::MIB;
 /// A replica may be newer than its master, never older: it could not read what it is sent.
-const LINE: Line = Line {
+const LINE: ReleaseLine = ReleaseLine {
     engine: "the server",
     fixed: 1,
     back: false,
@@ -96,46 +100,13 @@ impl Kind for Redis {
         problems
     }
 
-    fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
-        let (present, written) = (Settings::of(present), Settings::of(written));
-        let help = "write it as it was, or make another service beside it and copy the keys";
-        if present.mode != written.mode {
-            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), help));
-        }
-        if present.flavour != written.flavour {
-            let message = format!(
-                "the flavour of `{name}` cannot be changed: the files of one may be unreadable for the other"
-            );
-            return Err(Problem::new("flavour", message, help));
-        }
-        LINE.judge("image", &present.image, &written.image)
-    }
-
-    fn line(&self) -> Option<Line> {
-        Some(LINE)
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        Policy { release_line: Some(LINE), tls: Settings::of(spec).tls, ..Policy::DEFAULT }
     }
 
     fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
         let settings = Settings::of(spec);
-        front::child(spec, &settings).into_iter().chain(metrics::children(name, spec, &settings)).collect()
-    }
-
-    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Wait> {
-        parts::among_several(Settings::of(spec).mode != Mode::Single)
-    }
-
-    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Wait> {
-        match Settings::of(spec).mode {
-            Mode::Replicated if count >= 2 => Ok(("replicas", json!(count - 1))),
-            Mode::Replicated => Err(Wait("a master needs a replica: at least two members".to_owned())),
-            _ => {
-                Err(Wait("say `shards` or `replicas` in the file instead of a number of members".to_owned()))
-            }
-        }
-    }
-
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
+        front::child(spec, settings).into_iter().chain(metrics::children(name, spec, settings)).collect()
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -143,9 +114,9 @@ impl Kind for Redis {
         let cluster = settings.mode == Mode::Cluster;
         Layout {
             slots: settings.members(),
-            numbers: if cluster { cluster::numbers(&settings) } else { Vec::new() },
-            apart: if cluster { cluster::apart(&settings) } else { Vec::new() },
-            networks: vec![settings.network],
+            numbers: if cluster { cluster::numbers(settings) } else { Vec::new() },
+            apart: if cluster { cluster::apart(settings) } else { Vec::new() },
+            networks: vec![settings.network.clone()],
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: settings.mode == Mode::Replicated,
             never_with: Vec::new(),
@@ -166,118 +137,113 @@ impl Kind for Redis {
             .collect()
     }
 
-    fn tls(&self, spec: &ServiceSpec) -> Tls {
-        Settings::of(spec).tls
-    }
-
-    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
-        Some(metrics::source(name, &Settings::of(spec), member))
-    }
-
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
+    }
+
+    fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
+        observe::interpret(Settings::of(spec), status)
+    }
+
+    fn health(&self, service: &ServiceFacts<'_>) -> Health {
+        decide::health(service, Settings::of(service.spec))
+    }
+
+    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
+        decide::detail(service, Settings::of(service.spec))
+    }
+
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        decide::survivability(service, Settings::of(service.spec))
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn failover(&self) -> Option<&dyn Failover> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn secret_rotation(&self) -> Option<&dyn SecretRotation> {
+        Some(self)
+    }
+
+    fn drillable(&self) -> Option<&dyn Drillable> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Redis {
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        match Settings::of(service.spec).mode {
+            Mode::Single => service.members.iter().any(parts::is_ready),
+            Mode::Replicated => replicated::is_formed(service),
+            Mode::Cluster => decide::is_formed(service, Settings::of(service.spec)),
+        }
+    }
+
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        decide::next_update(service, Settings::of(service.spec))
+    }
+
+    fn settled(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        decide::settled(service, Settings::of(service.spec), member)
+    }
+
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_stop(service, Settings::of(service.spec), member)
     }
 
     fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
         guard::stop_guard(context)
     }
 
-    fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
-        observe::interpret(&Settings::of(spec), status)
+    fn may_retire(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_retire(service, Settings::of(service.spec), member)
     }
 
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        match Settings::of(service.spec).mode {
-            Mode::Single => service.members.iter().any(parts::is_ready),
-            Mode::Replicated => replicated::is_formed(service),
-            Mode::Cluster => decide::is_formed(service, &Settings::of(service.spec)),
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_replace(service, Settings::of(service.spec), member)
+    }
+}
+
+impl Configurable for Redis {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
+    }
+
+    fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
+        let (present, written) = (Settings::of(present), Settings::of(written));
+        let help = "write it as it was, or make another service beside it and copy the keys";
+        if present.mode != written.mode {
+            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), help));
         }
+        if present.flavour != written.flavour {
+            let message = format!(
+                "the flavour of `{name}` cannot be changed: the files of one may be unreadable for the other"
+            );
+            return Err(Problem::new("flavour", message, help));
+        }
+        LINE.judge("image", &present.image, &written.image)
     }
 
-    fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        decide::health(service, &Settings::of(service.spec))
-    }
-
-    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
-        decide::detail(service, &Settings::of(service.spec))
-    }
-
-    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        decide::next_update(service, &Settings::of(service.spec))
-    }
-
-    fn settled(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
-        decide::settled(service, &Settings::of(service.spec), member)
-    }
-
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_stop(service, &Settings::of(service.spec), member)
-    }
-
-    fn may_retire(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_retire(service, &Settings::of(service.spec), member)
-    }
-
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_replace(service, &Settings::of(service.spec), member)
-    }
-
-    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Wait> {
-        rotate::rotation(what)
-    }
-
-    fn introduce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        rotate::introduce(service, secrets)
-    }
-
-    fn enforce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        rotate::enforce(service, secrets)
-    }
-
-    fn confirm(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        rotate::confirm(service, secrets)
-    }
-
-    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
-        repair::due(service, &Settings::of(service.spec))
-    }
-
-    fn proceed(
-        &self,
-        service: &ServiceFacts<'_>,
-        _procedure: &Procedure,
-        answers: &[(String, TaskOutcome)],
-    ) -> ProcedureStep {
-        repair::proceed(service, &Settings::of(service.spec), answers)
-    }
-
-    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Wait> {
-        decide::switchover(service, &Settings::of(service.spec), to)
-    }
-
-    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
-        decide::leader(service, &Settings::of(service.spec))
-    }
-
-    fn leads(&self, service: &ServiceFacts<'_>, slot: u32) -> bool {
-        decide::leads(service, &Settings::of(service.spec), slot)
-    }
-
-    fn heir(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
-        decide::heir(service, &Settings::of(service.spec), slot)
-    }
-
-    fn operators_choice(&self, service: &ServiceFacts<'_>, to: u32) -> Option<(String, String)> {
-        let cluster = Settings::of(service.spec).mode == Mode::Cluster;
-        cluster.then(|| (cluster::choice_key(cluster::shard_of(to)), to.to_string()))
-    }
-
-    fn goes_on_by_itself(&self, service: &ServiceFacts<'_>, _procedure: &Procedure) -> bool {
-        Settings::of(service.spec).mode != Mode::Single
-    }
-
-    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        front::front(name, &Settings::of(spec), members)
+    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        match Settings::of(spec).mode {
+            Mode::Replicated if count >= 2 => Ok(("replicas", json!(count - 1))),
+            Mode::Replicated => Err(Wait("a master needs a replica: at least two members".to_owned())),
+            _ => {
+                Err(Wait("say `shards` or `replicas` in the file instead of a number of members".to_owned()))
+            }
+        }
     }
 
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
@@ -294,11 +260,79 @@ impl Kind for Redis {
         let replicated = (settings.mode == Mode::Replicated).then_some(said);
         replicated.into_iter().chain(settings.lacks_tls().then_some(plain)).collect()
     }
+}
 
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        decide::survivability(service, &Settings::of(service.spec))
+impl Failover for Redis {
+    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason> {
+        parts::among_several(Settings::of(spec).mode != Mode::Single)
     }
 
+    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
+        decide::leader(service, Settings::of(service.spec))
+    }
+
+    fn leads(&self, service: &ServiceFacts<'_>, slot: u32) -> bool {
+        decide::leads(service, Settings::of(service.spec), slot)
+    }
+
+    fn heir(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
+        decide::heir(service, Settings::of(service.spec), slot)
+    }
+
+    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
+        decide::switchover(service, Settings::of(service.spec), to)
+    }
+
+    fn operators_choice(&self, service: &ServiceFacts<'_>, to: u32) -> Option<(String, String)> {
+        let cluster = Settings::of(service.spec).mode == Mode::Cluster;
+        cluster.then(|| (cluster::choice_key(cluster::shard_of(to)), to.to_string()))
+    }
+}
+
+impl Procedures for Redis {
+    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
+        repair::due(service, Settings::of(service.spec))
+    }
+
+    fn proceed(
+        &self,
+        service: &ServiceFacts<'_>,
+        _procedure: &Procedure,
+        answers: &[(String, TaskOutcome)],
+    ) -> ProcedureStep {
+        repair::proceed(service, Settings::of(service.spec), answers)
+    }
+
+    fn resumes_automatically(&self, service: &ServiceFacts<'_>, _procedure: &Procedure) -> bool {
+        Settings::of(service.spec).mode != Mode::Single
+    }
+}
+
+impl SecretRotation for Redis {
+    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Reason> {
+        rotate::rotation(what)
+    }
+
+    fn introduce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        rotate::introduce(service, secrets)
+    }
+
+    fn enforce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        rotate::enforce(service, secrets)
+    }
+
+    fn confirm(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        rotate::confirm(service, secrets)
+    }
+}
+
+impl Drillable for Redis {
+    fn writer(&self) -> WriterEngine {
+        WriterEngine::Redis
+    }
+}
+
+impl Provider for Redis {
     fn endpoints(
         &self,
         name: &Name,
@@ -336,7 +370,11 @@ impl Kind for Redis {
             .to_vec()
     }
 
-    fn writer(&self, _spec: &ServiceSpec) -> Option<WriterEngine> {
-        Some(WriterEngine::Redis)
+    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
+        front::front(name, Settings::of(spec), members)
+    }
+
+    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
+        Some(metrics::source(name, Settings::of(spec), member))
     }
 }

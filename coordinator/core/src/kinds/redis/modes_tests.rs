@@ -1,5 +1,7 @@
 //! What a service says of itself and what can be done to it, in each mode.
 
+use crate::kind::Configurable;
+use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::view::HealthWord;
@@ -7,8 +9,9 @@ use serde_json::json;
 
 use super::Redis;
 use super::tests::{CLUSTER, judge, quietly, whole};
+use crate::kind::{Kind, MemberFacts};
 use crate::kinds::golden::{facts, member, name, owner_of, problems, refused, spec};
-use crate::kinds::{Kind, MemberFacts, Procedure};
+use crate::model::procedure::Procedure;
 
 const REPLICATED: &str = r#"{"kind":"redis","mode":"replicated"}"#;
 const SINGLE: &str = r#"{"kind":"redis","mode":"single"}"#;
@@ -46,7 +49,7 @@ fn only_a_service_of_several_members_may_go_on_while_an_operator_is_asked() {
     };
     let goes_on = |json: &str| {
         let (service, spec) = (name("cache"), spec(json));
-        Redis.goes_on_by_itself(&facts(&service, &spec, Vec::new()), &takeover)
+        Redis.resumes_automatically(&facts(&service, &spec, Vec::new()), &takeover)
     };
     assert_eq!([CLUSTER, REPLICATED, SINGLE].map(goes_on), [true, true, false]);
 }

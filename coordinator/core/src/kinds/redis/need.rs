@@ -6,8 +6,8 @@ use muster_model::plan::{Act, Guard, RespCall, TaskKind};
 use super::render;
 use super::succession::Loss;
 use super::term::Term;
-use crate::command::TaskDraft;
-use crate::kinds::ServiceFacts;
+use crate::kind::ServiceFacts;
+use crate::state::command::TaskDraft;
 
 const TASK_TIMEOUT_MS: u64 = 10_000;
 

@@ -8,8 +8,9 @@ use serde_json::Value;
 
 use super::settings::{Mode, Settings};
 use super::term::{NOBODY, NOBODY_YET};
-use crate::kinds::versions::VERSION;
-use crate::kinds::{Observed, parts};
+use crate::kind::parts;
+use crate::kind::versions::VERSION;
+use crate::model::observed::Observed;
 
 /// Takes writes for its hash slots.
 pub const MASTER: &str = "master";

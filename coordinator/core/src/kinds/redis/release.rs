@@ -5,7 +5,7 @@ use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, ReleaseSpec, RespCal
 use super::cluster::shard_of;
 use super::render::{admin, call, cluster_info};
 use super::settings::Settings;
-use crate::kinds::{RenderContext, parts};
+use crate::kind::{RenderContext, parts};
 
 /// Longest time that a replica may have been without its master, in whole seconds: what the master took since is on its own disk only.
 const APART_MAX: u32 = 1;

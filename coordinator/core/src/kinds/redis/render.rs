@@ -13,9 +13,9 @@ use muster_model::spec::ServiceSpec;
 use super::release::release;
 use super::settings::{Mode, Settings};
 use super::{BUS_PORT, PORT, TLS_PORT, master, metrics};
-use crate::kinds::metrics::WHAT;
-use crate::kinds::tls::{self, Tls};
-use crate::kinds::{RenderContext, parts};
+use crate::kind::metrics::WHAT;
+use crate::kind::tls::{self, Tls};
+use crate::kind::{RenderContext, parts};
 
 const CONFIG: &str = include_str!("redis.conf");
 const CLUSTER: &str = include_str!("cluster.conf");
@@ -151,7 +151,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         first_command: None,
         env: BTreeMap::new(),
         user: USER,
-        files: files(context, &settings),
+        files: files(context, settings),
         volumes: vec![VolumeSpec {
             name: parts::known_name("data"),
             path: "/data".to_owned(),
@@ -171,7 +171,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
             (TLS_ACTION.to_owned(), script_action("/muster/tls.sh", TLS_MS)),
         ]),
         release: match settings.mode {
-            Mode::Cluster => release(context, &settings),
+            Mode::Cluster => release(context, settings),
             // Who leads there is written down by the coordinators.
             Mode::Single | Mode::Replicated => None,
         },

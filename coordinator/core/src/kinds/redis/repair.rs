@@ -13,8 +13,9 @@ use super::cluster::{self, HASH_SLOTS, Node, empty_master, home, master_of, node
 use super::need::{Need, Step, commands};
 use super::settings::{Mode, Settings};
 use super::{PORT, decide, master, mend, render, succession, takeover};
-use crate::command::TaskDraft;
-use crate::kinds::{Procedure, ProcedureStep, ServiceFacts, parts};
+use crate::kind::{ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// Masters go back to hosts of their own.
 const SPREAD: &str = "spread";

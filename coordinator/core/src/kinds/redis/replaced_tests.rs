@@ -1,5 +1,7 @@
 //! What a cluster does for a new member, and with the node of the one that left.
 
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
@@ -9,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::Redis;
 use super::tests::{id, judge, node, quietly, whole, words};
-use crate::kinds::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
 
 #[test]
 fn a_replaced_member_joins_and_the_old_one_is_forgotten_by_all() {

@@ -7,7 +7,8 @@ use muster_model::view::{Health, HealthWord};
 use super::settings::Settings;
 use super::term::{self, Term, in_sync, leader};
 use super::{PORT, master, render};
-use crate::kinds::{MemberFacts, ServiceFacts, Survivability, Wait, parts};
+use crate::kind::{MemberFacts, ServiceFacts, Survivability, parts};
+use muster_model::reason::Reason;
 
 /// The master waits this long at most for the replica to have everything; then it goes on as before.
 const HAND_OVER_MS: u32 = 3_000;
@@ -81,7 +82,7 @@ pub fn heir(service: &ServiceFacts<'_>, settings: &Settings) -> Option<u32> {
 }
 
 /// A new member copies the master. A lost master is not replaced before another member leads.
-pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
     // Writes may wait for just the new one.
     let lost = service.members.iter().any(|m| m.member == member && m.lost);
     match leader(service) {
@@ -94,7 +95,7 @@ pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), W
 }
 
 /// The task by which the master gives its role to a replica, and waits until that one has everything.
-pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u32>) -> Result<Task, Wait> {
+pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u32>) -> Result<Task, Reason> {
     let Some(leader) = leader(service) else {
         return Err(Wait(format!("{} has no master now", service.name)));
     };

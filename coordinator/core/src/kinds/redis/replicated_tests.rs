@@ -1,5 +1,10 @@
 //! Golden files and decisions of the mode `replicated`: one term, one master, and nobody else without a confirmed stop.
 
+use crate::kind::Configurable;
+use crate::kind::Failover;
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
+use crate::kind::Provider;
 use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
@@ -13,12 +18,12 @@ use super::observe::{FULL, interpret};
 use super::settings::Settings;
 use super::succession::Loss;
 use super::{Redis, term};
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{
     child_of, compare, facts, member, name, owner_of, peer, problems, refused, running, spec,
 };
-use crate::kinds::{
-    Kind, MemberFacts, OPERATORS_WORD, Observed, Procedure, ProcedureStep, ServiceFacts, UpdateStep,
-};
+use crate::model::observed::Observed;
+use crate::model::procedure::{OPERATORS_WORD, Procedure};
 
 mod deleted;
 mod hand_overs;
@@ -408,7 +413,8 @@ fn a_host_that_is_silent_proves_nothing_and_an_operators_word_does() {
     members[0] = dark(node(1, 1, "4 1"));
     let told = |facts: &ServiceFacts<'_>| positions(facts.now.0, &[(2, "4 1", 90), (3, "4 1", 80)]);
     judge(members.clone(), "4 1", |facts| {
-        let ProcedureStep::NeedsOperator { reason, remedy, word: true } = step(facts, &[told(facts)]) else {
+        let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = step(facts, &[told(facts)])
+        else {
             panic!("{:?}", step(facts, &[]))
         };
         assert!(

@@ -1,5 +1,6 @@
 //! Hash slots that go to new shards, and away from those that leave.
 
+use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::ids::HostId;
@@ -9,8 +10,8 @@ use muster_model::view::HealthWord;
 use super::Redis;
 use super::settings::Settings;
 use super::tests::{CLUSTER, id, node, records, whole, with};
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
 use crate::kinds::golden::{name, spec};
-use crate::kinds::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
 
 /// All know each other, and are recorded.
 fn introduce(members: &mut [MemberFacts]) -> BTreeMap<String, String> {

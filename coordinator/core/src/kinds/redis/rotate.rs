@@ -4,14 +4,15 @@ use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, RespAsk, RespCall, T
 
 use super::render::{self, ADMIN, REPLICA, USERS_MS};
 use super::{PORT, metrics};
-use crate::command::TaskDraft;
-use crate::kinds::metrics::WHAT;
-use crate::kinds::rotate::{CONFIRMED_MAX, Rotation, action, check, what};
-use crate::kinds::{ServiceFacts, Wait, tls};
+use crate::kind::metrics::WHAT;
+use crate::kind::rotate::{CONFIRMED_MAX, Rotation, action, check, what};
+use crate::kind::{ServiceFacts, tls};
+use crate::state::command::TaskDraft;
+use muster_model::reason::Reason;
 
 const TIMEOUT_MS: u64 = 5_000;
 
-pub fn rotation(what: &str) -> Result<Rotation, Wait> {
+pub fn rotation(what: &str) -> Result<Rotation, Reason> {
     Ok(Rotation::smooth(match what {
         "admin" | "replica" | WHAT => "clients see nothing: only the platform and the members use it",
         _ => {
@@ -63,7 +64,7 @@ pub fn enforce(service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, T
             ["CONFIG", "SET", "masterauth", &format!("${{secret:{name}}}")].map(str::to_owned).to_vec();
         render::admin(service.name, vec![RespCall { words, ..render::call("masterauth", "") }])
     });
-    let only = |member: &crate::kinds::MemberFacts| {
+    let only = |member: &crate::kind::MemberFacts| {
         // What an earlier version rendered for the action tells users only.
         let login = login.clone().map(|ask| {
             let what = TaskKind::Act { act: Act::Resp(ask) };

@@ -8,10 +8,11 @@ use muster_model::time::Millis;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::kinds::metrics::{self, Metrics};
-use crate::kinds::settings::Fields;
-use crate::kinds::tls::{self, Tls};
-use crate::kinds::{Problem, haproxy, parts, versions};
+use crate::kind::metrics::{self, Metrics};
+use crate::kind::settings::Fields;
+use crate::kind::tls::{self, Tls};
+use crate::kind::{Problem, parts, versions};
+use crate::kinds::haproxy;
 
 /// The user if the spec names none.
 const DEFAULT_USER: &str = "app";
@@ -126,8 +127,8 @@ pub struct Settings {
 
 impl Settings {
     /// Of a spec that was accepted.
-    pub fn of(spec: &ServiceSpec) -> Self {
-        Self::read(spec, None).0
+    pub fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
     /// With every mistake.

@@ -12,8 +12,8 @@ use super::repair::began;
 use super::settings::Settings;
 use super::term::{self, KEY, NOBODY_YET, RECORD, Term};
 use super::{master, render};
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, ProcedureStep, ServiceFacts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts};
+use crate::state::command::TaskDraft;
 
 /// A container that ended is usually running again by then.
 const PATIENCE: Millis = Millis::seconds(4);
@@ -235,7 +235,7 @@ fn ask_operator(service: &ServiceFacts<'_>, member: &MemberFacts, risk: &str, is
              the best replica leads",
             member.host_name
         ),
-        word: true,
+        confirms: true,
     }
 }
 
@@ -249,7 +249,7 @@ fn ask_about_stranger(service: &ServiceFacts<'_>, member: MemberId) -> Procedure
             "`muster status` names the host on which it was found; make sure that it is off: to continue \
                  is your word for that, and the best replica leads"
                 .to_owned(),
-        word: true,
+        confirms: true,
     }
 }
 
@@ -275,7 +275,7 @@ fn ask_about_age(service: &ServiceFacts<'_>, last: Term, own: Term, member: &Mem
             "bring another member back with its data and it goes on by itself; only if none ever comes back: to continue is \
              your word for that, {who} leads, and the others copy it"
         ),
-        word: true,
+        confirms: true,
     }
 }
 
@@ -292,7 +292,7 @@ fn ask_about_keys(service: &ServiceFacts<'_>, member: &MemberFacts) -> Procedure
             "look whether {who} has your newest keys: to continue is your word for that, it leads, and the others copy it; if \
              another member has them, switch {host} off first"
         ),
-        word: true,
+        confirms: true,
     }
 }
 

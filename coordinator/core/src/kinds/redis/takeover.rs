@@ -10,8 +10,8 @@ use super::cluster::{HASH_SLOTS, Node, master_of, shard_of};
 use super::need::{Need, Step, commands};
 use super::settings::Settings;
 use super::{render, repair};
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::state::command::TaskDraft;
 
 const NAME: &str = "takeover";
 /// An election that can succeed has done so by then, whatever the node timeout.
@@ -170,6 +170,6 @@ fn take_over(service: &ServiceFacts<'_>, heir: &Node<'_>) -> Box<TaskDraft> {
 /// The question, until an operator has answered exactly this one.
 pub fn unanswered(reason: &str, remedy: &str, answers: &[(String, TaskOutcome)]) -> Option<ProcedureStep> {
     let (reason, remedy) = (reason.to_owned(), remedy.to_owned());
-    let question = ProcedureStep::NeedsOperator { reason, remedy, word: true };
+    let question = ProcedureStep::NeedsOperator { reason, remedy, confirms: true };
     (!question.is_answered(answers)).then_some(question)
 }

@@ -8,7 +8,7 @@ use muster_model::ids::MemberId;
 
 use super::observe::{FOLLOWS, LOADING, MASTER, REPLICA, TERM};
 use super::settings::Settings;
-use crate::kinds::{MemberFacts, ServiceFacts, parts};
+use crate::kind::{MemberFacts, ServiceFacts, parts};
 
 /// Record: the newest term; after it the one that its master had data of when it was chosen, if that is not the one before. Whom
 /// those in between were for, they never wrote them. 0 = its data was of no term: somebody had deleted the key.

@@ -1,5 +1,9 @@
 //! Golden files and decisions of this kind.
 
+use crate::kind::Configurable;
+use crate::kind::Failover;
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::{HostId, MemberId, Name};
@@ -12,12 +16,14 @@ use serde_json::{Value, json};
 
 use super::settings::Settings;
 use super::{Redis, observe, render};
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{Scene, compare, facts, name, peer, platform, refused, running, spec};
-use crate::kinds::{Kind, MemberFacts, OPERATORS_WORD, Observed, ProcedureStep, ServiceFacts, UpdateStep};
+use crate::model::observed::Observed;
+use crate::model::procedure::OPERATORS_WORD;
 
 pub(super) const CLUSTER: &str = r#"{"kind":"redis","network":"dbnet"}"#;
 
-fn scene(json: &str, peers: Vec<crate::kinds::Peer>) -> Scene {
+fn scene(json: &str, peers: Vec<crate::kind::Peer>) -> Scene {
     Scene {
         platform: platform(&[("cache", json)]),
         service: name("cache"),
@@ -29,7 +35,7 @@ fn scene(json: &str, peers: Vec<crate::kinds::Peer>) -> Scene {
     }
 }
 
-fn six() -> Vec<crate::kinds::Peer> {
+fn six() -> Vec<crate::kind::Peer> {
     [(11, 17), (12, 33), (21, 49), (22, 18), (31, 34), (32, 50)]
         .map(|(slot, last)| peer(slot, slot.into(), last))
         .to_vec()
@@ -294,13 +300,13 @@ fn a_full_master_is_told_and_can_be_given_more() {
     let status = |beat: Value| {
         running("cache", 1, 1, &[("redis", true, redis.clone()), ("write", true, json!({ "a": beat }))])
     };
-    let settings = Settings::of(&spec(r#"{"kind":"redis","mode":"single"}"#));
-    let full = observe::interpret(&settings, &status(error));
+    let settings = Settings::of(&spec(r#"{"kind":"redis","mode":"single"}"#)).clone();
+    let full = observe::interpret(settings, &status(error));
     assert!(
         full.ready && full.writes == Some(true),
         "an update waits for members that are not ready: {full:?}"
     );
-    let other = observe::interpret(&settings, &status(json!({ "error": "MISCONF no disk" })));
+    let other = observe::interpret(settings, &status(json!({ "error": "MISCONF no disk" })));
     assert!(!other.ready && !other.facts.contains_key(observe::FULL));
     let mut members = whole();
     members[0].seen.as_mut().unwrap().facts.extend(full.facts);
@@ -608,13 +614,13 @@ fn orphaned(dark: u64) -> Vec<MemberFacts> {
 fn repaired(members: Vec<MemberFacts>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     judge(members, quietly, |service| {
         let service = ServiceFacts { now: Timestamp(100_000), ..service.clone() };
-        super::repair::proceed(&service, &Settings::of(service.spec), answers)
+        super::repair::proceed(&service, Settings::of(service.spec), answers)
     })
 }
 
 #[test]
 fn a_shard_without_a_master_that_elects_nobody_is_taken_over_on_an_operators_word_only() {
-    let ProcedureStep::NeedsOperator { reason, remedy, word: true } = repaired(orphaned(0), &[]) else {
+    let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = repaired(orphaned(0), &[]) else {
         panic!()
     };
     assert!(
@@ -666,7 +672,7 @@ fn a_master_that_was_never_recorded_is_no_stranger() {
         let forget = |records: &mut BTreeMap<String, String>| drop(records.remove("node-11"));
         judge(members, forget, |service| {
             let service = ServiceFacts { now: Timestamp(100_000), ..service.clone() };
-            super::repair::proceed(&service, &Settings::of(service.spec), &[])
+            super::repair::proceed(&service, Settings::of(service.spec), &[])
         })
     };
     let mut brief = orphaned(0);

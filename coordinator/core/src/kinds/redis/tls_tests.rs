@@ -1,11 +1,13 @@
 //! TLS of a Redis service's clients: who offers it, on which ports, and that a change restarts nothing.
 
+use crate::kind::Provider;
+use crate::kind::rotate::SecretRotation;
 use muster_model::network::Audience;
 
 use super::{PORT, Redis, TLS_PORT, front};
+use crate::kind::tls::Tls;
+use crate::kind::{Kind, Peer};
 use crate::kinds::golden::{Scene, child_of, compare, facts, name, owner_of, peer, problems, refused, spec};
-use crate::kinds::tls::Tls;
-use crate::kinds::{Kind, Peer};
 
 const REPLICATED: &str = r#"{"kind":"redis","network":"dbnet","mode":"replicated"}"#;
 const VALKEY: &str = r#"{"kind":"redis","network":"dbnet","mode":"cluster","flavour":"valkey"}"#;
@@ -16,7 +18,7 @@ fn with(json: &str, tls: &str) -> String {
 
 #[test]
 fn a_cluster_of_an_older_redis_has_none_because_its_redirects_know_one_port() {
-    let tls = |json: &str| Redis.tls(&spec(json));
+    let tls = |json: &str| Redis.policy(&spec(json)).tls;
     let cluster = r#"{"kind":"redis"}"#;
     assert_eq!(tls(cluster), Tls::None);
     assert_eq!(tls(r#"{"kind":"redis","image":"muster/redis:7.2.4"}"#), Tls::Optional);

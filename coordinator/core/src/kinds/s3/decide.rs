@@ -8,7 +8,8 @@ use super::heal;
 use super::observe::{HEALS, KNOWN_LOGIN, NEEDED, WAITING};
 use super::settings::Settings;
 use super::trial;
-use crate::kinds::{MemberFacts, ServiceFacts, Survivability, UpdateStep, Wait, parts};
+use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
+use muster_model::reason::Reason;
 
 /// A server looks again, after this time, for drives that did not answer at its start.
 const SETTLES: Millis = Millis::seconds(20);
@@ -35,7 +36,7 @@ fn is(member: &MemberFacts, fact: &str) -> bool {
 }
 
 /// The first start formats the drives: the server waits for every address anyway, and all must be known.
-pub fn may_start(service: &ServiceFacts<'_>) -> Result<(), Wait> {
+pub fn may_start(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     let placed = service.members.len();
     if service.formed || placed >= service.slots as usize {
         return Ok(());
@@ -220,7 +221,7 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     };
     match may_stop(service, settings, next.member) {
         Ok(()) => UpdateStep::Recreate(next.member),
-        Err(Wait(why)) => UpdateStep::Wait(why),
+        Err(why) => UpdateStep::Wait(why),
     }
 }
 
@@ -243,7 +244,7 @@ fn just_started(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
 }
 
 /// A step that takes `member` away for a moment is safe: the others serve, have done so for a while, and heal nothing.
-pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     if settings.erasure.hosts == 1 {
         return Ok(());
     }
@@ -280,7 +281,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
 }
 
 /// An empty drive is accepted only while every other one is there and full, and once the old one can take nothing any more.
-pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     // Changed ones may wait for an update that waits for this replacement.
     let waiting = match can_spare(service, settings, member) {
         true => group(service, settings),
@@ -310,7 +311,7 @@ pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: Memb
 /// object. An operator's word that the member's data never comes back makes that needless.
 ///
 /// Enough for a write is enough for all that a new drive needs: servers that let it join, formatted drives, locks, whole objects.
-pub fn replaced_on_word(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
+pub fn replaced_on_confirmation(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
     let is_lost = |m: &&MemberFacts| m.lost || parts::is_away(service, m, Millis(0));
     let is_whole = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
     let (lost, left): (Vec<&MemberFacts>, Vec<&MemberFacts>) = service.members.iter().partition(is_lost);

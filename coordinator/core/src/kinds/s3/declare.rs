@@ -9,10 +9,11 @@ use serde_json::Value;
 
 use super::render::{secret, signed};
 use super::settings::Settings;
-use crate::command::TaskDraft;
-use crate::kinds::rotate::Rotation;
-use crate::kinds::{OPERATORS_WORD, Procedure, ProcedureStep, ServiceFacts, parts};
+use crate::kind::rotate::Rotation;
+use crate::kind::{ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::{OPERATORS_WORD, Procedure};
 use crate::state::RECORD_LEN_MAX;
+use crate::state::command::TaskDraft;
 
 /// Name of the secret of the whole deployment's login.
 const ROOT: &str = "root";

@@ -1,5 +1,6 @@
 //! What is declared, in which order, and who loses the login however a declaration ends.
 
+use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
@@ -9,9 +10,10 @@ use serde_json::{Value, json};
 
 use super::tests::{RICH, THREE, trio};
 use super::{S3, Settings, declare};
+use crate::kind::{Kind, ProcedureStep, ServiceFacts};
 use crate::kinds::golden::{facts, name, problems, spec};
 use crate::kinds::injection::payloads;
-use crate::kinds::{Kind, OPERATORS_WORD, ProcedureStep, ServiceFacts};
+use crate::model::procedure::OPERATORS_WORD;
 use crate::state::RECORD_LEN_MAX;
 
 #[test]
@@ -26,11 +28,11 @@ fn what_is_declared_is_brought_about_step_by_step() {
         formed.formed = true;
         declare::due(&formed, settings).unwrap()
     };
-    let procedure = begun(&settings);
+    let procedure = begun(settings);
     for _ in 0..40 {
         let mut facts = facts(&service, &spec, trio());
         facts.records = &records;
-        match declare::proceed(&facts, &settings, &procedure, &answers) {
+        match declare::proceed(&facts, settings, &procedure, &answers) {
             ProcedureStep::Task { label, .. } => {
                 let first = !answers.iter().any(|(earlier, _)| *earlier == label);
                 // Each call fails once, and a bucket that is there is good enough.
@@ -64,16 +66,16 @@ fn what_is_declared_is_brought_about_step_by_step() {
     assert_eq!((records["users"].as_str(), records["versioned"].as_str()), ("audit,shipper,web", "photos"));
     let mut facts = facts(&service, &spec, trio());
     facts.records = &records;
-    assert_eq!(declare::due(&facts, &settings), None);
+    assert_eq!(declare::due(&facts, settings), None);
     records.remove("declared");
     let mut facts = crate::kinds::golden::facts(&service, &spec, trio());
     facts.records = &records;
-    assert!(declare::due(&facts, &settings).is_some());
+    assert!(declare::due(&facts, settings).is_some());
     let failed = ("users".to_owned(), TaskOutcome::Failed { why: "503".to_owned() });
-    let step = declare::proceed(&facts, &settings, &procedure, &vec![failed; 10]);
+    let step = declare::proceed(&facts, settings, &procedure, &vec![failed; 10]);
     assert!(matches!(step, ProcedureStep::NeedsOperator { reason, .. } if reason.starts_with("users")));
     // Another spec meanwhile: everything is looked at anew.
-    let other = Settings::of(&crate::kinds::golden::spec(r#"{"kind":"s3"}"#));
+    let other = &Settings::of(&crate::kinds::golden::spec(r#"{"kind":"s3"}"#)).clone();
     assert!(matches!(declare::proceed(&facts, &other, &procedure, &[]), ProcedureStep::Done(_)));
 }
 
@@ -87,13 +89,13 @@ fn the_longest_names_of_all_buckets_are_remembered() {
     let (service, spec) = (name("files"), spec(&buckets(true)));
     assert_eq!(problems(&buckets(true), &[]), []);
     let settings = Settings::of(&spec);
-    let procedure = declare::due(&facts(&service, &spec, trio()), &settings).unwrap();
+    let procedure = declare::due(&facts(&service, &spec, trio()), settings).unwrap();
     // The last of the calls was answered.
     let answers = [("users".to_owned(), TaskOutcome::Done { answer: String::new() })];
     let mut records = BTreeMap::new();
     loop {
         let facts = ServiceFacts { records: &records, ..facts(&service, &spec, trio()) };
-        let ProcedureStep::Record { key, value } = declare::proceed(&facts, &settings, &procedure, &answers)
+        let ProcedureStep::Record { key, value } = declare::proceed(&facts, settings, &procedure, &answers)
         else {
             break;
         };
@@ -101,7 +103,7 @@ fn the_longest_names_of_all_buckets_are_remembered() {
         assert_eq!(records.insert(key.clone(), value), None, "{key} is recorded twice");
     }
     assert_eq!(records.len(), 3);
-    let without = Settings::of(&crate::kinds::golden::spec(&buckets(false)));
+    let without = &Settings::of(&crate::kinds::golden::spec(&buckets(false))).clone();
     let procedure = declare::due(&facts(&service, &spec, trio()), &without).unwrap();
     let made = [(format!("bucket {}", without.buckets[0].name), TaskOutcome::Done { answer: String::new() })];
     // A record of before has the whole name.
@@ -170,7 +172,7 @@ fn users_whom_no_record_has_room_for_lose_their_login_before_others_are_made() {
         spec(&json!({ "kind": "s3", "users": (0..20).map(user).collect::<Vec<_>>() }).to_string())
     };
     let names = |list: char| -> Vec<String> {
-        Settings::of(&written(list)).users.into_iter().map(|user| user.name).collect()
+        Settings::of(&written(list)).users.clone().into_iter().map(|user| user.name).collect()
     };
     let (mut records, mut calls) = (BTreeMap::new(), Vec::new());
     // Each is cancelled as soon as its users were made.
@@ -192,12 +194,12 @@ fn a_spec_that_comes_back_before_the_next_one_was_brought_about_is_declared_agai
     let settings = Settings::of(&first);
     let record = |key: &str, value: &str| (key.to_owned(), value.to_owned());
     let mut records =
-        BTreeMap::from([record("users", "ada"), record("declared", &declare::wanted(&settings))]);
-    let begun = declare::due(&facts(&service, &next, trio()), &Settings::of(&next)).expect("bob is new");
+        BTreeMap::from([record("users", "ada"), record("declared", &declare::wanted(settings))]);
+    let begun = declare::due(&facts(&service, &next, trio()), Settings::of(&next)).expect("bob is new");
     for present in [&next, &first] {
         loop {
             let facts = ServiceFacts { records: &records, ..facts(&service, present, trio()) };
-            match declare::proceed(&facts, &Settings::of(present), &begun, &[]) {
+            match declare::proceed(&facts, Settings::of(present), &begun, &[]) {
                 ProcedureStep::Record { key, value } => drop(records.insert(key, value)),
                 // The first call, or the end.
                 ProcedureStep::Task { .. } | ProcedureStep::Done(_) => break,
@@ -206,7 +208,7 @@ fn a_spec_that_comes_back_before_the_next_one_was_brought_about_is_declared_agai
         }
     }
     let facts = ServiceFacts { records: &records, ..facts(&service, &first, trio()) };
-    assert!(declare::due(&facts, &settings).is_some(), "{records:?}");
+    assert!(declare::due(&facts, settings).is_some(), "{records:?}");
     assert_eq!(records["users"], "ada,bob", "bob is taken away then");
 }
 
@@ -220,10 +222,10 @@ fn of_more_than_50_buckets_only_those_that_are_in_the_file_are_remembered() {
         let records = BTreeMap::from([record("users", "app"), record("versioned", &before.join(","))]);
         let facts = ServiceFacts { records: &records, ..facts(&service, &spec, trio()) };
         let settings = Settings::of(&spec);
-        let procedure = declare::due(&facts, &settings).expect("it was never declared");
+        let procedure = declare::due(&facts, settings).expect("it was never declared");
         // The last of the calls was answered.
         let answers = [("users".to_owned(), TaskOutcome::Done { answer: String::new() })];
-        match declare::proceed(&facts, &settings, &procedure, &answers) {
+        match declare::proceed(&facts, settings, &procedure, &answers) {
             ProcedureStep::Record { key, value } if key == "versioned" => value,
             other => panic!("{other:?}"),
         }
@@ -238,9 +240,9 @@ fn declares_after(label: &str) -> ProcedureStep {
     let records = BTreeMap::from([("users".to_owned(), "app".to_owned())]);
     let facts = ServiceFacts { records: &records, ..facts(&service, &spec, trio()) };
     let settings = Settings::of(&spec);
-    let procedure = declare::due(&facts, &settings).expect("it was never declared");
+    let procedure = declare::due(&facts, settings).expect("it was never declared");
     let answers = [(label.to_owned(), TaskOutcome::Done { answer: String::new() })];
-    declare::proceed(&facts, &settings, &procedure, &answers)
+    declare::proceed(&facts, settings, &procedure, &answers)
 }
 
 #[test]
@@ -260,10 +262,10 @@ fn what_is_declared_is_tried_again_on_an_operators_word() {
 fn nothing_is_declared_by_itself_while_no_member_serves() {
     let (service, spec) = (name("files"), spec(THREE));
     let settings = Settings::of(&spec);
-    let declared = declare::due(&facts(&service, &spec, trio()), &settings).expect("it was never declared");
+    let declared = declare::due(&facts(&service, &spec, trio()), settings).expect("it was never declared");
     let mut members = trio();
     members.iter_mut().for_each(|member| member.seen = None);
-    assert!(!S3.goes_on_by_itself(&facts(&service, &spec, members), &declared));
+    assert!(!S3.resumes_automatically(&facts(&service, &spec, members), &declared));
 }
 
 #[test]
@@ -278,8 +280,8 @@ fn a_policy_reaches_the_server_as_it_was_written() {
         let spec = spec(&written.to_string());
         let settings = Settings::of(&spec);
         let facts = ServiceFacts { records: &records, ..facts(&service, &spec, trio()) };
-        let begun = declare::due(&facts, &settings).expect("nothing is declared yet");
-        let step = declare::proceed(&facts, &settings, &begun, &answers);
+        let begun = declare::due(&facts, settings).expect("nothing is declared yet");
+        let step = declare::proceed(&facts, settings, &begun, &answers);
         let ProcedureStep::Task { task, .. } = &step else { panic!("{step:?}") };
         let TaskKind::Act { act: Act::S3(ask) } = &task.what else { panic!("{task:?}") };
         let S3What::Request { body, .. } = &ask.what else { panic!("{ask:?}") };

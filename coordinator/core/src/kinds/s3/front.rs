@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::settings::Settings;
 use super::{CONSOLE_PORT, CONSOLE_TLS_PORT, PORT, TLS_PORT, metrics};
-use crate::kinds::haproxy::front::{self, Check, Front, Listener, Mode, Port, Server, Vital, hold};
-use crate::kinds::tls::Tls;
-use crate::kinds::{Child, Peer, parts};
+use crate::kind::front::{self, Check, Front, Listener, Mode, Port, Server, Vital, hold};
+use crate::kind::tls::Tls;
+use crate::kind::{Child, Peer, parts};
 
 /// The listener for objects.
 const LISTENER: &str = "s3";

@@ -11,8 +11,10 @@ use serde_json::Value;
 use super::observe::WAITING;
 use super::render::{BUCKET, signed};
 use super::settings::Settings;
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, ShutOut, Wait, parts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, ShutOut, parts};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
+use muster_model::reason::Reason;
 
 /// The procedure's name.
 pub const NAME: &str = "heal";
@@ -141,7 +143,7 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
 }
 
 /// What was written while another member was away may need the one that would be given up; so may what that one took last.
-pub fn may_give_up(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+pub fn may_give_up(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
     let wait =
         |slot, why| Err(Wait(format!("{}/{slot} {why}: the operation `{NAME}` comes first", service.name)));
     if let Some(out) = halfway(service) {
@@ -267,7 +269,7 @@ fn incomplete(
     let remedy = format!(
         "{bring}; or to continue is your word that these objects may be given up with the drives that have them"
     );
-    let question = ProcedureStep::NeedsOperator { reason, remedy, word: true };
+    let question = ProcedureStep::NeedsOperator { reason, remedy, confirms: true };
     match question.is_answered(answers) {
         true => recorded(begun.at),
         false if gives_up(service, answers) => question,

@@ -1,5 +1,7 @@
 //! When everything is healed, how that is followed, and what waits for it.
 
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
@@ -10,9 +12,10 @@ use serde_json::json;
 use super::tests::{THREE, trio};
 use super::{S3, heal};
 use crate::facts::service_facts;
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, ShutOut};
 use crate::kinds::golden::{facts, name, spec};
-use crate::kinds::{Kind, MemberFacts, OPERATORS_WORD, ProcedureStep, ServiceFacts, ShutOut};
-use crate::liveness::seen_since;
+use crate::model::procedure::OPERATORS_WORD;
+use crate::observe::liveness::seen_since;
 use crate::state::State;
 use crate::tests::{World, all_ready, host_id};
 
@@ -24,8 +27,8 @@ fn judge<T>(
 ) -> T {
     let (service, spec) = (name("files"), spec(THREE));
     let mut records = BTreeMap::from([
-        ("image".to_owned(), super::Settings::of(&spec).image),
-        ("declared".to_owned(), super::declare::wanted(&super::Settings::of(&spec))),
+        ("image".to_owned(), super::Settings::of(&spec).image.clone()),
+        ("declared".to_owned(), super::declare::wanted(super::Settings::of(&spec))),
     ]);
     records.extend(healed.map(|at| ("healed".to_owned(), at.to_string())));
     let known = facts(&service, &spec, members);
@@ -190,7 +193,9 @@ fn a_heal_that_was_forgotten_is_begun_again_and_then_asks_why() {
         answers.push((label, done(gone)));
     }
     assert!(matches!(step(&answers[..2], 100_002), ProcedureStep::Wait(_)), "not at once");
-    let ProcedureStep::NeedsOperator { reason, word: false, .. } = step(&answers, 400_000) else { panic!() };
+    let ProcedureStep::NeedsOperator { reason, confirms: false, .. } = step(&answers, 400_000) else {
+        panic!()
+    };
     assert!(reason.contains("restarted"), "{reason}");
 }
 
@@ -206,7 +211,9 @@ fn objects_that_need_a_missing_drive_are_given_up_on_an_operators_word_only() {
         let (label, _) = asked(&answers, now + 2);
         answers.push((label, done(r#"{"state":"finished","healed":0,"failed":1,"first":"photos/c"}"#)));
     }
-    let ProcedureStep::NeedsOperator { reason, word: true, .. } = step(&answers, 400_000) else { panic!() };
+    let ProcedureStep::NeedsOperator { reason, confirms: true, .. } = step(&answers, 400_000) else {
+        panic!()
+    };
     assert!(reason.contains("3 objects") && reason.contains("photos/a b"), "{reason}");
     // Only the word is kept; what it was given for must show again.
     let word = (OPERATORS_WORD.to_owned(), done(&reason));

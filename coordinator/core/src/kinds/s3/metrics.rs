@@ -5,8 +5,9 @@ use muster_model::spec::ServiceSpec;
 
 use super::PORT;
 use super::settings::{Mode, Settings};
+use crate::kind::Child;
 use crate::kinds::exporter::relay::{self, Page};
-use crate::kinds::{Child, haproxy};
+use crate::kinds::haproxy;
 
 /// The proxies' line that keeps clients from the servers' metrics.
 pub const REFUSED: &str = "http-request deny deny_status 404 if { path,url_dec -m beg /minio/v2/metrics /minio/v3/metrics \

@@ -33,15 +33,19 @@ use serde_json::Value;
 
 use self::erasure::Erasure;
 use self::settings::{Mode, Settings};
-use super::describe::describe;
-use super::haproxy::front::Front;
-use super::rotate::Rotation;
-use super::tls::{self, Tls};
-use super::{
-    CONSOLE, Child, Endpoint, Kind, Layout, Observed, Peer, Problem, Procedure, ProcedureStep, RenderContext,
-    SecretNeed, ServiceFacts, Survivability, UpdateStep, Wait, WriterEngine, parts,
+use crate::kind::front::Front;
+use crate::kind::rotate::Rotation;
+use crate::kind::settings_schema::describe;
+use crate::kind::tls::{self, Tls};
+use crate::kind::{
+    CONSOLE, Child, Configurable, Drillable, Endpoint, Kind, Layout, Lifecycle, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Survivability, UpdateStep, WriterEngine, parts,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
+use muster_model::reason::Reason;
 
 /// Clients and members; also the proxies'.
 const PORT: u16 = 9000;
@@ -100,14 +104,18 @@ impl Kind for S3 {
         problems
     }
 
-    fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
-        let settings = Settings::of(spec);
-        let proxies = (settings.mode == Mode::Distributed).then(|| front::child(spec, &settings));
-        proxies.into_iter().chain(metrics::child(name, spec, &settings)).collect()
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        Policy {
+            tls: Settings::of(spec).tls,
+            fences_lost_members: Settings::of(spec).mode == Mode::Distributed,
+            ..Policy::DEFAULT
+        }
     }
 
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
+    fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
+        let settings = Settings::of(spec);
+        let proxies = (settings.mode == Mode::Distributed).then(|| front::child(spec, settings));
+        proxies.into_iter().chain(metrics::child(name, spec, settings)).collect()
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -116,7 +124,7 @@ impl Kind for S3 {
             slots: settings.erasure.hosts,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![settings.network],
+            networks: vec![settings.network.clone()],
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: true,
             never_with: Vec::new(),
@@ -128,26 +136,81 @@ impl Kind for S3 {
     }
 
     fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
-        let users = Settings::of(spec).users;
+        let users = Settings::of(spec).users.clone();
         let users = users.iter().map(|user| format!("user-{}", user.name));
         let all = std::iter::once("root".to_owned()).chain(users);
         all.map(|what| SecretNeed { name: render::secret(name, &what) }).collect()
-    }
-
-    fn tls(&self, spec: &ServiceSpec) -> Tls {
-        Settings::of(spec).tls
-    }
-
-    fn shown_by<'a>(&self, peers: &'a [Peer], children: &'a BTreeMap<Name, Vec<Peer>>) -> &'a [Peer] {
-        proxies(children).unwrap_or(peers)
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
     }
 
+    fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
+        observe::interpret(status)
+    }
+
+    fn health(&self, service: &ServiceFacts<'_>) -> Health {
+        decide::health(service, Settings::of(service.spec))
+    }
+
+    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
+        let line = |why| format!("{why}: until then the loss of another host may cost objects");
+        heal::unfinished(service, None).map(line).into_iter().collect()
+    }
+
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        decide::survivability(service, Settings::of(service.spec))
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn secret_rotation(&self) -> Option<&dyn SecretRotation> {
+        Some(self)
+    }
+
+    fn drillable(&self) -> Option<&dyn Drillable> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for S3 {
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        decide::is_formed(service)
+    }
+
+    fn may_start(&self, service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Reason> {
+        decide::may_start(service)
+    }
+
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        decide::next_update(service, Settings::of(service.spec))
+    }
+
+    fn settled(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        decide::settled(service, Settings::of(service.spec), member)
+    }
+
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_stop(service, Settings::of(service.spec), member)
+    }
+
     fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        render::stop_guard(&Settings::of(context.spec))
+        render::stop_guard(Settings::of(context.spec))
+    }
+
+    fn stops_on_purpose(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        decide::stops_writes(service, Settings::of(service.spec), member)
     }
 
     /// What the servers compare with each other at their start.
@@ -158,53 +221,18 @@ impl Kind for S3 {
         hash_of(&(image, &rendered.command, compared))
     }
 
-    fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
-        observe::interpret(status)
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_replace(service, Settings::of(service.spec), member)
     }
 
-    fn may_start(&self, service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Wait> {
-        decide::may_start(service)
+    fn replaced_on_confirmation(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        decide::replaced_on_confirmation(service, Settings::of(service.spec), member)
     }
+}
 
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        decide::is_formed(service)
-    }
-
-    fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        decide::health(service, &Settings::of(service.spec))
-    }
-
-    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
-        let line = |why| format!("{why}: until then the loss of another host may cost objects");
-        heal::unfinished(service, None).map(line).into_iter().collect()
-    }
-
-    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        decide::next_update(service, &Settings::of(service.spec))
-    }
-
-    fn settled(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
-        decide::settled(service, &Settings::of(service.spec), member)
-    }
-
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_stop(service, &Settings::of(service.spec), member)
-    }
-
-    fn stops_on_purpose(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
-        decide::stops_writes(service, &Settings::of(service.spec), member)
-    }
-
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_replace(service, &Settings::of(service.spec), member)
-    }
-
-    fn replaced_on_word(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
-        decide::replaced_on_word(service, &Settings::of(service.spec), member)
-    }
-
-    fn shuts_out(&self, spec: &ServiceSpec) -> bool {
-        Settings::of(spec).mode == Mode::Distributed
+impl Configurable for S3 {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
@@ -230,71 +258,9 @@ impl Kind for S3 {
         Err(Problem::new(path, message, help))
     }
 
-    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Wait> {
-        Ok(declare::rotation(what))
-    }
-
-    fn introduce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        declare::introduce(service, &Settings::of(service.spec), secrets)
-    }
-
-    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
-        let settings = Settings::of(service.spec);
-        let (trial, heal) = (trial::due(service, &settings), heal::due(service, &settings));
-        // Whatever can wait would hide what cannot.
-        let urgent = |procedure: &Procedure| !procedure.can_wait;
-        let first = trial.clone().filter(urgent).or_else(|| heal.clone().filter(urgent));
-        first.or(trial).or_else(|| declare::due(service, &settings)).or(heal)
-    }
-
-    fn proceed(
-        &self,
-        service: &ServiceFacts<'_>,
-        procedure: &Procedure,
-        answers: &[(String, TaskOutcome)],
-    ) -> ProcedureStep {
-        let settings = Settings::of(service.spec);
-        match procedure.name.as_str() {
-            trial::NAME => trial::proceed(service, &settings, answers),
-            heal::NAME => heal::proceed(service, answers),
-            _ => declare::proceed(service, &settings, procedure, answers),
-        }
-    }
-
-    /// What is declared, and a trial, need one member: the others may be away for days, and a corrected spec is an answer.
-    fn goes_on_by_itself(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
-        match procedure.name.as_str() {
-            declare::NAME | trial::NAME => service.members.iter().any(parts::is_ready),
-            _ => heal::goes_on(service),
-        }
-    }
-
-    fn role_moves(&self, _spec: &ServiceSpec) -> Result<(), Wait> {
-        Err(Wait("every member of an s3 service takes writes, none leads".to_owned()))
-    }
-
     /// Drives are for life.
-    fn scaled(&self, _spec: &ServiceSpec, _count: u32) -> Result<(&'static str, Value), Wait> {
+    fn scaled(&self, _spec: &ServiceSpec, _count: u32) -> Result<(&'static str, Value), Reason> {
         Err(Wait("its objects are spread over all drives, which can neither be more nor fewer; make another service beside it and copy the objects".to_owned()))
-    }
-
-    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        front::front(name, &Settings::of(spec), members)
-    }
-
-    fn writer(&self, _spec: &ServiceSpec) -> Option<WriterEngine> {
-        Some(WriterEngine::S3)
-    }
-
-    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Wait> {
-        let settings = Settings::of(spec);
-        let nobody = "no user may read and write, as a drill's writer does: add one with `access: readwrite`";
-        let user = settings.writer().ok_or_else(|| Wait(nobody.to_owned()))?;
-        Ok(Some(user.name.clone()))
-    }
-
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        decide::survivability(service, &Settings::of(service.spec))
     }
 
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
@@ -335,7 +301,65 @@ impl Kind for S3 {
         }
         remarks
     }
+}
 
+impl Procedures for S3 {
+    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
+        let settings = Settings::of(service.spec);
+        let (trial, heal) = (trial::due(service, settings), heal::due(service, settings));
+        // Whatever can wait would hide what cannot.
+        let urgent = |procedure: &Procedure| !procedure.can_wait;
+        let first = trial.clone().filter(urgent).or_else(|| heal.clone().filter(urgent));
+        first.or(trial).or_else(|| declare::due(service, settings)).or(heal)
+    }
+
+    fn proceed(
+        &self,
+        service: &ServiceFacts<'_>,
+        procedure: &Procedure,
+        answers: &[(String, TaskOutcome)],
+    ) -> ProcedureStep {
+        let settings = Settings::of(service.spec);
+        match procedure.name.as_str() {
+            trial::NAME => trial::proceed(service, settings, answers),
+            heal::NAME => heal::proceed(service, answers),
+            _ => declare::proceed(service, settings, procedure, answers),
+        }
+    }
+
+    /// What is declared, and a trial, need one member: the others may be away for days, and a corrected spec is an answer.
+    fn resumes_automatically(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
+        match procedure.name.as_str() {
+            declare::NAME | trial::NAME => service.members.iter().any(parts::is_ready),
+            _ => heal::goes_on(service),
+        }
+    }
+}
+
+impl SecretRotation for S3 {
+    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Reason> {
+        Ok(declare::rotation(what))
+    }
+
+    fn introduce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        declare::introduce(service, Settings::of(service.spec), secrets)
+    }
+}
+
+impl Drillable for S3 {
+    fn writer(&self) -> WriterEngine {
+        WriterEngine::S3
+    }
+
+    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
+        let settings = Settings::of(spec);
+        let nobody = "no user may read and write, as a drill's writer does: add one with `access: readwrite`";
+        let user = settings.writer().ok_or_else(|| Wait(nobody.to_owned()))?;
+        Ok(Some(user.name.clone()))
+    }
+}
+
+impl Provider for S3 {
     fn endpoints(
         &self,
         name: &Name,
@@ -371,5 +395,13 @@ impl Kind for S3 {
         );
         let programs = ["write", "read"].map(|role| Endpoint { role: role.to_owned(), url: url.clone() });
         programs.into_iter().chain(consoles).collect()
+    }
+
+    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
+        front::front(name, Settings::of(spec), members)
+    }
+
+    fn shown_by<'a>(&self, peers: &'a [Peer], children: &'a BTreeMap<Name, Vec<Peer>>) -> &'a [Peer] {
+        proxies(children).unwrap_or(peers)
     }
 }

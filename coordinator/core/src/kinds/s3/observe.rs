@@ -3,8 +3,9 @@
 use muster_model::observed::MemberStatus;
 use serde_json::Value;
 
-use crate::kinds::versions::VERSION;
-use crate::kinds::{Observed, parts};
+use crate::kind::parts;
+use crate::kind::versions::VERSION;
+use crate::model::observed::Observed;
 
 /// Fact: without it the others could not write, or a drive is being filled.
 pub const NEEDED: &str = "needed";

@@ -11,8 +11,8 @@ use muster_model::plan::{
 
 use super::settings::{Mode, Settings};
 use super::{CONSOLE_PORT, GATE_PORT, PORT};
-use crate::kinds::tls::Tls;
-use crate::kinds::{RenderContext, parts};
+use crate::kind::tls::Tls;
+use crate::kind::{RenderContext, parts};
 
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 9000, gid: 9000 };
@@ -63,11 +63,11 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     Rendered {
         image: settings.image.clone(),
         content: None,
-        command: command(service, &settings),
+        command: command(service, settings),
         first_command: None,
-        env: environment(&settings),
+        env: environment(settings),
         user: USER,
-        files: files(context, &settings),
+        files: files(context, settings),
         volumes,
         tmpfs: Vec::new(),
         limits: parts::limits(context.spec, &LIMITS),

@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::erasure::{DRIVES_MAX, Erasure};
-use crate::kinds::metrics::{self, Metrics};
-use crate::kinds::settings::Fields;
-use crate::kinds::tls::{self, Tls};
-use crate::kinds::{Problem, haproxy, parts};
+use crate::kind::metrics::{self, Metrics};
+use crate::kind::settings::Fields;
+use crate::kind::tls::{self, Tls};
+use crate::kind::{Problem, parts};
+use crate::kinds::haproxy;
 
 /// The image if the spec names none.
 pub const IMAGE: &str = "muster/minio:2026-02-12";
@@ -102,8 +103,8 @@ pub struct Settings {
 
 impl Settings {
     /// The settings of a spec that was accepted.
-    pub fn of(spec: &ServiceSpec) -> Self {
-        Self::read(spec, None).0
+    pub fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
     /// Reads and judges.

@@ -1,5 +1,9 @@
 //! Golden files and decisions of this kind.
 
+use crate::kind::Configurable;
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
+use crate::kind::Provider;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
@@ -13,14 +17,13 @@ use serde_json::json;
 
 use super::observe::{NEEDED, WAITING};
 use super::{PORT, S3, Settings, declare, metrics};
+use crate::kind::{CONSOLE, Kind, MemberFacts, Peer, ProcedureStep, ServiceFacts, UpdateStep, rotate};
 use crate::kinds::golden::{
     Scene, child_of, compare, facts, member, name, owner_of, platform, problems, refused, relays_of, running,
     spec,
 };
 use crate::kinds::haproxy::Haproxy;
-use crate::kinds::{
-    CONSOLE, Kind, MemberFacts, Peer, Procedure, ProcedureStep, ServiceFacts, UpdateStep, rotate,
-};
+use crate::model::procedure::Procedure;
 use crate::state::SecretRow;
 
 pub const THREE: &str = r#"{"kind":"s3"}"#;
@@ -154,13 +157,13 @@ fn a_buckets_name_has_3_to_63_characters() {
 
 #[test]
 fn only_a_server_that_has_others_can_be_shut_out() {
-    let shuts_out = |json: &str| S3.shuts_out(&spec(json));
+    let shuts_out = |json: &str| S3.policy(&spec(json)).fences_lost_members;
     assert_eq!([THREE, r#"{"kind":"s3","mode":"single"}"#].map(shuts_out), [true, false]);
 }
 
 #[test]
 fn its_settings_are_described_for_editors() {
-    let schema = S3.schema().expect("a file may have such a service");
+    let schema = S3.schema();
     assert_eq!(schema["properties"]["hosts"]["maximum"], 16);
 }
 
@@ -186,7 +189,7 @@ fn its_size_is_for_life_and_there_is_nothing_to_switch() {
     assert!(may(r#"{"kind":"s3","image":"muster/minio:other"}"#).is_ok());
     assert!(may(r#"{"kind":"s3","hosts":4}"#).unwrap_err().message.contains("neither grow nor shrink"));
     let (service, spec) = (name("files"), spec(THREE));
-    assert!(S3.role_moves(&spec).unwrap_err().0.contains("none leads"));
+    assert!(S3.failover().is_none());
     let remarks = S3.remarks(&service, &spec).join("\n");
     assert!(remarks.contains("parity 1") && remarks.contains("archived"), "{remarks}");
 }
@@ -306,7 +309,7 @@ fn the_next_stop_waits_for_twenty_seconds_healing_and_the_servers_own_word() {
     let (service, spec) = (name("files"), spec(THREE));
     let may = |members: &[MemberFacts], now: u64| {
         let facts = facts(&service, &spec, members.to_vec());
-        S3.may_stop(&crate::kinds::ServiceFacts { now: Timestamp(now), ..facts }, MemberId(1))
+        S3.may_stop(&crate::kind::ServiceFacts { now: Timestamp(now), ..facts }, MemberId(1))
     };
     let mut members = trio();
     assert!(may(&members, 19_000).unwrap_err().0.contains("less than 20 s"));
@@ -556,7 +559,7 @@ fn one_of_several_lost_members_is_replaced_on_an_operators_word_while_the_rest_t
         }
         members[lost].seen.as_mut().unwrap().caught_up = whole;
         let facts = facts(&service, &spec, members);
-        S3.replaced_on_word(&facts, MemberId(id))
+        S3.replaced_on_confirmation(&facts, MemberId(id))
     };
     assert!(may(5, 2, 1, true) && may(5, 2, 2, true) && may(7, 3, 1, true));
     assert!(!may(5, 2, 3, true), "it serves");
@@ -585,8 +588,8 @@ fn a_lost_host_holds_up_neither_a_trial_nor_what_is_declared() {
         answers.push((label, outcome));
     }
     assert_eq!(asked, [2, 2, 3]);
-    let declared = declare::due(&facts, &Settings::of(&spec)).unwrap();
-    assert!(S3.goes_on_by_itself(&facts, &due) && S3.goes_on_by_itself(&facts, &declared));
+    let declared = declare::due(&facts, Settings::of(&spec)).unwrap();
+    assert!(S3.resumes_automatically(&facts, &due) && S3.resumes_automatically(&facts, &declared));
 }
 
 #[test]

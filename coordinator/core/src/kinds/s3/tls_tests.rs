@@ -1,5 +1,6 @@
 //! TLS of an S3 service's clients: it ends at the proxies, and no server is started again for it.
 
+use crate::kind::Provider;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
@@ -8,9 +9,9 @@ use muster_model::network::Audience;
 use muster_model::plan::Rendered;
 
 use super::{CONSOLE_PORT, PORT, S3, TLS_PORT};
+use crate::kind::tls::{self, Tls};
+use crate::kind::{Kind, Peer};
 use crate::kinds::golden::{Scene, compare, name, platform, problems, refused, spec};
-use crate::kinds::tls::{self, Tls};
-use crate::kinds::{Kind, Peer};
 
 fn written(tls: &str) -> String {
     format!(r#"{{"kind":"s3","tls":"{tls}"}}"#)
@@ -64,8 +65,8 @@ fn a_change_reloads_proxies_and_a_must_closes_every_plain_port() {
 
 #[test]
 fn a_single_server_has_none() {
-    assert_eq!(S3.tls(&spec(r#"{"kind":"s3","mode":"single"}"#)), Tls::None);
-    assert_eq!(S3.tls(&spec(r#"{"kind":"s3"}"#)), Tls::Optional);
+    assert_eq!(S3.policy(&spec(r#"{"kind":"s3","mode":"single"}"#)).tls, Tls::None);
+    assert_eq!(S3.policy(&spec(r#"{"kind":"s3"}"#)).tls, Tls::Optional);
     refused(r#"{"kind":"s3","mode":"single","tls":"optional"}"#, "tls");
     refused(&written("always"), "tls");
     assert_eq!(problems(r#"{"kind":"s3","mode":"single","tls":"none"}"#, &[]), []);

@@ -6,8 +6,9 @@ use muster_model::plan::TaskKind;
 use muster_model::time::{Millis, Timestamp};
 
 use super::settings::Settings;
-use crate::command::TaskDraft;
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, UpdateStep};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 pub const NAME: &str = "try-image";

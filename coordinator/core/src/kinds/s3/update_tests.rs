@@ -1,5 +1,7 @@
 //! Whole updates, against servers that compare themselves at their start as the real ones do.
 
+use crate::kind::Lifecycle;
+use crate::kind::Procedures;
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::MemberId;
@@ -9,8 +11,8 @@ use muster_model::time::Timestamp;
 
 use super::observe::WAITING;
 use super::{S3, Settings, heal};
+use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, ShutOut, UpdateStep};
 use crate::kinds::golden::{facts, member, name, spec};
-use crate::kinds::{Kind, MemberFacts, ProcedureStep, ServiceFacts, ShutOut, UpdateStep};
 
 /// A service that serves in the variant `old`.
 struct Servers {
@@ -38,7 +40,7 @@ impl Servers {
         let old = |slot| MemberFacts { variant: "old".to_owned(), ..member(slot, "", true) };
         let members: Vec<MemberFacts> = (1..=hosts).map(old).collect();
         Self {
-            records: BTreeMap::from([("image".to_owned(), Settings::of(&spec).image)]),
+            records: BTreeMap::from([("image".to_owned(), Settings::of(&spec).image.clone())]),
             spec,
             now: 100_000,
             wanted: "old".to_owned(),

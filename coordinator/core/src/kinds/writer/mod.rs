@@ -15,11 +15,14 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::json;
 
-use super::settings::Fields;
-use super::{
-    Kind, Layout, Observed, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, Wait, kind,
-    parts, tls,
+use super::kind;
+use crate::kind::settings::Fields;
+use crate::kind::{
+    Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts,
+    tls,
 };
+use crate::model::observed::Observed;
+use muster_model::reason::Reason;
 
 /// The writer's image. Its tag versions the writer's configuration and output, not Muster: hosts keep it across upgrades.
 pub const IMAGE: &str = "muster/writer:0.1.0";
@@ -56,8 +59,8 @@ impl Settings {
         (Self { target, network, image, writes_per_second }, fields.finish())
     }
 
-    fn of(spec: &ServiceSpec) -> Self {
-        Self::read(spec, None).0
+    fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
     }
 }
 
@@ -72,7 +75,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
     let known = target.and_then(|(name, used)| Some((name, used, kind(used.spec.kind.as_str())?)));
     let endpoints = known
         .map(|(name, used, kind)| {
-            let user = kind.writes_as(used.spec).ok().flatten();
+            let user = kind.drillable().and_then(|kind| kind.writes_as(used.spec).ok().flatten());
             kind.endpoints(name, used.spec, &used.peers, &used.children, user.as_deref())
         })
         .unwrap_or_default();
@@ -81,7 +84,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .find(|endpoint| endpoint.role == "write")
         .map(|end| end.url.replace(tls::CA, tls::CA_FILE));
     let config = json!({
-        "engine": known.and_then(|(_, used, kind)| kind.writer(used.spec)),
+        "engine": known.and_then(|(_, _, kind)| Some(kind.drillable()?.writer())),
         "endpoints": write.into_iter().collect::<Vec<String>>(),
         "run": format!("{}-{}", context.service, context.me.member),
         "ledger": "/data/ledger",
@@ -102,12 +105,16 @@ impl Kind for Writer {
         problems
     }
 
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy { independent_members: true, ..Policy::DEFAULT }
+    }
+
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
         Layout {
             slots: 1,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![Settings::of(spec).network],
+            networks: vec![Settings::of(spec).network.clone()],
             limits: parts::limits(spec, &LIMITS),
             one_per_host: false,
             never_with: Vec::new(),
@@ -119,7 +126,7 @@ impl Kind for Writer {
     }
 
     fn uses(&self, spec: &ServiceSpec) -> Vec<Name> {
-        Settings::of(spec).target.into_iter().collect()
+        Settings::of(spec).target.clone().into_iter().collect()
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
@@ -133,7 +140,7 @@ impl Kind for Writer {
             first_command: None,
             env: BTreeMap::new(),
             user: USER,
-            files: files(context, &settings),
+            files: files(context, settings),
             volumes: vec![VolumeSpec {
                 name: parts::known_name("ledger"),
                 path: "/data".to_owned(),
@@ -176,19 +183,17 @@ impl Kind for Writer {
         parts::stateless_health(service)
     }
 
-    fn serves_alone(&self) -> bool {
-        true
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        parts::stateless_survivability(service)
     }
+}
 
+impl Lifecycle for Writer {
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         parts::one_at_a_time(service, |_| Ok(()))
     }
 
-    fn may_stop(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Wait> {
+    fn may_stop(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
         Ok(())
-    }
-
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        parts::stateless_survivability(service)
     }
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::Writer;
+use crate::kind::Kind;
 use crate::kinds::golden::{Scene, compare, name, peer, platform, refused, running, spec};
-use crate::kinds::{Kind, kind};
+use crate::kinds::kind;
 
 const WRITER: &str = r#"{"kind":"writer","target":"orders","writes_per_second":50}"#;
 
@@ -45,7 +46,7 @@ fn it_logs_in_as_a_user_who_may_write() {
     let files = |users: &str| format!(r#"{{"kind":"s3","users":[{users}]}}"#);
     let reader = r#"{"name":"viewer","access":"readonly"}"#;
     assert_eq!(login(&files(&format!(r#"{reader},{{"name":"web"}}"#))), "web");
-    let why = kind("s3").unwrap().writes_as(&spec(&files(reader))).unwrap_err();
+    let why = kind("s3").unwrap().drillable().unwrap().writes_as(&spec(&files(reader))).unwrap_err();
     assert!(why.0.contains("`access: readwrite`"), "{why:?}");
 }
 

@@ -10,7 +10,7 @@ mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_agent::seen::SeenState;
+use muster_agent::container::status::ContainerPhase;
 use muster_model::ids::MemberId;
 
 use self::process::{LastView, Process, Stage};
@@ -201,7 +201,7 @@ impl Galera {
             if fell.is_some_and(|(since, _)| moment.now - since >= APART)
                 && let Some(container) = moment.hosts[process.host].containers.get_mut(member)
             {
-                container.seen.state = SeenState::Stopped { code: 1 };
+                container.seen.state = ContainerPhase::Stopped { code: 1 };
             }
         }
     }

@@ -355,7 +355,7 @@ impl Minio {
 
 #[cfg(test)]
 mod tests {
-    use muster_agent::seen::SeenState;
+    use muster_agent::container::status::ContainerPhase;
 
     use super::*;
     use crate::oracle::unfinished;
@@ -375,7 +375,7 @@ mod tests {
         let ((lost, there), (member, here)) = (servers[0], servers[1]);
         world.hosts[there].volumes.remove(&lost);
         let container = world.hosts[there].containers.get_mut(&lost).unwrap();
-        container.seen.state = SeenState::Stopped { code: 137 };
+        container.seen.state = ContainerPhase::Stopped { code: 137 };
         for _ in 0..steps {
             world.tick().unwrap();
         }

@@ -11,11 +11,13 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
 use self::choice::Router;
-use crate::kinds::settings::Fields;
-use crate::kinds::{
-    Kind, Layout, Observed, Problem, RenderContext, SecretNeed, ServiceFacts, Survivability, UpdateStep,
-    Wait, parts,
+use crate::kind::settings::Fields;
+use crate::kind::{
+    Kind, Layout, Lifecycle, Problem, RenderContext, SecretNeed, ServiceFacts, Survivability, UpdateStep,
+    parts,
 };
+use crate::model::observed::Observed;
+use muster_model::reason::Reason;
 
 /// The kinds `proxysql` and `maxscale`.
 pub struct SqlRouter(Router);
@@ -33,6 +35,10 @@ struct Settings {
 }
 
 impl Settings {
+    fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
+    }
+
     fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let replicas = fields.number("replicas", 1, 9).unwrap_or(2) as u32;
@@ -61,12 +67,12 @@ impl Kind for SqlRouter {
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
-        let settings = Settings::read(spec, None).0;
+        let settings = Settings::of(spec);
         Layout {
             slots: settings.replicas,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![settings.network],
+            networks: vec![settings.network.clone()],
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: true,
             never_with: Vec::new(),
@@ -84,7 +90,7 @@ impl Kind for SqlRouter {
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
-        render::render(context, self.0, &Settings::read(context.spec, None).0)
+        render::render(context, self.0, Settings::of(context.spec))
     }
 
     /// Ready = it takes connections; whether anybody serves behind it, it does not say.
@@ -99,15 +105,17 @@ impl Kind for SqlRouter {
         parts::stateless_health(service)
     }
 
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        parts::stateless_survivability(service)
+    }
+}
+
+impl Lifecycle for SqlRouter {
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         parts::one_at_a_time(service, |member| self.may_stop(service, member))
     }
 
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         parts::others_ready(service, member)
-    }
-
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        parts::stateless_survivability(service)
     }
 }

@@ -9,10 +9,10 @@ use muster_model::plan::{Ask, FileSpec, Limits, OnChange, Rendered, StopSpec, Tm
 
 use super::choice::Router;
 use super::{Settings, admin_secret};
+use crate::kind::{Peer, RenderContext, parts};
 use crate::kinds::mariadb::render::secret;
 use crate::kinds::mariadb::settings::Settings as Owner;
 use crate::kinds::mariadb::{MONITOR, PORT, READ_PORT};
-use crate::kinds::{Peer, RenderContext, parts};
 
 const PROXYSQL: &str = include_str!("proxysql.cnf");
 const MAXSCALE: &str = include_str!("maxscale.cnf");
@@ -65,7 +65,7 @@ pub fn render(context: &RenderContext<'_>, router: Router, settings: &Settings) 
 /// Nothing without an owner. It has no command of its own by which it reads the file anew: a change is a new container.
 fn file(context: &RenderContext<'_>, router: Router) -> Option<FileSpec> {
     let (service, spec, members) = context.owner?;
-    let target = Target { service, settings: Owner::of(spec), members };
+    let target = Target { service, settings: Owner::of(spec).clone(), members };
     let (path, content) = match router {
         Router::Maxscale => ("/muster/maxscale.cnf", maxscale(&target)),
         Router::Proxysql | Router::Haproxy => (

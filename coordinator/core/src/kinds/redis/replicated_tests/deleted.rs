@@ -1,6 +1,7 @@
 //! Applications that delete all keys, and with them the one that tells of the term.
 
 use super::*;
+use crate::kind::Procedures;
 
 /// A replica that was away since then seemed to be ahead of all others, by its old count of heartbeats.
 #[test]
@@ -31,7 +32,9 @@ fn a_master_that_starts_anew_without_the_key_is_asked_for_the_others() {
         assert_eq!(step(facts, &[told(facts)]), recorded("5 3"), "the data of both is lost");
         let told = with_keys(told(facts), &[1, 2]);
         let asks = step(facts, std::slice::from_ref(&told));
-        let ProcedureStep::NeedsOperator { reason, remedy, word: true } = &asks else { panic!("{asks:?}") };
+        let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = &asks else {
+            panic!("{asks:?}")
+        };
         assert!(reason.contains("cache/1 on host-1 has no key `muster:master`"), "it led last: {reason}");
         assert!(remedy.contains("switch host-1 off first"), "{remedy}");
         let much_later = ServiceFacts { now: facts.now.after(Millis::seconds(86_400)), ..facts.clone() };

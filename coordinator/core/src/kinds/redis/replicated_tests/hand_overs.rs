@@ -1,6 +1,8 @@
 //! How the leading role, and the term that belongs to it, go from one member to another.
 
 use super::*;
+use crate::kind::Failover;
+use crate::kind::Procedures;
 
 #[test]
 fn an_old_master_that_leads_again_before_the_next_one_ever_did_keeps_its_writes() {
@@ -68,7 +70,7 @@ fn who_was_given_the_role_and_is_silent_is_followed_only_on_the_word_that_it_is_
     let members = vec![node(1, 3, "4 3"), node(2, 1, "4 3"), dark(node(3, 3, "4 3"))];
     judge(members.clone(), "4 1", |facts| {
         assert_eq!(due(facts).name, "promote", "an operator is asked, whatever else runs");
-        let ProcedureStep::NeedsOperator { reason, remedy, word: true } = step(facts, &[]) else {
+        let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = step(facts, &[]) else {
             panic!("{:?}", step(facts, &[]))
         };
         assert!(reason.contains("cache/3 on host-3 does not answer"), "{reason}");

@@ -1,0 +1,75 @@
+//! The name servers of a container that has names: the agent, then those that Docker would have given it.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::network::dns::ADDRESS;
+
+const SETTINGS: &str = "/etc/docker/daemon.json";
+const HOST: &str = "/etc/resolv.conf";
+/// Where systemd-resolved says whom it asks.
+const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
+/// Where it listens.
+const STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
+
+/// As the host has them now. Absent = Docker is left to itself, and does not ask the agent.
+pub(super) fn resolvers() -> Option<Vec<String>> {
+    let found = chosen(|path| std::fs::read_to_string(path).unwrap_or_default());
+    if found.is_none() {
+        tracing::warn!("containers cannot ask this host's name servers: see docs/concepts/networking.md");
+    }
+    found
+}
+
+fn chosen(read: impl Fn(&str) -> String) -> Option<Vec<String>> {
+    let mut servers = in_settings(&read(SETTINGS));
+    if servers.is_empty() {
+        servers = in_resolv_conf(&read(HOST));
+    }
+    if servers == [STUB] {
+        servers = in_resolv_conf(&read(BEHIND_STUB));
+    }
+    // Named by us, a loopback address is the container's own; only by itself does Docker ask the host's.
+    let usable = servers.iter().any(IpAddr::is_ipv4) && !servers.iter().any(IpAddr::is_loopback);
+    let others = servers.iter().filter(|server| server.is_ipv4()).map(IpAddr::to_string);
+    usable.then(|| std::iter::once(ADDRESS.ip().to_string()).chain(others).collect())
+}
+
+fn in_settings(text: &str) -> Vec<IpAddr> {
+    let settings: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
+    let servers = settings["dns"].as_array().into_iter().flatten();
+    servers.filter_map(|server| server.as_str()?.parse().ok()).collect()
+}
+
+fn in_resolv_conf(text: &str) -> Vec<IpAddr> {
+    let server = |line: &str| line.trim().strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
+    text.lines().filter_map(server).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(settings: &str, host: &str) -> Option<String> {
+        let read = |path: &str| match path {
+            SETTINGS => settings.to_owned(),
+            HOST => host.to_owned(),
+            _ => "nameserver 192.0.2.9\n".to_owned(),
+        };
+        chosen(read).map(|servers| servers.join(" "))
+    }
+
+    #[test]
+    fn the_agent_comes_first_and_then_whom_docker_would_ask() {
+        let host = "# nameserver 192.0.2.7\nnameserver 2001:db8::1\nnameserver\t192.0.2.1 # ours\n";
+        assert_eq!(with("", host).unwrap(), "127.0.0.12 192.0.2.1");
+        assert_eq!(with(r#"{"dns": ["192.0.2.2"]}"#, host).unwrap(), "127.0.0.12 192.0.2.2");
+        assert_eq!(with("{}", "nameserver 127.0.0.53\n").unwrap(), "127.0.0.12 192.0.2.9");
+    }
+
+    #[test]
+    fn no_name_server_is_taken_from_a_container() {
+        for host in ["", "nameserver 2001:db8::1\n", "nameserver 127.0.0.1\nnameserver 192.0.2.1\n"] {
+            assert_eq!(with("", host), None);
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! `muster exec` on the host: runs a command in a member and relays its streams over a separate connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use muster_model::ids::MemberId;
+use muster_proto::agents::{ProgramEnd, ProgramInput, ProgramOutput, ProgramRequest, TerminalSize};
+use muster_runtime::rpc;
+use muster_runtime::tasks::{OnError, TaskGroup};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use crate::container::runtime::{Input, Output, Program, Size};
+use crate::control::identity_dir::Link;
+use crate::control::side_channel;
+use crate::state::shared::Shared;
+
+/// Programs at the same time.
+const PROGRAMS_MAX: usize = 8;
+/// Messages that wait for a slow reader.
+const QUEUE: usize = 16;
+/// Longest run: a forgotten terminal ends.
+const LIFE: Duration = Duration::from_secs(12 * 3600);
+
+/// Begins what the coordinator asks for.
+pub struct ExecSessions {
+    shared: Arc<Shared>,
+    link: Arc<Link>,
+    group: TaskGroup,
+    places: Arc<Semaphore>,
+}
+
+impl ExecSessions {
+    /// None yet; they end with the group.
+    #[must_use]
+    pub fn new(shared: Arc<Shared>, link: Arc<Link>, group: TaskGroup) -> Self {
+        Self { shared, link, group, places: Arc::new(Semaphore::new(PROGRAMS_MAX)) }
+    }
+
+    /// Begins one; how it went is said to the coordinator alone.
+    pub fn begin(&self, request: ProgramRequest) {
+        let (shared, link) = (Arc::clone(&self.shared), Arc::clone(&self.link));
+        let (places, stop) = (Arc::clone(&self.places), self.group.token());
+        self.group.spawn("program", OnError::Log, async move {
+            let place = places.try_acquire_owned().ok();
+            attend(&shared, &link, request, place.is_some(), &stop).await
+        });
+    }
+}
+
+async fn attend(
+    shared: &Shared,
+    link: &Link,
+    request: ProgramRequest,
+    free: bool,
+    stop: &CancellationToken,
+) -> Result<(), Status> {
+    let (out, outbound) = mpsc::channel(QUEUE);
+    out.try_send(ProgramOutput { request: request.request, ..ProgramOutput::default() }).ok();
+    let call = async {
+        let mut client = side_channel::open(link).await?;
+        rpc::within(rpc::CALL, client.program(ReceiverStream::new(outbound))).await
+    };
+    let Some(called) = stop.run_until_cancelled(call).await else { return Ok(()) };
+    let mut inbound = called?.into_inner();
+    let ended = match free {
+        true => run(shared, &request, words(&mut inbound).boxed(), &out, stop).await,
+        false => Err(format!("{PROGRAMS_MAX} programs run for operators on this host already")),
+    };
+    let end = match ended {
+        Ok(code) => ProgramEnd { code, error: String::new() },
+        Err(error) => ProgramEnd { code: -1, error },
+    };
+    let part = async {
+        out.send(ProgramOutput { end: Some(end), ..ProgramOutput::default() }).await.ok();
+        drop(out);
+        // The coordinator hangs up once it has everything.
+        while let Ok(Ok(Some(_))) = tokio::time::timeout(rpc::CALL, inbound.message()).await {}
+    };
+    stop.run_until_cancelled(part).await;
+    Ok(())
+}
+
+/// Its words until the operator's side is gone.
+fn words(inbound: &mut tonic::Streaming<ProgramInput>) -> impl futures::Stream<Item = Input> + Send + '_ {
+    futures::stream::unfold(inbound, |inbound| async move {
+        let word = inbound.message().await.ok()??;
+        Some((word, inbound))
+    })
+    .map(|word| match word {
+        ProgramInput { terminal: Some(size), .. } => Input::Size(size_of(size)),
+        ProgramInput { end: true, .. } => Input::End,
+        ProgramInput { data, .. } => Input::Data(data),
+    })
+}
+
+fn size_of(size: TerminalSize) -> Size {
+    let cells = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
+    Size { rows: cells(size.rows), columns: cells(size.columns) }
+}
+
+/// Runs it to its end. When the session or its time ends, its operator counts as gone, and nobody listens any more: it is hung up on,
+/// and an open transaction does not keep its locks for ever.
+async fn run(
+    shared: &Shared,
+    request: &ProgramRequest,
+    input: futures::stream::BoxStream<'_, Input>,
+    out: &mpsc::Sender<ProgramOutput>,
+    stop: &CancellationToken,
+) -> Result<i64, String> {
+    let container = shared.target(MemberId(request.member)).container;
+    let container = container.ok_or("the member has no container on this host")?;
+    let program =
+        Program { argv: request.argv.clone(), terminal: request.terminal.map(size_of), input: request.input };
+    let (to, mut from) = mpsc::channel(QUEUE);
+    let over = async {
+        tokio::select! {
+            _ = tokio::time::timeout(LIFE, stop.cancelled()) => {}
+            () = out.closed() => {}
+        }
+    };
+    let pass_on = async move {
+        let listen = async {
+            while let Some(part) = from.recv().await {
+                let message = match part {
+                    Output::Data(data) => ProgramOutput { data, ..ProgramOutput::default() },
+                    Output::Errors(errors) => ProgramOutput { errors, ..ProgramOutput::default() },
+                };
+                if out.send(message).await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = listen => {}
+            () = over => {}
+        }
+    };
+    let begun = Instant::now();
+    let (ended, ()) = tokio::join!(shared.runtime.converse(&container, &program, input, to), pass_on);
+    if begun.elapsed() >= LIFE {
+        return Err(format!("ended after {} hours", LIFE.as_secs() / 3600));
+    }
+    ended.map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures;
+
+    /// Dropped where it stands, the program would run on inside, with its locks.
+    #[tokio::test]
+    async fn a_program_hears_that_its_operator_is_gone_when_the_session_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        let shared = fixtures::agent(dir.path());
+        let request = ProgramRequest { member: 1, argv: vec!["psql".to_owned()], ..Default::default() };
+        let (out, _heard) = mpsc::channel(QUEUE);
+        let stop = CancellationToken::new();
+        stop.cancel();
+        let whole = run(&shared, &request, futures::stream::pending().boxed(), &out, &stop);
+        // The engine in memory ends a program with 3 once nobody says anything any more.
+        assert_eq!(tokio::time::timeout(Duration::from_secs(5), whole).await.unwrap(), Ok(3));
+    }
+}

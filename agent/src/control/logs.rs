@@ -1,0 +1,154 @@
+//! Serves requests for a member's logs or the host's bundle, in bounded chunks that never delay a heartbeat.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use muster_model::ids::MemberId;
+use muster_proto::agents::{LogChunk, LogRequest};
+use muster_runtime::tasks::{OnError, TaskGroup};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use crate::state::shared::Shared;
+
+/// Readers at the same time.
+const READERS_MAX: usize = 8;
+/// Lines of the past.
+const TAIL_MAX: u32 = 10_000;
+/// Bytes in one message.
+const CHUNK_MAX: usize = 16 * 1024;
+/// Bytes of the past in all.
+const PAST_MAX: usize = 8 << 20;
+
+/// The readers of one session.
+pub struct Readers {
+    shared: Arc<Shared>,
+    group: TaskGroup,
+    out: mpsc::Sender<LogChunk>,
+    open: BTreeMap<u64, CancellationToken>,
+}
+
+impl Readers {
+    /// None yet; chunks go to `out`.
+    #[must_use]
+    pub const fn new(shared: Arc<Shared>, group: TaskGroup, out: mpsc::Sender<LogChunk>) -> Self {
+        Self { shared, group, out, open: BTreeMap::new() }
+    }
+
+    /// Begins, or ends, reading.
+    pub fn handle(&mut self, request: &LogRequest) {
+        if request.cancel {
+            if let Some(token) = self.open.remove(&request.request) {
+                token.cancel();
+            }
+            return;
+        }
+        self.open.retain(|_, token| !token.is_cancelled());
+        // A member that says nothing must not hold up the end of the session: the next one would wait for it.
+        let token = self.group.token().child_token();
+        let refusal = (self.open.len() >= READERS_MAX).then(|| "too many readers on this host".to_owned());
+        self.open.insert(request.request, token.clone());
+        let (shared, out, request) = (Arc::clone(&self.shared), self.out.clone(), *request);
+        self.group.spawn("logs", OnError::Log, async move {
+            let reading = async {
+                let done = match refusal {
+                    Some(refusal) => Err(refusal),
+                    None => read(&shared, &out, &request).await,
+                };
+                let last = done.unwrap_or_else(|error| LogChunk { error, ..LogChunk::default() });
+                out.send(LogChunk { request: request.request, end: true, ..last }).await.ok();
+            };
+            token.run_until_cancelled(reading).await;
+            token.cancel();
+            Ok::<_, Infallible>(())
+        });
+    }
+}
+
+async fn read(
+    shared: &Shared,
+    out: &mpsc::Sender<LogChunk>,
+    request: &LogRequest,
+) -> Result<LogChunk, String> {
+    if request.bundle {
+        let file = shared.bundle().await.map_err(|error| format!("{error:#}"))?;
+        // Not copied as a whole: it is megabytes, with secrets.
+        for part in file.expose().chunks(CHUNK_MAX) {
+            send(out, request.request, Bytes::copy_from_slice(part)).await?;
+        }
+        return Ok(LogChunk::default());
+    }
+    let container = shared.target(MemberId(request.member)).container;
+    let container = container.ok_or("the member has no container on this host")?;
+    let tail = request.tail.min(TAIL_MAX);
+    let mut lines = shared.runtime.logs(&container, tail, request.follow);
+    let mut sent = 0;
+    while let Some(part) = lines.next().await {
+        let part = part.map_err(|error| error.to_string())?;
+        sent += part.len();
+        send(out, request.request, part).await?;
+        if !request.follow && sent > PAST_MAX {
+            return Err(format!(
+                "cut after {PAST_MAX} bytes, the newest lines are missing: ask for fewer with --tail"
+            ));
+        }
+    }
+    Ok(LogChunk::default())
+}
+
+/// In pieces, so that beats never wait for long.
+async fn send(out: &mpsc::Sender<LogChunk>, request: u64, mut all: Bytes) -> Result<(), String> {
+    while !all.is_empty() {
+        let data = all.split_to(all.len().min(CHUNK_MAX));
+        let chunk = LogChunk { request, data, ..LogChunk::default() };
+        out.send(chunk).await.map_err(|_| "the session ended")?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use muster_runtime::host_bundle::{HostBundle, Kept};
+
+    use super::*;
+    use crate::fixtures;
+
+    /// Without a session its host would count as down.
+    #[tokio::test]
+    async fn whoever_follows_a_silent_member_ends_with_the_session() {
+        let dir = tempfile::tempdir().unwrap();
+        let (group, (out, mut heard)) = (TaskGroup::new(), mpsc::channel(4));
+        let mut readers = Readers::new(fixtures::agent(dir.path()), group.clone(), out);
+        readers.handle(&LogRequest { request: 7, member: 1, follow: true, ..LogRequest::default() });
+        assert!(!heard.recv().await.unwrap().end);
+        assert_eq!(group.drain(Duration::from_secs(5)).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn the_leader_gets_all_that_the_host_knows_in_pieces() {
+        let dir = tempfile::tempdir().unwrap();
+        let (out, mut heard) = mpsc::channel(4);
+        let _joined = fixtures::link(dir.path());
+        let agent = fixtures::agent(dir.path());
+        let kept = Kept { incarnation: 1, index: 9, body: "k".repeat(3 * CHUNK_MAX) };
+        agent.keep(kept.clone()).await.unwrap();
+        let mut readers = Readers::new(agent, TaskGroup::new(), out);
+        readers.handle(&LogRequest { request: 7, bundle: true, ..LogRequest::default() });
+        let mut file = Vec::new();
+        while let Some(chunk) = heard.recv().await {
+            assert_eq!((chunk.request, chunk.error.as_str()), (7, ""));
+            assert!(chunk.data.len() <= CHUNK_MAX);
+            file.extend_from_slice(&chunk.data);
+            if chunk.end {
+                break;
+            }
+        }
+        let bundle = HostBundle::decode(&file).unwrap();
+        assert_eq!((bundle.host, bundle.kept), (fixtures::host(), Some(kept)));
+    }
+}

@@ -1,0 +1,438 @@
+//! The gRPC stream to the leader. Sends heartbeats, reports and logs; receives plans, secrets and requests.
+//! Any error closes the stream, and the agent reconnects without limit.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use muster_model::ids::{HostId, Name};
+use muster_model::link::Links;
+use muster_model::observed::{Condition, Report};
+use muster_model::plan::HostPlan;
+use muster_model::time::Timestamp;
+use muster_proto::agents::agents_client::AgentsClient;
+use muster_proto::agents::{
+    AgentHello, Beat, FromAgent, Keepsake, LogChunk, PlanUpdate, ToAgent, from_agent, to_agent,
+};
+use muster_proto::identity::identity_client::IdentityClient;
+use muster_proto::{PROTOCOL_MAX, PROTOCOL_MIN};
+use muster_runtime::host_bundle::Kept;
+use muster_runtime::secret::Secret;
+use muster_runtime::simulated;
+use muster_runtime::tasks::{OnError, TaskGroup};
+use muster_runtime::{dial, rpc};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Streaming};
+
+use crate::control::enroll::hello;
+use crate::control::exec::ExecSessions;
+use crate::control::identity_dir::{Coordinator, Link};
+use crate::control::logs::Readers;
+use crate::images::queries::Queries;
+use crate::network::reset::tracker::DownHost;
+use crate::state::persistent::Accepted;
+use crate::state::shared::{Shared, UpdateError};
+use crate::storage::files::SecretMap;
+
+/// Beats come at this interval unless the coordinator asks for another one.
+const BEAT: Duration = Duration::from_millis(500);
+/// Changes within this time go together.
+const COALESCE: Duration = Duration::from_millis(100);
+/// A report goes out at least this often.
+const REPORT: Duration = Duration::from_secs(10);
+/// Without a word for this long the coordinator is gone: it acknowledges every beat. Shorter than any silence that counts as
+/// *down*: a connection that broke without a sign must not cost a healthy host its members.
+const SILENCE: Duration = Duration::from_secs(2);
+/// The same while other things come, but no answer to a beat: what this host says may be lost on its way.
+const UNANSWERED: Duration = Duration::from_secs(3);
+/// First and longest wait between two attempts.
+const AGAIN: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// Wait of a host that nothing but refusals answered for so long: it was removed or revoked. Sooner it may be that a
+/// coordinator does not know it yet.
+const UNWANTED: Duration = Duration::from_secs(60);
+const REFUSED_FOR: Duration = Duration::from_secs(600);
+
+/// A session that lasts so long is this machine's alone. A clone gets one, too, whenever a new leader has not met both yet.
+const UNDISPUTED: Duration = Duration::from_secs(10);
+
+/// Most reasons that are logged between two sessions.
+const SAID_MAX: usize = 16;
+
+/// A plan that the disk refused is tried again after this.
+const STORE_AGAIN: Duration = Duration::from_secs(10);
+/// Addresses of one host's members; more are not believed.
+const DOWN_ADDRESSES_MAX: usize = 1_000;
+
+/// How a session ended.
+enum End {
+    /// The answering coordinator does not lead; it knows who does, or not.
+    NotLeader(String),
+    /// It was one, and broke.
+    Broke(String),
+    /// It never began.
+    Failed(String),
+    /// It never began: this host may not.
+    Unwanted(String),
+}
+
+/// Runs sessions until the group is cancelled.
+///
+/// # Errors
+/// Never.
+pub async fn run(shared: Arc<Shared>, link: Arc<Link>, group: TaskGroup) -> Result<(), Infallible> {
+    sessions(&shared, &link, &group.token()).await;
+    Ok(())
+}
+
+async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, over: &CancellationToken) {
+    let (mut wait, mut said) = (AGAIN.0, BTreeSet::new());
+    let mut refused: Option<Instant> = None;
+    loop {
+        over.run_until_cancelled(shared.until_silent(false)).await;
+        let local = TaskGroup::new();
+        let end = over.run_until_cancelled(session(shared, link, &local)).await;
+        // At the agent's end too: programs of operators are hung up on here.
+        local.drain(Duration::from_secs(1)).await.ok();
+        let Some(end) = end else { return };
+        refused = matches!(end, End::Unwanted(_)).then(|| refused.unwrap_or_else(Instant::now));
+        match end {
+            End::NotLeader(leader) if !leader.is_empty() => {
+                tracing::debug!(leader, "another one leads");
+                link.endpoints.try_first(&leader);
+                // A hint may be wrong, and then the next one too: never a busy loop.
+                wait = wait.max(AGAIN.0);
+            }
+            End::NotLeader(_) => try_next(link),
+            End::Broke(why) => {
+                tracing::info!(why, "session ended");
+                wait = AGAIN.0;
+                said.clear();
+            }
+            End::Failed(why) | End::Unwanted(why) => {
+                // Each reason once: a host that must join again learns it from this line.
+                if said.len() < SAID_MAX && said.insert(why.clone()) {
+                    tracing::warn!(why, "no session, trying on");
+                }
+                try_next(link);
+            }
+        }
+        let unwanted = refused.is_some_and(|since| since.elapsed() >= REFUSED_FOR);
+        let pause = jittered(if unwanted { UNWANTED } else { wait });
+        over.run_until_cancelled(tokio::time::sleep(pause)).await;
+        wait = (wait * 2).min(AGAIN.1);
+    }
+}
+
+/// The first endpoint answered and was no use.
+fn try_next(link: &Link) {
+    let mut list = Vec::clone(&link.endpoints.list());
+    if !list.is_empty() {
+        list.rotate_left(1);
+        link.endpoints.replace(list);
+    }
+}
+
+/// Between half and all of the span.
+fn jittered(span: Duration) -> Duration {
+    let mut byte = [0_u8; 1];
+    match simulated::world() {
+        Some(world) => byte[0] = world.random().to_le_bytes()[0],
+        // Without randomness all wait the whole span.
+        None if getrandom::fill(&mut byte).is_err() => byte[0] = u8::MAX,
+        None => {}
+    }
+    span / 2 + span / 2 * u32::from(byte[0]) / u32::from(u8::MAX)
+}
+
+async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> End {
+    let opened = open(shared, link).await;
+    let (mut inbound, out, beat) = match opened {
+        Ok(opened) => opened,
+        Err(end) => return end,
+    };
+    tracing::info!("session with the leader");
+    let (log_out, log_in) = mpsc::channel(4);
+    let speaker = Speaker { shared: Arc::clone(shared), link: Arc::clone(link), out, logs: log_in, beat };
+    let ended = local.token();
+    let until = ended.clone();
+    // By itself it would notice only with its next beat, and so long the next session would wait for it.
+    local.spawn("beats", OnError::Shutdown, async move {
+        until.run_until_cancelled(speaker.run()).await.unwrap_or(Ok(()))
+    });
+    let queries = Queries {
+        shared: Arc::clone(shared),
+        link: Arc::clone(link),
+        group: local.clone(),
+        out: log_out.clone(),
+    };
+    let mut readers = Readers::new(Arc::clone(shared), local.clone(), log_out);
+    let programs = ExecSessions::new(Arc::clone(shared), Arc::clone(link), local.clone());
+    let began = Instant::now();
+    let mut answered = began;
+    // The newest plan, while the disk refuses it: the leader has sent it, and sends it no second time.
+    let mut unstored: Option<(PlanUpdate, Instant)> = None;
+    loop {
+        let until = (Instant::now() + SILENCE).min(answered + UNANSWERED);
+        let word = tokio::select! {
+            word = tokio::time::timeout_at(until, inbound.message()) => word,
+            () = ended.cancelled() => return End::Broke("the stream out is closed".to_owned()),
+            () = shared.until_silent(true) => return End::Broke("a drill makes this host silent".to_owned()),
+        };
+        let message = match word {
+            Ok(Ok(Some(message))) => message,
+            Ok(Ok(None)) => return End::Broke("the coordinator closed it".to_owned()),
+            Ok(Err(status)) => return End::Broke(status.message().to_owned()),
+            Err(_) if answered.elapsed() >= UNANSWERED => {
+                return End::Broke(format!("no beat was answered for {UNANSWERED:?}"));
+            }
+            Err(_) => return End::Broke(format!("no word for {SILENCE:?}")),
+        };
+        match message.message {
+            Some(to_agent::Message::Ack(ack)) => {
+                if ack.sequence > 0 {
+                    answered = Instant::now();
+                }
+                if began.elapsed() >= UNDISPUTED {
+                    shared.turn_away(false);
+                }
+                shared.images.leader_says(ack.quiet);
+                shared.images.leader_needs(ack.images);
+                link.ca_says(&ack.ca);
+                shared.tell_down(ack.down.iter().filter_map(down_host).collect());
+                let addresses = ack.coordinators.into_iter();
+                let learned =
+                    link.learn(addresses.map(|address| Coordinator { address, key: None }).collect());
+                if let Err(error) = learned {
+                    tracing::warn!(%error, "coordinators cannot be recorded");
+                }
+                if let Some((update, _)) = unstored.take_if(|(_, tried)| tried.elapsed() >= STORE_AGAIN) {
+                    unstored = take_plan(shared, link, update).await;
+                }
+            }
+            Some(to_agent::Message::Plan(update)) => {
+                unstored = take_plan(shared, link, update).await;
+            }
+            Some(to_agent::Message::Log(request)) => readers.handle(&request),
+            Some(to_agent::Message::Program(request)) => programs.begin(request),
+            Some(to_agent::Message::Image(offer)) => shared.images.offer(offer),
+            Some(to_agent::Message::ImageRequest(request)) => queries.handle(request),
+            Some(to_agent::Message::Keepsake(keepsake)) => keep(shared, keepsake).await,
+            Some(to_agent::Message::NotLeader(hint)) => return End::NotLeader(hint.leader),
+            Some(to_agent::Message::Welcome(_)) | None => {}
+        }
+    }
+}
+
+type Opened = (Streaming<ToAgent>, mpsc::Sender<FromAgent>, Duration);
+
+async fn open(shared: &Shared, link: &Link) -> Result<Opened, End> {
+    let failed = |status: tonic::Status| match dial::unreachable(&status) {
+        Some(unreachable) => End::Failed(unreachable.to_string()),
+        None if status.code() == Code::PermissionDenied => End::Unwanted(status.message().to_owned()),
+        None => End::Failed(status.message().to_owned()),
+    };
+    let tls = link.tls.client_config().map_err(|error| End::Failed(error.to_string()))?;
+    let channel = dial::channel(Arc::clone(&link.endpoints), tls);
+    let mut identity = IdentityClient::new(channel.clone());
+    rpc::within(rpc::CALL, identity.hello(hello())).await.map_err(failed)?;
+    let mut client = AgentsClient::new(channel)
+        .max_decoding_message_size(rpc::MESSAGE_MAX)
+        .max_encoding_message_size(rpc::MESSAGE_MAX);
+    let (out, outbound) = mpsc::channel(4);
+    out.try_send(said(from_agent::Message::Hello(introduction(shared, link)))).ok();
+    let call = client.session(ReceiverStream::new(outbound));
+    let answer = rpc::within(rpc::CALL, call).await;
+    if answer.as_ref().is_err_and(|status| status.code() == Code::AlreadyExists) {
+        shared.turn_away(true);
+    }
+    let mut inbound = answer.map_err(failed)?.into_inner();
+    let first = rpc::within(rpc::CALL, inbound.message()).await.map_err(failed)?;
+    match first.and_then(|message| message.message) {
+        Some(to_agent::Message::Welcome(welcome)) => {
+            let asked = Duration::from_millis(u64::from(welcome.beat_every_ms));
+            let beat = if asked.is_zero() { BEAT } else { asked.clamp(BEAT / 10, BEAT * 4) };
+            Ok((inbound, out, beat))
+        }
+        Some(to_agent::Message::NotLeader(hint)) => Err(End::NotLeader(hint.leader)),
+        _ => Err(End::Failed("no welcome".to_owned())),
+    }
+}
+
+fn introduction(shared: &Shared, link: &Link) -> AgentHello {
+    let generation = shared.generation();
+    let features = shared.state().facts.features.clone();
+    AgentHello {
+        protocol_min: PROTOCOL_MIN,
+        protocol_max: PROTOCOL_MAX,
+        features,
+        boot: shared.boot.0.clone(),
+        incarnation: generation.incarnation,
+        plan_counter: generation.counter,
+        adopted: link.dir.record().is_ok_and(|record| record.adopted),
+    }
+}
+
+const fn said(message: from_agent::Message) -> FromAgent {
+    FromAgent { message: Some(message) }
+}
+
+/// What cannot be read is left out: then nothing is reset for that host.
+fn down_host(said: &muster_proto::agents::DownHost) -> Option<DownHost> {
+    let addresses = said.addresses.iter().take(DOWN_ADDRESSES_MAX).map(|address| address.parse());
+    Some(DownHost {
+        host: HostId::new(said.host.as_str()).ok()?,
+        name: Name::new(said.name.as_str()).ok()?,
+        addresses: addresses.collect::<Result<_, _>>().ok()?,
+    })
+}
+
+/// Gives it back, with the time of this try, if it could not be stored and may be later.
+async fn take_plan(shared: &Shared, link: &Link, update: PlanUpdate) -> Option<(PlanUpdate, Instant)> {
+    let plan: HostPlan = match serde_json::from_slice(&update.plan) {
+        Ok(plan) => plan,
+        Err(error) => {
+            let text = format!(
+                "a plan came that cannot be read: {error}; is this agent older than its coordinator?"
+            );
+            shared.say("plan", vec![Condition { code: "foreign-plan".to_owned(), text }]);
+            return None;
+        }
+    };
+    let generation = plan.generation;
+    let secrets = update.secrets.iter().map(|(name, value)| (name.clone(), Secret::new(value.to_vec())));
+    let secrets: SecretMap = secrets.collect();
+    match shared.accept(plan, secrets).await {
+        Ok(Accepted::Newer) => {
+            tracing::info!(%generation, "plan accepted");
+            shared.images.bell.notify_one();
+            shared.images.supply_wake.notify_one();
+            if let Err(error) = link.adoption_done() {
+                tracing::warn!(%error, "adoption cannot be recorded");
+            }
+        }
+        Ok(Accepted::Same) => {}
+        Err(UpdateError::Refused(error)) => tracing::warn!(%error, "plan refused"),
+        Err(error) => {
+            tracing::error!(%error, "plan not taken");
+            let text = format!("{error}; the host goes on with its old plan");
+            shared.say("plan", vec![Condition { code: "plan-not-stored".to_owned(), text }]);
+            return Some((update, Instant::now()));
+        }
+    }
+    None
+}
+
+/// A disk that refuses is told by what matters more; the coordinator sends it again with its next change.
+async fn keep(shared: &Shared, keepsake: Keepsake) {
+    let Ok(body) = String::from_utf8(keepsake.body.to_vec()) else { return };
+    let kept = Kept { incarnation: keepsake.incarnation, index: keepsake.index, body };
+    if let Err(error) = shared.keep(kept).await {
+        tracing::warn!(%error, "what a rebuild would need is not kept");
+    }
+}
+
+/// The outgoing half: beats first, then reports, then logs.
+struct Speaker {
+    shared: Arc<Shared>,
+    link: Arc<Link>,
+    out: mpsc::Sender<FromAgent>,
+    logs: mpsc::Receiver<LogChunk>,
+    beat: Duration,
+}
+
+impl Speaker {
+    async fn run(mut self) -> Result<(), String> {
+        let mut beats = tokio::time::interval(self.beat);
+        beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut sequence = 0;
+        let mut sent: Option<Report> = None;
+        let mut sent_at = Instant::now();
+        let mut due = sent_at;
+        loop {
+            let message = tokio::select! {
+                biased;
+                _ = beats.tick() => {
+                    sequence += 1;
+                    Some(self.beat(sequence))
+                }
+                () = tokio::time::sleep_until(due) => {
+                    let report = self.shared.report();
+                    due = Instant::now() + REPORT;
+                    let news = sent.as_ref().is_none_or(|old| comparable(old) != comparable(&report));
+                    if news || sent_at.elapsed() + COALESCE >= REPORT {
+                        sent_at = Instant::now();
+                        let text = serde_json::to_vec(&report).map_err(|error| error.to_string())?;
+                        sent = Some(report);
+                        Some(from_agent::Message::Report(text.into()))
+                    } else {
+                        due = sent_at + REPORT;
+                        None
+                    }
+                }
+                () = self.shared.changed.notified() => {
+                    due = due.min((sent_at + COALESCE).max(Instant::now() + COALESCE / 10));
+                    None
+                }
+                Some(chunk) = self.logs.recv() => Some(from_agent::Message::Log(chunk)),
+            };
+            if let Some(message) = message {
+                self.out.send(said(message)).await.map_err(|_| "the stream is closed".to_owned())?;
+            }
+        }
+    }
+
+    fn beat(&self, sequence: u64) -> from_agent::Message {
+        let generation = self.shared.generation();
+        from_agent::Message::Beat(Beat {
+            sequence,
+            incarnation: generation.incarnation,
+            plan_counter: generation.counter,
+            ca: self.link.tls.credentials().map(|own| own.ca().to_owned()).unwrap_or_default(),
+        })
+    }
+}
+
+/// A report without what changes all the time.
+fn comparable(report: &Report) -> Report {
+    let mut report = report.clone();
+    for probe in report.members.iter_mut().flat_map(|member| &mut member.probes) {
+        probe.at = Timestamp::default();
+        probe.took_ms = 0;
+    }
+    report.links = report.links.as_ref().map(Links::without_times);
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures;
+
+    /// The leader sends a plan once.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_plan_that_the_disk_refused_is_kept_for_another_try() {
+        let dir = tempfile::tempdir().unwrap();
+        let (shared, link) = (fixtures::agent(dir.path()), fixtures::link(dir.path()));
+        let plan = serde_json::to_vec(&fixtures::plan(1, Vec::new())).unwrap();
+        let update = PlanUpdate { plan: plan.into(), ..PlanUpdate::default() };
+        let in_the_way = dir.path().join("plan.json/full");
+        std::fs::create_dir_all(&in_the_way).unwrap();
+        let (kept, _) = take_plan(&shared, &link, update).await.expect("it can be stored later");
+        assert_eq!(shared.generation().counter, 0);
+        std::fs::remove_dir_all(in_the_way.parent().unwrap()).unwrap();
+        assert_eq!(take_plan(&shared, &link, kept).await, None);
+        assert_eq!(shared.generation().counter, 1);
+    }
+
+    #[test]
+    fn a_wait_is_spread_over_its_upper_half() {
+        for _ in 0..100 {
+            let wait = jittered(Duration::from_secs(1));
+            assert!((Duration::from_millis(500)..=Duration::from_secs(1)).contains(&wait));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The persisted record of a fault that is in effect.
+
+use std::path::PathBuf;
+
+use muster_model::plan::{Task, TaskKind};
+use muster_model::time::{Millis, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// Longest time that a fault may last, whatever it was asked for and whatever a clock says afterwards.
+pub const LASTS_MAX: Millis = Millis(600_000);
+
+/// A fault under way.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActiveFault {
+    /// When it began.
+    pub since: Timestamp,
+    /// When it is undone.
+    pub until: Timestamp,
+    /// What it is.
+    pub what: FaultKind,
+}
+
+/// What a fault is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FaultKind {
+    /// All processes of a container stand still.
+    Frozen {
+        /// The switch that lets them go on.
+        switch: PathBuf,
+    },
+    /// Nothing of this host answers: members are killed and cut off, the agent is silent.
+    Dark,
+}
+
+impl ActiveFault {
+    /// The agent says nothing. Not before its answer has arrived, however long the kills take: until then the fault is among the
+    /// `tasks` of its plan.
+    #[must_use]
+    pub fn silences(&self, now: Timestamp, tasks: &[Task]) -> bool {
+        let asked = tasks.iter().any(|task| matches!(task.what, TaskKind::KillHost { .. }));
+        self.what == FaultKind::Dark && !asked && (self.since..self.until).contains(&now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_model::ids::{MemberId, TaskId};
+
+    use super::*;
+
+    const DARK: ActiveFault =
+        ActiveFault { since: Timestamp(5_000), until: Timestamp(35_000), what: FaultKind::Dark };
+
+    #[test]
+    fn a_dark_host_is_silent_from_its_beginning_to_its_end() {
+        let silent = [4_999, 5_000, 34_999, 35_000].map(|now| DARK.silences(Timestamp(now), &[]));
+        assert_eq!(silent, [false, true, true, false]);
+        let frozen = ActiveFault { what: FaultKind::Frozen { switch: PathBuf::new() }, ..DARK };
+        assert!(!frozen.silences(Timestamp(10_000), &[]));
+    }
+
+    /// On a busy host the kills took more than the second that was given to them, and the drill waited for its answer in vain.
+    #[test]
+    fn it_speaks_until_its_answer_has_arrived() {
+        let task = |what| Task { id: TaskId(1), member: MemberId(1), guard: None, what, timeout_ms: 30_000 };
+        assert!(!DARK.silences(Timestamp(20_000), &[task(TaskKind::KillHost { for_ms: 30_000 })]));
+        assert!(DARK.silences(Timestamp(20_000), &[task(TaskKind::Kill { hold_ms: 0 })]));
+    }
+}

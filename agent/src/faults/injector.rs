@@ -1,0 +1,154 @@
+//! Injects a drill's timed faults: a frozen container, or an unreachable host.
+//! The agent reverts them on time without a coordinator, and persists them across its own restart.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use muster_model::ids::MemberId;
+use muster_model::plan::HostPlan;
+use muster_model::time::Millis;
+use muster_runtime::tasks::TaskGroup;
+
+use crate::faults::active::{ActiveFault, FaultKind, LASTS_MAX};
+use crate::faults::freezer;
+use crate::network::dark;
+use crate::probes::action::NotDone;
+use crate::state::shared::{Shared, pause};
+
+/// Between two looks; a fault outlasts its time by at most this much.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Freezes a member's container.
+///
+/// # Errors
+/// It does not run, or cannot be frozen; then it is not.
+pub async fn freeze(shared: &Shared, member: MemberId, lasts: Millis) -> Result<String, NotDone> {
+    let failed = |error: String| NotDone::Failed(error);
+    let container = shared.target(member).container.ok_or_else(|| failed("it does not run".to_owned()))?;
+    let process =
+        shared.runtime.first_process(&container).await.map_err(|error| failed(error.to_string()))?;
+    let switch = freezer::switch(process).map_err(failed)?;
+    begin(shared, lasts, FaultKind::Frozen { switch }).await
+}
+
+/// Kills and cuts off every member of this host.
+///
+/// # Errors
+/// It could not be done as a whole; then it is undone.
+pub async fn darken(shared: &Shared, lasts: Millis) -> Result<String, NotDone> {
+    begin(shared, lasts, FaultKind::Dark).await
+}
+
+// Safety of this order: what is on disk is undone by the next agent too, so it is there before anything is done.
+async fn begin(shared: &Shared, lasts: Millis, what: FaultKind) -> Result<String, NotDone> {
+    let since = shared.clock.now();
+    let fault = ActiveFault { since, until: since.after(Millis(lasts.0.min(LASTS_MAX.0))), what };
+    shared.state().host.ledger.faults.push(fault.clone());
+    if let Err(error) = shared.persist().await {
+        forget(shared, &fault);
+        return Err(NotDone::Failed(error));
+    }
+    tracing::warn!(?fault, "a drill's fault begins");
+    let done = apply(shared, &fault).await;
+    shared.fault_wake.notify_one();
+    match done {
+        Ok(()) => Ok("done".to_owned()),
+        Err(error) => {
+            // Undone at the next look, which is at once.
+            let mut state = shared.state();
+            for other in state.host.ledger.faults.iter_mut().filter(|other| **other == fault) {
+                other.until = since;
+            }
+            if fault.what == FaultKind::Dark {
+                state.host.hold_all(since);
+            }
+            drop(state);
+            Err(NotDone::Failed(error))
+        }
+    }
+}
+
+async fn apply(shared: &Shared, fault: &ActiveFault) -> Result<(), String> {
+    match &fault.what {
+        FaultKind::Frozen { switch } => freezer::freeze(switch),
+        FaultKind::Dark => {
+            let plan = shared.state().host.plan().cloned().ok_or("there is no plan")?;
+            shared.state().host.hold_all(fault.until);
+            cut(&plan, fault.until.since(shared.clock.now())).await?;
+            kill_all(shared).await
+        }
+    }
+}
+
+async fn cut(plan: &HostPlan, lasts: Millis) -> Result<(), String> {
+    dark::cut(&plan.network, lasts).await.map_err(|error| error.to_string())
+}
+
+async fn kill_all(shared: &Shared) -> Result<(), String> {
+    let running: Vec<String> = {
+        let state = shared.state();
+        state.seen.iter().filter(|container| container.running()).map(|c| c.id.clone()).collect()
+    };
+    let kills = running.iter().map(|container| shared.runtime.signal(container, "SIGKILL"));
+    let results = futures::future::join_all(kills).await;
+    results.into_iter().find_map(Result::err).map_or(Ok(()), |error| Err(error.to_string()))
+}
+
+/// Undoes faults when their time is over, until the group is cancelled.
+///
+/// # Errors
+/// Never: what cannot be undone is tried again.
+pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
+    let token = group.token();
+    token.run_until_cancelled(again(&shared)).await;
+    while !token.is_cancelled() {
+        look(&shared).await;
+        token.run_until_cancelled(pause(LOOK, &shared.fault_wake)).await;
+    }
+    Ok(())
+}
+
+/// What an earlier agent began goes on: the kernel may have been restarted since, or the rules flushed.
+async fn again(shared: &Shared) {
+    let (plan, faults) = {
+        let state = shared.state();
+        (state.host.plan().cloned(), state.host.ledger.faults.clone())
+    };
+    let now = shared.clock.now();
+    for fault in faults.iter().filter(|fault| fault.what == FaultKind::Dark && fault.until > now) {
+        if let Some(plan) = &plan
+            && let Err(error) = cut(plan, fault.until.since(now)).await
+        {
+            tracing::error!(error, "a drill's fault cannot go on");
+        }
+    }
+}
+
+async fn look(shared: &Shared) {
+    let now = shared.clock.now();
+    let over: Vec<ActiveFault> = {
+        let state = shared.state();
+        state.host.ledger.faults.iter().filter(|fault| fault.until <= now).cloned().collect()
+    };
+    for fault in over {
+        let undone = match &fault.what {
+            FaultKind::Frozen { switch } => freezer::thaw(switch),
+            FaultKind::Dark => dark::lift().await.map_err(|error| error.to_string()),
+        };
+        if let Err(error) = undone {
+            tracing::error!(?fault, error, "a drill's fault cannot be undone; tried again");
+            continue;
+        }
+        tracing::warn!(?fault, "a drill's fault is undone");
+        forget(shared, &fault);
+        if let Err(error) = shared.persist().await {
+            tracing::error!(error, "ledger cannot be written");
+        }
+        shared.wake.notify_one();
+    }
+}
+
+fn forget(shared: &Shared, fault: &ActiveFault) {
+    shared.state().host.ledger.faults.retain(|other| other != fault);
+}

@@ -1,0 +1,44 @@
+//! Checks that the host has enough free space for an archive and the image in it.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use muster_runtime::spool::room as on_disk;
+
+use super::engine::ImageStore;
+
+/// The containerd store keeps the archive's layers and the unpacked files, which are larger if the layers are compressed.
+const fn stored_size(store: &ImageStore, archive: u64) -> u64 {
+    if store.keeps_layers { archive.saturating_mul(3) } else { archive }
+}
+
+/// Whether `spool` has room for the rest of an archive, and the engine's directory for what is in it.
+///
+/// # Errors
+/// One sentence: it has not, or a disk cannot be looked at.
+pub fn room(spool: &Path, store: &ImageStore, left: u64, size: u64) -> Result<(), String> {
+    let (engine, size) = (store.directory.as_path(), stored_size(store, size));
+    let device = |path: &Path| std::fs::metadata(path).map(|meta| meta.dev());
+    let shared = device(spool).ok().is_some_and(|own| device(engine).is_ok_and(|other| own == other));
+    if shared {
+        return on_disk(spool, left.saturating_add(size));
+    }
+    on_disk(spool, left)?;
+    // An engine whose directory cannot be seen from here says itself when it is full.
+    if engine.exists() { on_disk(engine, size) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_never_makes_a_host_refuse_work() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = ImageStore { directory: dir.path().to_owned(), keeps_layers: false };
+        assert!(stored_size(&ImageStore { keeps_layers: true, ..store.clone() }, 100) >= 200);
+        let why = room(dir.path(), &store, 0, u64::MAX / 4).unwrap_err();
+        assert!(why.contains("MiB free") && why.contains("make room"), "{why}");
+        assert_eq!(room(dir.path(), &store, 0, 1), on_disk(dir.path(), 1));
+    }
+}

@@ -1,0 +1,176 @@
+//! Messages between the session and the image manager.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use muster_model::image::{HeldImage, IMAGE_MAX, IMAGE_NAMES_MAX, is_digest, is_image_name};
+use muster_proto::agents::ImageOffer;
+use tokio::sync::Notify;
+
+use super::contents::Contents;
+use super::names::listed;
+
+/// Offers that wait; others are made again by the coordinator.
+const OFFERS_MAX: usize = 16;
+/// So old the leader's word may be: it says it with each beat.
+const QUIET: Duration = Duration::from_secs(5);
+/// So old its list of images may be: it comes once a minute, and with the first beat of each session.
+const LISTED: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+struct Papers {
+    offers: BTreeMap<String, ImageOffer>,
+    quiet: Option<Instant>,
+    held: Option<Vec<HeldImage>>,
+    needed: Vec<String>,
+    /// When the leader said last what the platform needs.
+    listed: Option<Instant>,
+    /// By local tag: how far a pull is, or why it failed.
+    progress: BTreeMap<String, String>,
+}
+
+/// The desk.
+#[derive(Default)]
+pub struct ImageMailbox {
+    papers: Mutex<Papers>,
+    /// Rung when there is an offer.
+    pub bell: Notify,
+    /// Notified when a pinned image may be missing, or may have arrived.
+    pub supply_wake: Notify,
+    /// Docker's images by content; unset in an agent without Docker.
+    pub contents: OnceLock<Arc<Contents>>,
+}
+
+impl ImageMailbox {
+    fn papers(&self) -> MutexGuard<'_, Papers> {
+        self.papers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The leader offers an image. One that is beyond the limits is not believed.
+    pub fn offer(&self, mut offer: ImageOffer) {
+        let within = is_digest(&offer.sha256)
+            && (1..=IMAGE_MAX).contains(&offer.size)
+            && (1..=IMAGE_NAMES_MAX).contains(&offer.names.len())
+            && offer.ids.len() <= 2 * IMAGE_NAMES_MAX
+            && offer.names.iter().chain(&offer.ids).all(|text| is_image_name(text));
+        let mut papers = self.papers();
+        if !within || papers.offers.len() >= OFFERS_MAX {
+            return;
+        }
+        // Archives of other programs have other words for the same name.
+        offer.names = offer.names.iter().map(|name| listed(name)).collect();
+        papers.offers.insert(offer.sha256.clone(), offer);
+        drop(papers);
+        self.bell.notify_one();
+    }
+
+    /// The next offer.
+    #[must_use]
+    pub fn next(&self) -> Option<ImageOffer> {
+        self.papers().offers.pop_first().map(|(_, offer)| offer)
+    }
+
+    /// Drops an offer that was repeated while it was being handled.
+    pub fn withdraw(&self, sha256: &str) {
+        self.papers().offers.remove(sha256);
+    }
+
+    /// Records the progress of a missing image; returns whether it changed.
+    #[must_use]
+    pub fn set_progress(&self, tag: &str, text: String) -> bool {
+        self.papers().progress.insert(tag.to_owned(), text.clone()) != Some(text)
+    }
+
+    /// Forgets the progress of images that are no longer missing.
+    pub fn keep_progress(&self, is_missing: impl Fn(&str) -> bool) {
+        self.papers().progress.retain(|tag, _| is_missing(tag));
+    }
+
+    /// The progress of missing images, by local tag.
+    #[must_use]
+    pub fn progress(&self) -> BTreeMap<String, String> {
+        self.papers().progress.clone()
+    }
+
+    /// The leader says whether an operation runs.
+    pub fn leader_says(&self, quiet: bool) {
+        self.papers().quiet = quiet.then(Instant::now);
+    }
+
+    /// The leader says which images the platform needs, on whatever host; nothing = it does not say it this time.
+    pub fn leader_needs(&self, images: Vec<String>) {
+        if !images.is_empty() {
+            let mut papers = self.papers();
+            papers.needed = images;
+            papers.listed = Some(Instant::now());
+        }
+    }
+
+    /// What it said since this was asked last.
+    #[must_use]
+    pub fn take_needed(&self) -> Vec<String> {
+        std::mem::take(&mut self.papers().needed)
+    }
+
+    /// The leader said a moment ago that no operation runs, and lately what the platform needs. After a restart, or long
+    /// without a leader, what is known here of other hosts' needs is too old to remove anything by it.
+    #[must_use]
+    pub fn is_quiet(&self) -> bool {
+        let papers = self.papers();
+        let listed = papers.listed.is_some_and(|at| at.elapsed() < LISTED);
+        listed && papers.quiet.is_some_and(|at| at.elapsed() < QUIET)
+    }
+
+    /// Notes which images are here; whether that is news.
+    #[must_use]
+    pub fn hold(&self, held: Vec<HeldImage>) -> bool {
+        let mut papers = self.papers();
+        let news = papers.held.as_ref() != Some(&held);
+        papers.held = Some(held);
+        news
+    }
+
+    /// Which images are here.
+    #[must_use]
+    pub fn held(&self) -> Option<Vec<HeldImage>> {
+        self.papers().held.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offer(sha256: &str) -> ImageOffer {
+        let names = vec!["app:1".to_owned()];
+        ImageOffer { sha256: sha256.to_owned(), size: 5, names, ready: true, ..ImageOffer::default() }
+    }
+
+    #[test]
+    fn an_offer_beyond_the_limits_is_not_believed() {
+        let (desk, digest) = (ImageMailbox::default(), "a0".repeat(32));
+        desk.offer(offer("../../etc/passwd"));
+        desk.offer(ImageOffer { size: IMAGE_MAX + 1, ..offer(&digest) });
+        desk.offer(ImageOffer { names: vec!["../../containers".to_owned()], ..offer(&digest) });
+        desk.offer(ImageOffer { names: Vec::new(), ..offer(&digest) });
+        assert!(desk.next().is_none());
+        desk.offer(offer(&digest));
+        desk.offer(ImageOffer { ready: false, ..offer(&digest) });
+        assert!(!desk.next().unwrap().ready, "the newest word counts");
+        assert!(desk.next().is_none());
+    }
+
+    #[test]
+    fn without_a_word_of_the_leader_it_is_not_quiet() {
+        let desk = ImageMailbox::default();
+        assert!(!desk.is_quiet());
+        desk.leader_says(true);
+        desk.leader_needs(Vec::new());
+        assert!(!desk.is_quiet(), "what other hosts need is not known yet");
+        desk.leader_needs(vec!["app:1".to_owned()]);
+        assert!(desk.is_quiet());
+        desk.leader_says(false);
+        assert!(!desk.is_quiet());
+    }
+}

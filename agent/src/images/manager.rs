@@ -1,0 +1,329 @@
+//! The task that receives, loads and removes images, one at a time to bound memory.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use muster_model::image::PushState;
+use muster_model::observed::Condition;
+use muster_model::plan::HostPlan;
+use muster_model::time::Millis;
+use muster_proto::agents::ImageOffer;
+use muster_runtime::spool::Spool;
+use muster_runtime::tasks::TaskGroup;
+
+use super::contents::Contents;
+use super::engine::{EngineImage, ImageEngine};
+use super::fetch::{FetchError, Line};
+use super::free_space::room;
+use super::index::{Idle, ImageIndex};
+use super::receive;
+use crate::container::runtime::EngineError;
+use crate::control::identity_dir::Link;
+use crate::reconcile::diff::{StepKind, may_stop};
+use crate::state::shared::{Shared, pause};
+
+/// Between two looks at what is here.
+const PERIOD: Duration = Duration::from_secs(15);
+/// How long an operator is told what was removed.
+const TOLD: Duration = Duration::from_secs(600);
+/// An engine that is silent for longer holds up no push. The coordinator waits two minutes for a word: then it
+/// takes the agent for an older one.
+const ENGINE_SILENT: Millis = Millis::seconds(60);
+
+/// What it needs.
+pub struct ImageManager {
+    /// All that is known.
+    pub shared: Arc<Shared>,
+    /// The way to the coordinators.
+    pub link: Arc<Link>,
+    /// The engine.
+    pub engine: Arc<dyn ImageEngine>,
+    /// Its images by content.
+    pub contents: Arc<Contents>,
+    /// The agent's state directory.
+    pub state: PathBuf,
+    /// An image that was not needed for so long goes; zero = none ever does.
+    pub grace: Millis,
+}
+
+/// Runs until the group is cancelled.
+///
+/// # Errors
+/// Never.
+pub async fn run(keeper: ImageManager, group: TaskGroup) -> Result<(), Infallible> {
+    let token = group.token();
+    let mut book = ImageIndex::load(&keeper.state);
+    let mut told: Option<Instant> = None;
+    let period = period(keeper.grace);
+    let mut due = Instant::now();
+    while !token.is_cancelled() {
+        let act = async {
+            keeper.see(&mut book);
+            while let Some(offer) = keeper.shared.images.next() {
+                keeper.answer(&offer, &mut book).await;
+                due = Instant::now();
+            }
+            if Instant::now() >= due {
+                due = Instant::now() + period;
+                match keeper.look(&mut book).await {
+                    Ok(removed) if !removed.is_empty() => {
+                        told = Some(Instant::now());
+                        keeper.shared.say("images", vec![removal(&removed)]);
+                    }
+                    Ok(_) if told.is_some_and(|at| at.elapsed() > TOLD) => {
+                        told = None;
+                        keeper.shared.say("images", Vec::new());
+                    }
+                    Ok(_) => {}
+                    Err(error) => tracing::debug!(%error, "images could not be looked at"),
+                }
+            }
+            pause(due.saturating_duration_since(Instant::now()), &keeper.shared.images.bell).await;
+        };
+        token.run_until_cancelled(act).await;
+    }
+    Ok(())
+}
+
+/// More often where images go soon; where none ever goes there is no hurry.
+fn period(grace: Millis) -> Duration {
+    match grace.0 {
+        0 => PERIOD,
+        ms => PERIOD.min(Duration::from_millis(ms / 2).max(Duration::from_secs(1))),
+    }
+}
+
+impl ImageManager {
+    fn spool(&self) -> Spool {
+        self.contents.spool()
+    }
+
+    /// Whatever comes of it, the coordinator asks again until it has heard the last word.
+    async fn answer(&self, offer: &ImageOffer, book: &mut ImageIndex) {
+        let mut line = match Line::open(&self.link).await {
+            Ok(line) => line,
+            Err(status) => return tracing::debug!(%status, "no connection for an image"),
+        };
+        let got = Box::pin(self.get(offer, book, &mut line)).await;
+        if let Err(FetchError::Interrupted(why)) = &got {
+            tracing::info!(why, names = ?offer.names, "an image was not fetched to its end");
+        }
+        let Some((state, text)) = self.word(got) else { return };
+        if state.is_final() {
+            self.shared.images.withdraw(&offer.sha256);
+            tracing::info!(%state, text, names = ?offer.names, "an image that was pushed");
+        }
+        if let Err(status) = line.say(&offer.sha256, state, &text).await {
+            tracing::debug!(%status, "nobody heard about an image");
+        }
+    }
+
+    /// What the coordinator is told; absent = nothing yet.
+    fn word(&self, got: Result<PushState, FetchError>) -> Option<(PushState, String)> {
+        match got {
+            Ok(state) => Some((state, String::new())),
+            Err(FetchError::Failed(why)) => Some((PushState::Failed, why)),
+            Err(FetchError::Interrupted(why)) => self.lacks_engine().then(|| {
+                let remedy = "`systemctl status docker` there, and push again once it answers";
+                (PushState::Failed, format!("{why}: {remedy}"))
+            }),
+        }
+    }
+
+    fn lacks_engine(&self) -> bool {
+        let engine = self.shared.state().engine.clone();
+        !engine.answering && self.shared.clock.now().since(engine.since) >= ENGINE_SILENT
+    }
+
+    async fn get(
+        &self,
+        offer: &ImageOffer,
+        book: &mut ImageIndex,
+        line: &mut Line,
+    ) -> Result<PushState, FetchError> {
+        let spool = self.spool();
+        if offer.build.is_none() && self.has(offer).await? {
+            self.note_received(offer, book);
+            spool.remove(&offer.sha256);
+            return Ok(PushState::Had);
+        }
+        let left = offer.size.saturating_sub(spool.have(&offer.sha256));
+        let store = self.engine.store().await.map_err(failed)?;
+        room(&self.state, &store, left, offer.size).map_err(FetchError::Failed)?;
+        if !offer.ready {
+            return Ok(PushState::Wanted);
+        }
+        let archive = line.fetch(offer, &spool).await?;
+        line.say(&offer.sha256, PushState::Loading, "").await.ok();
+        let taken = match &offer.build {
+            Some(build) => receive::build(&self.contents, &archive, (offer, build), line).await,
+            None => self.load(offer, &archive, &store.directory).await,
+        };
+        spool.remove(&offer.sha256);
+        taken?;
+        self.note_received(offer, book);
+        Ok(PushState::Loaded)
+    }
+
+    /// Whether the offered image is here under its names. A copy gets them now.
+    async fn has(&self, offer: &ImageOffer) -> Result<bool, FetchError> {
+        if !offer.fingerprint.is_empty() {
+            return receive::tag_copy(&self.contents, offer).await.map_err(failed);
+        }
+        // The containerd store makes up its own id for an archive without an index; the fingerprint is the same everywhere.
+        let all = self.contents.all().await.map_err(failed)?.into_iter();
+        let by_content = all.map(|(image, content)| EngineImage { id: content.fingerprint, ..image });
+        Ok(has(&self.all().await?, offer) || has(&by_content.collect::<Vec<_>>(), offer))
+    }
+
+    async fn load(&self, offer: &ImageOffer, archive: &Path, directory: &Path) -> Result<(), FetchError> {
+        let is_copy = !offer.fingerprint.is_empty();
+        if is_copy {
+            tokio::task::block_in_place(|| receive::check_nameless(archive)).map_err(FetchError::Failed)?;
+        }
+        if let Err(error) = self.engine.load(archive).await {
+            // The containerd store keeps the names of an image that it could not unpack; the next push would skip this host.
+            if !is_copy && self.has(offer).await.unwrap_or(false) {
+                for name in &offer.names {
+                    self.engine.take_away(name).await.ok();
+                }
+            }
+            return Err(not_loaded(error, directory));
+        }
+        if is_copy && !self.has(offer).await? {
+            return Err(FetchError::Failed("the copy does not have the pinned content".to_owned()));
+        }
+        let all = self.all().await?;
+        match offer.names.iter().find(|name| !all.iter().any(|image| image.tags.contains(name))) {
+            Some(missing) => {
+                Err(FetchError::Failed(format!("the engine took the archive, and has no {missing}")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn all(&self) -> Result<Vec<EngineImage>, FetchError> {
+        self.engine.all().await.map_err(failed)
+    }
+
+    fn note_received(&self, offer: &ImageOffer, book: &mut ImageIndex) {
+        let note = if offer.fingerprint.is_empty() { ImageIndex::pushed } else { ImageIndex::copied };
+        note(book, &offer.names, self.shared.clock.now());
+        self.store(book);
+        self.shared.wake.notify_one();
+        self.shared.images.supply_wake.notify_one();
+    }
+
+    fn store(&self, book: &ImageIndex) {
+        if let Err(error) = book.store(&self.state) {
+            tracing::warn!(%error, "which images are ours cannot be written down");
+        }
+    }
+
+    /// Notes what the plan needs: with each plan, so that no revision is missed.
+    fn see(&self, book: &mut ImageIndex) -> Option<Arc<HostPlan>> {
+        let plan = self.shared.state().host.ledger.plan.clone()?;
+        let before = book.clone();
+        book.see(&plan, self.shared.clock.now());
+        book.needed_elsewhere(&self.shared.images.take_needed(), self.shared.clock.now());
+        if book.changed_since(&before) {
+            self.store(book);
+        }
+        Some(plan)
+    }
+
+    /// Notes what is here and needed, and takes away what is not; what went.
+    async fn look(&self, book: &mut ImageIndex) -> Result<Vec<Idle>, EngineError> {
+        self.spool().sweep(&[]);
+        let now = self.shared.clock.now();
+        let plan = self.see(book);
+        let images = self.engine.all().await?;
+        let generation = plan.as_ref().map(|plan| plan.generation);
+        let may = plan.is_some_and(|plan| {
+            may_stop(&plan, &self.shared.state().host.ledger) && plan.platform == self.shared.platform
+        });
+        let mut removed = Vec::new();
+        if may && self.grace.0 > 0 && self.is_settled() {
+            let in_use = self.engine.in_use().await?;
+            // What other hosts need may have come only while the engine was asked.
+            self.see(book);
+            for idle in book.idle(&images, &in_use, self.grace, now) {
+                // A plan that came meanwhile may need it.
+                if self.shared.generation() == generation.unwrap_or_default() && self.remove(&idle).await {
+                    removed.push(idle);
+                }
+            }
+        }
+        let images = if removed.is_empty() { images } else { self.engine.all().await? };
+        // Others remove images, too: the book has room for so many names only.
+        let before = book.clone();
+        book.forget_gone(&images);
+        if book.changed_since(&before) {
+            self.store(book);
+        }
+        if self.shared.images.hold(book.held(&images)) {
+            self.shared.changed.notify_one();
+        }
+        Ok(removed)
+    }
+
+    /// No operation runs, and nothing is under way here. A member that only waits holds up nothing.
+    fn is_settled(&self) -> bool {
+        let state = self.shared.state();
+        let waits = state.steps.iter().all(|step| matches!(step.kind, StepKind::Wait { .. }));
+        let idle = state.host.busy.is_empty() && waits && state.tasks_under_way.is_empty();
+        drop(state);
+        idle && self.shared.images.is_quiet()
+    }
+
+    async fn remove(&self, idle: &Idle) -> bool {
+        for name in &idle.names {
+            if let Err(error) = self.engine.take_away(name).await {
+                tracing::info!(%error, name, "an image stays");
+                return false;
+            }
+        }
+        for digest in &idle.digests {
+            // Most are gone with the last tag.
+            self.engine.take_away(digest).await.ok();
+        }
+        tracing::info!(names = ?idle.names, bytes = idle.bytes, "an image was removed");
+        true
+    }
+}
+
+fn failed(error: EngineError) -> FetchError {
+    match error {
+        EngineError::NotAnswering(_) => FetchError::Interrupted(error.to_string()),
+        EngineError::Refused(_) | EngineError::Gone(_) => FetchError::Failed(error.to_string()),
+    }
+}
+
+/// Its own words seldom say that it is about a disk, or which.
+fn not_loaded(error: EngineError, directory: &Path) -> FetchError {
+    match failed(error) {
+        FetchError::Failed(why) => {
+            FetchError::Failed(format!("its engine did not load it into {}: {why}", directory.display()))
+        }
+        interrupted => interrupted,
+    }
+}
+
+/// Every name is here, and stands for one of the images that are in the archive.
+fn has(images: &[EngineImage], offer: &ImageOffer) -> bool {
+    let of = |name: &String| images.iter().find(|image| image.tags.contains(name));
+    offer.names.iter().all(|name| of(name).is_some_and(|image| offer.ids.contains(&image.id)))
+}
+
+fn removal(removed: &[Idle]) -> Condition {
+    let names: Vec<&str> = removed.iter().flat_map(|idle| &idle.names).map(String::as_str).collect();
+    let bytes: u64 = removed.iter().map(|idle| idle.bytes).sum();
+    let text = format!("{}: needed by no member here any more, {} MiB", names.join(", "), bytes >> 20);
+    Condition { code: "images-removed".to_owned(), text }
+}
+
+#[cfg(test)]
+#[path = "manager_tests.rs"]
+mod tests;

@@ -1,0 +1,173 @@
+//! What counts as having an image, and what is known before one goes.
+
+use std::collections::BTreeSet;
+use std::future::ready;
+
+use muster_model::ids::MemberId;
+use muster_model::observed::Refusal;
+use muster_model::time::Timestamp;
+
+use super::*;
+use crate::container::runtime::Call;
+use crate::container::runtime::docker::DockerEngine;
+use crate::fixtures;
+use crate::images::engine::ImageStore;
+use crate::reconcile::diff::Step;
+use crate::storage::files::SecretMap;
+
+fn offer(names: &[&str]) -> ImageOffer {
+    ImageOffer {
+        sha256: "a0".repeat(32),
+        size: 5,
+        names: names.iter().map(ToString::to_string).collect(),
+        ids: vec!["sha256:1".to_owned(), "sha256:2".to_owned()],
+        ..ImageOffer::default()
+    }
+}
+
+fn image(id: &str, tags: &[&str]) -> EngineImage {
+    let tags = tags.iter().map(ToString::to_string).collect();
+    EngineImage { id: id.to_owned(), tags, ..EngineImage::default() }
+}
+
+#[test]
+fn a_host_has_an_image_only_if_each_name_stands_for_what_is_pushed() {
+    let here = [image("sha256:1", &["app:1", "app:latest"]), image("sha256:9", &["app:2"])];
+    assert!(has(&here, &offer(&["app:1"])));
+    assert!(has(&here, &offer(&["app:1", "app:latest"])));
+    assert!(!has(&here, &offer(&["app:2"])), "the same name, another image");
+    assert!(!has(&here, &offer(&["app:1", "app:3"])));
+}
+
+/// An engine with two images. While it is asked for them the leader's first word comes: another host needs `app:1`.
+struct Slow(Arc<Shared>);
+
+impl ImageEngine for Slow {
+    fn all(&self) -> Call<'_, Vec<EngineImage>> {
+        self.0.images.leader_says(true);
+        self.0.images.leader_needs(vec!["app:1".to_owned()]);
+        Box::pin(ready(Ok(vec![image("sha256:1", &["app:1"]), image("sha256:2", &["app:2"])])))
+    }
+
+    fn in_use(&self) -> Call<'_, BTreeSet<String>> {
+        Box::pin(ready(Ok(BTreeSet::new())))
+    }
+
+    fn load<'a>(&'a self, _: &'a Path) -> Call<'a, ()> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn take_away<'a>(&'a self, _: &'a str) -> Call<'a, ()> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn store(&self) -> Call<'_, ImageStore> {
+        Box::pin(ready(Ok(ImageStore::default())))
+    }
+}
+
+async fn keeper(dir: &Path) -> ImageManager {
+    let shared = fixtures::agent(dir);
+    shared.accept(fixtures::plan(1, Vec::new()), SecretMap::new()).await.unwrap();
+    ImageManager {
+        shared: Arc::clone(&shared),
+        link: Arc::new(fixtures::link(dir)),
+        engine: Arc::new(Slow(shared)),
+        contents: Contents::new(DockerEngine::new("/nonexistent"), dir),
+        state: dir.to_owned(),
+        grace: Millis::seconds(60),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_restart_nothing_goes_that_another_host_needs() {
+    let dir = tempfile::tempdir().unwrap();
+    let keeper = keeper(dir.path()).await;
+    // As it was written before the restart, long ago.
+    let mut book = ImageIndex::load(dir.path());
+    book.pushed(&["app:1".to_owned(), "app:2".to_owned()], Timestamp(0));
+    let removed = keeper.look(&mut book).await.unwrap();
+    let names: Vec<String> = removed.into_iter().flat_map(|idle| idle.names).collect();
+    assert_eq!(names, ["app:2"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_that_was_only_found_on_the_disk_takes_no_image_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let keeper = keeper(dir.path()).await;
+    keeper.shared.state().host.ledger.unconfirmed = true;
+    let mut book = ImageIndex::load(dir.path());
+    book.pushed(&["app:2".to_owned()], Timestamp(0));
+    assert!(keeper.look(&mut book).await.unwrap().is_empty());
+}
+
+/// It would wait for ever: what goes makes the room.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_waits_for_room_keeps_no_image_here() {
+    let dir = tempfile::tempdir().unwrap();
+    let keeper = keeper(dir.path()).await;
+    let kind = StepKind::Wait { why: Refusal::DiskFull };
+    keeper.shared.state().steps.push(Step { member: MemberId(1), container: None, kind });
+    let mut book = ImageIndex::load(dir.path());
+    book.pushed(&["app:2".to_owned()], Timestamp(0));
+    assert_eq!(keeper.look(&mut book).await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_book_forgets_what_others_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let keeper = keeper(dir.path()).await;
+    let mut book = ImageIndex::load(dir.path());
+    book.pushed(&["app:1".to_owned(), "pruned:1".to_owned()], keeper.shared.clock.now());
+    assert!(keeper.look(&mut book).await.unwrap().is_empty());
+    let written = std::fs::read_to_string(dir.path().join("images.json")).unwrap();
+    assert!(written.contains("app:1") && !written.contains("pruned:1"), "{written}");
+}
+
+#[test]
+fn where_no_image_ever_goes_the_engine_is_not_asked_more_often() {
+    assert_eq!(period(Millis(0)), PERIOD);
+    assert_eq!(period(Millis::seconds(20)), Duration::from_secs(10));
+}
+
+#[test]
+fn an_engine_that_does_not_answer_ends_no_push() {
+    assert!(matches!(failed(EngineError::NotAnswering("x".to_owned())), FetchError::Interrupted(_)));
+    assert!(matches!(failed(EngineError::Refused("x".to_owned())), FetchError::Failed(_)));
+}
+
+#[test]
+fn a_removal_is_said_with_its_size() {
+    let idle =
+        Idle { names: vec!["app:1".to_owned(), "app:2".to_owned()], digests: Vec::new(), bytes: 5 << 20 };
+    let said = removal(&[idle]);
+    assert_eq!((said.code.as_str(), said.text.contains("app:1, app:2")), ("images-removed", true));
+    assert!(said.text.ends_with("5 MiB"), "{}", said.text);
+}
+
+/// Its agent was taken for one of an older version, after two minutes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_engine_that_is_silent_for_long_is_named_as_the_reason() {
+    let dir = tempfile::tempdir().unwrap();
+    let keeper = keeper(dir.path()).await;
+    let silent_for = |seconds: u64| {
+        let since = Timestamp(keeper.shared.clock.now().0 - Millis::seconds(seconds).0);
+        let mut state = keeper.shared.state();
+        (state.engine.answering, state.engine.since) = (false, since);
+    };
+    let word = || keeper.word(Err(failed(EngineError::NotAnswering("no such file".to_owned()))));
+    silent_for(10);
+    assert_eq!(word(), None, "it may only start again");
+    silent_for(61);
+    let (state, why) = word().expect("the operator waits");
+    assert!(state == PushState::Failed && why.contains("no such file: `systemctl status docker`"), "{why}");
+    keeper.shared.state().engine.answering = true;
+    assert_eq!(word(), None, "it is the way to the coordinator that was lost");
+}
+
+#[test]
+fn an_archive_that_was_not_loaded_is_told_with_the_place() {
+    let full = EngineError::Refused("no space left on device".to_owned());
+    let why = not_loaded(full, Path::new("/var/lib/docker")).to_string();
+    assert_eq!(why, "its engine did not load it into /var/lib/docker: no space left on device");
+}

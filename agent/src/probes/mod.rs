@@ -1,0 +1,5 @@
+//! Health checks, guards and actions: the requests that a host plan tells the agent to send to members.
+
+pub mod action;
+pub mod prober;
+pub mod request;

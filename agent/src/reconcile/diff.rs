@@ -1,0 +1,377 @@
+//! Compares the plan with the containers and selects at most one step per member.
+//! Pure and level-triggered, so a crash between two steps is harmless.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::image::pin::Content;
+use muster_model::observed::Refusal;
+use muster_model::plan::{HostPlan, MemberPlan, Run};
+use muster_model::time::Timestamp;
+
+use crate::container::status::{ContainerPhase, ContainerStatus, container_name};
+use crate::images::names::listed;
+use crate::reconcile::release::{self, Decision};
+use crate::reconcile::restart::{Memory, Phase};
+use crate::state::persistent::PersistentState;
+
+/// One step for one member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    /// The member.
+    pub member: MemberId,
+    /// Its container, by the engine's id; absent = there is none.
+    pub container: Option<String>,
+    /// What to do.
+    pub kind: StepKind,
+}
+
+/// What one step does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StepKind {
+    /// Make the container.
+    Create {
+        /// With the variant of the command for the first start.
+        first: bool,
+    },
+    /// Start it.
+    Start,
+    /// Stop it, politely.
+    Stop {
+        /// For messages.
+        why: &'static str,
+    },
+    /// Take the stopped container away. Its data stays.
+    Remove,
+    /// Put it into a network that it has lost.
+    Attach {
+        /// The network.
+        network: Name,
+        /// Its fixed address.
+        address: Ipv4Addr,
+    },
+    /// Carry out the named actions, because files have changed.
+    Reload {
+        /// Their names.
+        actions: BTreeSet<String>,
+    },
+    /// Hand over after a confirmed stop.
+    Release {
+        /// Without asking the guard.
+        anyway: bool,
+    },
+    /// Move the data of a member that is no longer in the plan aside, or delete it where the plan says so.
+    Quarantine,
+    /// Nothing now, for this reason.
+    Wait {
+        /// Why.
+        why: Refusal,
+    },
+}
+
+/// What must be there before a container is made or started; looked up freshly for each round.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Gates {
+    /// Images on the host: tags, `name@sha256:...` of those that came from a registry, and `name@recipe` labels.
+    pub images: BTreeSet<String>,
+    /// By local tag: progress of pinned images that are missing.
+    pub image_progress: BTreeMap<String, String>,
+    /// Members with a secret that has not arrived, and its name.
+    pub secrets_missing: BTreeMap<MemberId, String>,
+    /// Members whose data is not what it was, and what was found.
+    pub volumes_lost: BTreeMap<MemberId, String>,
+    /// Members that keep data, and have none here.
+    pub volumes_empty: BTreeSet<MemberId>,
+    /// Members whose networks or port rules are not in place, and what is wrong.
+    pub network: BTreeMap<MemberId, String>,
+    /// The disk is nearly full.
+    pub disk_full: bool,
+}
+
+/// Everything but plan and containers that a round depends on.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts<'a> {
+    /// By member; absent = nothing remembered.
+    pub memory: &'a BTreeMap<MemberId, Memory>,
+    /// What outlives the agent.
+    pub ledger: &'a PersistentState,
+    /// What must be there.
+    pub gates: &'a Gates,
+    /// Members with a step or an exclusive task under way: they get none.
+    pub busy: &'a BTreeSet<MemberId>,
+}
+
+/// The next steps. `seen` must be the engine's complete and confirmed list: without an answer of the engine there is
+/// no round.
+#[must_use]
+pub fn diff(plan: &HostPlan, seen: &[ContainerStatus], facts: &Facts<'_>, now: Timestamp) -> Vec<Step> {
+    let mut steps = Vec::new();
+    let mut planned = BTreeSet::new();
+    for member in &plan.members {
+        planned.insert(member.member);
+        if facts.busy.contains(&member.member) {
+            continue;
+        }
+        let round = Round::new(plan, member, seen, facts, now);
+        steps.extend(round.next().map(|(container, kind)| Step { member: member.member, container, kind }));
+    }
+    if may_stop(plan, facts.ledger) {
+        steps.extend(strays(&planned, seen, facts, now));
+    }
+    steps
+}
+
+/// Whether the plan is reason enough to stop what runs: one that was only found on the disk may be an old one.
+pub(crate) const fn may_stop(plan: &HostPlan, ledger: &PersistentState) -> bool {
+    !plan.additive_only && !ledger.unconfirmed
+}
+
+/// Steps for what is here and not in the plan.
+fn strays(
+    planned: &BTreeSet<MemberId>,
+    seen: &[ContainerStatus],
+    facts: &Facts<'_>,
+    now: Timestamp,
+) -> Vec<Step> {
+    let mut steps = BTreeMap::new();
+    let stays =
+        |member: &MemberId| facts.memory.get(member).is_some_and(|memory| memory.stays(now).is_some());
+    for container in seen {
+        let member = container.member;
+        if planned.contains(&member) || facts.busy.contains(&member) {
+            continue;
+        }
+        if let Some(kind) = away(container, "it is not in the plan")
+            && !(kind == StepKind::Remove && stays(&member))
+        {
+            steps.insert(member, Step { member, container: Some(container.id.clone()), kind });
+        }
+    }
+    for member in facts.ledger.volumes.keys() {
+        let here = seen.iter().any(|container| container.member == *member);
+        if !planned.contains(member) && !facts.busy.contains(member) && !here && !stays(member) {
+            steps.insert(*member, Step { member: *member, container: None, kind: StepKind::Quarantine });
+        }
+    }
+    steps.into_values().collect()
+}
+
+/// The step that brings a container nearer to being gone.
+fn away(container: &ContainerStatus, why: &'static str) -> Option<StepKind> {
+    match container.state {
+        ContainerPhase::Running { .. } => Some(StepKind::Stop { why }),
+        ContainerPhase::Created | ContainerPhase::Stopped { .. } => Some(StepKind::Remove),
+        ContainerPhase::Removing => None,
+    }
+}
+
+type Next = Option<(Option<String>, StepKind)>;
+
+/// One member's part of a round.
+struct Round<'a> {
+    plan: &'a MemberPlan,
+    may_stop: bool,
+    /// Not from an empty directory by a plan that was only found on the disk: it may not know of data that was there.
+    may_start: bool,
+    /// Nor by such a plan one without container: it may have left this host since.
+    may_make: bool,
+    additive: bool,
+    container: Option<&'a ContainerStatus>,
+    /// A second container with the same member's label: copied or renamed by hand.
+    double: Option<&'a ContainerStatus>,
+    memory: Memory,
+    ran_before: bool,
+    first_over: bool,
+    gates: &'a Gates,
+    now: Timestamp,
+}
+
+impl<'a> Round<'a> {
+    fn new(
+        plan: &HostPlan,
+        member: &'a MemberPlan,
+        seen: &'a [ContainerStatus],
+        facts: &Facts<'a>,
+        now: Timestamp,
+    ) -> Self {
+        let name = container_name(&member.slot, member.member);
+        let mut mine: Vec<&ContainerStatus> = seen.iter().filter(|c| c.member == member.member).collect();
+        mine.sort_by_key(|container| container.name != name);
+        let memory = facts.memory.get(&member.member).cloned().unwrap_or_default();
+        let is_told = !facts.ledger.unconfirmed;
+        let may_start = is_told || !facts.gates.volumes_empty.contains(&member.member);
+        Self {
+            plan: member,
+            may_stop: may_stop(plan, facts.ledger),
+            additive: plan.additive_only,
+            container: mine.first().copied(),
+            double: mine.get(1).copied(),
+            may_start,
+            may_make: may_start && (is_told || memory.had_container),
+            memory,
+            ran_before: facts.ledger.started.contains(&member.member),
+            first_over: member.has_data || facts.ledger.first_done.contains(&member.member),
+            gates: facts.gates,
+            now,
+        }
+    }
+
+    fn next(&self) -> Next {
+        if let Some(double) = self.double {
+            // Two on one data directory: none is started, and without leave to stop one nothing is done.
+            let kind = if self.may_stop { away(double, "it is a copy") } else { None };
+            return kind.map(|kind| (Some(double.id.clone()), kind));
+        }
+        let Some(container) = self.container else {
+            return match self.plan.run {
+                Run::Running if self.may_make => Some((None, self.when_absent())),
+                Run::Running | Run::Stopped => None,
+            };
+        };
+        let kind = match (&container.state, self.plan.run) {
+            (ContainerPhase::Removing, _)
+            | (ContainerPhase::Created | ContainerPhase::Stopped { .. }, Run::Stopped) => None,
+            (ContainerPhase::Running { .. }, Run::Stopped) => {
+                self.may_stop.then(|| self.stop(None, "the plan says stopped"))
+            }
+            (ContainerPhase::Running { .. }, Run::Running) => self.when_running(container),
+            (ContainerPhase::Created | ContainerPhase::Stopped { .. }, Run::Running) => {
+                self.may_start.then(|| self.when_stopped(container))
+            }
+        };
+        kind.map(|kind| (Some(container.id.clone()), kind))
+    }
+
+    fn when_absent(&self) -> StepKind {
+        if let Some(release) = self.release() {
+            return release;
+        }
+        let first = self.plan.rendered.first_command.is_some() && !self.first_over;
+        self.gated(StepKind::Create { first })
+    }
+
+    fn when_running(&self, container: &ContainerStatus) -> Option<StepKind> {
+        if let Some(why) = self.outdated(container).filter(|_| self.may_stop) {
+            // What serves is stopped only when its successor can be started.
+            return Some(self.stop(self.missing(true), why));
+        }
+        let lost = self.plan.addresses.iter().find(|a| !container.addresses.contains_key(&a.network));
+        if let Some(lost) = lost {
+            return Some(match self.gates.network.get(&self.plan.member) {
+                Some(problem) => {
+                    StepKind::Wait { why: Refusal::NetworkNotReady { problem: problem.clone() } }
+                }
+                None => StepKind::Attach { network: lost.network.clone(), address: lost.address },
+            });
+        }
+        let actions = self.memory.reloads.clone();
+        (!actions.is_empty() && self.memory.next_start <= self.now).then_some(StepKind::Reload { actions })
+    }
+
+    /// Unless something is missing for what comes after it, or its guard did not hold a moment ago.
+    fn stop(&self, missing: Option<Refusal>, why: &'static str) -> StepKind {
+        match missing.or_else(|| self.guarded()) {
+            Some(why) => StepKind::Wait { why },
+            None => StepKind::Stop { why },
+        }
+    }
+
+    fn when_stopped(&self, container: &ContainerStatus) -> StepKind {
+        if let Some(release) = self.release() {
+            return release;
+        }
+        // Replaying a first start is never right, so this container may not be started again.
+        let replay = container.first && self.first_over;
+        let broken = matches!(self.memory.problem, Some(Refusal::Engine { .. }));
+        let detached = self.plan.addresses.iter().any(|a| !container.addresses.contains_key(&a.network));
+        let outdated = self.outdated(container).is_some();
+        // Made anew as it was: that needs no newer plan.
+        let renew = if outdated { self.may_stop } else { (broken || detached) && !self.additive };
+        if replay || renew {
+            return match self.memory.must_wait(self.now).or_else(|| self.memory.stays(self.now)) {
+                Some(why) => StepKind::Wait { why },
+                None => StepKind::Remove,
+            };
+        }
+        self.gated(StepKind::Start)
+    }
+
+    /// Why the container is not what the plan asks for.
+    fn outdated(&self, container: &ContainerStatus) -> Option<&'static str> {
+        let moved = |a: &muster_model::plan::Attachment| {
+            container.addresses.get(&a.network).is_some_and(|address| *address != a.address)
+        };
+        if container.hash != self.plan.container_hash() {
+            Some("it is to be made anew")
+        } else if container.restarts < self.plan.restarts {
+            Some("a restart was asked for")
+        } else if self.plan.addresses.iter().any(moved) {
+            Some("its address changed")
+        } else {
+            None
+        }
+    }
+
+    /// The release that is due, if the stop is one that nobody asked for.
+    fn release(&self) -> Option<StepKind> {
+        let Phase::Crashed(episode) = self.memory.phase else { return None };
+        match release::decide(self.plan.rendered.release.as_ref(), episode, self.memory.failed_restarts()) {
+            Decision::AskGuard => Some(StepKind::Release { anyway: false }),
+            Decision::ReleaseAnyway => Some(StepKind::Release { anyway: true }),
+            Decision::Restart => None,
+        }
+    }
+
+    fn gated(&self, kind: StepKind) -> StepKind {
+        match self.memory.must_wait(self.now).or_else(|| self.missing(kind != StepKind::Start)) {
+            Some(why) => StepKind::Wait { why },
+            None => kind,
+        }
+    }
+
+    /// Its guard did not hold a moment ago.
+    fn guarded(&self) -> Option<Refusal> {
+        let (name, until) = self.memory.refused.clone().filter(|(_, until)| *until > self.now)?;
+        self.plan.asked().is_some().then_some(Refusal::Guard { name, until })
+    }
+
+    /// Why its image cannot be used. An existing container has its own, whatever happened to the pin since.
+    fn image_missing(&self, creates: bool) -> Option<String> {
+        let (image, here) = (&self.plan.rendered.image, &self.gates.images);
+        let Some(pinned) = &self.plan.images.current else {
+            return (!here.contains(image) && !here.contains(&listed(image))).then(String::new);
+        };
+        match (pinned.local_tag(), &pinned.content) {
+            _ if !creates => None,
+            (Some(tag), _) if here.contains(&tag) => None,
+            (Some(tag), _) => {
+                Some(self.gates.image_progress.get(&tag).map_or("preparing", String::as_str).to_owned())
+            }
+            (None, Content::Unresolved { problem: Some(problem) }) => Some(problem.to_string()),
+            (None, _) => Some("looking it up".to_owned()),
+        }
+    }
+
+    /// What is missing for a start, or also for a new container if it `creates` one.
+    fn missing(&self, creates: bool) -> Option<Refusal> {
+        if let Some(detail) = self.image_missing(creates) {
+            return Some(Refusal::ImageMissing { image: self.plan.rendered.image.clone(), detail });
+        }
+        if let Some(found) = self.gates.volumes_lost.get(&self.plan.member) {
+            return Some(Refusal::VolumeLost { found: found.clone() });
+        }
+        if let Some(name) = self.gates.secrets_missing.get(&self.plan.member) {
+            return Some(Refusal::SecretMissing { name: name.clone() });
+        }
+        if let Some(problem) = self.gates.network.get(&self.plan.member) {
+            return Some(Refusal::NetworkNotReady { problem: problem.clone() });
+        }
+        // What ran before may come back: a full disk refuses new work only.
+        (self.gates.disk_full && !self.ran_before).then_some(Refusal::DiskFull)
+    }
+}
+
+#[cfg(test)]
+#[path = "diff_tests.rs"]
+mod tests;

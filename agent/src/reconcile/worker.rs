@@ -1,0 +1,453 @@
+//! The reconcile loop: lists containers, calls `diff`, and starts the steps. It never waits for a step or a coordinator.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use muster_model::ids::MemberId;
+use muster_model::network::HostNetwork;
+use muster_model::observed::{Condition, EngineStatus, Refusal};
+use muster_model::plan::{HostPlan, MemberPlan, Run};
+use muster_model::time::Timestamp;
+use muster_runtime::tasks::{OnError, TaskGroup};
+
+use crate::container::runtime::{Change, EngineError};
+use crate::container::status::{ContainerPhase, ContainerStatus};
+use crate::network::Problem;
+use crate::reconcile::diff::{Gates, Step, StepKind};
+use crate::reconcile::steps::carry_out;
+use crate::reconcile::tasks;
+use crate::state::host::Outcome;
+use crate::state::shared::{Shared, State, pause};
+use crate::storage::files::FilesError;
+
+/// Longest time between two looks: what somebody removed or edited is put right well within 10 s.
+const PERIOD: Duration = Duration::from_secs(4);
+/// Between two looks at an engine that does not answer.
+const SILENT_PERIOD: Duration = Duration::from_secs(1);
+
+/// Runs until the group is cancelled.
+///
+/// # Errors
+/// Never: whatever goes wrong is said and tried again.
+pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
+    let token = group.token();
+    while !token.is_cancelled() {
+        let next = round(&shared, &group).await;
+        token.run_until_cancelled(pause(next, &shared.wake)).await;
+    }
+    Ok(())
+}
+
+/// Hears what the engine says: rings the bells, and acts on a death at once. Connects again when the engine went away.
+///
+/// # Errors
+/// Never.
+pub async fn watch_engine(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
+    let token = group.token();
+    while !token.is_cancelled() {
+        let follow = async {
+            let mut changes = shared.runtime.changes();
+            while let Some(change) = changes.next().await {
+                let news = match change {
+                    Change::Died { container, code } => !died(&shared, &group, &container, code).await,
+                    Change::Network => {
+                        shared.network_wake.notify_one();
+                        true
+                    }
+                    // Most often a step of ours, which rings when it ends. Whatever else it was shows
+                    // then, or within `PERIOD`.
+                    Change::Container => shared.state().host.busy.is_empty(),
+                };
+                if news {
+                    shared.wake.notify_one();
+                }
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            // What happened while we were away shows in a full list.
+            shared.wake.notify_one();
+        };
+        token.run_until_cancelled(follow).await;
+    }
+    Ok(())
+}
+
+/// A death that the engine confirmed: what follows from it does not wait until the engine has cleaned up.
+/// True = a step of that member is under way, and rings when it ends: until then a look tells nothing.
+pub async fn died(shared: &Arc<Shared>, group: &TaskGroup, container: &str, code: i64) -> bool {
+    let (member, seen, gates, turn) = {
+        let mut state = shared.state();
+        // Where a step ended since the last look, that one shows others as they were: a member that was just started would be taken
+        // for one that crashed, and give its role away while it runs. The next look is under way. Whoever has
+        // its next step under way already is left alone in any case: one that takes long to start holds up no other.
+        if state.unsure().any(|member| !state.host.busy.contains(&member)) {
+            return false;
+        }
+        let Some(dead) = state.seen.iter_mut().find(|c| c.id == container && c.running()) else {
+            return false;
+        };
+        dead.state = ContainerPhase::Stopped { code };
+        let member = dead.member;
+        state.turns += 1;
+        (member, state.seen.clone(), state.gates.clone(), state.turns)
+    };
+    let Some(decided) = decide(shared, turn, seen, gates, shared.clock.now()) else { return false };
+    let follows = shared.state().host.busy.contains(&member);
+    launch(shared, group, decided).await && follows
+}
+
+/// One look, and the steps that follow from it; how long until the next.
+pub async fn round(shared: &Arc<Shared>, group: &TaskGroup) -> Duration {
+    let turn = shared.state().turns;
+    let (seen, images) = match look(shared).await {
+        Ok(found) => found,
+        Err(error) => {
+            note_engine(shared, Err(&error));
+            return SILENT_PERIOD;
+        }
+    };
+    note_engine(shared, Ok(()));
+    let Some(plan) = shared.state().host.ledger.plan.clone() else {
+        let mut state = shared.state();
+        state.seen = seen;
+        state.looked = Some(turn);
+        drop(state);
+        shared.changed.notify_one();
+        return PERIOD;
+    };
+    let gates = gates(shared, &plan, &seen, images);
+    let now = shared.clock.now();
+    let Some(decided) = decide(shared, turn, seen, gates, now) else { return Duration::ZERO };
+    shared.state().looked = Some(turn);
+    if !launch(shared, group, decided).await {
+        return SILENT_PERIOD;
+    }
+    tasks::start_due(shared, group).await;
+    until_next(&shared.state(), now)
+}
+
+/// Starts the steps that were decided on; false = the ledger cannot be written, so nothing was begun that it must know of.
+async fn launch(shared: &Arc<Shared>, group: &TaskGroup, mut decided: Decided) -> bool {
+    shared.changed.notify_one();
+    say_refusals(shared, &decided.steps);
+    let written = if decided.persist { shared.persist().await } else { Ok(()) };
+    if let Err(error) = &written {
+        abandon(shared, &mut decided, error);
+    }
+    for step in decided.begun {
+        let worker = Arc::clone(shared);
+        group.spawn("step", OnError::Log, async move {
+            take(&worker, &step).await;
+            Ok::<_, Infallible>(())
+        });
+    }
+    written.is_ok()
+}
+
+async fn look(shared: &Shared) -> Result<(Vec<ContainerStatus>, BTreeSet<String>), EngineError> {
+    if shared.state().engine.version.is_empty() {
+        let version = shared.runtime.version().await?;
+        shared.runtime.sweep(&shared.acting_platform()).await?;
+        shared.state().engine.version = version;
+    }
+    let images = shared.runtime.images().await?.into_iter().collect();
+    Ok((shared.runtime.list(&shared.acting_platform()).await?, images))
+}
+
+fn note_engine(shared: &Shared, answered: Result<(), &EngineError>) {
+    let mut state = shared.state();
+    state.looked = state.looked.filter(|_| answered.is_ok());
+    if state.engine.answering != answered.is_ok() {
+        let since = shared.clock.now();
+        let version = state.engine.version.clone();
+        state.engine = EngineStatus { answering: answered.is_ok(), since, version };
+    }
+    let since = state.engine.since;
+    drop(state);
+    let conditions = answered.err().map(|error| {
+        tracing::warn!(%error, "no look at the engine");
+        Condition {
+            code: "engine-not-answering".to_owned(),
+            text: format!(
+                "Docker gives no answer since {} ({error}); nothing is started, stopped or counted as dead: \
+                 `systemctl status docker`",
+                utc(since)
+            ),
+        }
+    });
+    shared.say("engine", conditions.into_iter().collect());
+}
+
+/// For people.
+fn utc(at: Timestamp) -> String {
+    let seconds = i64::try_from(at.0 / 1000).unwrap_or(i64::MAX);
+    let at = time::OffsetDateTime::from_unix_timestamp(seconds).ok();
+    at.map_or_else(
+        || "long".to_owned(),
+        |at| format!("{} {:02}:{:02}:{:02} UTC", at.date(), at.hour(), at.minute(), at.second()),
+    )
+}
+
+/// What must be there before a start; repairs files on the way.
+fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTreeSet<String>) -> Gates {
+    let (busy, known, secrets, network, disk_full) = {
+        let state = shared.state();
+        let known = state.host.ledger.volumes.clone();
+        (
+            state.host.busy.clone(),
+            known,
+            Arc::clone(&state.secrets),
+            state.network.clone(),
+            state.gates.disk_full,
+        )
+    };
+    let mut tags =
+        plan.members.iter().flat_map(|member| member.images.iter()).filter_map(|image| image.local_tag());
+    if tags.any(|tag| !images.contains(&tag)) {
+        shared.images.supply_wake.notify_one();
+    }
+    let mut gates = Gates { images, image_progress: shared.images.progress(), disk_full, ..Gates::default() };
+    let mut kept: BTreeSet<MemberId> = seen.iter().map(|container| container.member).collect();
+    let mut problems = Vec::new();
+    for member in &plan.members {
+        let id = member.member;
+        kept.insert(id);
+        if member.run == Run::Stopped || busy.contains(&id) {
+            continue;
+        }
+        let running = seen.iter().any(|container| container.member == id && container.running());
+        match shared.files.sync(member, &secrets) {
+            Ok(due) if running => shared.state().host.reload_due(id, due),
+            Ok(_) => {}
+            Err(FilesError::SecretMissing(name)) => drop(gates.secrets_missing.insert(id, name)),
+            Err(error) => problems.push(Condition {
+                code: "files".to_owned(),
+                text: format!("files of {} cannot be written: {error}", member.slot),
+            }),
+        }
+        let volumes = shared.volumes.check(plan, member, known.get(&id));
+        if let Some(lost) = volumes.lost {
+            gates.volumes_lost.insert(id, lost);
+        }
+        let keeps_data = member.rendered.volumes.iter().any(|volume| !volume.may_be_empty);
+        if keeps_data && volumes.with_data.is_empty() {
+            gates.volumes_empty.insert(id);
+        }
+        let mut state = shared.state();
+        if state.host.data_seen(id, volumes.with_data) {
+            state.data_written = false;
+        }
+        drop(state);
+        let problem = network_problem(network.as_ref(), plan, member);
+        gates.network.extend(problem.map(|problem| (id, problem)));
+    }
+    shared.files.keep_only(&kept);
+    shared.say("files", problems);
+    gates
+}
+
+/// Why a member's networks or port rules are not in place; `network` is what the network task did last.
+fn network_problem(
+    network: Option<&(HostNetwork, Vec<Problem>)>,
+    plan: &HostPlan,
+    member: &MemberPlan,
+) -> Option<String> {
+    let networks = || member.addresses.iter().map(|a| &a.network);
+    match network {
+        Some((done, problems)) if *done == plan.network => {
+            problems.iter().find(|p| p.stops_member(networks())).map(|p| p.text.clone())
+        }
+        _ if member.addresses.is_empty() => None,
+        _ => Some("networks are being set up".to_owned()),
+    }
+}
+
+/// What follows from a look.
+struct Decided {
+    /// All steps, waits too.
+    steps: Vec<Step>,
+    /// Those that were begun.
+    begun: Vec<Step>,
+    /// The ledger must be written before they are carried out.
+    persist: bool,
+    /// Members of which the ledger knows something only by these steps.
+    noted: BTreeSet<MemberId>,
+}
+
+/// Takes the look in, and begins the steps. Absent = the look is old: it began before the turn that was the last one.
+///
+/// Safety: an old look can show a container that was just started as stopped. Taken for a crash, its member would be
+/// released, or started twice.
+fn decide(
+    shared: &Shared,
+    turn: u64,
+    seen: Vec<ContainerStatus>,
+    gates: Gates,
+    now: Timestamp,
+) -> Option<Decided> {
+    let mut state = shared.state();
+    if state.turns != turn {
+        return None;
+    }
+    let mut persist = state.host.observe(now, &seen) || !state.data_written;
+    let steps = state.host.steps(now, &seen, &gates);
+    let begun: Vec<Step> =
+        steps.iter().filter(|step| !matches!(step.kind, StepKind::Wait { .. })).cloned().collect();
+    let mut noted = BTreeSet::new();
+    for step in &begun {
+        if state.host.begin(step) {
+            noted.insert(step.member);
+        }
+    }
+    persist |= !noted.is_empty();
+    state.data_written = true;
+    let running: BTreeSet<MemberId> = seen.iter().filter(|c| c.running()).map(|c| c.member).collect();
+    state.probes.retain(|(member, _), _| running.contains(member));
+    state.missed.retain(|(member, _)| running.contains(member));
+    state.exchanged.retain(|member, _| running.contains(member));
+    state.gates = gates;
+    state.steps.clone_from(&steps);
+    state.seen = seen;
+    Some(Decided { steps, begun, persist, noted })
+}
+
+/// The ledger could not be written. What ran before comes back all the same, or a full disk would keep a whole host down after a
+/// reboot; nothing else may be done.
+fn abandon(shared: &Shared, decided: &mut Decided, error: &str) {
+    tracing::error!(error, "ledger cannot be written; only what ran before is started");
+    let mut state = shared.state();
+    state.data_written = false;
+    let noted = &decided.noted;
+    decided.begun.retain(|step| {
+        let again = matches!(step.kind, StepKind::Start | StepKind::Release { .. });
+        if again && !noted.contains(&step.member) {
+            return true;
+        }
+        if step.kind == StepKind::Start {
+            // So that the next try is the first one, too.
+            state.host.ledger.started.remove(&step.member);
+        }
+        state.host.busy.remove(&step.member);
+        false
+    });
+}
+
+/// A step, and those that follow from it without a look.
+async fn take(shared: &Arc<Shared>, step: &Step) {
+    let mut next = Some(step.clone());
+    while let Some(step) = next {
+        next = carry_on(shared, &step).await;
+    }
+}
+
+/// Carries out one step; the one that follows, begun and written down.
+async fn carry_on(shared: &Arc<Shared>, step: &Step) -> Option<Step> {
+    tracing::info!(member = %step.member, kind = ?step.kind, "step");
+    let outcome = carry_out(shared, step).await;
+    let mut decided = ended(shared, step, &outcome);
+    if decided.persist
+        && let Err(error) = shared.persist().await
+    {
+        abandon(shared, &mut decided, &error);
+    }
+    let next = decided.begun.pop();
+    if next.is_some() {
+        return next;
+    }
+    if matches!(outcome, Outcome::Done | Outcome::Made(_) | Outcome::Released(_)) {
+        shared.wake.notify_one();
+    } else {
+        shared.changed.notify_one();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        shared.wake.notify_one();
+    }
+    None
+}
+
+/// Takes in how a step ended. A container that was just made is started at once: a look waits until the
+/// engine is done with all others, and is in vain when another step ends meanwhile.
+fn ended(shared: &Shared, step: &Step, outcome: &Outcome) -> Decided {
+    let mut state = shared.state();
+    let now = shared.clock.now();
+    state.turns += 1;
+    let turn = state.turns;
+    if !matches!(step.kind, StepKind::Attach { .. } | StepKind::Reload { .. }) {
+        state.acted.insert(step.member, turn);
+    }
+    let persist = state.host.finish(now, step, outcome.clone());
+    let start = match outcome {
+        Outcome::Made(made) => start_of(&state, now, made),
+        _ => None,
+    };
+    let mut noted = BTreeSet::new();
+    if let Some(start) = &start
+        && state.host.begin(start)
+    {
+        noted.insert(start.member);
+    }
+    let persist = persist || !noted.is_empty();
+    Decided { steps: Vec::new(), begun: start.into_iter().collect(), persist, noted }
+}
+
+/// The start of a container that was made a moment ago, if that is what `diff` asks for now. Nobody else
+/// knows of it yet, so the engine need not be asked.
+fn start_of(state: &State, now: Timestamp, made: &ContainerStatus) -> Option<Step> {
+    let (plan, member) = (state.host.plan()?, state.host.member(made.member)?);
+    // The gates of the last look say nothing of the networks of a member that had a step under way.
+    if network_problem(state.network.as_ref(), plan, member).is_some() {
+        return None;
+    }
+    let steps = state.host.steps(now, std::slice::from_ref(made), &state.gates);
+    steps.into_iter().find(|step| step.kind == StepKind::Start && step.container.as_ref() == Some(&made.id))
+}
+
+/// Refusals that an operator can do something about.
+fn say_refusals(shared: &Shared, steps: &[Step]) {
+    let mut said = BTreeMap::new();
+    for step in steps {
+        let StepKind::Wait { why } = &step.kind else { continue };
+        let (code, text) = match why {
+            // The member's status has the progress or the cause.
+            Refusal::ImageMissing { detail, .. } if !detail.is_empty() => continue,
+            // An archive has no digests: only a registry gives an image under such a name.
+            Refusal::ImageMissing { image, .. } if image.contains("@sha256:") => {
+                ("image-missing", format!("image {image} is not on this host: `docker pull {image}` there"))
+            }
+            Refusal::ImageMissing { image, .. } => (
+                "image-missing",
+                format!("image {image} is not on this host: `muster image push {image}` where it is"),
+            ),
+            Refusal::VolumeLost { found } => (
+                "volume-lost",
+                format!(
+                    "{found}; nothing is started on it: mount or restore the directory, or replace the member"
+                ),
+            ),
+            Refusal::Guard { .. }
+            | Refusal::NetworkNotReady { .. }
+            | Refusal::SecretMissing { .. }
+            | Refusal::BackingOff { .. }
+            | Refusal::Held { .. }
+            | Refusal::DiskFull
+            | Refusal::Engine { .. } => continue,
+        };
+        said.insert(text.clone(), Condition { code: code.to_owned(), text });
+    }
+    shared.say("members", said.into_values().collect());
+}
+
+/// How long until something is due by itself.
+fn until_next(state: &State, now: Timestamp) -> Duration {
+    let due = state.host.memory.values().flat_map(|memory| {
+        let refused = memory.refused.as_ref().map(|(_, at)| *at);
+        [Some(memory.next_start), memory.held_until, refused, memory.stays.as_ref().map(|(_, at)| *at)]
+    });
+    let soonest = due.flatten().filter(|at| *at > now).min();
+    soonest.map_or(PERIOD, |at| Duration::from_millis(at.since(now).0 + 1).min(PERIOD))
+}
+
+#[cfg(test)]
+#[path = "worker_tests.rs"]
+mod tests;

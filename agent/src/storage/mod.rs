@@ -1,0 +1,6 @@
+//! Members' data directories and files, and the disk that holds them.
+
+pub mod disk;
+pub mod files;
+pub mod volume_check;
+pub mod volumes;

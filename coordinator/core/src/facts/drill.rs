@@ -1,0 +1,132 @@
+//! Whether a drill is safe to run now, and which member it targets.
+
+use muster_model::ids::{HostId, Name};
+use muster_model::spec::{FailureDomain, Span};
+use muster_model::time::{Millis, Timestamp};
+use muster_model::view::HealthWord;
+
+use crate::facts::survivability;
+use crate::facts::{kind_of, layout_of, service_facts};
+use crate::kind::{Kind, MemberFacts, REPLACE_DATA_AFTER, ServiceFacts};
+use crate::model::drill::{DrillSpec, Fault, Hand, Target};
+use crate::state::{OperationKind, State};
+use muster_model::reason::Reason;
+
+/// Why a drill would be unsafe now, or cannot be done; absent = it may begin. Asked before it is started, when it
+/// begins, and again immediately before the fault.
+#[must_use]
+pub fn refusal(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<String> {
+    if let Some(problem) = spec.problem() {
+        return Some(problem);
+    }
+    let least = spec.counts_after(state);
+    if spec.observe.0 <= least {
+        let least = Span(least);
+        return Some(format!("`observe` must be more than {least}: nothing counts as healthy before that"));
+    }
+    if let Some((_, host)) = state.hosts.iter().find(|(_, host)| !host.is_up()) {
+        return Some(format!("host {} is down", host.name));
+    }
+    if let Some((_, host)) = state.hosts.iter().find(|(_, host)| !host.engine.0) {
+        return Some(format!("the Docker Engine of host {} does not answer", host.name));
+    }
+    if let Some((id, operation)) = state.holder(&spec.service) {
+        let own = matches!(&operation.kind, OperationKind::Drill(drill) if **drill == *spec);
+        if !own && !operation.is_housekeeping() {
+            return Some(format!("operation {id} ({}) holds the service", operation.kind.name()));
+        }
+    }
+    let Some(service) = state.services.get(&spec.service) else {
+        return Some(format!("there is no service `{}`", spec.service));
+    };
+    let facts = service_facts(state, &spec.service, now).zip(kind_of(service));
+    let Some((facts, kind)) = facts else { return Some("this version does not know its kind".to_owned()) };
+    let Some(drillable) = kind.drillable() else {
+        return Some(format!("there are no drills for the kind `{}`", kind.name()));
+    };
+    if let Err(why) = drillable.writes_as(facts.spec) {
+        return Some(why);
+    }
+    if let Err(why) = crate::kind::parts::all_serve(&facts) {
+        return Some(why);
+    }
+    let health = kind.health(&facts);
+    if health.word != HealthWord::Healthy {
+        return Some(format!("the service is {}: {}", health.word, health.reasons.join("; ")));
+    }
+    let Some(target) = target_of(&facts, kind, spec.target) else {
+        return Some("no member has the target's role".to_owned());
+    };
+    match spec.fault {
+        Fault::Freeze => drillable.may_freeze(&facts).err().map(|why| why),
+        Fault::KillHost => neighbours(state, &target.host, spec, now),
+        Fault::KillContainer | Fault::FullOutage => None,
+    }
+}
+
+/// Why the other services with members on a host would not bear its loss.
+fn neighbours(state: &State, host: &HostId, drill: &DrillSpec, now: Timestamp) -> Option<String> {
+    let root = state.root(&drill.service);
+    let mut others: Vec<&Name> = state.members_on(host).map(|(_, member)| &member.slot.service).collect();
+    others.retain(|name| state.root(name) != root);
+    others.sort_unstable();
+    others.dedup();
+    others.into_iter().find_map(|name| {
+        if let Some((id, operation)) = state.holder(name) {
+            return Some(format!(
+                "operation {id} ({}) holds `{name}` on the same host",
+                operation.kind.name()
+            ));
+        }
+        let health = kind_of(state.services.get(name)?)?.health(&service_facts(state, name, now)?);
+        if health.word != HealthWord::Healthy {
+            return Some(format!("`{name}` on the same host is {}", health.word));
+        }
+        let survives = survivability::of_service(state, name, now, FailureDomain::Host)?;
+        match survives.stops_writes.get(host) {
+            Some(why) => Some(format!("`{name}` on the same host would stop: {why}")),
+            None => given_up(state, name, drill.counts_after(state)),
+        }
+    })
+}
+
+/// Why a service would not wait for the data on a host that is away for so long: a new copy elsewhere is not undone.
+fn given_up(state: &State, name: &Name, away: Millis) -> Option<String> {
+    let row = state.services.get(name)?;
+    let layout = layout_of(name, row)?;
+    let after = row.spec.replace_after.unwrap_or(Span(REPLACE_DATA_AFTER));
+    (layout.has_data && !layout.exclusive && after.0 <= away).then(|| {
+        format!(
+            "`{name}` on the same host replaces members after {after}, and the host may be away for {}: write a shorter \
+             `hold`, or a longer `replace_after` for `{}`",
+            Span(away),
+            state.root(name)
+        )
+    })
+}
+
+/// The member that a drill would be done to now.
+#[must_use]
+pub fn target_of<'a>(
+    facts: &'a ServiceFacts<'_>,
+    kind: &dyn Kind,
+    target: Target,
+) -> Option<&'a MemberFacts> {
+    let leader = kind.leader(facts);
+    let fitting = facts.members.iter().filter(|member| fits(facts, kind, member, target));
+    fitting.min_by_key(|member| (target == Target::Leader && Some(member.slot) != leader, member.slot))
+}
+
+/// Whether a member plays the part that a drill is aimed at. Where members have no roles, all are alike: each takes
+/// writes, and each is one of several.
+#[must_use]
+pub fn fits(facts: &ServiceFacts<'_>, kind: &dyn Kind, member: &MemberFacts, target: Target) -> bool {
+    let role = |member: &MemberFacts| member.seen.as_ref().and_then(|seen| seen.role.clone());
+    let alike = facts.members.iter().all(|member| role(member).is_none());
+    let leads = kind.leads(facts, member.slot);
+    match target {
+        Target::Leader => leads || alike,
+        Target::Replica => facts.members.len() > 1 && (!leads || alike),
+        Target::SyncStandby => role(member).as_deref() == Some("sync_standby"),
+    }
+}

@@ -1,0 +1,63 @@
+//! The inputs from which a kind renders a member.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::spec::{PlatformSpec, ServiceSpec};
+use serde::Serialize;
+
+/// A member as its peers see it when they are rendered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Peer {
+    /// Slot index.
+    pub slot: u32,
+    /// Member number.
+    pub member: MemberId,
+    /// Name of its host.
+    pub host: Name,
+    /// Addresses by network.
+    pub addresses: BTreeMap<Name, Ipv4Addr>,
+    /// It is rendered with a certificate for its clients. Only connection strings may depend on it: it is no input of a
+    /// rendering, or members would be rendered because they were.
+    #[serde(skip)]
+    pub tls: bool,
+}
+
+/// What a member is rendered from. Nothing else may influence the result.
+#[derive(Debug, Clone)]
+pub struct RenderContext<'a> {
+    /// The platform's random id.
+    pub platform_id: &'a str,
+    /// The whole spec, for networks.
+    pub platform: &'a PlatformSpec,
+    /// The service.
+    pub service: &'a Name,
+    /// Its spec.
+    pub spec: &'a ServiceSpec,
+    /// The member to render.
+    pub me: &'a Peer,
+    /// All placed members of the service by slot, `me` among them.
+    pub peers: &'a [Peer],
+    /// Placed members of child services by role.
+    pub children: &'a BTreeMap<Name, Vec<Peer>>,
+    /// Owner: its name, spec and placed members.
+    pub owner: Option<(&'a Name, &'a ServiceSpec, &'a [Peer])>,
+    /// The services that [`super::Kind::uses`] names, with their placed members.
+    pub uses: &'a BTreeMap<Name, Used<'a>>,
+    /// The member joins a cluster that exists already (a replacement), instead of forming it.
+    pub joins_existing: bool,
+    /// The cluster exists, and this member was not seen with its data yet; only if [`super::Policy::marks_newcomers`].
+    pub newcomer: bool,
+}
+
+/// A service that another one connects to, as that one is rendered.
+#[derive(Debug, Clone)]
+pub struct Used<'a> {
+    /// Its spec.
+    pub spec: &'a ServiceSpec,
+    /// Its placed members by slot.
+    pub peers: Vec<Peer>,
+    /// Placed members of its child services by role.
+    pub children: BTreeMap<Name, Vec<Peer>>,
+}

@@ -1,0 +1,72 @@
+//! Kinds with a primary role that Muster can move.
+
+use muster_model::plan::Task;
+use muster_model::spec::ServiceSpec;
+
+use super::{Kind, ServiceFacts, parts};
+use muster_model::reason::Reason;
+
+/// Identifies the primary, and moves its role to another member.
+pub trait Failover: Sync {
+    /// Whether its members have a leading role that an operator can move, whoever has it now.
+    ///
+    /// # Errors
+    /// Why there is none.
+    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason>;
+
+    /// The slot that leads now, if the kind has a leading role and it is known.
+    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32>;
+
+    /// Whether the slot leads: the leading one, or one of several where a service has more.
+    fn leads(&self, service: &ServiceFacts<'_>, slot: u32) -> bool {
+        self.leader(service) == Some(slot)
+    }
+
+    /// Who leads instead of the slot when it has to give its role away; absent = whoever is best.
+    fn heir(&self, _service: &ServiceFacts<'_>, _slot: u32) -> Option<u32> {
+        None
+    }
+
+    /// The guarded task that moves the leading role to `to`, or to the best member. `id` is filled in by the caller.
+    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason>;
+
+    /// The record (key, value) by which a switchover that an operator asked for is not undone again.
+    fn operators_choice(&self, _service: &ServiceFacts<'_>, _to: u32) -> Option<(String, String)> {
+        None
+    }
+}
+
+/// The same questions for a kind that may not implement [`Failover`].
+impl dyn Kind + '_ {
+    /// The slot of the primary or, for a kind that elects its own leader, of that leader.
+    pub fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
+        match self.failover() {
+            Some(failover) => failover.leader(service),
+            None => service.members.iter().find(|member| parts::has_role(member, "leader")).map(|m| m.slot),
+        }
+    }
+
+    /// See [`Failover::leads`].
+    pub fn leads(&self, service: &ServiceFacts<'_>, slot: u32) -> bool {
+        self.failover().map_or_else(|| self.leader(service) == Some(slot), |it| it.leads(service, slot))
+    }
+
+    /// See [`Failover::heir`].
+    pub fn heir(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
+        self.failover()?.heir(service, slot)
+    }
+
+    /// See [`Failover::role_moves`].
+    pub fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason> {
+        self.require_failover()?.role_moves(spec)
+    }
+
+    /// See [`Failover::switchover`].
+    pub fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
+        self.require_failover()?.switchover(service, to)
+    }
+
+    fn require_failover(&self) -> Result<&dyn Failover, Reason> {
+        self.failover().ok_or_else(|| super::reason::no_primary_role(self.name()))
+    }
+}

@@ -1,0 +1,191 @@
+//! The interface between the platform and a kind of service, and the helpers that kinds share.
+//!
+//! Every kind implements [`Kind`] and [`Lifecycle`]. Its fixed properties are a [`Policy`]. The other traits are optional,
+//! and a kind offers one by returning itself from the accessor of that name.
+//!
+//! A kind chooses no hosts. All methods are pure: the same facts give the same result on every coordinator.
+
+pub(crate) mod accounts;
+mod configurable;
+mod context;
+mod drillable;
+mod facts;
+mod failover;
+pub(crate) mod front;
+mod layout;
+mod lifecycle;
+pub(crate) mod lost_members;
+pub(crate) mod metrics;
+pub(crate) mod parts;
+mod policy;
+mod procedure;
+mod provider;
+pub(crate) mod quorum;
+pub mod reason;
+pub mod rotate;
+pub(crate) mod settings;
+pub(crate) mod settings_schema;
+pub(crate) mod tls;
+pub mod versions;
+
+pub use configurable::{Configurable, Problem};
+pub use context::{Peer, RenderContext, Used};
+pub use drillable::{Drillable, WriterEngine};
+pub use facts::{MemberFacts, ServiceFacts, ShutOut};
+pub use failover::Failover;
+pub use layout::{Apart, Child, HostPort, Layout, SecretNeed};
+pub use lifecycle::{Lifecycle, UpdateStep};
+pub use parts::{GETS_TO_KNOW, REPLACE_DATA_AFTER, others_tell, why_not_ready};
+pub use policy::Policy;
+pub use procedure::{ProcedureStep, Procedures};
+pub use provider::{CONSOLE, Endpoint, Provider};
+pub use rotate::SecretRotation;
+pub use settings_schema::schema_of;
+pub use tls::{CA, CA_SECRET};
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_model::ids::{HostId, Name};
+use muster_model::observed::MemberStatus;
+use muster_model::plan::Rendered;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
+use muster_model::view::Health;
+use serde_json::Value;
+
+use crate::model::observed::Observed;
+
+/// Losses and what they stop, for one service. Empty lists = nothing stops.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Survivability {
+    /// Hosts whose loss stops writes, with the reason.
+    pub stops_writes: BTreeMap<HostId, String>,
+    /// Hosts whose loss stops reads too.
+    pub stops_reads: BTreeMap<HostId, String>,
+    /// What may be lost although acknowledged, in one sentence; empty = nothing.
+    pub may_lose: String,
+    /// Hosts whose loss may cost acknowledged data now, although others have it in part, with what.
+    pub may_lose_with: BTreeMap<HostId, String>,
+    /// Hosts without which nobody leads, and nothing is replaced, before an operator says that they are off.
+    pub needs_word: BTreeSet<HostId>,
+}
+
+/// One kind of service.
+pub trait Kind: Lifecycle {
+    /// `postgres`, `app`, ...
+    fn name(&self) -> &'static str;
+
+    /// Judges the settings; children are judged by their own kind.
+    fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem>;
+
+    /// The properties that the reconcilers read.
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy::DEFAULT
+    }
+
+    /// What its members need. Called only with a spec that `validate` accepted.
+    fn layout(&self, name: &Name, spec: &ServiceSpec) -> Layout;
+
+    /// Services that this one brings along.
+    fn children(&self, _name: &Name, _spec: &ServiceSpec) -> Vec<Child> {
+        Vec::new()
+    }
+
+    /// Secrets that must exist before its members are rendered.
+    fn secrets(&self, _name: &Name, _spec: &ServiceSpec) -> Vec<SecretNeed> {
+        Vec::new()
+    }
+
+    /// Services whose addresses its members are told: they are rendered again when those change.
+    fn uses(&self, _spec: &ServiceSpec) -> Vec<Name> {
+        Vec::new()
+    }
+
+    /// A member's container, files, probes and actions.
+    fn render(&self, context: &RenderContext<'_>) -> Rendered;
+
+    /// What a member's state and probes mean.
+    fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed;
+
+    /// How it is, with reasons.
+    fn health(&self, service: &ServiceFacts<'_>) -> Health;
+
+    /// What the page of the service says beside its members: quorum, who may take over, what waits.
+    fn detail(&self, _service: &ServiceFacts<'_>) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Which losses stop what.
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability;
+
+    /// See [`Configurable`].
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        None
+    }
+
+    /// See [`Failover`].
+    fn failover(&self) -> Option<&dyn Failover> {
+        None
+    }
+
+    /// See [`Procedures`].
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        None
+    }
+
+    /// See [`SecretRotation`].
+    fn secret_rotation(&self) -> Option<&dyn SecretRotation> {
+        None
+    }
+
+    /// See [`Drillable`].
+    fn drillable(&self) -> Option<&dyn Drillable> {
+        None
+    }
+
+    /// See [`Provider`].
+    fn provider(&self) -> Option<&dyn Provider> {
+        None
+    }
+}
+
+/// Questions with a default answer for kinds that do not implement the optional trait.
+impl dyn Kind + '_ {
+    /// See [`Configurable::may_become`].
+    pub fn may_become(
+        &self,
+        name: &Name,
+        present: &ServiceSpec,
+        written: &ServiceSpec,
+    ) -> Result<(), Problem> {
+        self.configurable().map_or(Ok(()), |kind| kind.may_become(name, present, written))
+    }
+
+    /// See [`Configurable::scaled`].
+    pub fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        let fixed = || reason::not_scalable(self.name());
+        self.configurable().ok_or_else(fixed)?.scaled(spec, count)
+    }
+
+    /// See [`Provider::endpoints`].
+    pub fn endpoints(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        children: &BTreeMap<Name, Vec<Peer>>,
+        user: Option<&str>,
+    ) -> Vec<Endpoint> {
+        self.provider().map(|kind| kind.endpoints(name, spec, peers, children, user)).unwrap_or_default()
+    }
+
+    /// Its [`SecretRotation`], or why its passwords cannot be rotated.
+    pub fn require_rotation(&self) -> Result<&dyn SecretRotation, Reason> {
+        let unsupported = || reason::rotation_unsupported(self.name());
+        self.secret_rotation().ok_or_else(unsupported)
+    }
+
+    /// Whether its members bootstrap a cluster together, once, and none is ready before that.
+    pub fn is_made_once(&self, name: &Name, spec: &ServiceSpec) -> bool {
+        !self.policy(spec).independent_members && self.layout(name, spec).has_data
+    }
+}

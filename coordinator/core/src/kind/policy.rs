@@ -1,0 +1,44 @@
+//! The properties of a kind that the reconcilers read as data.
+
+use super::tls::Tls;
+use super::versions::ReleaseLine;
+
+/// How the platform treats a service. The default suits a replicated database without special needs.
+#[derive(Debug, Clone, Copy)]
+pub struct Policy {
+    /// The engine versions that an update may go to; absent = any.
+    pub release_line: Option<ReleaseLine>,
+    /// Whether clients connect over TLS.
+    pub tls: Tls,
+    /// New members are rendered differently until they are seen with the service's data.
+    pub marks_newcomers: bool,
+    /// Members form no cluster, so a new one waits for no other.
+    pub independent_members: bool,
+    /// A member that is being replaced keeps running until its replacement is ready, if another host has capacity.
+    pub adds_before_removing: bool,
+    /// This child service is also rendered with those members of its owner that are being replaced.
+    pub follows_outgoing: bool,
+    /// Members store data on whichever peers they reach, so a replaced member that returns could write to peers that
+    /// do not know of its replacement. It is retired only after all others have fenced it off.
+    pub fences_lost_members: bool,
+    /// Each member serves its owner's member of the same slot, preferably on the same host. Nothing depends on it, so
+    /// it is moved and re-created without an operation.
+    pub sidecar: bool,
+    /// The engine elects a new leader within moments of any loss, so the role is not moved before a stop.
+    pub elects_leader: bool,
+}
+
+impl Policy {
+    /// No special treatment.
+    pub const DEFAULT: Self = Self {
+        release_line: None,
+        tls: Tls::None,
+        marks_newcomers: false,
+        independent_members: false,
+        adds_before_removing: false,
+        follows_outgoing: false,
+        fences_lost_members: false,
+        sidecar: false,
+        elects_leader: false,
+    };
+}

@@ -1,0 +1,6 @@
+//! Plain data that the state stores and that every other module may use.
+
+pub mod addresses;
+pub mod drill;
+pub mod observed;
+pub mod procedure;

@@ -1,0 +1,184 @@
+//! Tracks heartbeats on the leader, and the length of outages on every coordinator.
+//! Only transitions become commands; heartbeats never enter Raft.
+
+use std::collections::BTreeMap;
+
+use muster_model::ids::{BootId, HostId};
+use muster_model::spec::Detection;
+use muster_model::time::{Millis, Timestamp};
+use muster_model::view;
+
+use crate::facts::brake;
+use crate::state::command::{Command, CommandKind};
+use crate::state::{Host, Liveness, Member, State};
+
+/// Silence after which a host is shown as *suspect*; nothing moves because of it.
+pub const SUSPECT_AFTER: Millis = Millis(1_500);
+
+/// The same State, with every host that is down as if it had gone down at `at`, if that is later; absent = nothing is different.
+#[must_use]
+pub fn down_since(state: &State, at: Timestamp) -> Option<State> {
+    let earlier = |host: &Host| !host.is_up() && host.since < at;
+    state.hosts.values().any(earlier).then(|| {
+        let mut doubted = state.clone();
+        doubted.hosts.values_mut().filter(|host| earlier(host)).for_each(|host| host.since = at);
+        doubted
+    })
+}
+
+/// The same State for a leader whose leadership began `at`: for how long members have been as they are, the clocks of
+/// others said, and its own may be ahead of them. So that counts from then on. When they were started stays as it is: that
+/// is compared with other times of the log. Absent = nothing is different.
+#[must_use]
+pub fn seen_since(state: &State, at: Timestamp) -> Option<State> {
+    let earlier = |row: &Member| row.observed_at < at;
+    state.members.values().any(earlier).then(|| {
+        let mut seen = state.clone();
+        for row in seen.members.values_mut() {
+            row.observed_at = row.observed_at.max(at);
+            if let Some(start) = &mut row.last_start {
+                start.counts_from = at;
+            }
+        }
+        seen
+    })
+}
+
+/// Longest time that an entry usually takes from the leader to everybody's State.
+const ON_ITS_WAY: Millis = Millis::seconds(2);
+
+/// For how long hosts have been down, by the clock of one coordinator, whoever leads meanwhile.
+///
+/// The log's time does not tell: it jumps ahead with each leader whose clock is ahead of the last one's.
+#[derive(Debug, Clone, Default)]
+pub struct Outages {
+    /// Since when a host is down by the log's time, and when that was first seen here.
+    hosts: BTreeMap<HostId, (Timestamp, Millis)>,
+}
+
+impl Outages {
+    /// To be told of the State after every entry. `clock` counts from any fixed point, and never jumps.
+    pub fn follow(&mut self, state: &State, clock: Millis) {
+        let down = state.hosts.iter().filter(|(_, host)| !host.is_up());
+        let known = |id: &HostId, host: &Host| self.hosts.get(id).filter(|(since, _)| *since == host.since);
+        let seen = |(id, host): (&HostId, &Host)| {
+            (id.clone(), known(id, host).copied().unwrap_or((host.since, clock)))
+        };
+        self.hosts = down.map(seen).collect();
+    }
+
+    /// The same State for this coordinator while it leads: hosts that were down when its leadership `began`, by the log's
+    /// time and by its own clock, have been so for no longer than it saw. Absent = nothing is different.
+    #[must_use]
+    pub fn corrected(&self, state: &State, began: (Timestamp, Millis)) -> Option<State> {
+        let (at, clock) = began;
+        let seen_since = |id: &HostId, host: &Host| {
+            let known = self.hosts.get(id).filter(|(since, _)| *since == host.since);
+            let span = known.map_or(0, |(_, seen)| clock.0.saturating_sub(seen.0));
+            Timestamp(at.0.saturating_sub(span))
+        };
+        let down = state.hosts.iter().filter(|(_, host)| !host.is_up() && host.since < at);
+        let later: BTreeMap<HostId, Timestamp> = down
+            .map(|(id, host)| (id, host.since, seen_since(id, host)))
+            .filter(|(_, since, seen)| seen.since(*since) > ON_ITS_WAY)
+            .map(|(id, _, seen)| (id.clone(), seen))
+            .collect();
+        let last = later.values().max()?;
+        let mut corrected = state.clone();
+        // To a coordinator that was started since, hosts that went one after the other seem to have gone together.
+        if brake(state).is_none() {
+            corrected.brake_released = corrected.brake_released.max(Some(*last));
+        }
+        for (id, host) in &mut corrected.hosts {
+            if let Some(since) = later.get(id) {
+                host.since = *since;
+            }
+        }
+        Some(corrected)
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Heard {
+    last: Timestamp,
+    /// The agent's run; absent = not heard under this leader.
+    boot: Option<BootId>,
+    /// Its session is open.
+    connected: bool,
+}
+
+/// What the leader has heard. Made new with each term.
+#[derive(Debug, Clone)]
+pub struct Tracker {
+    hosts: BTreeMap<HostId, Heard>,
+    began: Timestamp,
+}
+
+impl Tracker {
+    /// A new leader has heard nobody: everyone counts as heard just now, and has twice the time.
+    #[must_use]
+    pub const fn new(now: Timestamp) -> Self {
+        Self { hosts: BTreeMap::new(), began: now }
+    }
+
+    /// A beat, or the beginning of a session.
+    pub fn beat(&mut self, host: &HostId, boot: &BootId, now: Timestamp) {
+        let heard = Heard { last: now, boot: Some(boot.clone()), connected: true };
+        self.hosts.insert(host.clone(), heard);
+    }
+
+    /// A session ended. Ignored if the host has begun another one with another boot since.
+    pub fn closed(&mut self, host: &HostId, boot: &BootId) {
+        if let Some(heard) = self.hosts.get_mut(host).filter(|heard| heard.boot.as_ref() == Some(boot)) {
+            heard.connected = false;
+        }
+    }
+
+    /// Sessions that are gone: only hosts for which `open` holds are connected.
+    pub fn close_all_but(&mut self, open: impl Fn(&HostId) -> bool) {
+        for (host, heard) in &mut self.hosts {
+            heard.connected = heard.connected && open(host);
+        }
+    }
+
+    fn silence(&self, host: &HostId, now: Timestamp) -> Millis {
+        now.since(self.hosts.get(host).map_or(self.began, |heard| heard.last))
+    }
+
+    fn limit(&self, host: &HostId, detection: Detection) -> Millis {
+        let once = detection.down_after();
+        if self.hosts.contains_key(host) { once } else { Millis(once.0 * 2) }
+    }
+
+    /// Hosts whose state is no longer what the coordinators agreed on.
+    #[must_use]
+    pub fn transitions(&self, state: &State, now: Timestamp) -> Vec<Command> {
+        let Some(spec) = state.spec() else { return Vec::new() };
+        let mut commands = Vec::new();
+        for (id, host) in &state.hosts {
+            let silent = self.silence(id, now) >= self.limit(id, spec.detection);
+            let boot = self.hosts.get(id).and_then(|heard| heard.boot.clone()).filter(|_| !silent);
+            let liveness = match (silent, &boot) {
+                (true, _) if host.is_up() => Liveness::Down,
+                (false, Some(boot)) if !host.is_up() || host.boot.as_ref() != Some(boot) => Liveness::Up,
+                _ => continue,
+            };
+            commands.push(Command::internal(CommandKind::HostLiveness { host: id.clone(), liveness, boot }));
+        }
+        commands
+    }
+
+    /// What operators are shown.
+    #[must_use]
+    pub fn shown(&self, state: &State, host: &HostId, now: Timestamp) -> view::Liveness {
+        if !state.hosts.get(host).is_some_and(|row| row.is_up()) {
+            return view::Liveness::Down;
+        }
+        let connected = self.hosts.get(host).is_none_or(|heard| heard.connected);
+        if connected && self.silence(host, now) < SUSPECT_AFTER {
+            view::Liveness::Ready
+        } else {
+            view::Liveness::Suspect
+        }
+    }
+}

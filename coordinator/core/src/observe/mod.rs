@@ -1,0 +1,4 @@
+//! Turns agents' reports and heartbeats into commands.
+
+pub mod liveness;
+pub mod reports;

@@ -1,0 +1,4 @@
+//! Chooses hosts, addresses and ports for members.
+
+pub mod ports;
+pub mod scheduler;

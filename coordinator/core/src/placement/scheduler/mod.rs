@@ -1,0 +1,251 @@
+//! Chooses a host, addresses and blocks for one slot. Deterministic: the same state gives the same choice.
+
+mod filter;
+
+use crate::facts::policy_of;
+pub use filter::not_allowed;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use muster_model::ids::{HostId, Name};
+use muster_model::plan::Attachment;
+
+use crate::facts::kind_of;
+use crate::kind::Layout;
+use crate::model::addresses;
+use crate::state::command::NewBlock;
+use crate::state::{Host, Member, Phase, Service, State};
+
+/// Where a member goes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Choice {
+    /// The host.
+    pub host: HostId,
+    /// Its addresses.
+    pub addresses: Vec<Attachment>,
+    /// Blocks that these need.
+    pub blocks: Vec<NewBlock>,
+}
+
+/// Why no host fits: how many hosts each filter refused, with its words.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NoHost {
+    /// Words of a filter -> names of hosts.
+    pub refused: BTreeMap<String, Vec<Name>>,
+    /// Setting of the service that keeps hosts away -> how many.
+    fields: BTreeMap<&'static str, usize>,
+}
+
+impl NoHost {
+    fn add(&mut self, host: &Name, unfit: Unfit) {
+        self.refused.entry(unfit.why).or_default().push(host.clone());
+        if let Some(field) = unfit.field {
+            *self.fields.entry(field).or_default() += 1;
+        }
+    }
+
+    /// Path, below the service, of the setting that keeps most hosts away; absent = none does, there are too few.
+    #[must_use]
+    pub fn field(&self) -> Option<&'static str> {
+        self.fields.iter().max_by_key(|(_, hosts)| **hosts).map(|(field, _)| *field)
+    }
+}
+
+/// Why a host cannot take a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unfit {
+    /// In words that follow the host's name.
+    pub why: String,
+    /// Path of the setting that asks too much, below the service; absent = it is not for a setting.
+    pub field: Option<&'static str>,
+}
+
+impl std::fmt::Display for NoHost {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.refused.is_empty() {
+            return f.write_str("no host has joined");
+        }
+        f.write_str("no host fits: ")?;
+        for (at, (why, hosts)) in self.refused.iter().enumerate() {
+            let names: Vec<&str> = hosts.iter().map(Name::as_str).collect();
+            write!(f, "{}{} {why}", if at == 0 { "" } else { "; " }, names.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+/// The order in which hosts are preferred: fields from the top, smaller is better. The last two make it total.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Score {
+    /// Not where its owner's member is, although it is for that one.
+    astray: bool,
+    /// Members there that should be on a host of their own, like this one.
+    crowded: usize,
+    /// Members of the same service on this host.
+    same_service: usize,
+    /// Empty slots of the same service that could still go there: the host that few others can take comes first.
+    wanted_by_others: usize,
+    /// Members that were in this slot and leave the host, or are to be replaced there.
+    leaving: usize,
+    /// Members of the same service in its zone.
+    same_zone: usize,
+    /// The slot's member was lost with its host, and this host was just down too. Having lost its own members, it would
+    /// otherwise attract every replacement.
+    just_returned: bool,
+    /// Members of any service.
+    members: usize,
+    /// Name, then identity.
+    name: Name,
+    host: HostId,
+}
+
+/// One slot to fill, with everything that filters and the score read.
+pub(crate) struct Request<'a> {
+    pub state: &'a State,
+    pub service: &'a Name,
+    pub row: &'a Service,
+    pub layout: &'a Layout,
+    /// The slot.
+    pub slot: u32,
+    /// Members of the service in its other slots.
+    pub siblings: Vec<&'a Member>,
+}
+
+/// Chooses a host for a slot of the service. A member that is in it does not count: it is to be replaced.
+pub fn choose(state: &State, service: &Name, layout: &Layout, slot: u32) -> Result<Choice, NoHost> {
+    let Some(row) = state.services.get(service) else { return Err(NoHost::default()) };
+    let planned = state.members.of(service).map(|(_, m)| m).filter(|m| m.is_planned());
+    let siblings = planned.filter(|m| m.slot.index != slot).collect();
+    let request = Request { state, service, row, layout, slot, siblings };
+    // Filters cost much more than scores: only hosts that would be preferred to the chosen one meet them.
+    let mut hosts: Vec<(&HostId, &Host)> = state.hosts.iter().collect();
+    hosts.sort_by_cached_key(|(id, host)| score(&request, id, host));
+    let mut unfit = BTreeMap::new();
+    for (id, host) in hosts {
+        match fit(&request, id, host) {
+            Ok(choice) => return Ok(choice),
+            Err(why) => unfit.insert(id, (&host.name, why)),
+        };
+    }
+    let mut refused = NoHost::default();
+    for (host, why) in unfit.into_values() {
+        refused.add(host, why);
+    }
+    Err(refused)
+}
+
+/// What each host is for a slot: its score, or why it cannot take it.
+#[must_use]
+pub fn verdicts(state: &State, service: &Name, layout: &Layout, slot: u32) -> Vec<(Name, String)> {
+    let Some(row) = state.services.get(service) else { return Vec::new() };
+    let planned = state.members.of(service).map(|(_, m)| m).filter(|m| m.is_planned());
+    let siblings = planned.filter(|m| m.slot.index != slot).collect();
+    let request = Request { state, service, row, layout, slot, siblings };
+    let verdict = |id: &HostId, host: &Host| match fit(&request, id, host) {
+        Err(unfit) => unfit.why,
+        Ok(_) => {
+            let score = score(&request, id, host);
+            format!(
+                "fits: {} other members of the service, {} in its zone, {} members in all",
+                score.same_service, score.same_zone, score.members
+            )
+        }
+    };
+    state.hosts.iter().map(|(id, host)| (host.name.clone(), verdict(id, host))).collect()
+}
+
+/// Why a member's own host cannot give it what its service asks for now. Judged is only what that asks more of than before.
+#[must_use]
+pub fn outgrown(state: &State, member: &Member, before: &Layout, now: &Layout) -> Option<Unfit> {
+    let (service, slot) = (&member.slot.service, member.slot.index);
+    let (row, host) = (state.services.get(service)?, state.hosts.get(&member.host)?);
+    let request = Request { state, service, row, layout: now, slot, siblings: Vec::new() };
+    filter::of_more(before, now).into_iter().find_map(|filter| filter(&request, &member.host, host).err())
+}
+
+fn fit(request: &Request<'_>, id: &HostId, host: &Host) -> Result<Choice, Unfit> {
+    for filter in filter::ALL {
+        filter(request, id, host)?;
+    }
+    let (addresses, blocks) =
+        find_addresses(request, id).map_err(|why| Unfit { why, field: Some("network") })?;
+    Ok(Choice { host: id.clone(), addresses, blocks })
+}
+
+fn score(request: &Request<'_>, id: &HostId, host: &Host) -> Score {
+    let leaving = |m: &&Member| m.is_of(request.service) && m.slot.index == request.slot;
+    let on_host = || request.state.members.on(id).map(|(_, m)| m);
+    let zone_of = |m: &Member| request.state.hosts.get(&m.host).map(|h| h.zone.as_str());
+    let here = request.siblings.iter().filter(|m| m.host == *id).map(|m| m.slot.index);
+    let filled = |slot: &u32| *slot == request.slot || request.siblings.iter().any(|m| m.slot.index == *slot);
+    let empty = request.layout.indexes().into_iter().filter(|slot| !filled(slot));
+    let fits = |slot: &u32| here.clone().all(|other| request.layout.may_share(*slot, other, false));
+    Score {
+        astray: beside(request.state, request.row, request.slot).is_some_and(|best| best != id),
+        crowded: here.clone().filter(|other| !request.layout.may_share(request.slot, *other, false)).count(),
+        same_service: here.clone().count(),
+        wanted_by_others: empty.filter(fits).count(),
+        leaving: on_host().filter(leaving).count(),
+        same_zone: request.siblings.iter().filter(|m| zone_of(m) == Some(host.zone.as_str())).count(),
+        just_returned: host.just_returned(request.state.at) && replaces_lost(request),
+        members: on_host().count(),
+        name: host.name.clone(),
+        host: id.clone(),
+    }
+}
+
+/// Whether a member of the slot is on a host that is down.
+fn replaces_lost(request: &Request<'_>) -> bool {
+    let is_down = |id: &HostId| request.state.hosts.get(id).is_some_and(|host| !host.is_up());
+    request.state.members.of(request.service).any(|(_, m)| m.slot.index == request.slot && is_down(&m.host))
+}
+
+/// The host that is best for a slot, because its owner's member that it is for is there; absent = any.
+pub(crate) fn beside<'a>(state: &'a State, row: &Service, slot: u32) -> Option<&'a HostId> {
+    let parent = row.parent.as_ref().filter(|_| policy_of(row).sidecar)?;
+    let looked_after =
+        |m: &&Member| m.is_of(&parent.owner) && m.slot.index == slot && m.phase == Phase::Active;
+    state.members.values().find(looked_after).map(|member| &member.host)
+}
+
+fn find_addresses(request: &Request<'_>, id: &HostId) -> Result<(Vec<Attachment>, Vec<NewBlock>), String> {
+    let mut addresses = Vec::new();
+    let mut blocks = Vec::new();
+    for network in &request.layout.networks {
+        let (address, block) = find_address(request.state, network, id)?;
+        addresses.push(Attachment { network: network.clone(), address });
+        blocks.extend(block.map(|net| NewBlock { network: network.clone(), net }));
+    }
+    Ok((addresses, blocks))
+}
+
+/// Lowest free address in the host's blocks of a network, or the first of the lowest free block.
+fn find_address(
+    state: &State,
+    network: &Name,
+    id: &HostId,
+) -> Result<(Ipv4Addr, Option<ipnet::Ipv4Net>), String> {
+    let spec = state.spec().and_then(|spec| spec.network(network));
+    let Some(subnet) = spec.map(|spec| spec.subnet) else {
+        return Err(format!("cannot join network {network}, which does not exist"));
+    };
+    // A block is one host's: its addresses are nobody's elsewhere.
+    let here = state.members_on(id).flat_map(|(_, member)| &member.addresses);
+    let taken: BTreeSet<Ipv4Addr> = here.filter(|a| a.network == *network).map(|a| a.address).collect();
+    let own = state.blocks_of(network, id);
+    if own.iter().any(|block| !subnet.contains(block)) {
+        return Err(format!("cannot get an address: network {network} has another subnet now"));
+    }
+    for (at, block) in own.iter().enumerate() {
+        if let Some(free) = addresses::for_members(*block, at == 0, subnet).find(|a| !taken.contains(a)) {
+            return Ok((free, None));
+        }
+    }
+    let rows = state.blocks.get(network);
+    let is_free = |block: &ipnet::Ipv4Net| rows.is_none_or(|rows| !rows.contains_key(block));
+    let usable = |block: &ipnet::Ipv4Net| addresses::for_members(*block, own.is_empty(), subnet).next();
+    let found =
+        addresses::blocks(subnet).filter(is_free).find_map(|block| Some((usable(&block)?, Some(block))));
+    found.ok_or_else(|| format!("cannot get an address: network {network} ({subnet}) is full"))
+}

@@ -1,0 +1,115 @@
+//! Which certificates services show to their clients: for what names, and when a new one is due. Makes none.
+
+use std::collections::BTreeSet;
+
+use muster_model::ids::Name;
+use muster_model::plan::next_secret;
+use muster_model::time::Timestamp;
+
+use crate::facts::{child_peers, kind_of, peers_of};
+use crate::kind::tls::{self, Tls};
+use crate::kind::{Peer, rotate};
+use crate::state::{CertificateNote, OperationKind, SecretRow, Service, State};
+
+/// A certificate to be made, with a new key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateNeed {
+    /// Under which name it is stored.
+    pub secret: String,
+    /// Whom it names first.
+    pub service: Name,
+    /// Names and addresses that clients may use.
+    pub names: BTreeSet<String>,
+    /// The version that it replaces; 0 = there is none.
+    pub replaces: u64,
+}
+
+/// Certificates that are missing, name other members than there are, or are to be renewed.
+#[must_use]
+pub fn needed_certificates(state: &State, now: Timestamp) -> Vec<CertificateNeed> {
+    let wanted = state.services.iter().filter(|(_, service)| service.removing.is_none());
+    wanted.filter_map(|(name, service)| needed(state, name, service, now)).collect()
+}
+
+/// Whether a secret, or its next value, is a certificate with its key.
+#[must_use]
+pub fn is_certificate(state: &State, secret: &str) -> bool {
+    let name = secret.split('@').next().unwrap_or(secret);
+    let of = |(service, row): (&Name, &Service)| shows_one(row) && tls::secret(service) == name;
+    state.services.iter().any(of)
+}
+
+/// Services whose certificate the CA that signs now did not sign.
+#[must_use]
+pub fn of_another_ca(state: &State) -> Vec<Name> {
+    let wanted =
+        state.services.iter().filter(|(_, service)| service.removing.is_none() && shows_one(service));
+    let old = |name: &Name| {
+        let row = state.secrets.get(&tls::secret(name));
+        row.and_then(|row| row.certificate.as_ref()).is_some_and(|note| !is_present(state, note))
+    };
+    // Without members nobody shows it, and nobody makes another one.
+    let shown = |name: &Name| !state.members_of(name).is_empty();
+    wanted.map(|(name, _)| name).filter(|name| old(name) && shown(name)).cloned().collect()
+}
+
+fn is_present(state: &State, note: &CertificateNote) -> bool {
+    state.ca.as_ref().is_none_or(|ca| ca.signer() == note.ca)
+}
+
+fn shows_one(service: &Service) -> bool {
+    kind_of(service).is_some_and(|kind| kind.policy(&service.spec).tls != Tls::None)
+}
+
+fn needed(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<CertificateNeed> {
+    let peers = peers_of(state, name);
+    if !shows_one(service) || peers.is_empty() {
+        return None;
+    }
+    let (secret, names) = (tls::secret(name), names(state, name, &peers));
+    let need = |secret: String, replaces| {
+        Some(CertificateNeed { secret, service: name.clone(), names: names.clone(), replaces })
+    };
+    let Some(row) = state.secrets.get(&secret) else { return need(secret, 0) };
+    let is_good = |row: &SecretRow| {
+        let note = row.certificate.as_ref();
+        note.is_some_and(|note| note.names == names && note.renew > now && is_present(state, note))
+    };
+    // A wish that was given up leaves a next one behind. It holds nothing up, and may be too old for the wish after it.
+    let next = next_secret(&secret);
+    let left = state.secrets.get(&next);
+    if is_asked_for(state, &secret, row.version) && !left.is_some_and(is_good) {
+        return need(next, left.map_or(0, |row| row.version));
+    }
+    if is_good(row) { None } else { need(secret, row.version) }
+}
+
+/// An operator wants another one than this version, and has not got it yet.
+fn is_asked_for(state: &State, secret: &str, version: u64) -> bool {
+    let running = state.operations.values().filter(|operation| operation.outcome.is_none());
+    let mut asked = running.filter_map(|operation| match &operation.kind {
+        OperationKind::Procedure(procedure) if procedure.name == rotate::NAME => {
+            procedure.arguments.get(secret)
+        }
+        _ => None,
+    });
+    asked.any(|had| *had == version.to_string())
+}
+
+/// Members and proxies by name and address. Nobody else's: an address may belong to another service later.
+fn names(state: &State, service: &Name, peers: &[Peer]) -> BTreeSet<String> {
+    let mut names = BTreeSet::from([service.to_string()]);
+    let mut add = |owner: &str, peers: &[Peer]| {
+        for peer in peers {
+            names.insert(format!("{owner}-{}", peer.slot));
+            names.extend(peer.addresses.values().map(ToString::to_string));
+        }
+    };
+    add(service.as_str(), peers);
+    let children = child_peers(state, service);
+    let proxies = children.iter().filter(|(role, _)| role.as_str() == "proxy");
+    for (role, peers) in proxies {
+        add(&format!("{service}-{role}"), peers);
+    }
+    names
+}

@@ -1,0 +1,341 @@
+//! What one host must have, computed from State. The counter of its generation comes from `PublishPlan`.
+//!
+//! A plan is sent only when State holds the hash of exactly this content (see [`published`]): whichever coordinator
+//! leads, and whatever its version, one counter always stands for one content.
+
+pub mod certificates;
+pub(crate) mod draft;
+mod others;
+pub(crate) mod rules;
+pub mod secrets;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::Ipv4Net;
+use muster_model::ids::{Generation, HostId, MemberId, Name, Revision, Slot};
+use muster_model::image::pin::MemberImages;
+use muster_model::network::{HostNetwork, Mesh, MeshPeer, NetworkPlan};
+use muster_model::plan::{
+    Act, Ask, Attachment, Guard, HostPlan, HttpAsk, MemberPlan, Once, Probe, Rendered, RespAsk, Run, S3Ask,
+    S3What, Task, TaskKind, hash_of, mark_of,
+};
+use serde::Serialize;
+
+use self::others::Others;
+use crate::facts::fencing;
+use crate::images;
+use crate::kind::CA_SECRET;
+use crate::state::secret_is_of;
+use crate::state::{Blocks, Member, Phase, SecretRow, State};
+
+/// The plan of a host as it may be sent now; absent while the present content is not published yet.
+#[must_use]
+pub fn published(state: &State, host: &HostId) -> Option<HostPlan> {
+    Plans::of(state).published(host)
+}
+
+/// The plans of all hosts at one State, with what they share.
+pub struct Plans<'a> {
+    state: &'a State,
+    peers: Others<'a, MeshPeer>,
+    /// By network.
+    blocks: BTreeMap<&'a Name, Others<'a, Ipv4Net>>,
+    shut_out: Vec<&'a Member>,
+    /// Of the versions of secrets that were changed: a plan names secrets, but not their values.
+    secrets: u64,
+}
+
+impl<'a> Plans<'a> {
+    /// Takes time in proportion to the platform: whoever asks about many hosts keeps it.
+    #[must_use]
+    pub fn of(state: &'a State) -> Self {
+        let owned = |blocks: &'a Blocks| Others::new(blocks.iter().map(|(net, block)| (&block.host, *net)));
+        Self {
+            state,
+            peers: Others::new(peers(state)),
+            blocks: state.blocks.iter().map(|(name, blocks)| (name, owned(blocks))).collect(),
+            shut_out: fencing::members(state),
+            secrets: mark_of(&changed_secrets(state)),
+        }
+    }
+
+    /// Hash of the content that a host's plan has now, whether published or not.
+    #[must_use]
+    pub fn content_hash(&self, host: &HostId) -> Option<String> {
+        self.outline(host).map(|outline| hash_of(&outline))
+    }
+
+    /// See [`published`].
+    #[must_use]
+    pub fn published(&self, host: &HostId) -> Option<HostPlan> {
+        let state = self.state;
+        let row = state.hosts.get(host)?;
+        let mut outline = self.outline(host)?;
+        if row.plan_counter == 0 || hash_of(&outline) != row.plan_hash {
+            return None;
+        }
+        if let Some(mesh) = &mut outline.network.mesh {
+            mesh.peers = self.peers.told(host);
+        }
+        for network in &mut outline.network.networks {
+            network.remote = self.blocks.get(&network.name)?.told(host);
+        }
+        let incarnation = state.platform.as_ref()?.incarnation;
+        let members = outline.members.iter().filter_map(|(id, ..)| member_plan(state, *id));
+        Some(HostPlan {
+            platform: outline.platform.to_owned(),
+            host: host.clone(),
+            generation: Generation { incarnation, counter: row.plan_counter },
+            additive_only: outline.additive_only,
+            members: members.collect(),
+            network: outline.network,
+            discard: outline.discard,
+            tasks: outline.tasks.into_iter().cloned().collect(),
+        })
+    }
+
+    fn outline<'b>(&'b self, host: &'b HostId) -> Option<Outline<'b>> {
+        let state = self.state;
+        let active: Vec<(MemberId, &Member)> =
+            state.members_on(host).filter(|(_, member)| member.is_planned()).collect();
+        let tasks = state.tasks.values().filter(|row| row.host == *host && row.answer.is_none());
+        let network = HostNetwork {
+            mesh: mesh(state, host),
+            networks: networks(state, host),
+            rules: rules::rules(state, &active),
+            shut_out: fencing::refused_by(state, host, &self.shut_out),
+        };
+        let remote = network.networks.iter().filter_map(|network| self.blocks.get(&network.name));
+        let images = active.iter().map(|(id, member)| (*id, images::of_member(state, member)));
+        Some(Outline {
+            platform: &state.platform.as_ref()?.id,
+            additive_only: state.hosts.get(host)?.inventory.is_some(),
+            peers: network.mesh.is_some().then(|| self.peers.mark(host)),
+            remote: remote.map(|blocks| blocks.mark(host)).collect(),
+            network,
+            members: active.iter().filter_map(|(id, member)| line(state, *id, member)).collect(),
+            unguarded: active.iter().filter(|(_, row)| !is_guarded(state, row)).map(|(id, _)| *id).collect(),
+            discard: discarded(state, host),
+            tasks: tasks.map(|row| &row.task).collect(),
+            secrets: self.secrets,
+            images: images.filter(|(_, images)| !images.is_empty()).collect(),
+        })
+    }
+}
+
+/// A member's part of a plan, with the hash of its rendering instead of the text.
+type Line<'a> = (MemberId, &'a Slot, Revision, String, &'a [Attachment], bool, u64, bool);
+
+/// The content of a plan, without its generation. Two plans are the same if their outlines are.
+#[derive(Serialize)]
+struct Outline<'a> {
+    platform: &'a str,
+    additive_only: bool,
+    /// Without other hosts and their blocks: `peers` and `remote` are their marks.
+    network: HostNetwork,
+    peers: Option<u64>,
+    remote: Vec<u64>,
+    members: Vec<Line<'a>>,
+    /// Members that are stopped without asking their guard.
+    unguarded: Vec<MemberId>,
+    discard: Vec<MemberId>,
+    tasks: Vec<&'a Task>,
+    secrets: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    images: Vec<(MemberId, MemberImages)>,
+}
+
+fn line<'a>(state: &State, id: MemberId, member: &'a Member) -> Option<Line<'a>> {
+    let rendering = member.rendering.as_ref()?;
+    let (hash, runs) = (rendering.content_hash(), runs(state, member));
+    Some((
+        id,
+        &member.slot,
+        rendering.revision,
+        hash,
+        &member.addresses,
+        runs,
+        member.restarts,
+        member.has_data,
+    ))
+}
+
+/// Of the whole platform: a plan that is sent once more for another host's secret changes nothing.
+fn changed_secrets(state: &State) -> BTreeMap<&str, u64> {
+    let changed = |name: &str, row: &SecretRow| row.version > 1 || name.contains('@');
+    let rows = state.secrets.iter().filter(|(name, row)| changed(name, row));
+    let ca = state.ca.iter().map(|ca| (CA_SECRET, ca.version));
+    rows.map(|(name, row)| (name.as_str(), row.version)).chain(ca).collect()
+}
+
+/// Members on their way out whose data an operator said to delete, or which had only a drill's ledger.
+fn discarded(state: &State, host: &HostId) -> Vec<MemberId> {
+    let gone = |member: &Member| matches!(member.phase, Phase::Retiring { destroy: true, .. });
+    state.members_on(host).filter(|(_, member)| gone(member)).map(|(id, _)| id).collect()
+}
+
+/// It is to run: it was started, and its host is not stopped for maintenance.
+fn runs(state: &State, member: &Member) -> bool {
+    member.started && state.hosts.get(&member.host).is_none_or(|host| !host.resting)
+}
+
+/// Its guard, if it has one, is asked before it is stopped. What a procedure stops, or an operator accepts to be stopped, is
+/// stopped whatever it takes away.
+fn is_guarded(state: &State, member: &Member) -> bool {
+    let accepted = state.hosts.get(&member.host).is_some_and(|host| host.resting && host.outage_accepted);
+    let guarded = member.started && !member.unguarded && !accepted;
+    guarded || member.rendering.as_ref().is_none_or(|rendering| rendering.guard.is_none())
+}
+
+fn member_plan(state: &State, id: MemberId) -> Option<MemberPlan> {
+    let member = state.members.get(&id)?;
+    let rendering = member.rendering.as_ref()?;
+    Some(MemberPlan {
+        slot: member.slot.clone(),
+        member: id,
+        revision: rendering.revision,
+        rendered: (*rendering.rendered).clone(),
+        addresses: member.addresses.clone(),
+        run: if runs(state, member) { Run::Running } else { Run::Stopped },
+        guard: rendering.guard.as_deref().cloned(),
+        unguarded: !is_guarded(state, member),
+        restarts: member.restarts,
+        has_data: member.has_data,
+        images: images::of_member(state, member),
+        hash: Once::default(),
+    })
+}
+
+/// Every host that has told its key.
+fn peers(state: &State) -> impl Iterator<Item = (&HostId, MeshPeer)> {
+    state.hosts.iter().filter(|(_, row)| !row.facts.mesh_key.is_empty()).filter_map(|(id, row)| {
+        let peer = MeshPeer {
+            host: id.clone(),
+            public_key: row.facts.mesh_key.clone(),
+            endpoint: (row.address, state.spec()?.mesh.port).into(),
+            address: row.mesh_address,
+            blocks: state.blocks.values().flat_map(|blocks| blocks.of(id)).copied().collect(),
+        };
+        Some((id, peer))
+    })
+}
+
+/// A host's own part of the mesh; absent while the platform has one host.
+fn mesh(state: &State, host: &HostId) -> Option<Mesh> {
+    if state.hosts.len() < 2 {
+        return None;
+    }
+    let spec = &state.spec()?.mesh;
+    Some(Mesh {
+        address: state.hosts.get(host)?.mesh_address,
+        subnet: spec.subnet,
+        port: spec.port,
+        mtu: spec.mtu,
+        peers: Vec::new(),
+    })
+}
+
+/// A host's own part of each network in which it has a block.
+fn networks(state: &State, host: &HostId) -> Vec<NetworkPlan> {
+    let Some(spec) = state.spec() else { return Vec::new() };
+    let plans = state.blocks.iter().filter_map(|(name, blocks)| {
+        let network = spec.network(name)?;
+        Some(NetworkPlan {
+            name: name.clone(),
+            subnet: network.subnet,
+            gateway: state.gateway(name, host)?,
+            blocks: blocks.of(host).to_vec(),
+            remote: Vec::new(),
+            mtu: spec.mesh.mtu,
+            egress: network.egress,
+        })
+    });
+    plans.collect()
+}
+
+/// Names of the secrets that a plan's members need: what the host may be given, and nothing else.
+#[must_use]
+pub fn secret_names(plan: &HostPlan) -> BTreeSet<String> {
+    let members = plan.members.iter();
+    let mut names: BTreeSet<String> =
+        members.flat_map(|member| of_member(&member.rendered, member.guard.as_ref())).collect();
+    let sources =
+        plan.members.iter().flat_map(|member| member.images.iter()).flat_map(|image| &image.sources);
+    names.extend(sources.filter_map(|source| source.secret.clone()));
+    for task in &plan.tasks {
+        names.extend(task.guard.iter().flat_map(|guard| of_probe(&guard.probe)));
+        if let TaskKind::Act { act } = &task.what {
+            names.extend(of_act(act));
+        }
+    }
+    names
+}
+
+/// Whether a member, as it is or as it is to become, needs a secret of this service: without it, no plan of its host could be sent.
+#[must_use]
+pub fn needs_secret_of(state: &State, service: &Name) -> bool {
+    let planned = state.members.values().filter(|member| member.is_planned());
+    let mut renderings = planned.flat_map(|member| member.rendering.iter().chain(&member.pending));
+    renderings
+        .any(|r| of_member(&r.rendered, r.guard.as_deref()).iter().any(|name| secret_is_of(name, service)))
+}
+
+fn of_member(rendered: &Rendered, guard: Option<&Guard>) -> BTreeSet<String> {
+    let mut names: BTreeSet<String> =
+        rendered.files.iter().flat_map(|file| placeholders(&file.content)).collect();
+    let actions = rendered.actions.values();
+    let guards = actions.clone().filter_map(|action| action.guard.as_ref()).map(|guard| &guard.probe);
+    let release = rendered.release.iter().map(|release| &release.guard.probe);
+    let probes = rendered.probes.iter().map(|probe| &probe.probe);
+    let stop = guard.iter().map(|guard| &guard.probe);
+    for probe in probes.chain(guards).chain(release).chain(stop).chain(&rendered.system_id) {
+        names.extend(of_probe(probe));
+    }
+    let acts = actions.map(|action| &action.run).chain(rendered.release.iter().map(|r| &r.act));
+    names.extend(acts.flat_map(of_act));
+    names
+}
+
+fn of_act(act: &Act) -> Vec<String> {
+    match act {
+        Act::Http(http) => of_http(http),
+        Act::Resp(resp) => of_resp(resp),
+        Act::S3(s3) => of_s3(s3),
+        Act::Exec { .. } | Act::Signal { .. } | Act::EtcdDelete { .. } => Vec::new(),
+    }
+}
+
+fn of_http(http: &HttpAsk) -> Vec<String> {
+    let mut names = http.body.as_deref().map(placeholders).unwrap_or_default();
+    names.extend(http.basic_auth.iter().map(|(_, secret)| secret.clone()));
+    names
+}
+
+fn of_resp(resp: &RespAsk) -> Vec<String> {
+    let words = resp.calls.iter().flat_map(|call| &call.words).flat_map(|word| placeholders(word));
+    std::iter::once(resp.secret.clone()).chain(words).collect()
+}
+
+fn of_s3(s3: &S3Ask) -> Vec<String> {
+    let users = match &s3.what {
+        S3What::ImportUsers(users) => users.as_slice(),
+        _ => &[],
+    };
+    s3.secret.iter().chain(users.iter().map(|user| &user.secret)).cloned().collect()
+}
+
+fn of_probe(probe: &Probe) -> Vec<String> {
+    match &probe.ask {
+        Ask::Http(http) | Ask::HttpEach { ask: http, .. } => of_http(http),
+        Ask::Sql(sql) => vec![sql.secret.clone()],
+        Ask::Resp(resp) => of_resp(resp),
+        Ask::S3(s3) => of_s3(s3),
+        Ask::Tcp { .. } | Ask::Exec { .. } | Ask::EtcdRange { .. } => Vec::new(),
+    }
+}
+
+/// Names in `${secret:NAME}` of a text.
+fn placeholders(text: &str) -> Vec<String> {
+    let parts = text.split("${secret:").skip(1);
+    parts.filter_map(|part| part.split_once('}')).map(|(name, _)| name.to_owned()).collect()
+}

@@ -1,0 +1,91 @@
+//! The details on a service's status page: versions, quorum, failover candidates and recent events.
+
+use std::collections::BTreeMap;
+
+use muster_model::ids::Name;
+use muster_model::time::Timestamp;
+
+use crate::apply::PLATFORM;
+use crate::facts::{kind_of, service_facts};
+use crate::kind::versions::VERSION;
+use crate::kind::{Child, MemberFacts, ServiceFacts};
+use crate::reconcile::kept_image;
+use crate::state::{Operation, OperationKind, Outcome, Service, State};
+
+/// How the history says that a member took the leading role, in the words of each engine.
+const LEADS: [&str; 2] = ["role leader", "role master"];
+
+/// The lines of a service; none for one that operators did not write.
+#[must_use]
+pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
+    let Some(row) = state.services.get(name).filter(|row| row.parent.is_none()) else { return Vec::new() };
+    let (Some(facts), Some(kind)) = (service_facts(state, name, now), kind_of(row)) else {
+        return Vec::new();
+    };
+    let mut lines = Vec::new();
+    let service_lines = kind.detail(&facts);
+    lines.extend(versions(&facts));
+    lines.extend(service_lines);
+    let written = kind.children(name, &row.spec);
+    for (child, row) in state.children(name) {
+        let facts = service_facts(state, child, now);
+        lines.extend(facts.zip(kind_of(row)).map(|(facts, kind)| kind.detail(&facts)).unwrap_or_default());
+        lines.extend(keeps(child, row, &written));
+    }
+    if kind.layout(name, &row.spec).has_data {
+        lines.extend(moved(state, name, now));
+        lines.push("backup: none yet".to_owned());
+    }
+    lines.extend(undone(state, name, now));
+    lines
+}
+
+/// That a part did not go back with its owner's spec.
+fn keeps(name: &Name, part: &Service, written: &[Child]) -> Option<String> {
+    let role = &part.parent.as_ref()?.role;
+    let child = written.iter().find(|child| child.role == *role)?;
+    let (image, why) = kept_image(part, &child.spec)?;
+    Some(format!("{name} stays with {image}: {why}"))
+}
+
+/// `version 15.20`, or which member runs which.
+fn versions(facts: &ServiceFacts<'_>) -> Option<String> {
+    let mut slots: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for member in &facts.members {
+        if let Some(version) = member.seen.as_ref().and_then(|seen| seen.facts.get(VERSION)) {
+            slots.entry(version).or_default().push(member.slot.to_string());
+        }
+    }
+    match slots.len() {
+        0 => None,
+        1 => slots.keys().next().map(|version| format!("version {version}")),
+        _ => {
+            let each = slots.iter().map(|(version, slots)| format!("{version} in slot {}", slots.join(", ")));
+            Some(format!("versions: {}", each.collect::<Vec<_>>().join("; ")))
+        }
+    }
+}
+
+/// When the leading role moved last, as far as the history goes back.
+fn moved(state: &State, name: &Name, now: Timestamp) -> Option<String> {
+    let leads = |text: &str| text.split(", ").any(|part| LEADS.contains(&part));
+    let prefix = format!("{name}/");
+    let last =
+        state.events.iter().rev().find(|event| event.about.starts_with(&prefix) && leads(&event.text))?;
+    Some(format!("{} leads for {}", last.about, now.since(last.at)))
+}
+
+/// An update that went back by itself and after which nothing was changed.
+fn undone(state: &State, name: &Name, now: Timestamp) -> Option<String> {
+    let mut of_family = state.operations.values().filter(|op| state.root(&op.service) == name);
+    let by_itself = |op: &Operation| op.outcome.is_some_and(|(_, outcome)| outcome == Outcome::RolledBack);
+    let asked_for = |op: &Operation| {
+        let back = matches!(op.kind, OperationKind::Rollback | OperationKind::RollbackTo { .. });
+        back && op.actor != PLATFORM
+    };
+    let last = of_family.rfind(|op| by_itself(op) || asked_for(op)).filter(|op| by_itself(op))?;
+    let row = state.services.get(name)?;
+    let (at, _) = last.outcome?;
+    let still = row.rolled_back == Some(row.revision);
+    still.then(|| format!("went back by itself {} ago: {}", now.since(at), last.status))
+}

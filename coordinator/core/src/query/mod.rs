@@ -1,0 +1,11 @@
+//! Read-only results for operators: views, plans, explanations and predictions.
+
+pub mod detail;
+pub mod dry_run;
+pub mod explain;
+pub mod host_removal;
+pub mod image_review;
+pub mod refusals;
+pub mod schema;
+pub mod view;
+pub mod what_if;

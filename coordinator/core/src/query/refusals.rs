@@ -1,0 +1,327 @@
+//! The reasons for which a spec cannot be applied, each with its field and a hint.
+
+use muster_model::ids::{HostId, Name};
+use muster_model::spec::{FailureDomain, PlatformSpec, ServiceSpec};
+use muster_model::time::Timestamp;
+use muster_model::view::Diagnostic;
+use muster_spec::{Places, nearest};
+
+use crate::apply::SERVICES_MAX;
+use crate::facts::survivability;
+use crate::facts::{kind_of, layout_of};
+use crate::kind::Problem;
+use crate::placement::scheduler::{NoHost, Unfit};
+use crate::state::{Member, SERVED_IMAGE, Service, State};
+
+/// The remedy for a service that no host has room for.
+const MORE_HOSTS: &str = "bring another host (`muster token host`), or ask for fewer";
+
+/// What speaks against the spec whatever the hosts are like.
+pub fn before(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
+    let Some(platform) = &state.platform else {
+        let help = "make it with `muster-coordinator init` on the first host";
+        return vec![places.diagnostic("platform", "the platform is not initialised", help)];
+    };
+    let mut found = Vec::new();
+    if spec.platform != platform.name {
+        let message = format!("the spec is for platform `{}`, this is `{}`", spec.platform, platform.name);
+        let help =
+            format!("write `platform: {}`, or choose the other platform with --context", platform.name);
+        found.push(places.diagnostic("platform", message, help));
+    }
+    for (name, service) in &state.services {
+        match spec.services.get(name) {
+            None => found.extend(absent(spec, places, name, service)),
+            Some(written) => present(state, places, (name, service), written, &mut found),
+        }
+    }
+    found.extend(new_services(state, spec).filter_map(|name| kept_for_drills(name, places)));
+    found.extend(too_many(spec, places));
+    if !spec.images.is_empty() && !state.pins_images() {
+        let message = "`images` needs Muster 0.2.0 or later on every coordinator and on at least one host";
+        found.push(places.diagnostic("images", message, "`muster upgrade` names those that are left"));
+    }
+    subnets(state, platform.spec.as_ref(), spec, places, &mut found);
+    found
+}
+
+fn new_services<'a>(state: &State, spec: &'a PlatformSpec) -> impl Iterator<Item = &'a Name> {
+    spec.services.keys().filter(|name| !state.services.contains_key(*name))
+}
+
+/// `drill-7` is the writer of drill 7, which is removed with its data.
+fn kept_for_drills(name: &Name, places: &Places) -> Option<Diagnostic> {
+    let number = name.as_str().strip_prefix("drill-")?;
+    (!number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())).then(|| {
+        let message = format!("the name `{name}` is kept for a drill's own client");
+        places.diagnostic(&format!("services.{name}"), message, "choose another name")
+    })
+}
+
+/// What services bring along counts, too: it would never be made, and they would wait for it.
+fn too_many(spec: &PlatformSpec, places: &Places) -> Option<Diagnostic> {
+    let parts = |(name, service): (&Name, &ServiceSpec)| {
+        crate::kinds::kind(service.kind.as_str()).map_or(0, |kind| kind.children(name, service).len())
+    };
+    let all = spec.services.len() + spec.services.iter().map(parts).sum::<usize>();
+    (all > SERVICES_MAX).then(|| {
+        let message =
+            format!("with the parts that they need these are {all} services, the limit is {SERVICES_MAX}");
+        places.diagnostic("services", message, "write fewer, or make another platform for the rest")
+    })
+}
+
+/// A service that the file does not have any more.
+fn absent(spec: &PlatformSpec, places: &Places, name: &Name, service: &Service) -> Option<Diagnostic> {
+    if service.parent.is_some() || service.internal.is_some() || service.removing.is_some() {
+        return None;
+    }
+    if let Some((new, _)) = spec.services.iter().find(|(_, s)| s.renamed_from.as_ref() == Some(name)) {
+        let message = format!("service `{name}` cannot be renamed to `{new}`");
+        let help =
+            format!("keep the name `{name}`: a removal sets its data aside, and `{new}` would begin empty");
+        return Some(places.diagnostic(&format!("services.{new}.renamed_from"), message, help));
+    }
+    let message = format!("service `{name}` is not in the spec; absence never deletes");
+    let help =
+        format!("say `muster service remove {name} --keep-data` or `--destroy-data`, or write it again");
+    Some(places.diagnostic("services", message, help))
+}
+
+/// A service of the file whose name is known already.
+fn present(
+    state: &State,
+    places: &Places,
+    (name, service): (&Name, &Service),
+    written: &ServiceSpec,
+    found: &mut Vec<Diagnostic>,
+) {
+    let path = |below: &str| format!("services.{name}.{below}");
+    if service.parent.is_some() || service.internal.is_some() {
+        let message = format!("the name `{name}` is taken by a service that belongs to another one");
+        found.push(places.diagnostic(&format!("services.{name}"), message, "choose another name"));
+    } else if service.removing.is_some() {
+        let message = format!("service `{name}` is still being removed");
+        let help = "take it out of the file; to make it anew, wait for its removal: `muster op ls`";
+        found.push(places.diagnostic(&format!("services.{name}"), message, help));
+    } else if written.kind != service.spec.kind {
+        let (old, new) = (&service.spec.kind, &written.kind);
+        let message = format!("service `{name}` is of kind `{old}` and cannot become `{new}`");
+        let help =
+            format!("say `muster service remove {name} --keep-data` first, or choose another name for it");
+        found.push(places.diagnostic(&path("kind"), message, help));
+    } else {
+        if let Some(message) = networks_of(state, name, written) {
+            let help = "write them as they were, or remove the service first";
+            found.push(places.diagnostic(&path(network_field(written)), message, help));
+        }
+        if let Some(Problem { path: below, message, help }) = change_of(state, name, service, written) {
+            found.push(places.diagnostic(&path(&below), message, help));
+        }
+    }
+}
+
+/// The setting that names a service's networks.
+fn network_field(spec: &ServiceSpec) -> &'static str {
+    if spec.settings.contains_key("networks") { "networks" } else { "network" }
+}
+
+/// A member's addresses are for life: its service cannot join other networks.
+fn networks_of(state: &State, name: &Name, written: &ServiceSpec) -> Option<String> {
+    let kind = crate::kinds::kind(written.kind.as_str())?;
+    let wanted = kind.layout(name, written).networks;
+    let members = state.members_of(name);
+    let (_, member) = members.values().next()?;
+    let present: Vec<&Name> = member.addresses.iter().map(|a| &a.network).collect();
+    let same = wanted.len() == present.len() && wanted.iter().all(|network| present.contains(&network));
+    (!same).then(|| {
+        let list = present.iter().map(|n| n.as_str()).collect::<Vec<_>>().join(", ");
+        format!("service `{name}` has members in {list} and cannot join other networks")
+    })
+}
+
+/// What its kind cannot change while there is data.
+fn change_of(state: &State, name: &Name, service: &Service, written: &ServiceSpec) -> Option<Problem> {
+    let kind = kind_of(service).filter(|_| !state.members_of(name).is_empty())?;
+    let problem = kind.may_become(name, &as_served(state, name, service, written), written).err()?;
+    // An image that never served, mistyped perhaps, left no files that another version could not read.
+    let has_files = |of: &Name| state.members_of(of).values().any(|(_, member)| member.has_data);
+    let binds = match problem.path.as_str() {
+        "image" => has_files(name),
+        // Where the database has files, its etcd served.
+        "etcd_image" => state.family(name).any(|(part, _)| has_files(part)),
+        _ => true,
+    };
+    binds.then_some(problem)
+}
+
+/// The present spec. An image that the file changes stands there as the one that served last: that one left the files, and not one
+/// that was tried after it and did not work.
+fn as_served(state: &State, name: &Name, service: &Service, written: &ServiceSpec) -> ServiceSpec {
+    let mut present = (*service.spec).clone();
+    for (part, row) in state.family(name) {
+        let setting = if part == name { "image" } else { "etcd_image" };
+        let changes = written.settings.get(setting) != service.spec.settings.get(setting);
+        if let Some(image) = row.records.get(SERVED_IMAGE).filter(|_| changes) {
+            present.settings.insert(setting.to_owned(), image.as_str().into());
+        }
+    }
+    present
+}
+
+fn subnets(
+    state: &State,
+    old: &PlatformSpec,
+    new: &PlatformSpec,
+    places: &Places,
+    found: &mut Vec<Diagnostic>,
+) {
+    let subnet = |spec: &PlatformSpec, name: &Name| spec.network(name).map(|network| network.subnet);
+    let has_members = |name: &Name| state.hosts.keys().any(|host| state.is_in_network(name, host));
+    for name in state.blocks.keys().filter(|name| subnet(new, name) != subnet(old, name) && has_members(name))
+    {
+        let message = format!("network `{name}` has members: its subnet cannot be changed");
+        let help = match subnet(old, name) {
+            Some(subnet) => format!("write `subnet: {subnet}`, as it was"),
+            None => "write it as it was".to_owned(),
+        };
+        found.push(places.diagnostic(&format!("networks.{name}.subnet"), message, help));
+    }
+    if state.hosts.is_empty() {
+        return;
+    }
+    let mesh = [
+        ("subnet", old.mesh.subnet.to_string(), new.mesh.subnet.to_string()),
+        ("port", old.mesh.port.to_string(), new.mesh.port.to_string()),
+        ("mtu", old.mesh.mtu.to_string(), new.mesh.mtu.to_string()),
+    ];
+    for (key, old, _) in mesh.into_iter().filter(|(_, old, new)| old != new) {
+        let message = match key {
+            _ if !state.members.is_empty() => format!("the mesh has members: its {key} cannot be changed"),
+            "subnet" => "hosts have addresses in the mesh: its subnet cannot be changed".to_owned(),
+            _ => continue,
+        };
+        found.push(places.diagnostic(
+            &format!("mesh.{key}"),
+            message,
+            format!("write `{key}: {old}`, as it was"),
+        ));
+    }
+}
+
+/// A service that cannot be placed whole: at the setting that keeps most hosts away from it, or at its number of members.
+pub fn no_host(
+    after: &State,
+    spec: &PlatformSpec,
+    places: &Places,
+    service: &Name,
+    message: String,
+    why: &NoHost,
+) -> Vec<Diagnostic> {
+    // Parts are placed as their owner's settings say.
+    let owner = after.services.get(service).and_then(|row| row.parent.as_ref()).map_or(service, |p| &p.owner);
+    let Some(written) = spec.services.get(owner) else { return Vec::new() };
+    let field = match why.field() {
+        Some("network") => network_field(written),
+        Some(field) => field,
+        None => count_field(written),
+    };
+    let joined_just_now = after.hosts.values().any(|host| host.is_up() && host.facts.memory_bytes == 0);
+    let help = match field {
+        _ if joined_just_now => "a host has not told its size yet: try again in some seconds".to_owned(),
+        "place.hosts" | "place.labels" | "place.spread" => {
+            format!("{MORE_HOSTS}, or allow other hosts here")
+        }
+        "resources.memory" | "resources.cpus" => {
+            "write less here, free a host, or bring another one (`muster token host`)".to_owned()
+        }
+        "network" | "networks" if has_neighbours(after, service, why) => {
+            "ask for fewer members: the network has some already, so it cannot be made larger; new services can have one of their own \
+             under `networks:`"
+                .to_owned()
+        }
+        "network" | "networks" => {
+            "give that network a larger subnet under `networks:`, or ask for fewer members".to_owned()
+        }
+        _ => MORE_HOSTS.to_owned(),
+    };
+    let mut found = strangers(after, owner, written, places);
+    found.push(places.diagnostic(&format!("services.{owner}.{field}"), message, help));
+    found
+}
+
+/// A member that stays on its host, which has no room for what the file asks for now: at the setting that asks too much.
+pub fn outgrown(after: &State, places: &Places, member: &Member, unfit: &Unfit) -> Option<Diagnostic> {
+    // A host that has not told its size yet is not the file's fault.
+    let field = unfit.field?;
+    let (slot, host) = (&member.slot, after.host_name(&member.host));
+    let message = format!("{slot} stays on its host and would not fit there any more: {host} {}", unfit.why);
+    let help = match field {
+        "ports" => "publish on another port, or free this one on that host",
+        _ => "write less here, or make room on that host",
+    };
+    let path = format!("services.{}.{field}", after.root(&slot.service));
+    Some(places.diagnostic(&path, message, help))
+}
+
+/// The network that kept hosts away has members that run, of whatever service.
+fn has_neighbours(after: &State, service: &Name, why: &NoHost) -> bool {
+    let layout = after.services.get(service).and_then(|row| layout_of(service, row));
+    let full = |network: &Name| why.refused.keys().any(|why| why.contains(&format!("network {network} ")));
+    let networks = layout.into_iter().flat_map(|layout| layout.networks);
+    let networks: Vec<Name> = networks.filter(full).collect();
+    let mut running = after.members.values().filter(|member| member.started);
+    running.any(|member| member.addresses.iter().any(|address| networks.contains(&address.network)))
+}
+
+/// The setting that says how many members there are.
+fn count_field(spec: &ServiceSpec) -> &'static str {
+    let kind = crate::kinds::kind(spec.kind.as_str());
+    let scaled = kind.and_then(|kind| kind.scaled(spec, 3).ok());
+    match scaled {
+        Some((field, _)) => field,
+        None if spec.settings.contains_key("hosts") => "hosts",
+        None if spec.settings.contains_key("shards") => "shards",
+        None => "kind",
+    }
+}
+
+/// Names under `place.hosts` that no host has.
+pub fn strangers(state: &State, name: &Name, spec: &ServiceSpec, places: &Places) -> Vec<Diagnostic> {
+    let known: Vec<&str> = state.hosts.values().map(|host| host.name.as_str()).collect();
+    let unknown = spec.place.hosts.iter().enumerate().filter(|(_, host)| !known.contains(&host.as_str()));
+    let tell = |(index, host): (usize, &Name)| {
+        let help = match nearest(host.as_str(), known.iter().copied()) {
+            Some(near) => format!("did you mean `{near}`?"),
+            None => "see `muster host ls`, or let it join: `muster token host`".to_owned(),
+        };
+        let path = format!("services.{name}.place.hosts.{index}");
+        places.diagnostic(&path, format!("no host is called `{host}`"), help)
+    };
+    unknown.map(tell).collect()
+}
+
+/// `survive:` is a demand, not a wish: one for each host or zone whose loss would stop the service.
+pub fn demands(
+    after: &State,
+    name: &Name,
+    spec: &ServiceSpec,
+    places: &Places,
+    now: Timestamp,
+) -> Vec<Diagnostic> {
+    let Some(domain) = spec.survive else { return Vec::new() };
+    let Some(result) = survivability::of_service(after, name, now, domain) else { return Vec::new() };
+    let tell = |(host, why): (&HostId, &String)| {
+        let (lost, more) = match domain {
+            FailureDomain::Host => (format!("host {}", after.host_name(host)), "hosts"),
+            FailureDomain::Zone => {
+                let zone = after.hosts.get(host).map(|h| h.zone.clone()).unwrap_or_default();
+                (format!("zone {zone}"), "zones")
+            }
+        };
+        let message = format!("service `{name}` must survive it, but losing {lost} stops its writes: {why}");
+        let help = format!("give it more members on more {more}, or leave `survive` out");
+        places.diagnostic(&format!("services.{name}.survive"), message, help)
+    };
+    result.stops_writes.iter().map(tell).collect()
+}

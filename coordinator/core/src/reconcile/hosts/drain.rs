@@ -1,0 +1,125 @@
+//! Empties hosts that are to be emptied: leading roles move away, and what another host can take is replaced there, one
+//! member at a time for each service. What cannot go stays, with its reason.
+
+use muster_model::ids::{HostId, Name};
+use muster_model::time::{Millis, Timestamp};
+use muster_model::view::Scheduling;
+
+use crate::facts::{brake, kind_of, layout_of, service_facts};
+use crate::kind::{MemberFacts, ServiceFacts};
+use crate::placement::scheduler::choose;
+use crate::reconcile::operations::replace;
+use crate::state::command::{Command, CommandKind};
+use crate::state::{OperationKind, Outcome, State};
+
+/// After a step that failed or was cancelled, the same one is not begun again before this.
+const PAUSE: Millis = Millis::seconds(600);
+
+/// At most one command per family that no operation holds.
+pub fn drain(state: &State, now: Timestamp) -> Vec<Command> {
+    if brake(state).is_some() {
+        return Vec::new();
+    }
+    let roots = state.services.iter().filter(|(_, s)| s.parent.is_none() && s.internal.is_none());
+    let free = roots.filter(|(name, s)| s.removing.is_none() && state.holder(name).is_none());
+    free.filter_map(|(root, _)| {
+        let (service, kind) =
+            state.family(root).find_map(|(name, _)| Some((name, next(state, name, now)?)))?;
+        let seen = Some(state.fence(service));
+        Some(Command::internal(CommandKind::StartOperation { service: service.clone(), kind, seen }))
+    })
+    .collect()
+}
+
+/// The next member of a service that leaves a draining host, or the role that does.
+fn next(state: &State, name: &Name, now: Timestamp) -> Option<OperationKind> {
+    let draining = |host: &HostId| {
+        state.hosts.get(host).is_some_and(|row| row.is_up() && row.scheduling == Scheduling::Draining)
+    };
+    let here: Vec<u32> = state
+        .members_of(name)
+        .into_iter()
+        .filter(|(_, (_, m))| draining(&m.host))
+        .map(|(slot, _)| slot)
+        .collect();
+    here.iter().find_map(|slot| {
+        let host = &state.members_of(name).get(slot)?.1.host.clone();
+        let wanted = match stays(state, name, *slot, host, now) {
+            None => Some(OperationKind::Replace { slot: *slot, confirm_lost: false }),
+            Some(_) => role(state, name, *slot, now),
+        };
+        wanted.filter(|wanted| !failed_lately(state, name, wanted, now))
+    })
+}
+
+/// A member that stays gives at least its leading role away: best to a host that keeps what it has, and never to one that is left
+/// as urgently as its own, or two such hosts would pass it to and fro.
+pub fn role(state: &State, name: &Name, slot: u32, now: Timestamp) -> Option<OperationKind> {
+    let (facts, kind) = (service_facts(state, name, now)?, kind_of(state.services.get(name)?)?);
+    if !kind.leads(&facts, slot) {
+        return None;
+    }
+    // With several leaders, another slot's rise takes nothing away from this one: only its own heir does.
+    let several = facts.members.iter().filter(|m| kind.leads(&facts, m.slot)).count() > 1;
+    let own = facts.members.iter().find(|m| m.slot == slot)?;
+    let to = (1..=urgency(own)).find_map(|limit| {
+        let fits = facts.members.iter().filter(|m| m.slot == slot || urgency(m) < limit);
+        let facts = ServiceFacts { members: fits.cloned().collect(), ..facts.clone() };
+        let others = facts.members.iter().map(|m| m.slot).filter(|to| !several && *to != slot);
+        let mut heirs = kind.heir(&facts, slot).into_iter().chain(others);
+        heirs.find(|to| kind.switchover(&facts, Some(*to)).is_ok())
+    })?;
+    Some(OperationKind::Switchover { to: Some(to) })
+}
+
+/// How urgently a member's host is left; 0 = it keeps what it has.
+const fn urgency(member: &MemberFacts) -> u8 {
+    match member.scheduling {
+        Scheduling::Open | Scheduling::Cordoned => 0,
+        Scheduling::Draining => 1,
+        Scheduling::Maintenance => 2,
+    }
+}
+
+/// Why a member stays on its host although that is to be emptied; absent = it can leave.
+#[must_use]
+pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestamp) -> Option<String> {
+    let Some(layout) = state.services.get(name).and_then(|row| layout_of(name, row)) else {
+        return Some("this version does not know its kind".to_owned());
+    };
+    match choose(state, name, &layout, slot) {
+        Err(why) => return Some(why.to_string()),
+        Ok(choice) if choice.host == *host => return Some("no other host fits".to_owned()),
+        Ok(_) => {}
+    }
+    // Maybe its disk is only not mounted.
+    if layout.exclusive && state.members_of(name).get(&slot).is_some_and(|(_, row)| row.has_lost_data()) {
+        return Some("its data is lost: only an operator may have it begin anew, empty".to_owned());
+    }
+    replace::refusal(state, name, slot, false, now)
+}
+
+pub fn failed_lately(state: &State, name: &Name, wanted: &OperationKind, now: Timestamp) -> bool {
+    let same = state.operations.values().filter(|op| op.service == *name && op.kind == *wanted);
+    same.filter_map(|op| op.outcome).any(|(at, outcome)| outcome != Outcome::Done && now.since(at) < PAUSE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::Liveness;
+    use crate::tests::{World, name};
+
+    #[test]
+    fn a_shards_master_gives_its_role_to_its_own_replica_or_to_nobody() {
+        let mut world = World::with_redis(1, [11, 21, 31]);
+        let service = name("cache");
+        let host = |world: &World, slot: u32| world.state.members_of(&service)[&slot].1.host.clone();
+        let (own, heirs_own) = (host(&world, 11), host(&world, 12));
+        world.state.hosts.get_mut(&own).unwrap().scheduling = Scheduling::Draining;
+        let moves = |world: &World| role(&world.state, &service, 11, world.now);
+        assert_eq!(moves(&world), Some(OperationKind::Switchover { to: Some(12) }));
+        world.state.hosts.get_mut(&heirs_own).unwrap().liveness = Liveness::Down;
+        assert_eq!(moves(&world), None, "a replica of another shard would take nothing over");
+    }
+}

@@ -1,0 +1,7 @@
+//! Reconcilers for hosts: drain, maintenance, address blocks, CA rotation and host plans.
+
+pub(crate) mod blocks;
+pub(crate) mod ca_rotation;
+pub(crate) mod drain;
+pub(crate) mod maintenance;
+pub(crate) mod publish;

@@ -1,0 +1,70 @@
+//! Records what happens once: a cluster was formed, a member has data. Both stay true for good. And with
+//! which image a service served: an older one may not read its files.
+
+use crate::facts::policy_of;
+use muster_model::ids::Name;
+use muster_model::time::Timestamp;
+
+use crate::facts::{kind_of, layout_of, service_facts};
+use crate::kind::versions::ReleaseLine;
+use crate::reconcile::fenced;
+use crate::state::command::{Act, Command};
+use crate::state::{Member, SERVED_IMAGE, Service, State};
+
+/// One command per service with something to record.
+pub fn bootstrap(state: &State, now: Timestamp) -> Vec<Command> {
+    let commands = state.services.iter().filter_map(|(name, service)| {
+        let mut acts = has_data(state, name, service);
+        acts.extend(formed(state, name, service, now));
+        acts.extend(served_image(state, name, service));
+        fenced(state, name, acts)
+    });
+    commands.collect()
+}
+
+fn has_data(state: &State, name: &Name, service: &Service) -> Vec<Act> {
+    if !layout_of(name, service).is_some_and(|layout| layout.has_data) {
+        return Vec::new();
+    }
+    let with_data = state.members_of(name).into_values().filter(|(_, member)| {
+        let seen = member.seen().filter(|seen| seen.running);
+        !member.has_data && seen.is_some_and(|seen| seen.system_id.is_some() || seen.ready)
+    });
+    with_data.map(|(member, _)| Act::HasData { member }).collect()
+}
+
+fn formed(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Act> {
+    if service.formed {
+        return None;
+    }
+    let facts = service_facts(state, name, now)?;
+    kind_of(service)?.is_formed(&facts).then_some(Act::Formed)
+}
+
+/// All members serve with one image, or a first one with an image that has no way back: it may have written
+/// what no older one reads. Not in a part: the members of etcd write that only once all of them can read it.
+fn served_image(state: &State, name: &Name, service: &Service) -> Option<Act> {
+    let line = policy_of(service).release_line?;
+    let known = service.records.get(SERVED_IMAGE).map(String::as_str);
+    let members = state.members_of(name);
+    let images: Vec<Option<&str>> = members.values().map(|(_, member)| serves_with(member)).collect();
+    let first = *images.first()?;
+    let of_all = first.filter(|_| images.iter().all(|image| *image == first));
+    let newer =
+        |image: &&str| service.parent.is_none() && known.is_none_or(|known| is_one_way(&line, known, image));
+    let image = of_all.or_else(|| images.iter().copied().flatten().find(newer))?;
+    (known != Some(image)).then(|| Act::Record { key: SERVED_IMAGE.to_owned(), value: image.to_owned() })
+}
+
+/// An update from one image to the other is allowed, and the way back is not.
+fn is_one_way(line: &ReleaseLine, from: &str, to: &str) -> bool {
+    line.judge("image", from, to).is_ok() && line.judge("image", to, from).is_err()
+}
+
+/// The image of the container that serves; absent = none does, or it is an earlier one.
+fn serves_with(member: &Member) -> Option<&str> {
+    let rendering = member.rendering.as_ref()?;
+    let seen = member.observed.as_ref()?;
+    let serves = seen.ready && seen.container_hash == rendering.container_hash;
+    serves.then_some(rendering.rendered.image.as_str())
+}

@@ -1,0 +1,98 @@
+//! Makes and updates the child services that a service brings along, and clears away what nobody owns any more.
+
+use crate::facts::policy_of;
+use std::sync::Arc;
+
+use muster_model::ids::Name;
+use muster_model::spec::ServiceSpec;
+
+use crate::facts::kind_of;
+use crate::reconcile::fenced;
+use crate::state::command::{Act, Command, CommandKind};
+use crate::state::{SERVED_IMAGE, Service, ServiceParent, State};
+
+/// One command per child that is missing, differs, or is no longer wanted.
+pub fn expand(state: &State) -> Vec<Command> {
+    let mut commands = Vec::new();
+    for (name, service) in &state.services {
+        if service.parent.is_none() && service.removing.is_none() {
+            children(state, name, &mut commands);
+        }
+        let drill_ended = service
+            .internal
+            .is_some_and(|id| state.operations.get(&id).is_none_or(|operation| operation.outcome.is_some()));
+        if drill_ended && service.removing.is_none() {
+            commands.extend(fenced(state, name, vec![Act::MarkRemoved { destroy: true }]));
+        }
+    }
+    commands
+}
+
+fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
+    let Some(service) = state.services.get(owner) else { return };
+    let Some(kind) = kind_of(service) else { return };
+    let mut wanted = Vec::new();
+    for child in kind.children(owner, &service.spec) {
+        let Ok(name) = Name::new(format!("{owner}-{}", child.role)) else { continue };
+        let row = state.services.get(&name);
+        let spec = Arc::new(match row {
+            Some(row) => as_it_may_be(state, &name, row, child.spec),
+            None => child.spec,
+        });
+        let acts = match row {
+            None => {
+                let parent = ServiceParent { owner: owner.clone(), role: child.role, order: child.order };
+                vec![Act::Create { spec, parent: Some(parent), internal: None }]
+            }
+            // A name that is taken by a service of the operator's own is refused by the dry run, never taken over.
+            Some(row) if row.parent.is_some() && *row.spec != *spec => vec![Act::SetSpec { spec }],
+            Some(_) => Vec::new(),
+        };
+        let what = CommandKind::Service { service: name.clone(), seen: state.fence(owner), acts };
+        if !matches!(&what, CommandKind::Service { acts, .. } if acts.is_empty()) {
+            commands.push(Command::internal(what));
+        }
+        wanted.push(name);
+    }
+    for (name, row) in state.children(owner) {
+        if !wanted.contains(name) && row.removing.is_none() {
+            commands.extend(fenced(state, name, vec![Act::MarkRemoved { destroy: false }]));
+        }
+    }
+}
+
+/// As the owner's spec says, but with the image and the members that the part keeps.
+fn as_it_may_be(state: &State, name: &Name, part: &Service, mut written: ServiceSpec) -> ServiceSpec {
+    if let Some((image, _)) = kept_image(part, &written) {
+        written.settings.insert("image".to_owned(), image.into());
+    }
+    if let Some((setting, count)) = kept_members(state, name, part, &written) {
+        written.settings.insert(setting.to_owned(), count.into());
+    }
+    written
+}
+
+/// More members than its owner's spec asks for, of a part that cannot be made smaller. With fewer slots than
+/// members it would count its majority wrong, and nobody would take the place of one that is lost. One that is
+/// not formed yet begins with whoever is placed.
+fn kept_members(
+    state: &State,
+    name: &Name,
+    part: &Service,
+    written: &ServiceSpec,
+) -> Option<(&'static str, u32)> {
+    let highest = *state.members_of(name).last_key_value()?.0;
+    let kind = kind_of(part).filter(|_| part.formed)?;
+    (highest > kind.layout(name, written).slots).then(|| kind.keeps_members(highest)).flatten()
+}
+
+/// The image that a part keeps although its owner's spec names another one, and why: that one may not read
+/// what was written since. So an owner whose update failed after that of its part can go back, and the part
+/// serves on.
+#[must_use]
+pub fn kept_image<'a>(part: &'a Service, written: &ServiceSpec) -> Option<(&'a str, String)> {
+    let served = part.records.get(SERVED_IMAGE)?;
+    let image = written.settings.get("image")?.as_str()?;
+    let refused = policy_of(part).release_line?.judge("image", served, image).err()?;
+    Some((served.as_str(), refused.message))
+}

@@ -1,0 +1,82 @@
+//! Fills empty slots: asks the scheduler for a host, addresses and blocks.
+
+use muster_model::ids::{LogIndex, Name};
+use muster_model::time::Timestamp;
+
+use crate::apply::apply;
+use crate::facts::{brake, kind_of, layout_of, service_facts, slot_is_clear};
+use crate::placement::scheduler::choose;
+use crate::state::State;
+use crate::state::command::{Act, Command, CommandKind, LogMeta};
+
+/// One command per service with empty slots.
+///
+/// Safety of this order: each placement is tried on a copy, so that the next one sees its address and its load.
+pub fn place(state: &State, now: Timestamp) -> Vec<Command> {
+    fill_all(state, now).0
+}
+
+/// The state with every empty slot filled that can be; absent if there is none. Room that a member is about to take is nobody
+/// else's: whoever takes a member away for a new one asks here whether there is any left.
+pub fn filled(state: &State, now: Timestamp) -> Option<State> {
+    fill_all(state, now).1
+}
+
+fn fill_all(state: &State, now: Timestamp) -> (Vec<Command>, Option<State>) {
+    if brake(state).is_some() {
+        return (Vec::new(), None);
+    }
+    let mut copy: Option<State> = None;
+    let mut commands = Vec::new();
+    for name in state.services.keys() {
+        let scratch = copy.as_ref().unwrap_or(state);
+        let Some((after, acts)) = fill(scratch, name, now) else { continue };
+        // The fence is that of the real state, the numbers of members those of the copy.
+        commands.push(Command::internal(CommandKind::Service {
+            service: name.clone(),
+            seen: state.fence(name),
+            acts,
+        }));
+        copy = Some(after);
+    }
+    (commands, copy)
+}
+
+/// The empty slots of one service, and the state with them filled.
+pub fn fill(state: &State, name: &Name, now: Timestamp) -> Option<(State, Vec<Act>)> {
+    let service = state.services.get(name)?;
+    if service.removing.is_some() {
+        return None;
+    }
+    let layout = layout_of(name, service)?;
+    let mut copy: Option<State> = None;
+    let mut acts = Vec::new();
+    let filled = state.members_of(name);
+    for slot in layout.indexes().into_iter().filter(|slot| !filled.contains_key(slot)) {
+        let scratch = copy.as_ref().unwrap_or(state);
+        if !slot_is_clear(scratch, name, slot, &layout) {
+            continue;
+        }
+        let facts = service_facts(scratch, name, now)?;
+        if kind_of(service)?.may_place(&facts).is_err() {
+            break;
+        }
+        let Ok(choice) = choose(scratch, name, &layout, slot) else { break };
+        let act = Act::Place {
+            slot,
+            member: scratch.next_member,
+            host: choice.host,
+            addresses: choice.addresses,
+            blocks: choice.blocks,
+            joins_existing: service.formed,
+        };
+        let what =
+            CommandKind::Service { service: name.clone(), seen: LogIndex(u64::MAX), acts: vec![act.clone()] };
+        let meta = LogMeta { index: state.index, at: now };
+        if apply(copy.get_or_insert_with(|| state.clone()), &Command::internal(what), meta).is_err() {
+            break;
+        }
+        acts.push(act);
+    }
+    copy.filter(|_| !acts.is_empty()).map(|copy| (copy, acts))
+}

@@ -1,0 +1,109 @@
+//! Renders members whose spec or peers changed, and stores the result. Never restarts anything.
+
+use crate::facts::policy_of;
+use muster_model::ids::{MemberId, Name};
+
+use crate::facts::{has_secrets, kind_of, secrets_of};
+use crate::plan::draft::Source;
+use crate::reconcile::fenced;
+use crate::state::command::{Act, Command};
+use crate::state::{Member, Rendering, Service, State};
+
+/// Longest JSON of one command, unless a single member's is longer: the log takes no entry of more than 2 MiB.
+const COMMAND_MAX: usize = 1 << 20;
+
+/// One command per service with members to render.
+pub fn render(state: &State) -> Vec<Command> {
+    // Hardly ever is one missing: otherwise nobody's family has to be looked through.
+    let has_all = |(name, service)| secrets_of(name, service).all(|name| state.secrets.contains_key(&name));
+    let complete = state.services.iter().all(has_all);
+    let ready = |name: &Name| complete || has_secrets(state, name);
+    let wanted = state.services.iter().filter(|(name, service)| service.removing.is_none() && ready(name));
+    let commands = wanted.filter_map(|(name, service)| {
+        let newest = Source::new(state, name, service.revision)?;
+        fenced(state, name, members(state, service, &newest, name))
+    });
+    commands.collect()
+}
+
+/// As many of its members as one command takes; the next round finds the others.
+fn members(state: &State, service: &Service, newest: &Source<'_>, name: &Name) -> Vec<Act> {
+    let (mut acts, mut length) = (Vec::new(), 0);
+    for (id, row) in state.members_of(name).into_values() {
+        let more = member(state, service, newest, id, row);
+        length += serde_json::to_vec(&more).expect("plain data always has a JSON form").len();
+        if length > COMMAND_MAX && !acts.is_empty() {
+            break;
+        }
+        acts.extend(more);
+    }
+    acts
+}
+
+fn member(state: &State, service: &Service, newest: &Source<'_>, id: MemberId, row: &Member) -> Vec<Act> {
+    let Some(newest) = newest.draft(id, row) else { return Vec::new() };
+    let inputs = newest.inputs();
+    let present = row.rendering.as_ref();
+    if let Some(present) = present.filter(|p| p.inputs == inputs) {
+        let mut acts = Vec::new();
+        if row.pending.is_some() {
+            acts.push(Act::Pend { member: id, rendering: None });
+        }
+        if present.revision != service.revision {
+            // A revision that changes nothing for this member: it has it already.
+            let rendering = Rendering { revision: service.revision, ..present.clone() };
+            acts.push(Act::Render { member: id, rendering });
+        }
+        return acts;
+    }
+    if row.pending.as_ref().is_some_and(|p| p.inputs == inputs) {
+        return refresh(state, id, row).into_iter().collect();
+    }
+    let Some(rendering) = newest.render(inputs) else { return Vec::new() };
+    let runs = present.filter(|_| row.started);
+    if runs.is_none_or(|p| p.container_hash == rendering.container_hash) {
+        // Nothing runs yet, or only files that are reloaded differ: no turn needed.
+        return vec![Act::Render { member: id, rendering }];
+    }
+    let mut acts = vec![Act::Pend { member: id, rendering: Some(rendering) }];
+    if policy_of(service).sidecar {
+        // An operation would hold the whole family for something that nobody depends on.
+        acts.push(Act::Adopt { member: id });
+        return acts;
+    }
+    acts.extend(refresh(state, id, row));
+    acts
+}
+
+/// A member that waits for its turn keeps its old revision, but learns where its peers are now.
+fn refresh(state: &State, id: MemberId, row: &Member) -> Option<Act> {
+    let present = row.rendering.as_ref()?;
+    let source = Source::new(state, &row.slot.service, present.revision)?;
+    let draft = source.draft(id, row)?;
+    let inputs = draft.inputs();
+    if inputs == present.inputs || row.pending.as_ref().is_some_and(|p| p.inputs == inputs) {
+        return None;
+    }
+    let rendering = draft.render(inputs)?;
+    (rendering.container_hash == present.container_hash).then_some(Act::Render { member: id, rendering })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::format::encode_command;
+    use crate::tests::{World, all_ready, name, spec};
+
+    #[test]
+    fn members_with_large_files_are_rendered_in_as_many_entries_as_it_takes() {
+        let mut world = World::new(3);
+        let files = serde_json::json!([{ "path": "/www/index.html", "content": "x".repeat(220_000) }]);
+        let app = serde_json::json!({ "kind": "app", "image": "demo/web:1", "replicas": 10, "files": files });
+        world.apply_spec(&spec(serde_json::json!({ "web": app })));
+        world.run_until("all ten are ready", |state| {
+            let longest = render(state).iter().map(|command| encode_command(command).len()).max();
+            assert!(longest.is_none_or(|bytes| bytes < 2 << 20), "{longest:?} bytes");
+            state.members_of(&name("web")).len() == 10 && all_ready(state)
+        });
+    }
+}

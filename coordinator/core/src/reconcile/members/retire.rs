@@ -1,0 +1,367 @@
+//! Takes members away: of removed services, of surplus slots, and those lost with their host.
+
+use crate::facts::policy_of;
+use muster_model::ids::{LogIndex, MemberId, Name};
+use muster_model::time::{Millis, Timestamp};
+
+use super::place::{fill, filled};
+use crate::apply::apply;
+use crate::facts::{brake, kind_of, layout_of, service_facts};
+use crate::kind::{MemberFacts, REPLACE_DATA_AFTER};
+use crate::placement::scheduler::{beside, choose};
+use crate::plan::needs_secret_of;
+use crate::reconcile::fenced;
+use crate::reconcile::hosts::drain::failed_lately;
+use crate::state::ChildOrder;
+use crate::state::command::{Act, Command, CommandKind, LogMeta};
+use crate::state::secret_is_of;
+use crate::state::{Host, Member, Operation, OperationKind, Phase, Service, State};
+use muster_model::reason::Reason;
+
+/// At most one command per service.
+pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
+    let mut commands = Vec::new();
+    let mut room = Room::default();
+    for (name, service) in &state.services {
+        let calm = brake(state).is_none() && state.holder(name).is_none();
+        if service.removing.is_none()
+            && calm
+            && let Some(switch) = surplus_leads(state, name, service, now)
+        {
+            commands.push(switch);
+            continue;
+        }
+        let acts = match service.removing {
+            Some(removal) => removed(state, name, service, removal.destroy),
+            None if !calm && brake(state).is_none() && bears_loss(state, name, service) => {
+                lost(state, name, service, now, &mut room).into_iter().collect()
+            }
+            None if !calm => Vec::new(),
+            None => relieved(state, name, now)
+                .or_else(|| surplus(state, name, service, now))
+                .or_else(|| lost(state, name, service, now, &mut room))
+                .or_else(|| astray(state, name, service))
+                .into_iter()
+                .collect(),
+        };
+        commands.extend(fenced(state, name, acts));
+    }
+    commands
+}
+
+/// Its operation waits for an operator, maybe for days, and has nothing to do with what members are made of, or only for hosts.
+/// After an update that failed, a new member would be as bad as the last one, and a returning host's good one would be gone.
+/// Housekeeping takes hours, and is about data: what keeps none does not wait for it.
+fn bears_loss(state: &State, name: &Name, service: &Service) -> bool {
+    let keeps = || layout_of(name, service).is_none_or(|layout| layout.has_data);
+    let waits = |op: &Operation| {
+        let moves = matches!(op.kind, OperationKind::Restart { .. } | OperationKind::Switchover { .. });
+        op.needs_operator.is_some() && (moves || only_hosts_miss(state, state.root(name)))
+    };
+    state.holder(name).is_some_and(|(_, op)| waits(op) || op.is_housekeeping() && !keeps())
+}
+
+/// Some members of a family are on hosts that are not there, and every other one serves.
+pub fn only_hosts_miss(state: &State, root: &Name) -> bool {
+    let members = state.family(root).flat_map(|(name, _)| state.members_of(name).into_values());
+    let is_up = |member: &Member| state.hosts.get(&member.host).is_some_and(Host::works);
+    let (here, away): (Vec<&Member>, Vec<&Member>) = members.map(|(_, row)| row).partition(|row| is_up(row));
+    !away.is_empty() && here.iter().all(|row| row.seen().is_some_and(|seen| seen.ready))
+}
+
+/// Safety of this order: what connects to a service goes before it, so that nothing is left behind half alive.
+fn removed(state: &State, name: &Name, service: &Service, destroy: bool) -> Vec<Act> {
+    // Whoever was told to leave a silent host may never confirm it: the rest goes on, or that host could never be removed.
+    let awaited = |(_, member): (MemberId, &Member)| {
+        member.is_planned() || state.hosts.get(&member.host).is_some_and(Host::is_up)
+    };
+    let busy = |wanted: ChildOrder, owner: &Name| {
+        state.children(owner).any(|(child, row)| {
+            row.parent.as_ref().is_some_and(|p| p.order == wanted) && state.members.of(child).any(awaited)
+        })
+    };
+    let first = match &service.parent {
+        Some(parent) if parent.order == ChildOrder::BeforeOwner => {
+            let owner_leaves =
+                state.services.get(&parent.owner).is_some_and(|owner| owner.removing.is_some());
+            owner_leaves && state.members.of(&parent.owner).any(awaited)
+        }
+        Some(_) => false,
+        None => busy(ChildOrder::AfterOwner, name),
+    };
+    if first {
+        return Vec::new();
+    }
+    let members: Vec<MemberId> =
+        state.members.of(name).filter(|(_, member)| member.is_planned()).map(|(id, _)| id).collect();
+    if members.is_empty() {
+        let any_left = state.members.of(name).next().is_some() || state.children(name).next().is_some();
+        return match any_left {
+            true => Vec::new(),
+            false if destroy && leaves_secrets(state, name) => vec![Act::ForgetAll],
+            false => vec![Act::Forget],
+        };
+    }
+    let retire = |member: &MemberId| Act::Retire {
+        member: *member,
+        why: "the service is removed".to_owned(),
+        destroy,
+        lost: false,
+    };
+    members.iter().map(retire).collect()
+}
+
+/// It has secrets, and nobody else is given any of them.
+fn leaves_secrets(state: &State, name: &Name) -> bool {
+    state.secrets.keys().any(|secret| secret_is_of(secret, name)) && !needs_secret_of(state, name)
+}
+
+/// One whose slot was given to another: it goes once all others are in step.
+pub fn relieved(state: &State, name: &Name, now: Timestamp) -> Option<Act> {
+    state.members.of(name).find(|(_, member)| member.phase == Phase::Outgoing)?;
+    let facts = service_facts(state, name, now)?;
+    let outgoing = facts.outgoing.first()?;
+    let in_step =
+        |member: &MemberFacts| member.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
+    let whole = facts.members.len() >= facts.slots as usize && facts.members.iter().all(in_step);
+    whole.then(|| Act::Retire {
+        member: outgoing.member,
+        why: "it is replaced".to_owned(),
+        destroy: false,
+        lost: false,
+    })
+}
+
+/// The member in the highest slot that is no longer wanted.
+pub fn surplus_member(state: &State, name: &Name) -> Option<(u32, MemberId)> {
+    let wanted = layout_of(name, state.services.get(name)?)?.indexes();
+    let surplus = state.members_of(name).into_iter().rfind(|(slot, _)| !wanted.contains(slot));
+    surplus.map(|(slot, (member, _))| (slot, member))
+}
+
+/// Why it stays for now.
+pub fn surplus_waits(state: &State, name: &Name, now: Timestamp) -> Option<String> {
+    let (slot, member) = surplus_member(state, name)?;
+    let facts = service_facts(state, name, now)?;
+    let why = kind_of(state.services.get(name)?)?.may_retire(&facts, member).err();
+    Some(match why {
+        Some(why) => format!("{name}/{slot} is no longer wanted, but stays: {why}"),
+        None => format!("{name}/{slot} is no longer wanted and leaves"),
+    })
+}
+
+/// It goes, if it may.
+fn surplus(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Act> {
+    let (_, member) = surplus_member(state, name)?;
+    let facts = service_facts(state, name, now)?;
+    kind_of(service)?.may_retire(&facts, member).ok()?;
+    let slots = layout_of(name, service)?.slots;
+    Some(Act::Retire {
+        member,
+        why: format!("the service has {slots} slots now"),
+        destroy: false,
+        lost: false,
+    })
+}
+
+/// It leads: its role moves to a slot that stays, as an operation of its own.
+fn surplus_leads(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Command> {
+    let (slot, _) = surplus_member(state, name)?;
+    let (facts, kind) = (service_facts(state, name, now)?, kind_of(service)?);
+    if !kind.leads(&facts, slot) {
+        return None;
+    }
+    // With several leaders, another slot's rise takes nothing away from this one: only its own heir does.
+    let several = facts.members.iter().filter(|m| kind.leads(&facts, m.slot)).count() > 1;
+    let wanted = layout_of(name, service)?.indexes();
+    let others = if several { Vec::new() } else { wanted.clone() };
+    // One that leaves, too, would gain nothing by it; and a hash slot of Redis that is on its way at that moment is nobody's then.
+    let mut heirs = kind.heir(&facts, slot).into_iter().chain(others).filter(|to| wanted.contains(to));
+    let heir = heirs.find(|to| kind.switchover(&facts, Some(*to)).is_ok())?;
+    let kind = OperationKind::Switchover { to: Some(heir) };
+    // Otherwise an operator who cancels it would never get the service back.
+    if failed_lately(state, name, &kind, now) {
+        return None;
+    }
+    let seen = Some(state.fence(name));
+    Some(Command::internal(CommandKind::StartOperation { service: name.clone(), kind, seen }))
+}
+
+/// The room that is left for new members, with that gone which others have been promised a moment ago.
+#[derive(Default)]
+struct Room(Option<State>);
+
+impl Room {
+    /// Takes room for a member that is about to be given up. False = there is none left, and it stays.
+    fn take(&mut self, state: &State, name: &Name, slot: u32, act: &Act, now: Timestamp) -> bool {
+        let room = self.0.get_or_insert_with(|| filled(state, now).unwrap_or_else(|| state.clone()));
+        let layout = room.services.get(name).and_then(|row| layout_of(name, row));
+        if layout.is_none_or(|layout| choose(room, name, &layout, slot).is_err()) {
+            return false;
+        }
+        let seen = LogIndex(u64::MAX);
+        let what = CommandKind::Service { service: name.clone(), seen, acts: vec![act.clone()] };
+        let taken = apply(room, &Command::internal(what), LogMeta { index: state.index, at: now });
+        if let Some((after, _)) = taken.ok().and_then(|_| fill(room, name, now)) {
+            *room = after;
+        }
+        true
+    }
+}
+
+/// The first member that was lost with its host and may be replaced.
+fn lost(state: &State, name: &Name, service: &Service, now: Timestamp, room: &mut Room) -> Option<Act> {
+    let members = state.members_of(name);
+    let (slot, (member, row)) =
+        members.iter().find(|(_, (id, row))| may_replace(state, name, service, *id, row, now).is_ok())?;
+    let why = format!("host {} is down, it is replaced", state.host_name(&row.host));
+    let act = give_up(service, *member, row, why, false);
+    room.take(state, name, *slot, &act, now).then_some(act)
+}
+
+/// The next step of giving a member up for a new one in its slot: whom its peers have to shut out first is retired later.
+pub fn give_up(service: &Service, member: MemberId, row: &Member, why: String, lost: bool) -> Act {
+    let first = policy_of(service).fences_lost_members;
+    match row.shut_out {
+        None if first => Act::ShutOut { member },
+        _ => Act::Retire { member, why, destroy: false, lost },
+    }
+}
+
+/// The first member that could be beside its owner's member and is not, because that one came after it or moved; or whose
+/// service has other networks than it has. Only of what keeps nothing and nobody depends on.
+fn astray(state: &State, name: &Name, service: &Service) -> Option<Act> {
+    policy_of(service).sidecar.then_some(())?;
+    let layout = layout_of(name, service)?;
+    let why = |slot: u32, row: &Member| {
+        if !row.addresses.iter().map(|address| &address.network).eq(&layout.networks) {
+            return Some("its service has other networks now".to_owned());
+        }
+        let best = beside(state, service, slot).filter(|best| **best != row.host)?;
+        let choice = choose(state, name, &layout, slot).ok()?;
+        let host = state.host_name(best);
+        (choice.host == *best).then(|| format!("it moves to {host}, beside the member that it is for"))
+    };
+    let members = state.members_of(name);
+    let found = members.iter().find_map(|(slot, (member, row))| Some((*member, why(*slot, row)?)));
+    found.map(|(member, why)| Act::Retire { member, why, destroy: false, lost: false })
+}
+
+fn may_replace(
+    state: &State,
+    name: &Name,
+    service: &Service,
+    id: MemberId,
+    row: &Member,
+    now: Timestamp,
+) -> Result<(), Reason> {
+    is_lost(state, name, service, row, now)?;
+    let facts = service_facts(state, name, now).zip(kind_of(service));
+    let Some((facts, kind)) = facts else { return Err(unknown_kind()) };
+    kind.may_replace(&facts, id)
+}
+
+fn unknown_kind() -> Wait {
+    Wait("this version does not know its kind".to_owned())
+}
+
+/// Why a member whose host is down is not replaced, as far as that is not its kind's to say.
+///
+/// Unreachable is not stopped: an exclusive member is never replaced on suspicion, however long its host is silent.
+pub fn is_lost(
+    state: &State,
+    name: &Name,
+    service: &Service,
+    row: &Member,
+    now: Timestamp,
+) -> Result<(), Reason> {
+    let wait = |why: &str| Err(Wait(why.to_owned()));
+    let Some(host) = state.hosts.get(&row.host).filter(|host| !host.is_up()) else {
+        return wait("its host is up");
+    };
+    if host.is_in_maintenance() {
+        return wait("its host is in maintenance");
+    }
+    if host.boot.is_none() && host.inventory.is_some() {
+        return wait("the control plane was rebuilt, and its host has not joined it yet: it may run");
+    }
+    let layout = layout_of(name, service).ok_or_else(unknown_kind)?;
+    if layout.exclusive {
+        return wait("it may run in one place only, and its stop is not confirmed");
+    }
+    let default = if layout.has_data { REPLACE_DATA_AFTER } else { Millis(0) };
+    let after = service.spec.replace_after.map_or(default, |span| span.0);
+    if now.since(host.since) < after {
+        return wait("its host may return");
+    }
+    if layout.has_data && !service.formed {
+        return wait("the service is not formed yet");
+    }
+    let Ok(choice) = choose(state, name, &layout, row.slot.index) else {
+        return wait("no other host fits");
+    };
+    // The hold is bounded by this member's own outage, however often the other hosts flap.
+    let may_hold = now.since(host.since) < Millis(after.0.saturating_add(Host::STABLE_AFTER.0));
+    if let Some(target) = state.hosts.get(&choice.host).filter(|target| may_hold && target.just_returned(now))
+    {
+        return wait(&format!("host {}, which would take it, was just down itself", target.name));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::model::procedure::Procedure;
+    use crate::observe::liveness::Outages;
+    use crate::tests::{World, host_id, name};
+
+    #[test]
+    fn a_lost_proxy_does_not_wait_for_housekeeping() {
+        let proxy = name("pg-main-proxy");
+        for can_wait in [false, true] {
+            let mut world = World::with_postgres();
+            world.join(4);
+            let lost = world.state.members_of(&proxy)[&1].1.host.clone();
+            let kind = OperationKind::Procedure(Procedure {
+                name: "heal".to_owned(),
+                why: String::new(),
+                can_wait,
+                arguments: BTreeMap::new(),
+            });
+            world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
+            world.down((1..=3).find(|number| host_id(*number) == lost).unwrap());
+            let commands = retire(&world.state, world.now.after(Millis::seconds(1_000)));
+            let given_up = commands.iter().filter_map(|command| match &command.what {
+                CommandKind::Service { service, .. } => Some(service),
+                _ => None,
+            });
+            let wanted = if can_wait { vec![&proxy] } else { Vec::new() };
+            assert_eq!(given_up.collect::<Vec<_>>(), wanted, "members with data stay");
+        }
+    }
+
+    #[test]
+    fn a_member_with_data_has_its_quarter_of_an_hour_although_the_next_leaders_clock_is_ahead() {
+        let mut world = World::with_postgres();
+        world.join(4);
+        let service = name("pg-main");
+        let lost = world.state.members_of(&service)[&1].1.host.clone();
+        world.down((1..=3).find(|number| host_id(*number) == lost).unwrap());
+        let mut outages = Outages::default();
+        outages.follow(&world.state, Millis(0));
+        // It leads after ten seconds, and its clock is 20 minutes ahead.
+        let began = world.now.after(Millis::seconds(1_210));
+        let corrected = outages.corrected(&world.state, (began, Millis::seconds(10))).unwrap();
+        let may_return = |state: &State, seconds: u64| {
+            let (_, row) = state.members_of(&service)[&1];
+            let now = began.after(Millis::seconds(seconds));
+            is_lost(state, &service, &state.services[&service], row, now)
+                == Err(Wait("its host may return".to_owned()))
+        };
+        assert!(!may_return(&world.state, 10), "by the log's time alone");
+        assert_eq!([880, 895].map(|seconds| may_return(&corrected, seconds)), [true, false]);
+    }
+}

@@ -1,0 +1,133 @@
+//! Starts members, in the order that their kind asks for.
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::time::Timestamp;
+
+use crate::facts::{has_secrets, kind_of, service_facts};
+use crate::plan::draft::Source;
+use crate::reconcile::fenced;
+use crate::state::ChildOrder;
+use crate::state::command::{Act, Command};
+use crate::state::{Member, Phase, Service, State};
+use muster_model::reason::Reason;
+
+/// One command per service with members that may start.
+pub fn start(state: &State, now: Timestamp) -> Vec<Command> {
+    let commands = state.services.keys().filter_map(|name| {
+        let acts = ready(state, name, now).into_iter().map(|member| Act::Start { member }).collect();
+        fenced(state, name, acts)
+    });
+    commands.collect()
+}
+
+/// Members that may start now. Their kind is asked for each as if those before it were started already: it may let only one join at a
+/// time.
+fn ready(state: &State, name: &Name, now: Timestamp) -> Vec<MemberId> {
+    let waits = |row: &Member| !row.started && !row.parked;
+    let is_up = |row: &Member| state.hosts.get(&row.host).is_some_and(|host| host.is_up());
+    // Those that are to run until the new one in their slot serves may have been stopped meanwhile: their data may be what is needed.
+    let runs_on = |row: &Member| row.phase == Phase::Outgoing && waits(row) && is_up(row);
+    let members = state.members_of(name).into_values();
+    let prepared = members.filter(|(_, row)| waits(row) && is_prepared(state, name, row).is_ok());
+    let outgoing = state.members.of(name).filter(|(_, row)| runs_on(row));
+    let mut found: Vec<(MemberId, &Member)> = prepared.chain(outgoing).collect();
+    let kind = state.services.get(name).and_then(kind_of).filter(|_| !found.is_empty());
+    let known = kind.and_then(|kind| Some((kind, service_facts(state, name, now)?)));
+    let Some((kind, mut facts)) = known else { return Vec::new() };
+    found.retain(|(id, row)| {
+        let may = kind.may_start(&facts, row.slot.index).is_ok();
+        let mut rows = facts.members.iter_mut().chain(&mut facts.outgoing);
+        if let Some(fact) = rows.find(|fact| may && fact.member == *id) {
+            (fact.started, fact.stopped) = (true, false);
+        }
+        may
+    });
+    found.into_iter().map(|(id, _)| id).collect()
+}
+
+/// Why a member is not started.
+pub fn may_start(state: &State, name: &Name, member: &Member, now: Timestamp) -> Result<(), Reason> {
+    is_prepared(state, name, member)?;
+    let facts = service_facts(state, name, now).zip(state.services.get(name).and_then(kind_of));
+    let Some((facts, kind)) = facts else {
+        return Err(Wait("this version does not know its kind".to_owned()));
+    };
+    kind.may_start(&facts, member.slot.index)
+}
+
+/// Why it cannot be started yet, whatever its kind says.
+fn is_prepared(state: &State, name: &Name, member: &Member) -> Result<(), Reason> {
+    let wait = |why: String| Err(why);
+    let Some(service) = state.services.get(name).filter(|service| service.removing.is_none()) else {
+        return wait("the service is being removed".to_owned());
+    };
+    if !state.hosts.get(&member.host).is_some_and(|host| host.is_up()) {
+        return wait(format!("host {} is down", state.host_name(&member.host)));
+    }
+    if !has_secrets(state, name) {
+        return wait("its secrets are being made".to_owned());
+    }
+    let Some((id, _)) = state.members_of(name).remove(&member.slot.index) else {
+        return wait("it is being retired".to_owned());
+    };
+    let newest = Source::new(state, name, service.revision);
+    let inputs = newest.and_then(|source| Some(source.draft(id, member)?.inputs()));
+    if member.rendering.as_ref().map(|r| &r.inputs) != inputs.as_ref() {
+        return wait("it is being rendered".to_owned());
+    }
+    in_order(state, name, service)
+}
+
+/// Children before their owner, or after it.
+fn in_order(state: &State, name: &Name, service: &Service) -> Result<(), Reason> {
+    if let Some(parent) = service.parent.as_ref().filter(|p| p.order == ChildOrder::AfterOwner) {
+        let owner = state.members_of(&parent.owner);
+        if !owner.values().any(|(_, member)| member.started) {
+            return Err(Wait(format!("{} starts first", parent.owner)));
+        }
+    }
+    let expected = kind_of(service).map(|kind| kind.children(name, &service.spec)).unwrap_or_default();
+    for child in expected.into_iter().filter(|child| child.order == ChildOrder::BeforeOwner) {
+        let found =
+            state.children(name).find(|(_, c)| c.parent.as_ref().is_some_and(|p| p.role == child.role));
+        let started = found.is_some_and(|(child, _)| {
+            let members = state.members_of(child);
+            !members.is_empty() && members.values().all(|(_, member)| member.started)
+        });
+        if !started {
+            return Err(Wait(format!("{name}-{} starts first", child.role)));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_model::time::Millis;
+
+    use super::*;
+    use crate::tests::{World, all_ready, name, spec};
+
+    #[test]
+    fn of_two_new_members_that_take_a_copy_the_second_waits_for_the_first() {
+        let mut world = World::new(5);
+        let shop = name("shop");
+        let with =
+            |members: u32| spec(serde_json::json!({ "shop": { "kind": "mariadb", "members": members } }));
+        world.apply_spec(&with(3));
+        world.run_until("three", |state| state.members_of(&shop).len() == 3 && all_ready(state));
+        world.run_for(Millis::seconds(20));
+        world.apply_spec(&with(5));
+        let count = |state: &State, fits: fn(&Member) -> bool| {
+            state.members_of(&shop).values().filter(|(_, row)| fits(row)).count()
+        };
+        let mut most = 0;
+        for _ in 0..100 {
+            world.lead();
+            most = most.max(count(&world.state, |row| row.started && row.seen().is_none()));
+            world.agents();
+            world.now = world.now.after(Millis(500));
+        }
+        assert_eq!((count(&world.state, |row| row.started), most), (5, 1));
+    }
+}

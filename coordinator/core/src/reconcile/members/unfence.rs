@@ -1,0 +1,38 @@
+//! Lifts the fence of a member that is no longer going to be retired.
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::time::Timestamp;
+
+use super::retire::is_lost;
+use crate::facts::brake;
+use crate::reconcile::fenced;
+use crate::state::command::{Act, Command};
+use crate::state::{Member, OperationKind, Service, State};
+
+/// One command per service with such members, whatever operation holds it: nothing is taken away.
+pub fn admit(state: &State, now: Timestamp) -> Vec<Command> {
+    let commands = state.services.iter().filter_map(|(name, service)| {
+        let out = state.members_of(name).into_values().filter(|(_, member)| member.shut_out.is_some());
+        let back = out.filter(|(id, member)| !leaves(state, name, service, *id, member, now));
+        fenced(state, name, back.map(|(member, _)| Act::LetIn { member }).collect())
+    });
+    commands.collect()
+}
+
+/// An operation replaces it, or it is lost with its host and nobody else is: then it might be needed.
+fn leaves(
+    state: &State,
+    name: &Name,
+    service: &Service,
+    id: MemberId,
+    member: &Member,
+    now: Timestamp,
+) -> bool {
+    let replaces = |kind: &OperationKind| matches!(kind, OperationKind::Replace { .. });
+    if state.holder(name).is_some_and(|(_, op)| replaces(&op.kind) && op.todo.contains(&id)) {
+        return true;
+    }
+    let up = |host| state.hosts.get(host).is_some_and(|host| host.is_up());
+    let others_up = state.members_of(name).values().all(|(other, row)| *other == id || up(&row.host));
+    others_up && brake(state).is_none() && is_lost(state, name, service, member, now).is_ok()
+}

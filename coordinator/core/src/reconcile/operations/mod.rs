@@ -1,0 +1,14 @@
+//! Reconcilers that start and advance operations.
+
+pub(super) mod drill;
+pub(super) mod drill_report;
+pub(super) mod operate;
+pub(super) mod pending_restart;
+pub(super) mod procedure;
+pub(super) mod redundancy;
+pub(super) mod replace;
+pub(super) mod restart;
+pub(super) mod rollback;
+pub(super) mod rollout;
+pub(super) mod step;
+pub(super) mod switchover;

@@ -1,0 +1,481 @@
+//! Advances operations: update and rollback here, the other kinds in files of their own.
+
+use muster_model::ids::{MemberId, Name, OperationId};
+use muster_model::time::{Millis, Timestamp};
+
+use super::replace::COPY_SPAN;
+use super::step::{Turn, gets_revision};
+use super::{drill, procedure, redundancy, replace, restart, rollout, switchover};
+use crate::apply::apply;
+use crate::facts::{kind_of, service_facts};
+use crate::kind::{HOST_DOWN, HOST_RESTS, Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell};
+use crate::plan::draft::Source;
+use crate::reconcile::members::unguard::order;
+use crate::state::command::{Act, Advance, Command, LogMeta};
+use crate::state::{
+    Host, Member, NOT_HELD, Operation, OperationKind, Outcome, Rendering, SERVED_IMAGE, State, Step,
+};
+use muster_model::reason::Reason;
+
+/// Ends what an operator is told of an update that its kind stopped before any member was touched.
+const UNTOUCHED: &str = "goes on by itself once that is mended";
+
+/// At most one command per running operation.
+///
+/// Safety of this order: each step is tried on a copy, so that the next operation sees what the ones before it take away.
+pub fn operate(state: &State, now: Timestamp) -> Vec<Command> {
+    let running = state.operations.iter().filter(|(_, op)| op.outcome.is_none());
+    let mut running = running.peekable();
+    let mut copy: Option<State> = None;
+    let mut commands = Vec::new();
+    while let Some((id, operation)) = running.next() {
+        let turn = Turn { state: copy.as_ref().unwrap_or(state), id: *id, operation, now };
+        let Some(command) = next(&turn).map(Advance::command) else { continue };
+        if running.peek().is_some() {
+            let mut after = turn.state.clone();
+            // Its fence is that of the real state: other families' steps do not move it.
+            if apply(&mut after, &command, LogMeta { index: state.index, at: now }).is_ok() {
+                copy = Some(after);
+            }
+        }
+        commands.push(command);
+    }
+    commands
+}
+
+/// One that waits for an operator still lets its service be helped up.
+fn next(turn: &Turn<'_>) -> Option<Advance> {
+    if turn.operation.cancel {
+        return turn_of(turn);
+    }
+    let helped = procedure::interlude(turn);
+    match turn.operation.needs_operator {
+        Some(_) => helped.or_else(|| procedure::changed(turn)).or_else(|| resumed(turn)),
+        None => helped.or_else(|| turn_of(turn)),
+    }
+}
+
+/// Updates that wait for an operator, and whose service has another spec now: that is the answer. Never to a question of their
+/// kind, which is about what nobody but an operator can know.
+#[must_use]
+pub fn woken(before: &State, state: &State, now: Timestamp) -> Vec<Command> {
+    let revision = |state: &State, operation: &Operation| {
+        state.services.get(&operation.service).map(|service| service.revision)
+    };
+    let waits = |op: &Operation| {
+        let asks = op.outcome.is_none() && op.needs_operator.is_some();
+        asks && op.kind.is_rollout() && !matches!(op.step, Step::Procedure { .. })
+    };
+    let changed = |op: &Operation| revision(before, op) != revision(state, op);
+    let found = state.operations.iter().filter(|(_, op)| waits(op) && changed(op));
+    let go_on = |(id, operation): (&OperationId, &Operation)| {
+        let turn = Turn { state, id: *id, operation, now };
+        // Nobody is asked to move a role any more: the step would wait for that in vain.
+        let step = match &operation.step {
+            Step::Switching { .. } => Step::Choose,
+            step => step.clone(),
+        };
+        turn.to(step, None, "its spec changed: goes on with that").command()
+    };
+    found.map(go_on).collect()
+}
+
+/// What it waited for came after all: a copy that took longer than expected, a host that was down, a guard that did not hold, a
+/// role that moved late, or a member that a newer revision mends.
+///
+/// Which of these it was is told by the end of the reason, a constant that whoever gives the reason uses too.
+/// State keeps nothing else of it, and a field for it would be empty in what an earlier version paused.
+fn resumed(turn: &Turn<'_>) -> Option<Advance> {
+    let operation = turn.operation;
+    let asked = operation.needs_operator.as_ref()?;
+    let facts = service_facts(turn.state, &operation.service, turn.now)?;
+    let kind = kind_of(turn.state.services.get(&operation.service)?)?;
+    let missed_host = [HOST_DOWN, HOST_RESTS].iter().any(|end| asked.reason.ends_with(end));
+    // The order stands: an agent carries it out as soon as the guard holds. How that went is judged then.
+    let not_held = asked.reason.ends_with(NOT_HELD);
+    let carried_out = |id: &MemberId| not_held && turn.state.members.get(id).is_some_and(is_as_ordered);
+    let is_there = |id: &MemberId| facts.members.iter().any(|member| member.member == *id);
+    match &operation.step {
+        Step::Settle { member, .. } if !is_there(member) => {
+            Some(turn.to(Step::Choose, None, format!("member {member} was taken away: goes on by itself")))
+        }
+        Step::Settle { member, .. } => {
+            let replaces = matches!(operation.kind, OperationKind::Replace { .. });
+            let came = (replaces || missed_host) && kind.settled(&facts, *member) || carried_out(member);
+            let goes_on = came || operation.kind.is_rollout() && is_mended(turn, &facts, kind, *member);
+            goes_on.then(|| {
+                let step = Step::Settle { member: *member, good_since: None };
+                turn.to(step, Some(turn.policy().deadline.0), "goes on by itself")
+            })
+        }
+        Step::Choose if asked.reason.ends_with(UNTOUCHED) => {
+            let waits = matches!(kind.next_update(&facts), UpdateStep::Fail(_) | UpdateStep::Wait(_));
+            (!waits)
+                .then(|| turn.to(Step::Choose, None, "what spoke against it is mended: goes on by itself"))
+        }
+        Step::Choose if not_held && others_are_as_ordered(turn) => {
+            Some(turn.to(Step::Choose, None, "no other member is to be stopped any more: goes on by itself"))
+        }
+        Step::Choose if missed_host && family_serves(turn) => {
+            Some(turn.to(Step::Choose, None, "no host is missing any more: goes on by itself"))
+        }
+        Step::Choose => {
+            let OperationKind::Replace { slot, .. } = &operation.kind else { return None };
+            let came = operation.todo.is_empty() && replace::is_refilled(turn.state, &facts, kind, *slot);
+            let goes_on = || turn.to(Step::Choose, None, "the new member serves: goes on by itself");
+            came.then(goes_on).or_else(|| replace::resumed(turn, &facts, kind))
+        }
+        Step::Switching { from, to } => {
+            let leader = switchover::moved(&facts, kind, *from, *to)?;
+            let status = format!("{}/{leader} leads: goes on by itself", facts.name);
+            Some(turn.to(operation.step.clone(), None, status))
+        }
+        _ => None,
+    }
+}
+
+/// It runs as it was ordered to, or not at all. That nothing is refused is not enough: an agent that has just
+/// begun anew has not looked yet, and the operation would ask its operator again and again.
+fn is_as_ordered(member: &Member) -> bool {
+    let seen = member.observed.as_ref().filter(|_| member.refused().is_none());
+    seen.is_some_and(|seen| !seen.running || member.seen().is_some())
+}
+
+/// Nobody of the service is still to go by an earlier order. Whoever is being replaced may be gone for good.
+fn others_are_as_ordered(turn: &Turn<'_>) -> bool {
+    let replaces = matches!(turn.operation.kind, OperationKind::Replace { .. });
+    let leaves = |id: &MemberId| replaces && turn.operation.todo.contains(id);
+    let mut members = turn.state.members_of(&turn.operation.service).into_values();
+    members.all(|(id, row)| leaves(&id) || is_as_ordered(row))
+}
+
+/// Every member of the family, those of what belongs to the service too.
+fn family_serves(turn: &Turn<'_>) -> bool {
+    let family = turn.state.family(turn.root());
+    let mut members = family.flat_map(|(name, _)| turn.state.members_of(name).into_values());
+    let host_works = |row: &Member| turn.state.hosts.get(&row.host).is_some_and(Host::works);
+    members.all(|(_, row)| host_works(row) && row.seen().is_some_and(|seen| seen.ready))
+}
+
+fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
+    let service = turn.state.services.get(&turn.operation.service);
+    if turn.operation.kind == OperationKind::Remove {
+        return removal(turn);
+    }
+    let facts = service_facts(turn.state, &turn.operation.service, turn.now);
+    let (Some(facts), Some(kind)) = (facts, service.and_then(kind_of)) else {
+        return Some(turn.end(Outcome::Failed, "the service is gone"));
+    };
+    if let (Step::Procedure { .. }, false) = (&turn.operation.step, turn.operation.cancel) {
+        return procedure::procedure(turn);
+    }
+    if let OperationKind::Drill(spec) = &turn.operation.kind {
+        return drill::drill(turn, spec, &facts, kind);
+    }
+    if service.is_some_and(|service| service.removing.is_some()) {
+        return Some(turn.end(Outcome::Failed, "the service is being removed"));
+    }
+    if turn.operation.cancel {
+        return Some(cancelled(turn));
+    }
+    let gives = || gives_its_role(turn, &facts, kind);
+    if let Some(next) = (turn.operation.step == Step::Choose).then(gives).flatten() {
+        return Some(next);
+    }
+    match (&turn.operation.step, &turn.operation.kind) {
+        (Step::Settle { member, good_since }, _) => settle(turn, &facts, kind, *member, *good_since),
+        (Step::Switching { from, to }, _) => switchover::switching(turn, &facts, kind, *from, *to),
+        (_, rollout) if rollout.is_rollout() => update(turn, &facts, kind),
+        (_, OperationKind::Switchover { to }) => switchover::switchover(turn, &facts, kind, *to),
+        (_, OperationKind::Restart { slot }) => restart::restart(turn, &facts, kind, *slot),
+        (_, OperationKind::Replace { slot, confirm_lost }) => {
+            replace::replace(turn, &facts, kind, *slot, *confirm_lost)
+        }
+        _ => None,
+    }
+}
+
+/// An operator ended it: what is done stays done, and an update does not begin again by itself.
+fn cancelled(turn: &Turn<'_>) -> Advance {
+    let end = turn.end(Outcome::Cancelled, "cancelled by an operator");
+    let revision = turn.state.services.get(&turn.operation.service).map(|service| service.revision);
+    if turn.operation.kind.is_rollout() {
+        return end.with_acts(&turn.operation.service, vec![Act::Hold { revision }]);
+    }
+    end
+}
+
+/// A leader that is to go by an earlier order, which its agent refuses because it leads: its role moves first, since until it
+/// is gone no other one may be taken. Not to one that is to go as well: they would pass it to and fro.
+fn gives_its_role(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
+    if matches!(turn.operation.kind, OperationKind::Switchover { .. }) || !turn.rested() {
+        return None;
+    }
+    let ordered: Vec<_> = refused_ones(turn.state, facts).collect();
+    let [leader] = ordered[..] else { return None };
+    let heir = kind.heir(facts, leader.slot);
+    if !kind.leads(facts, leader.slot) || kind.switchover(facts, heir).is_err() {
+        return None;
+    }
+    switchover::begin(turn, facts, kind, heir)
+}
+
+/// Members that are to go by an earlier order, and that their agents leave alone.
+fn refused_ones<'a>(state: &State, facts: &'a ServiceFacts<'_>) -> impl Iterator<Item = &'a MemberFacts> {
+    let is_refused = |id: &MemberId| state.members.get(id).and_then(Member::refused).is_some();
+    facts.members.iter().filter(move |row| is_refused(&row.member))
+}
+
+/// Who is re-created next where the kind would take `chosen`: one that serves has to wait for those that are to go already, and
+/// they may wait for what only this update brings.
+fn in_turn(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, chosen: MemberId) -> MemberId {
+    if serves_not(state, facts, chosen) {
+        return chosen;
+    }
+    let mut ordered = refused_ones(state, facts)
+        .filter(|row| !kind.leads(facts, row.slot) && kind.may_stop(facts, row.member).is_ok());
+    ordered.next().map_or(chosen, |row| row.member)
+}
+
+/// Update and rollback: one member at a time, in the order of the kind.
+fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
+    let policy = turn.policy();
+    if !rendered(turn.state, facts) {
+        return turn.wait(policy.deadline.0, "members are being rendered");
+    }
+    let crossed = crossed(turn.state, facts, kind);
+    if let Some(why) = crossed.filter(|_| turn.operation.kind == OperationKind::Update) {
+        return Some(turn.fail(&why));
+    }
+    let next = match kind.next_update(facts) {
+        UpdateStep::Recreate(chosen) => UpdateStep::Recreate(in_turn(turn.state, facts, kind, chosen)),
+        other => other,
+    };
+    match next {
+        UpdateStep::Done => Some(turn.end(Outcome::Done, "every member is at the newest revision")),
+        UpdateStep::Wait(why) => held_up(turn, facts, &why),
+        UpdateStep::Fail(why) => {
+            let mut next = turn.fail(&why);
+            if let Some(asked) = &mut next.needs_operator {
+                asked.reason = format!("{why}; {UNTOUCHED}");
+            }
+            Some(next)
+        }
+        UpdateStep::Recreate(member) => match kind.may_stop(facts, member) {
+            Err(why) if !serves_not(turn.state, facts, member) => held_up(turn, facts, &why.0),
+            Ok(()) => match may_take(turn, facts, kind, member) {
+                Err(why) => turn.wait(policy.deadline.0, &why.0),
+                Ok(()) => recreate(turn, facts, kind, member, policy.deadline.0),
+            },
+            Err(_) => recreate(turn, facts, kind, member, policy.deadline.0),
+        },
+        UpdateStep::Switch { to, .. } if turn.rested() => {
+            let slot = facts.members.iter().find(|m| m.member == to).map(|m| m.slot);
+            switchover::begin(turn, facts, kind, slot)
+        }
+        UpdateStep::Switch { .. } => None,
+    }
+}
+
+/// Of several that are to go by earlier orders each would wait for the others, and their guards for a server that only this one
+/// brings back: its kind stops it on purpose.
+fn may_take(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    member: MemberId,
+) -> Result<(), Reason> {
+    let ordered = refused_ones(turn.state, facts).any(|row| row.member == member);
+    if ordered && kind.stops_on_purpose(facts, member) {
+        return redundancy::may_take_last(turn, facts.name, member);
+    }
+    redundancy::may_take(turn, facts.name, member)
+}
+
+/// Why an update may not go on: what is new is a version that another member may not become. Whoever returns from an image that
+/// did not work to the one that served is not asked: its files are of that one.
+pub fn crossed(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<String> {
+    let line = kind.policy(facts.spec).release_line?;
+    let served = |it: &Rendering| facts.records.get(SERVED_IMAGE) == Some(&it.rendered.image);
+    let returns = |member: &MemberFacts| {
+        let row = state.members.get(&member.member);
+        row.is_some_and(|row| {
+            row.pending.as_ref().is_some_and(served) && !row.rendering.as_ref().is_some_and(served)
+        })
+    };
+    let mut others = facts.clone();
+    others.members.retain(|member| !returns(member));
+    line.crossed(&others)
+}
+
+/// Waits, unless a newer spec gave something to one of the family that comes first: that may be what this one waits for.
+fn held_up(turn: &Turn<'_>, facts: &ServiceFacts<'_>, why: &str) -> Option<Advance> {
+    let place = |name: &Name| turn.state.services.get(name).map(rollout::turn_of);
+    let first =
+        rollout::next_in_family(turn.state, turn.root()).filter(|first| place(first) < place(facts.name));
+    match first.filter(|_| turn.operation.kind == OperationKind::Update) {
+        Some(first) => {
+            Some(turn.end(Outcome::Done, format!("begins again after {first}, which comes first: {why}")))
+        }
+        None => turn.wait(turn.policy().deadline.0, why),
+    }
+}
+
+/// Evidence that a member does not serve, of whatever container, and that it waits for nobody: then nothing is taken away
+/// by stopping it. Not to be known is no evidence.
+pub(crate) fn serves_not(state: &State, facts: &ServiceFacts<'_>, member: MemberId) -> bool {
+    let row = state.members.get(&member);
+    let seen = row.and_then(|row| row.observed.as_ref());
+    seen.is_some_and(|seen| !seen.running || (!seen.ready && others_tell(facts, member)))
+}
+
+fn recreate(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    member: MemberId,
+    span: Millis,
+) -> Option<Advance> {
+    let slot = facts.members.iter().find(|m| m.member == member)?.slot;
+    let row = turn.state.members.get(&member)?;
+    let step = Step::Settle { member, good_since: None };
+    let next = turn.to(step, Some(span), format!("{}/{slot} is re-created", facts.name));
+    // Refused so far by its guard: its agent is to do it already.
+    let under_way =
+        row.pending.is_none() && row.observed.as_ref().is_some_and(|seen| !seen.refused.is_empty());
+    let act = match row.pending {
+        _ if under_way => None,
+        Some(_) => Some(Act::Adopt { member }),
+        None => Some(Act::Restart { member }),
+    };
+    // Remembered for as long as the update lasts: it may fail because of that.
+    let todo = (turn.operation.kind.is_rollout() && gets_revision(row)).then(|| vec![member]);
+    Some(Advance { todo, ..next.with_acts(facts.name, order(turn, facts, kind, member, act)) })
+}
+
+/// Whether every member's newest rendering is stored: before that nobody knows what is new.
+fn rendered(state: &State, facts: &ServiceFacts<'_>) -> bool {
+    let Some(newest) = Source::new(state, facts.name, facts.revision) else { return false };
+    state.members_of(facts.name).values().all(|(id, member)| {
+        let inputs = newest.draft(*id, member).map(|draft| draft.inputs());
+        let stored = member.pending.as_ref().or(member.rendering.as_ref()).map(|r| &r.inputs);
+        inputs.as_ref() == stored
+    })
+}
+
+/// Waits until a member serves again and stays so.
+fn settle(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    member: MemberId,
+    good_since: Option<Timestamp>,
+) -> Option<Advance> {
+    let policy = turn.policy();
+    let Some(row) = facts.members.iter().find(|m| m.member == member) else {
+        return Some(turn.to(Step::Choose, None, format!("member {member} was taken away")));
+    };
+    if let Some(why) = turn.state.members.get(&member).and_then(Member::refused) {
+        return refused(turn, facts, kind, row, &why);
+    }
+    let title = format!("{}/{} on {}", facts.name, row.slot, row.host_name);
+    let good = kind.settled(facts, member);
+    match (good, good_since) {
+        (true, Some(since)) if turn.now.since(since) >= policy.soak.0 => {
+            Some(turn.to(Step::Choose, None, format!("{title} is ready")))
+        }
+        (true, Some(_)) => None,
+        (true, None) => Some(mark(turn, member, Some(turn.now), format!("{title} is ready, soaks"))),
+        (false, Some(_)) => Some(mark(turn, member, None, waits_for(&title, row))),
+        (false, None) if is_mended(turn, facts, kind, member) => {
+            let copies = matches!(turn.operation.kind, OperationKind::Replace { .. });
+            recreate(turn, facts, kind, member, if copies { COPY_SPAN } else { policy.deadline.0 })
+        }
+        (false, None) => {
+            let observed = turn.state.members.get(&member).and_then(|m| m.observed.as_ref());
+            let successor = observed.map(|seen| seen.successor.as_str()).filter(|why| !why.is_empty());
+            let kept = successor.map(|why| format!("waits for {title}: {why}; it serves as before"));
+            turn.wait(policy.deadline.0, &kept.unwrap_or_else(|| waits_for(&title, row)))
+        }
+    }
+}
+
+/// A new member, or one that was updated, that does not serve as such, and is not what it is to become: the update to that, whose
+/// turn would only come after this operation, may be what it needs.
+fn is_mended(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: MemberId) -> bool {
+    let made =
+        matches!(turn.operation.kind, OperationKind::Replace { .. }) || turn.operation.kind.is_rollout();
+    let pending = turn.state.members.get(&member).is_some_and(|row| row.pending.is_some());
+    let crosses = || crossed(turn.state, facts, kind).is_some();
+    let first = || matches!(kind.next_update(facts), UpdateStep::Recreate(next) if next == member);
+    let free = || serves_not(turn.state, facts, member) || is_kept_in_vain(turn, facts, kind, member);
+    made && pending && free() && !crosses() && first()
+}
+
+/// It serves on as it was, because no container can be made of what it was updated to, and may be stopped for something else.
+fn is_kept_in_vain(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: MemberId) -> bool {
+    let mut facts = facts.clone();
+    let Some(row) = facts.members.iter_mut().find(|row| row.member == member && row.kept) else {
+        return false;
+    };
+    // Its kind judges what runs, of whatever revision that is.
+    row.seen = turn.state.members.get(&member).and_then(|row| row.observed.clone());
+    kind.may_stop(&facts, member).is_ok() && redundancy::may_take(turn, facts.name, member).is_ok()
+}
+
+/// Its agent did not stop it, because its guard did not hold, and asks again by itself. Only a leading role that it got
+/// meanwhile must be moved away first, and a member that serves nothing may be what the guard misses.
+fn refused(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    row: &MemberFacts,
+    why: &str,
+) -> Option<Advance> {
+    if kind.leads(facts, row.slot) {
+        return switchover::begin(turn, facts, kind, kind.heir(facts, row.slot));
+    }
+    let why = format!("{}/{} is {why}", facts.name, row.slot);
+    let updates = turn.operation.kind.is_rollout();
+    match kind.next_update(facts) {
+        UpdateStep::Recreate(other)
+            if updates && other != row.member && serves_not(turn.state, facts, other) =>
+        {
+            Some(turn.to(Step::Choose, None, why))
+        }
+        _ => turn.wait(turn.policy().deadline.0, &why),
+    }
+}
+
+fn mark(turn: &Turn<'_>, member: MemberId, good_since: Option<Timestamp>, status: String) -> Advance {
+    Advance { step: Some(Step::Settle { member, good_since }), status, ..turn.same() }
+}
+
+/// What a member is waited for, in words.
+fn waits_for(title: &str, row: &MemberFacts) -> String {
+    let what = match &row.seen {
+        _ if !row.host_up => format!("its {HOST_DOWN}"),
+        None => "its container is not there yet, or was not seen yet".to_owned(),
+        Some(seen) if !seen.running => because("it does not run", &seen.detail),
+        Some(seen) if !seen.ready => because("it is not ready", &seen.detail),
+        Some(seen) => because("it has not caught up", &seen.detail),
+    };
+    format!("waits for {title}: {what}")
+}
+
+fn because(what: &str, detail: &str) -> String {
+    if detail.is_empty() { what.to_owned() } else { format!("{what} ({detail})") }
+}
+
+/// A removal only watches: `retire` takes the members away.
+fn removal(turn: &Turn<'_>) -> Option<Advance> {
+    if !turn.state.services.contains_key(&turn.operation.service) {
+        return Some(turn.end(Outcome::Done, "removed"));
+    }
+    let family: Vec<_> = turn.state.family(&turn.operation.service).map(|(name, _)| name).collect();
+    let left = family.iter().flat_map(|name| turn.state.members.of(name)).map(|(_, m)| m);
+    let places: Vec<String> =
+        left.map(|m| format!("{} on {}", m.slot, turn.state.host_name(&m.host))).collect();
+    let status = format!("waits until these are gone: {}", places.join(", "));
+    (status != turn.operation.status).then(|| Advance { status, ..turn.same() })
+}

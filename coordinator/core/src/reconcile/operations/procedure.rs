@@ -1,0 +1,423 @@
+//! Begins and advances the procedures of kinds: on their own, or in the middle of an operation that cannot go on
+//! without them. Knows no kind.
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::observed::TaskOutcome;
+use muster_model::time::{Millis, Timestamp};
+use muster_model::view::IS_A_WORD;
+
+use super::step::Turn;
+use crate::facts::{kind_of, service_facts};
+use crate::kind::{Kind, ProcedureStep, ServiceFacts, rotate};
+use crate::model::drill::DrillStep;
+use crate::model::procedure::{OPERATORS_WORD, Procedure, ProcedureProgress};
+use crate::state::command::{Act, Advance, Command, CommandKind};
+use crate::state::{Member, NeedsOperator, Operation, OperationKind, Outcome, State, Step};
+
+/// Longest wait of a procedure for something that its kind waits for.
+const WAIT_SPAN: Millis = Millis::seconds(900);
+/// Time on top of a task's own for its way to the agent and back.
+const ANSWER_SPAN: Millis = Millis::seconds(30);
+/// What was seen may be older than what was just done: the same procedure is not due again before this.
+const PAUSE: Millis = Millis::seconds(5);
+/// The same after one that failed or was cancelled.
+const PAUSE_FAILED: Millis = Millis::seconds(60);
+/// Answers kept of one procedure.
+const ANSWERS_KEPT: usize = 64;
+
+/// At most one command per family that no operation holds.
+pub fn due(state: &State, now: Timestamp) -> Vec<Command> {
+    let roots = state.services.iter().filter(|(_, row)| row.parent.is_none() && row.internal.is_none());
+    let free = roots.filter(|(name, row)| row.removing.is_none() && state.holder(name).is_none());
+    free.filter_map(|(root, _)| {
+        let (service, procedure) = due_in_family(state, root, now, |_| true)?;
+        let kind = OperationKind::Procedure(procedure);
+        let seen = Some(state.fence(service));
+        Some(Command::internal(CommandKind::StartOperation { service: service.clone(), kind, seen }))
+    })
+    .collect()
+}
+
+/// The first procedure that fits, that a service of the family asks for, and that did not end a moment ago.
+fn due_in_family<'a>(
+    state: &'a State,
+    root: &'a Name,
+    now: Timestamp,
+    fits: impl Fn(&Procedure) -> bool,
+) -> Option<(&'a Name, Procedure)> {
+    state.family(root).find_map(|(name, service)| {
+        let facts = service_facts(state, name, now)?;
+        let procedure = kind_of(service)?.procedures()?.due(&facts).filter(&fits)?;
+        (!just_ended(state, name, &procedure, now)).then_some((name, procedure))
+    })
+}
+
+fn just_ended(state: &State, service: &Name, procedure: &Procedure, now: Timestamp) -> bool {
+    let same = |operation: &&Operation| {
+        let kind = &operation.kind;
+        operation.service == *service
+            && matches!(kind, OperationKind::Procedure(other) if other.name == procedure.name)
+    };
+    state.operations.values().filter(same).filter_map(|operation| operation.outcome).any(|(at, outcome)| {
+        let pause = match outcome {
+            Outcome::Done => PAUSE,
+            Outcome::Cancelled if procedure.can_wait => PAUSE,
+            _ => PAUSE_FAILED,
+        };
+        now.since(at) < pause
+    })
+}
+
+/// The procedure without which the operation of this turn would wait for good, as its next step.
+pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
+    let operation = turn.operation;
+    let fits = match (&operation.kind, &operation.step) {
+        (OperationKind::Remove | OperationKind::Procedure(_), _) | (_, Step::Procedure { .. }) => false,
+        (_, Step::Drill(step)) => *step == DrillStep::Observe,
+        (_, Step::Choose | Step::Settle { .. }) => true,
+        // The role did not move in time, and whoever was to get it may be lost.
+        (_, Step::Switching { .. }) => operation.needs_operator.is_some(),
+        (_, Step::Removing) => false,
+    };
+    if !fits || turn.now.since(operation.step_since) < PAUSE {
+        return None;
+    }
+    // One whose member is shut out already waits for nothing but that.
+    let member = |id| turn.state.members.get(id);
+    let halfway = operation.todo.iter().filter_map(member).any(|member| member.shut_out.is_some());
+    let (service, procedure) =
+        due_in_family(turn.state, turn.root(), turn.now, |procedure| !procedure.can_wait || halfway)?;
+    let status = format!("{}: {}", procedure.name, procedure.why);
+    let then = Box::new(operation.step.clone());
+    let (until, paused) = (operation.deadline, operation.needs_operator.clone());
+    let step = Step::Procedure { service: service.clone(), procedure, then, until, paused };
+    let next = turn.to(step, None, status);
+    Some(Advance { procedure: Some(Box::default()), ..next })
+}
+
+/// The next step of the procedure that runs.
+pub fn procedure(turn: &Turn<'_>) -> Option<Advance> {
+    let Step::Procedure { service, procedure, .. } = &turn.operation.step else { return None };
+    let row = turn.state.services.get(service);
+    let known = service_facts(turn.state, service, turn.now).zip(row.and_then(kind_of));
+    let Some((facts, kind)) = known else { return Some(over(turn, Outcome::Failed, "the service is gone")) };
+    let mut progress = turn.operation.procedure.as_deref().cloned().unwrap_or_default();
+    if let Some(label) = progress.asked.take() {
+        let Some(outcome) = answer(turn) else {
+            return waits(turn, &format!("{}: waits for the answer", told(&label)));
+        };
+        progress.answers.push((label, outcome));
+        keep_telling(&mut progress.answers);
+    }
+    let step = next(kind, &facts, procedure, &progress);
+    let gives_way = matches!(step, ProcedureStep::Wait(_)).then(|| gives_way(turn, procedure));
+    gives_way.flatten().or_else(|| step_of(turn, step, progress))
+}
+
+/// Of a long row of looks at the same thing only the last one tells something: those go first, never an operator's word.
+fn keep_telling(answers: &mut Vec<(String, TaskOutcome)>) {
+    while answers.len() > ANSWERS_KEPT {
+        let same =
+            |two: &[(String, TaskOutcome)]| two[0].0 != OPERATORS_WORD && told(&two[0].0) == told(&two[1].0);
+        let again = answers.windows(2).position(same);
+        answers.remove(again.unwrap_or(0));
+    }
+}
+
+/// New passwords can wait; a failover that they hold up cannot, and neither can what mends the member that they wait for. Nor does
+/// that wait until an operator has answered housekeeping.
+fn gives_way(turn: &Turn<'_>, procedure: &Procedure) -> Option<Advance> {
+    let (outcome, afterwards) = match procedure.name == rotate::NAME {
+        true => (Outcome::Failed, "ask for new passwords again afterwards"),
+        false if procedure.can_wait && turn.operation.needs_operator.is_some() => {
+            (Outcome::Cancelled, "begins again by itself afterwards")
+        }
+        false => return None,
+    };
+    let (_, urgent) = due_in_family(turn.state, turn.root(), turn.now, |other| !other.can_wait)?;
+    let Procedure { name, why, .. } = urgent;
+    Some(over(turn, outcome, &format!("given up for `{name}`, which cannot wait: {why}; {afterwards}")))
+}
+
+/// What comes next, as the kind says, or as all kinds have in common.
+fn next(
+    kind: &dyn Kind,
+    facts: &ServiceFacts<'_>,
+    procedure: &Procedure,
+    progress: &ProcedureProgress,
+) -> ProcedureStep {
+    let step = if procedure.name == rotate::NAME {
+        kind.secret_rotation().map(|kind| rotate::proceed(kind, facts, procedure, &progress.answers))
+    } else {
+        kind.procedures().map(|kind| kind.proceed(facts, procedure, &progress.answers))
+    };
+    step.unwrap_or_else(|| {
+        ProcedureStep::Done(format!("this version does not know the procedure {}", procedure.name))
+    })
+}
+
+/// One that waits for an operator goes on, if its kind says that what it waited for has changed.
+///
+/// Whoever is woken at night is to find the question still there, once for one thing, with how that is now.
+/// So too for a copy that takes hours: few kinds tell how far one is, and without that one that goes on looks
+/// like one that hangs. The question ends by itself with the copy.
+pub fn changed(turn: &Turn<'_>) -> Option<Advance> {
+    let Step::Procedure { service, procedure, .. } = &turn.operation.step else { return None };
+    let asked = turn.operation.needs_operator.as_ref()?;
+    let facts = service_facts(turn.state, service, turn.now)?;
+    if let Some(over) = gives_way(turn, procedure) {
+        return Some(over);
+    }
+    let kind = kind_of(turn.state.services.get(service)?)?;
+    let progress = turn.operation.procedure.as_deref().cloned().unwrap_or_default();
+    // Time was up, as in any other step. Otherwise it was its kind that asked, for what only an operator knows.
+    let late = asked.remedy.starts_with(&turn.again());
+    // Otherwise it would only wait on for what it has ordered.
+    let goes_on =
+        |next: &Advance| next.step.is_some() || next.outcome.is_some() || next.status != asked.reason;
+    match next(kind, &facts, procedure, &progress) {
+        ProcedureStep::Wait(why) if late && awaited(&why) == awaited(&asked.reason) => {
+            asks_on(turn, asked, why)
+        }
+        _ if !kind.procedures()?.resumes_automatically(&facts, procedure) => None,
+        // What it waits for was waited for long enough.
+        ProcedureStep::Wait(_) if procedure.name == rotate::NAME => None,
+        ProcedureStep::NeedsOperator { .. } if !late => None,
+        ProcedureStep::Wait(why) => Some(turn.to(turn.operation.step.clone(), Some(WAIT_SPAN), why)),
+        step => step_of(turn, step, progress).filter(goes_on),
+    }
+}
+
+/// What a reason names first. How that is at the moment follows after a colon, and is something else at each
+/// start of a server that ends again and again.
+fn awaited(reason: &str) -> &str {
+    reason.split_once(": ").map_or(reason, |(what, _)| what)
+}
+
+/// The same question, with how it is now.
+fn asks_on(turn: &Turn<'_>, asked: &NeedsOperator, why: String) -> Option<Advance> {
+    (why != asked.reason).then(|| Advance {
+        status: why.clone(),
+        needs_operator: Some(NeedsOperator { reason: why, remedy: asked.remedy.clone() }),
+        ..turn.same()
+    })
+}
+
+/// What a step that the kind named does to the operation.
+pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress) -> Option<Advance> {
+    let Step::Procedure { service, .. } = &turn.operation.step else { return None };
+    let same = turn.operation.procedure.as_deref() == Some(&progress);
+    let go = |status: String| {
+        let next = turn.to(turn.operation.step.clone(), Some(WAIT_SPAN), status);
+        Advance { procedure: Some(Box::new(progress.clone())), ..next }
+    };
+    // The deadline of a task that was just answered is none for what is waited for now.
+    let wait = |why: &str| if same { waits(turn, why) } else { Some(go(why.to_owned())) };
+    match step {
+        ProcedureStep::Task { label, task } => {
+            let span = Millis(task.timeout_ms + ANSWER_SPAN.0);
+            let next = turn.to(turn.operation.step.clone(), Some(span), told(&label)).with_task(*task);
+            let note = next.note.clone().filter(|_| is_news(&progress.answers, &label));
+            let progress = ProcedureProgress { asked: Some(label), ..progress };
+            Some(Advance { note, procedure: Some(Box::new(progress)), ..next })
+        }
+        ProcedureStep::Stop(members) => {
+            let acts = acts(turn.state, &members, |row| row.started, |member| Act::Stop { member });
+            if acts.is_empty() {
+                return wait("waits until the members have stopped");
+            }
+            Some(Advance { acts, ..go("members are stopped".to_owned()) })
+        }
+        ProcedureStep::Start(members) => {
+            let acts = acts(turn.state, &members, |row| !row.started, |member| Act::Start { member });
+            if acts.is_empty() {
+                return wait("waits until the members have started");
+            }
+            Some(Advance { acts, ..go("members are started".to_owned()) })
+        }
+        ProcedureStep::GiveUp(members) => {
+            let why = "an operator said that its host is gone for good".to_owned();
+            let retire =
+                |member: MemberId| Act::Retire { member, why: why.clone(), destroy: false, lost: true };
+            let acts = acts(turn.state, &members, Member::is_planned, retire);
+            Some(Advance { acts, ..go("members are given up".to_owned()) })
+        }
+        ProcedureStep::Renew(member) => {
+            let Some(row) = turn.state.members.get(&member).filter(|row| row.pending.is_some()) else {
+                return wait("waits for a newer revision of a member");
+            };
+            let acts = vec![Act::Stop { member }, Act::Adopt { member }];
+            Some(go("a member gets its newest revision".to_owned()).with_acts(&row.slot.service, acts))
+        }
+        ProcedureStep::Record { key, value } => {
+            let row = turn.state.services.get(service)?;
+            if row.records.get(&key) == Some(&value) {
+                return wait(&format!("{key} is recorded already"));
+            }
+            let status = format!("recorded: {key} is {value}");
+            Some(go(status).with_acts(service, vec![Act::Record { key, value }]))
+        }
+        ProcedureStep::Promote(names) => {
+            let status = format!("{} changed", names.join(", "));
+            // One whose host was lost before it stopped may run on with the old value.
+            let members = turn.state.members_of(service).into_values();
+            let unsure = members.filter(|(_, row)| !row.started && !row.is_halted());
+            let mut acts = vec![Act::PromoteSecrets { names }];
+            acts.extend(unsure.map(|(member, _)| Act::Restart { member }));
+            Some(go(status).with_acts(service, acts))
+        }
+        ProcedureStep::ForgetPrevious(names) => {
+            let status = "the values before are forgotten".to_owned();
+            Some(go(status).with_acts(service, vec![Act::ForgetPrevious { names }]))
+        }
+        ProcedureStep::Wait(why) => wait(&why),
+        ProcedureStep::Done(text) => Some(over(turn, Outcome::Done, &text)),
+        ProcedureStep::Failed(why) => Some(over(turn, Outcome::Failed, &why)),
+        ProcedureStep::NeedsOperator { reason, remedy, word } => {
+            Some(stuck(turn, reason, remedy, word, progress))
+        }
+    }
+}
+
+/// A label without what its kind keeps in it for itself, after ` @`.
+fn told(label: &str) -> &str {
+    label.split_once(" @").map_or(label, |(told, _)| told)
+}
+
+/// Not one more look at what goes on as it should.
+fn is_news(answers: &[(String, TaskOutcome)], label: &str) -> bool {
+    let goes_on = |(last, outcome): &(String, TaskOutcome)| {
+        told(last) == told(label) && matches!(outcome, TaskOutcome::Done { .. })
+    };
+    !answers.last().is_some_and(goes_on)
+}
+
+/// The answer of the task that runs. One that never comes may have taken effect or not.
+fn answer(turn: &Turn<'_>) -> Option<TaskOutcome> {
+    match turn.answer() {
+        Some(Some(outcome)) => Some(outcome.clone()),
+        Some(None) if turn.operation.deadline.is_none_or(|deadline| turn.now < deadline) => None,
+        Some(None) | None => Some(TaskOutcome::Interrupted),
+    }
+}
+
+fn acts(
+    state: &State,
+    members: &[MemberId],
+    wanted: fn(&Member) -> bool,
+    act: impl Fn(MemberId) -> Act,
+) -> Vec<(Name, Vec<Act>)> {
+    let known = members.iter().filter_map(|id| Some((*id, state.members.get(id)?)));
+    let fit = known.filter(|(_, row)| wanted(row) && row.rendering.is_some());
+    fit.map(|(id, row)| (row.slot.service.clone(), vec![act(id)])).collect()
+}
+
+/// Waits; a drill goes on without the procedure once it took too long, other operations ask an operator.
+fn waits(turn: &Turn<'_>, why: &str) -> Option<Advance> {
+    let late = turn.operation.deadline.is_some_and(|deadline| turn.now >= deadline);
+    match &turn.operation.kind {
+        OperationKind::Drill(_) if late => Some(over(turn, Outcome::Failed, why)),
+        _ => turn.wait(WAIT_SPAN, why),
+    }
+}
+
+/// The operation goes on where it was, or waits for its operator as before; one that was nothing else ends.
+fn over(turn: &Turn<'_>, outcome: Outcome, text: &str) -> Advance {
+    let Step::Procedure { then, until, paused, .. } = &turn.operation.step else {
+        return turn.end(outcome, text);
+    };
+    if matches!(turn.operation.kind, OperationKind::Procedure(_)) {
+        return turn.end(outcome, text);
+    }
+    let then = match then.as_ref() {
+        Step::Settle { member, .. } => Step::Settle { member: *member, good_since: None },
+        other => other.clone(),
+    };
+    let status = paused.as_ref().map_or_else(|| text.to_owned(), |paused| paused.reason.clone());
+    // The time that this took is not the step's.
+    let took = turn.now.since(turn.operation.step_since);
+    let deadline = until.map(|until| until.after(took));
+    Advance { deadline, status, needs_operator: paused.clone(), ..turn.to(then, None, text) }
+}
+
+/// A drill is never left waiting for an operator: it ends by its own deadline. What the question rests on is kept: judged
+/// anew without it, the procedure would ask for it again and take its question back.
+fn stuck(
+    turn: &Turn<'_>,
+    reason: String,
+    remedy: String,
+    word: bool,
+    progress: ProcedureProgress,
+) -> Advance {
+    if matches!(turn.operation.kind, OperationKind::Drill(_)) {
+        return over(turn, Outcome::Failed, &reason);
+    }
+    let id = turn.id;
+    let continues = if word { IS_A_WORD } else { "looks again" };
+    let remedy =
+        format!("{remedy}; `muster op continue {id}` {continues}, `muster op cancel {id}` leaves it");
+    Advance {
+        deadline: None,
+        note: Some(format!("needs an operator: {reason}")),
+        status: reason.clone(),
+        needs_operator: Some(NeedsOperator { reason, remedy }),
+        clear_tasks: true,
+        procedure: Some(Box::new(progress)),
+        ..turn.same()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{World, name};
+
+    #[test]
+    fn a_long_row_of_looks_pushes_nothing_else_out() {
+        let done = || TaskOutcome::Done { answer: String::new() };
+        let mut answers = vec![(OPERATORS_WORD.to_owned(), done()), ("begins @1".to_owned(), done())];
+        for at in 0..500 {
+            answers.push((format!("looks @{at}"), done()));
+            keep_telling(&mut answers);
+        }
+        assert_eq!(answers.len(), ANSWERS_KEPT);
+        let labels: Vec<&str> = answers.iter().map(|(label, _)| label.as_str()).collect();
+        assert_eq!(
+            (labels[0], labels[1], labels[ANSWERS_KEPT - 1]),
+            (OPERATORS_WORD, "begins @1", "looks @499")
+        );
+    }
+
+    #[test]
+    fn what_is_done_in_the_middle_of_a_step_takes_none_of_its_time() {
+        let mut world = World::with_postgres();
+        let (service, kind) = (name("pg-main"), OperationKind::Restart { slot: None });
+        let id =
+            world.must(CommandKind::StartOperation { service: service.clone(), kind, seen: None }).operation;
+        let mut operation = world.operation(id.unwrap().0).clone();
+        let procedure = Procedure {
+            name: "any".to_owned(),
+            why: String::new(),
+            can_wait: false,
+            arguments: Default::default(),
+        };
+        let until = Some(world.now.after(Millis::seconds(10)));
+        operation.step =
+            Step::Procedure { service, procedure, then: Box::new(Step::Choose), until, paused: None };
+        let now = world.now.after(Millis::seconds(600));
+        let turn = Turn { state: &world.state, id: id.unwrap(), operation: &operation, now };
+        let next = over(&turn, Outcome::Done, "done");
+        assert_eq!((next.step, next.deadline), (Some(Step::Choose), Some(now.after(Millis::seconds(10)))));
+    }
+
+    #[test]
+    fn people_are_told_once_what_goes_on_and_each_time_that_it_is_tried_again() {
+        let done = TaskOutcome::Done { answer: String::new() };
+        let answers = |outcome| vec![("compares all objects @17 token".to_owned(), outcome)];
+        assert_eq!(told("compares all objects @17 token"), "compares all objects");
+        assert!(!is_news(&answers(done.clone()), "compares all objects @18 token"));
+        assert!(is_news(&answers(done), "hash slots are handed out @18"));
+        assert!(is_news(&answers(TaskOutcome::Interrupted), "compares all objects @18 token"));
+        assert!(is_news(&[], "compares all objects @17 token"));
+    }
+}

@@ -1,0 +1,325 @@
+//! Replaces one member: takes it away when that is safe, and waits until the new one in its slot serves.
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::observed::TaskOutcome;
+use muster_model::plan::Guard;
+use muster_model::time::{Millis, Timestamp};
+
+use super::step::Turn;
+use super::{redundancy, switchover};
+use crate::facts::{brake, kind_of, layout_of, service_facts};
+use crate::kind::{Kind, Layout, MemberFacts, ServiceFacts, rotate};
+use crate::placement::scheduler::choose;
+use crate::reconcile::members::place::filled;
+use crate::reconcile::members::retire::{give_up, relieved};
+use crate::state::command::{Act, Advance};
+use crate::state::{Host, Member, Outcome, Phase, State, Step};
+use muster_model::reason::Reason;
+
+/// Time for a new member to copy its data and to catch up.
+pub(crate) const COPY_SPAN: Millis = Millis::seconds(3_600);
+
+/// Time for its agent to look whether the others bear it.
+const ASKED_SPAN: Millis = Millis::seconds(60);
+
+/// Between two looks at a guard that did not hold, once an operator was asked.
+const LOOK_AGAIN: Millis = Millis::seconds(60);
+
+/// Tells in the question to an operator that it is about such a guard.
+const NOT_TAKEN: &str = "is not taken away";
+
+/// The operation `replace`. What is still to be taken away is in `todo`.
+pub fn replace(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    slot: u32,
+    confirm_lost: bool,
+) -> Option<Advance> {
+    let old = facts.members.iter().find(|member| turn.operation.todo.contains(&member.member));
+    let Some(old) = old else { return refilled(turn, facts, kind, slot) };
+    let span = turn.policy().deadline.0;
+    if must_switch(facts, kind, old) {
+        let heir = kind.heir(facts, slot);
+        return if turn.rested() { switchover::begin(turn, facts, kind, heir) } else { None };
+    }
+    let allowed = may_replace(turn.state, facts, kind, old.member, confirm_lost);
+    if let Err(why) = allowed.and_then(|()| redundancy::may_take(turn, facts.name, old.member)) {
+        // What its agent said meanwhile would be old by then.
+        let asked = turn.answer().is_some();
+        return if asked { Some(turn.to(Step::Choose, Some(span), why)) } else { turn.wait(span, &why) };
+    }
+    if runs_on(turn.state, facts, kind, old) {
+        let status = format!("{}/{slot} on {} runs on until a new one serves", facts.name, old.host_name);
+        let next = turn.to(Step::Choose, Some(span), status);
+        let act = Act::Relieve { member: old.member };
+        return Some(Advance { todo: Some(Vec::new()), ..next.with_acts(facts.name, vec![act]) });
+    }
+    if let Some(guard) = guard(turn.state, old) {
+        match turn.answer() {
+            Some(Some(TaskOutcome::Done { .. })) => {}
+            answer => return ask(turn, facts, old, guard, answer.flatten()),
+        }
+    }
+    let (service, row) = (turn.state.services.get(facts.name)?, turn.state.members.get(&old.member)?);
+    let lost = confirm_lost && !old.host_up;
+    let act = give_up(service, old.member, row, "it is replaced".to_owned(), lost);
+    let gone = matches!(act, Act::Retire { .. });
+    let what = if gone { "taken away" } else { "shut out by its peers" };
+    let status = format!("{}/{slot} on {} is {what}", facts.name, old.host_name);
+    let next = turn.to(Step::Choose, Some(span), status).with_acts(facts.name, vec![act]);
+    Some(Advance { todo: gone.then(Vec::new), ..next })
+}
+
+/// It serves, and there is room for the new one elsewhere: no copy is missing meanwhile.
+fn runs_on(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, old: &MemberFacts) -> bool {
+    let serves = old.host_up && old.seen.as_ref().is_some_and(|seen| seen.ready);
+    if !serves || !kind.policy(facts.spec).adds_before_removing {
+        return false;
+    }
+    let mut beside = state.clone();
+    if let Some(row) = beside.members.get_mut(old.member) {
+        row.phase = Phase::Outgoing;
+    }
+    let layout = beside.services.get(facts.name).and_then(|row| layout_of(facts.name, row));
+    layout.is_some_and(|layout| choose(&beside, facts.name, &layout, old.slot).is_ok())
+}
+
+/// What must hold just before it is given up: from then on the others know it no more, whenever its agent stops it. One that
+/// does not serve takes nothing with it.
+fn guard(state: &State, old: &MemberFacts) -> Option<Guard> {
+    let serves = old.host_up && old.seen.as_ref().is_some_and(|seen| seen.ready);
+    let rendering = state.members.get(&old.member)?.rendering.as_ref()?;
+    rendering.guard.as_deref().filter(|_| serves).cloned()
+}
+
+/// Its agent looks, and tells; a bounded number of times.
+fn ask(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    old: &MemberFacts,
+    guard: Guard,
+    answer: Option<&TaskOutcome>,
+) -> Option<Advance> {
+    let title = format!("{}/{}", facts.name, old.slot);
+    match answer {
+        Some(TaskOutcome::Refused { why } | TaskOutcome::Failed { why }) => {
+            Some(turn.retry(Step::Choose, &format!("{title} {NOT_TAKEN}: {why}")))
+        }
+        Some(TaskOutcome::Interrupted | TaskOutcome::Done { .. }) => {
+            Some(turn.retry(Step::Choose, &format!("whether {title} may be taken away was not told")))
+        }
+        None if turn.answer().is_some() => turn.wait(ASKED_SPAN, &format!("waits for the agent of {title}")),
+        None if !turn.rested() => None,
+        None => {
+            let status = format!("asks whether {title} may be taken away: {}", guard.name);
+            let next = turn.to(Step::Choose, Some(ASKED_SPAN), status);
+            let next = next.with_task(rotate::check(old.member, guard));
+            Some(Advance { attempts: turn.operation.attempts, ..next })
+        }
+    }
+}
+
+/// An operator was asked because a guard did not hold. The agent looks again from time to time, and the
+/// question stands until it holds: an operation that went on only to look would soon ask the same again.
+pub fn resumed(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
+    let asked = turn.operation.needs_operator.as_ref().filter(|asked| asked.reason.contains(NOT_TAKEN))?;
+    let old = facts.members.iter().find(|member| turn.operation.todo.contains(&member.member))?;
+    let status = format!("{}/{} may be taken away now: goes on by itself", facts.name, old.slot);
+    let goes_on = turn.to(Step::Choose, None, status);
+    let Some(guard) = guard(turn.state, old).filter(|_| !must_switch(facts, kind, old)) else {
+        return Some(goes_on);
+    };
+    if let Some(Some(TaskOutcome::Done { .. })) = turn.answer() {
+        // The next step rests on this answer.
+        return Some(Advance { clear_tasks: false, ..goes_on });
+    }
+    let due = turn.operation.deadline.map_or_else(|| turn.rested(), |at| turn.now >= at);
+    due.then(|| Advance {
+        deadline: Some(turn.now.after(LOOK_AGAIN)),
+        needs_operator: Some(asked.clone()),
+        ..turn.same().with_task(rotate::check(old.member, guard))
+    })
+}
+
+/// The old member is on its way out: waits for the new one, then until it serves.
+fn refilled(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u32) -> Option<Advance> {
+    let title = format!("{}/{slot}", facts.name);
+    let Some(new) = facts.members.iter().find(|member| member.slot == slot) else {
+        return turn.wait(turn.policy().deadline.0, &why_empty(turn.state, facts.name, kind, slot, turn.now));
+    };
+    // Where nothing serves yet the new one has a part in making it, and that may wait for other work.
+    let is_made = !facts.formed && kind.is_made_once(facts.name, facts.spec);
+    let runs = new.seen.as_ref().is_some_and(|seen| seen.running);
+    if is_made && runs || kind.settled(facts, new.member) {
+        let Some(old) = facts.outgoing.iter().find(|old| old.slot == slot) else {
+            let status = format!("{title} is member {} on {}", new.member, new.host_name);
+            return Some(turn.end(Outcome::Done, status));
+        };
+        let span = turn.policy().deadline.0;
+        let Some(act) = relieved(turn.state, facts.name, turn.now) else {
+            return turn.wait(
+                span,
+                &format!("{title} serves; the old one leaves {} once all are in step", old.host_name),
+            );
+        };
+        let status = format!("{title} serves, the old one leaves {}", old.host_name);
+        return Some(turn.to(Step::Choose, Some(span), status).with_acts(facts.name, vec![act]));
+    }
+    let status = format!("{title} comes up on {}", new.host_name);
+    if is_made {
+        return turn.wait(COPY_SPAN, &status);
+    }
+    let step = Step::Settle { member: new.member, good_since: None };
+    Some(turn.to(step, Some(COPY_SPAN), status))
+}
+
+/// A new member serves in the slot, and whoever it replaces is away, or may go now.
+pub fn is_refilled(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u32) -> bool {
+    let new = facts.members.iter().find(|member| member.slot == slot);
+    let away = facts.outgoing.iter().all(|old| old.slot != slot);
+    let leaves = away || relieved(state, facts.name, facts.now).is_some();
+    new.is_some_and(|new| kind.settled(facts, new.member)) && leaves
+}
+
+fn why_empty(state: &State, name: &Name, kind: &dyn Kind, slot: u32, now: Timestamp) -> String {
+    let title = format!("{name}/{slot}");
+    let row = state.services.get(name);
+    let layout = row.map(|row| kind.layout(name, &row.spec));
+    let why = layout.and_then(|layout| choose(state, name, &layout, slot).err());
+    let order = || service_facts(state, name, now).and_then(|facts| kind.may_place(&facts).err());
+    match brake(state).or_else(|| why.map(|why| why.to_string())).or_else(|| order().map(|wait| wait.0)) {
+        Some(why) => format!("waits for a place for {title}: {why}"),
+        None => format!("waits until {title} is placed"),
+    }
+}
+
+/// It leads, and another one can: the role moves before the member goes.
+fn must_switch(facts: &ServiceFacts<'_>, kind: &dyn Kind, member: &MemberFacts) -> bool {
+    kind.leads(facts, member.slot) && kind.switchover(facts, kind.heir(facts, member.slot)).is_ok()
+}
+
+/// Why an operator's wish to replace this slot is refused now; asked before the operation is started.
+#[must_use]
+pub fn refusal(state: &State, name: &Name, slot: u32, confirm_lost: bool, now: Timestamp) -> Option<String> {
+    let kind = kind_of(state.services.get(name)?)?;
+    let facts = service_facts(state, name, now)?;
+    let Some(old) = facts.members.iter().find(|member| member.slot == slot) else {
+        return Some(format!("`{name}` has no member in slot {slot}"));
+    };
+    if must_switch(&facts, kind, old) {
+        return None;
+    }
+    may_replace(state, &facts, kind, old.member, confirm_lost).err().map(|wait| wait.0)
+}
+
+/// Whether a member may be taken away for a new one: there is a place for that, and the others carry the service.
+fn may_replace(
+    state: &State,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    id: MemberId,
+    confirm_lost: bool,
+) -> Result<(), Reason> {
+    let wait = |why: String| Err(why);
+    if let Some(why) = brake(state) {
+        return wait(why);
+    }
+    let layout = state.services.get(facts.name).and_then(|row| layout_of(facts.name, row));
+    let (Some(layout), Some(row)) = (layout, state.members.get(&id)) else {
+        return wait("it is gone".to_owned());
+    };
+    if facts.members.iter().any(|member| member.member == id && member.lost) {
+        // Nothing is taken away with it, and what else does not serve may be waiting for the new one.
+        let agreed = kind_agrees(facts, kind, id, confirm_lost);
+        if layout.exclusive && agreed.is_err() && facts.slots == 1 {
+            return wait(format!(
+                "{} had the only copy of its data: mount or restore its directory; if that is gone, remove the service and \
+                 apply your file again",
+                row.slot
+            ));
+        }
+        return agreed.and_then(|()| has_room(state, facts, &layout, row, id));
+    }
+    let host_up = facts.members.iter().any(|member| member.member == id && member.host_up);
+    let host = state.host_name(&row.host);
+    // At rest nothing of it serves, and all of it is there.
+    if layout.exclusive && state.hosts.get(&row.host).is_some_and(Host::is_up) {
+        let way = match host_up {
+            true => String::new(),
+            false => format!("; `muster host uncordon {host}` starts it again"),
+        };
+        return wait(format!(
+            "{} keeps data that is nowhere else: it stays while host {host} is up{way}",
+            row.slot
+        ));
+    }
+    if layout.exclusive && !confirm_lost {
+        return wait(format!(
+            "{} may still run on host {host}, which is silent: say --confirm-lost if it never comes back",
+            row.slot
+        ));
+    }
+    if layout.has_data && !layout.exclusive && !facts.formed {
+        return wait(format!("{} is not formed yet", facts.name));
+    }
+    // Members that are gone with their hosts do not hold each other up, and a leader may be waiting for the new copy. With an operator's
+    // word nothing is taken away at all.
+    let rests = state.hosts.get(&row.host).is_some_and(Host::is_in_maintenance);
+    let gone = !host_up && !rests;
+    let excused = |m: &MemberFacts| {
+        gone && (confirm_lost || !layout.exclusive && (!m.host_up || kind.leads(facts, m.slot)))
+    };
+    let ready = |m: &MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.ready);
+    let other = facts.members.iter().find(|m| m.member != id && !ready(m) && !excused(m));
+    if let Some(other) = other {
+        let way = match gone && !confirm_lost {
+            true => format!("; if host {host} never comes back, say --confirm-lost"),
+            false => String::new(),
+        };
+        return wait(format!("{}/{} on {} is not ready{way}", facts.name, other.slot, other.host_name));
+    }
+    has_room(state, facts, &layout, row, id)?;
+    let serves = facts.members.iter().any(|m| m.member == id && m.seen.as_ref().is_some_and(|s| s.ready));
+    if serves {
+        kind.may_stop(facts, id)?;
+    }
+    kind_agrees(facts, kind, id, confirm_lost)
+}
+
+/// What its kind says, with an operator's word that its data never comes back or without.
+fn kind_agrees(
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    id: MemberId,
+    confirm_lost: bool,
+) -> Result<(), Reason> {
+    let Err(why) = kind.may_replace(facts, id) else { return Ok(()) };
+    match kind.replaced_on_confirmation(facts, id) {
+        true if confirm_lost => Ok(()),
+        // The reason stays last: by its end an operation knows that it waits for a host, and goes on when that is back.
+        true => Err(Wait(format!(
+            "say --confirm-lost if its data never comes back; without your word it waits: {why}"
+        ))),
+        false => Err(why),
+    }
+}
+
+/// A host takes the new member, also once every slot that is empty when the old one is gone is filled.
+fn has_room(
+    state: &State,
+    facts: &ServiceFacts<'_>,
+    layout: &Layout,
+    old: &Member,
+    id: MemberId,
+) -> Result<(), Reason> {
+    let slot = old.slot.index;
+    let fits = |state: &State| {
+        choose(state, facts.name, layout, slot).map(drop).map_err(|why| Wait(why.to_string()))
+    };
+    fits(state)?;
+    let mut after = state.clone();
+    after.members.remove(id);
+    let after = filled(&after, facts.now).unwrap_or(after);
+    if after.members_of(facts.name).contains_key(&slot) { Ok(()) } else { fits(&after) }
+}

@@ -1,0 +1,123 @@
+//! Restarts members one after the other, the leader last and after a switchover where there is one.
+
+use muster_model::ids::MemberId;
+
+use super::step::Turn;
+use super::{redundancy, switchover};
+use crate::kind::{Kind, ServiceFacts, why_not_ready};
+use crate::reconcile::members::unguard::order;
+use crate::state::command::{Act, Advance};
+use crate::state::{Outcome, Step};
+
+/// The operation `restart`, of one slot or of all.
+pub fn restart(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    slot: Option<u32>,
+) -> Option<Advance> {
+    let policy = turn.policy();
+    let leads = |slot: u32| kind.leads(facts, slot);
+    let known = facts.members.iter().filter(|m| turn.operation.todo.contains(&m.member));
+    let Some(next) = known.min_by_key(|m| (leads(m.slot), m.slot)) else {
+        // Told to go on, it may have been left by one that has not come back since its order. Whoever was never restarted is new.
+        let told = |id: MemberId| turn.state.members.get(&id).is_some_and(|row| row.restarts > 0);
+        let mut asked =
+            facts.members.iter().filter(|m| slot.is_none_or(|slot| slot == m.slot) && told(m.member));
+        let Some(away) = asked.find(|m| !kind.settled(facts, m.member)) else {
+            return Some(turn.end(Outcome::Done, "every member was restarted"));
+        };
+        let step = Step::Settle { member: away.member, good_since: None };
+        return Some(turn.to(step, Some(policy.deadline.0), why_not_ready(facts, away)));
+    };
+    if !next.host_up {
+        // Its agent may only be silent, and the member be needed when the order reaches it.
+        return turn.wait(policy.deadline.0, &why_not_ready(facts, next));
+    }
+    let heir = kind.heir(facts, next.slot);
+    if leads(next.slot) && kind.switchover(facts, heir).is_ok() {
+        return if turn.rested() { switchover::begin(turn, facts, kind, heir) } else { None };
+    }
+    if let Err(why) = kind.may_stop(facts, next.member) {
+        return turn.wait(policy.deadline.0, &why.0);
+    }
+    if kind.stops_on_purpose(facts, next.member) {
+        // Others wait until it is updated. A restart does not do that, and no update begins before this operation has ended.
+        let why = format!(
+            "{}/{} is not restarted: an update was begun and not finished, and too few members would serve meanwhile; \
+             `muster service update {}` goes on with it",
+            facts.name,
+            next.slot,
+            turn.root()
+        );
+        return Some(turn.end(Outcome::Failed, why));
+    }
+    if let Err(why) = redundancy::may_take(turn, facts.name, next.member) {
+        return turn.wait(policy.deadline.0, &why.0);
+    }
+    let todo: Vec<MemberId> =
+        turn.operation.todo.iter().copied().filter(|member| *member != next.member).collect();
+    let step = Step::Settle { member: next.member, good_since: None };
+    let status = format!("{}/{} is restarted", facts.name, next.slot);
+    let advance = turn.to(step, Some(policy.deadline.0), status);
+    let acts = order(turn, facts, kind, next.member, Some(Act::Restart { member: next.member }));
+    Some(Advance { todo: Some(todo), ..advance.with_acts(facts.name, acts) })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::facts::{kind_of, service_facts};
+    use crate::state::command::{CommandKind, Verb};
+    use crate::state::{Member, OperationKind, State};
+    use crate::tests::{World, all_ready, name, spec};
+
+    /// An update of five servers of S3 was cancelled after the second one: those two wait for a third like them.
+    fn cancelled() -> World {
+        let files = |tag: &str| {
+            let image = format!("demo/minio:{tag}");
+            spec(json!({ "files": { "kind": "s3", "hosts": 5, "image": image } }))
+        };
+        let mut world = World::new(5);
+        world.apply_spec(&files("old"));
+        let formed = |s: &State| s.services.get(&name("files")).is_some_and(|row| row.formed);
+        world.run_until("ready", |s| formed(s) && all_ready(s));
+        world.apply_spec(&files("new"));
+        world.run_until("two are changed", |s| {
+            let is_new = |row: &Member| {
+                row.rendering.as_ref().is_some_and(|made_of| made_of.rendered.image.ends_with("new"))
+            };
+            s.members_of(&name("files")).values().filter(|(_, row)| is_new(row)).count() == 2
+        });
+        let (operation, _) = world.state.holder(&name("files")).expect("it is updated");
+        world.must(CommandKind::SteerOperation { operation, verb: Verb::Cancel });
+        world.run_until("cancelled", |s| s.operations[&operation].outcome.is_some());
+        for slot in [1, 2] {
+            let (member, _) = world.state.members_of(&name("files"))[&slot];
+            let row = world.state.members.get_mut(member).expect("there is one");
+            let seen = row.observed.as_mut().expect("it was seen");
+            (seen.ready, seen.caught_up) = (false, false);
+            seen.facts.insert("waiting".to_owned(), "yes".to_owned());
+        }
+        world
+    }
+
+    #[test]
+    fn a_restart_does_not_stop_whom_only_an_update_may_stop() {
+        let mut world = cancelled();
+        let service = name("files");
+        let kind = OperationKind::Restart { slot: Some(3) };
+        let what = CommandKind::StartOperation { service: service.clone(), kind, seen: None };
+        let id = world.must(what).operation.expect("it starts one");
+        let turn = Turn { state: &world.state, id, operation: world.operation(id.0), now: world.now };
+        let facts = service_facts(&world.state, &service, world.now).expect("it is there");
+        let kind = kind_of(&world.state.services[&service]).expect("a known kind");
+        let (third, _) = world.state.members_of(&service)[&3];
+        assert_eq!(kind.may_stop(&facts, third), Ok(()), "an update takes it next");
+        let next = restart(&turn, &facts, kind, Some(3)).expect("it ends");
+        assert_eq!((next.outcome, next.acts), (Some(Outcome::Failed), Vec::new()));
+        assert!(next.status.contains("`muster service update files`"), "{}", next.status);
+    }
+}

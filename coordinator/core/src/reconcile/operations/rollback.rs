@@ -1,0 +1,82 @@
+//! Selects the revision that a rollback returns to, and checks that it is allowed.
+
+use muster_model::ids::{Name, Revision};
+use muster_model::spec::ServiceSpec;
+
+use crate::facts::kind_of;
+use crate::kind::Problem;
+use crate::state::{Member, OperationKind, SERVED_IMAGE, Service, State};
+
+/// The setting that names the image of a part which stays with its own if it has to, see `expand`.
+const PARTS_IMAGE: &str = "etcd_image";
+
+/// The revision before, unless its own update never got anywhere and members still serve as an earlier one: after two images that did
+/// not work, "back" means the one that did.
+#[must_use]
+pub fn rollback_of(state: &State, service: &Name) -> OperationKind {
+    let usual = OperationKind::Rollback;
+    let Some(row) = state.services.get(service) else { return usual };
+    if row.parent.is_some() || row.rolled_back == Some(row.revision) {
+        return usual;
+    }
+    let members = state.members_of(service);
+    let serves = members.values().filter(|(_, member)| member.seen().is_some_and(|seen| seen.ready));
+    let served: Vec<Revision> =
+        serves.filter_map(|(_, member)| Some(member.rendering.as_ref()?.revision)).collect();
+    let before = row.previous.keys().next_back();
+    if served.is_empty()
+        || served.iter().any(|revision| Some(revision) == before || *revision == row.revision)
+    {
+        return usual;
+    }
+    let last = served.into_iter().filter(|revision| row.previous.contains_key(revision)).max();
+    last.map_or(usual, |revision| OperationKind::RollbackTo { revision })
+}
+
+/// Why its kind cannot go back that way: older servers may not read what a newer one wrote that served.
+#[must_use]
+pub fn rollback_refusal(state: &State, service: &Name, kind: &OperationKind) -> Option<String> {
+    let row = state.services.get(service).filter(|row| row.rolled_back != Some(row.revision))?;
+    let to = match kind {
+        OperationKind::Rollback => row.previous.values().next_back()?,
+        OperationKind::RollbackTo { revision } => row.previous.get(revision)?,
+        _ => return None,
+    };
+    let refused = unreadable(service, row, to).or_else(|| irrevocable(state, service, row, to))?;
+    Some(format!("{}: {}", refused.message, refused.help))
+}
+
+/// Its image may not read the files of the one that served last, whoever serves now.
+fn unreadable(service: &Name, row: &Service, to: &ServiceSpec) -> Option<Problem> {
+    let image = row.records.get(SERVED_IMAGE)?;
+    let mut served = to.clone();
+    served.settings.insert("image".to_owned(), image.as_str().into());
+    kind_of(row)?.may_become(service, &served, to).err()
+}
+
+/// What cannot be changed back while a member serves with the newest revision, or as long as one has data that would have to leave,
+/// whether it serves now or not.
+fn irrevocable(state: &State, service: &Name, row: &Service, to: &ServiceSpec) -> Option<Problem> {
+    let parts_stay = state.children(service).any(|(_, part)| part.records.contains_key(SERVED_IMAGE));
+    let to = if parts_stay { without_parts(to, &row.spec) } else { to.clone() };
+    let kind = kind_of(row)?;
+    let refused = kind.may_become(service, &row.spec, &to).err()?;
+    let slots = kind.layout(service, &to).indexes();
+    let serves = |member: &Member| {
+        let newest = member.rendering.as_ref().is_some_and(|rendering| rendering.revision == row.revision);
+        newest && member.seen().is_some_and(|seen| seen.ready)
+    };
+    let leaves = |slot: &u32, member: &Member| member.has_data && !slots.contains(slot);
+    let members = state.members_of(service);
+    members.iter().any(|(slot, (_, member))| serves(member) || leaves(slot, member)).then_some(refused)
+}
+
+/// The spec to go back to as far as the service's own members are concerned.
+fn without_parts(to: &ServiceSpec, present: &ServiceSpec) -> ServiceSpec {
+    let mut to = to.clone();
+    match present.settings.get(PARTS_IMAGE) {
+        Some(image) => to.settings.insert(PARTS_IMAGE.to_owned(), image.clone()),
+        None => to.settings.remove(PARTS_IMAGE),
+    };
+    to
+}

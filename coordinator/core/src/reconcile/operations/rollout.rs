@@ -1,0 +1,53 @@
+//! Starts an update when members have something new to become, one service of a family at a time.
+
+use muster_model::ids::Name;
+
+use crate::state::ChildOrder;
+use crate::state::command::{Command, CommandKind};
+use crate::state::{OperationKind, Service, State};
+
+/// At most one command per family.
+pub fn rollout(state: &State) -> Vec<Command> {
+    let roots =
+        state.services.iter().filter(|(_, service)| service.parent.is_none() && service.internal.is_none());
+    let free = roots.filter(|(name, root)| root.removing.is_none() && state.holder(name).is_none());
+    free.filter_map(|(name, root)| {
+        let service = next_in_family(state, name)?;
+        let back = root.rolled_back == Some(root.revision);
+        let kind = if back { OperationKind::Rollback } else { OperationKind::Update };
+        let seen = Some(state.fence(name));
+        Some(Command::internal(CommandKind::StartOperation { service: service.clone(), kind, seen }))
+    })
+    .collect()
+}
+
+/// The first service with something new, in the order in which the family starts. What comes after an owner whose update an
+/// operator stopped stays as it is: it may wait for that owner, and would keep the operator from going on with it.
+pub fn next_in_family<'a>(state: &'a State, root: &'a Name) -> Option<&'a Name> {
+    let mut family: Vec<_> = state.family(root).filter(|(name, row)| has_new(state, name, row)).collect();
+    family.sort_by_key(|(name, row)| (turn_of(row), *name));
+    let (name, row) = family.into_iter().find(|(name, row)| !row.is_held() || *name == root)?;
+    (!row.is_held()).then_some(name)
+}
+
+/// Services with something new that only an operator's word brings about.
+pub fn held_updates(state: &State) -> impl Iterator<Item = &Name> {
+    state
+        .services
+        .iter()
+        .filter(|(name, row)| row.is_held() && has_new(state, name, row))
+        .map(|(name, _)| name)
+}
+
+/// Its place in the order in which a family is updated.
+pub fn turn_of(service: &Service) -> u8 {
+    match service.parent.as_ref().map(|parent| parent.order) {
+        Some(ChildOrder::BeforeOwner) => 0,
+        None => 1,
+        Some(ChildOrder::AfterOwner) => 2,
+    }
+}
+
+fn has_new(state: &State, name: &Name, service: &Service) -> bool {
+    service.removing.is_none() && state.members_of(name).values().any(|(_, member)| member.pending.is_some())
+}

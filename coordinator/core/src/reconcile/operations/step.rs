@@ -1,0 +1,286 @@
+//! What all operations share: how a step waits, fails, is tried again, and ends.
+
+use muster_model::ids::{Name, OperationId};
+use muster_model::observed::TaskOutcome;
+use muster_model::spec::{OnFailure, UpdateSpec};
+use muster_model::time::{Millis, Timestamp};
+
+use super::rollback::{rollback_of, rollback_refusal};
+use crate::reconcile::members::retire::only_hosts_miss;
+use crate::state::command::{Act, Advance, Command, CommandKind, TaskDraft};
+use crate::state::{
+    ATTEMPTS_MAX, Member, NeedsOperator, Operation, OperationKind, Outcome, Rendering, State, Step,
+};
+
+/// Pause before a refused step is tried again, times the tries so far.
+const RETRY_PAUSE: Millis = Millis(2_000);
+/// Whoever leads looks at each operation several times a second: a deadline that passed longer ago than this passed while nobody
+/// led.
+const UNWATCHED: Millis = Millis::seconds(15);
+
+/// After a loss of power agents are back and databases have begun so long after a leadership began.
+const STARTING: Millis = Millis::seconds(60);
+
+/// The same State, with no deadline in the first minute of the leadership that began then: it is at the end of that minute; absent =
+/// nothing is different. One that passed while nobody led stays as it is, and is set anew.
+#[must_use]
+pub fn since_led(state: &State, began: Timestamp) -> Option<State> {
+    let end = began.after(STARTING);
+    let early = |id: &OperationId, operation: &Operation| {
+        let watched = |deadline| !Turn { state, id: *id, operation, now: began }.is_unwatched(deadline);
+        let runs = operation.outcome.is_none() && operation.needs_operator.is_none();
+        runs && operation.deadline.is_some_and(|at| at < end && watched(at))
+    };
+    let found: Vec<OperationId> =
+        state.operations.iter().filter(|(id, operation)| early(id, operation)).map(|(id, _)| *id).collect();
+    (!found.is_empty()).then(|| {
+        let mut patient = state.clone();
+        let operations = patient.operations.iter_mut().filter(|(id, _)| found.contains(id));
+        operations.for_each(|(_, operation)| operation.deadline = Some(end));
+        patient
+    })
+}
+
+/// One operation at one time.
+pub struct Turn<'a> {
+    /// The state.
+    pub state: &'a State,
+    /// The operation's number.
+    pub id: OperationId,
+    /// The operation.
+    pub operation: &'a Operation,
+    /// The leader's clock.
+    pub now: Timestamp,
+}
+
+impl<'a> Turn<'a> {
+    /// How its service wants updates.
+    pub fn policy(&self) -> UpdateSpec {
+        let service = self.state.services.get(&self.operation.service);
+        service.map(|s| s.spec.update.clone()).unwrap_or_default()
+    }
+
+    /// The answer of its task, if it has one. The outer option: it has a task.
+    pub fn answer(&self) -> Option<Option<&'a TaskOutcome>> {
+        let row = self.state.tasks.values().find(|row| row.operation == self.id)?;
+        Some(row.answer.as_ref().map(|(_, outcome)| outcome))
+    }
+
+    /// An advance that changes nothing.
+    pub fn same(&self) -> Advance {
+        Advance {
+            operation: self.id,
+            epoch: self.operation.epoch,
+            seen: self.state.fence(&self.operation.service),
+            step: None,
+            deadline: self.operation.deadline,
+            attempts: self.operation.attempts,
+            todo: None,
+            status: self.operation.status.clone(),
+            note: None,
+            needs_operator: None,
+            drill: None,
+            procedure: None,
+            result: None,
+            outcome: None,
+            acts: Vec::new(),
+            task: None,
+            more_tasks: Vec::new(),
+            clear_tasks: false,
+        }
+    }
+
+    /// The next step, with a fresh deadline and no tries.
+    pub fn to(&self, step: Step, span: Option<Millis>, status: impl Into<String>) -> Advance {
+        let status = status.into();
+        Advance {
+            step: Some(step),
+            deadline: span.map(|span| self.now.after(span)),
+            attempts: 0,
+            note: Some(status.clone()),
+            status,
+            clear_tasks: true,
+            ..self.same()
+        }
+    }
+
+    /// Stays in this step and says why; sets the deadline if there is none; fails once it has passed.
+    pub fn wait(&self, span: Millis, why: &str) -> Option<Advance> {
+        match self.operation.deadline.filter(|deadline| !self.is_unwatched(*deadline)) {
+            Some(deadline) if self.now >= deadline => Some(self.fail(why)),
+            None => {
+                Some(Advance { deadline: Some(self.now.after(span)), status: why.to_owned(), ..self.same() })
+            }
+            Some(_) if self.operation.status == why => None,
+            Some(_) => Some(Advance { status: why.to_owned(), ..self.same() }),
+        }
+    }
+
+    /// It passed while nobody led, after a loss of power say: what is known is of the time before, and speaks against nothing.
+    /// Whoever soaks is not waited for meanwhile.
+    fn is_unwatched(&self, deadline: Timestamp) -> bool {
+        self.now.since(deadline) > Millis(UNWATCHED.0 + self.policy().soak.0.0)
+    }
+
+    /// The step failed for good: an update goes back by itself if its spec says so; otherwise an operator is asked.
+    pub fn fail(&self, why: &str) -> Advance {
+        let may_go_back = self.operation.kind == OperationKind::Update
+            && self.policy().on_failure == OnFailure::Rollback
+            && self.brings_revision()
+            // The revision before never served either, or cannot read the data any more, or nothing speaks against this one.
+            && rollback_of(self.state, self.root()) == OperationKind::Rollback
+            && self.has_way_back()
+            && !only_hosts_miss(self.state, self.root());
+        if may_go_back {
+            let acts = vec![(self.root().clone(), vec![Act::GoBack])];
+            return Advance { acts, ..self.end(Outcome::RolledBack, format!("{why}: goes back")) };
+        }
+        let remedy = self.remedy();
+        Advance {
+            deadline: None,
+            needs_operator: Some(NeedsOperator { reason: why.to_owned(), remedy }),
+            note: Some(format!("paused: {why}")),
+            status: why.to_owned(),
+            clear_tasks: true,
+            ..self.same()
+        }
+    }
+
+    /// What an operator can do about a step that failed.
+    fn remedy(&self) -> String {
+        let again = self.again();
+        match self.operation.kind {
+            OperationKind::Update if self.has_way_back() => {
+                format!("{again}, `muster service rollback {}` goes back", self.root())
+            }
+            _ => again,
+        }
+    }
+
+    /// How each such remedy begins, and none that a kind gives.
+    pub(crate) fn again(&self) -> String {
+        let id = self.id;
+        format!("`muster op continue {id}` tries again, `muster op cancel {id}` leaves it as it is")
+    }
+
+    /// An operator's rollback would not be refused.
+    fn has_way_back(&self) -> bool {
+        let back = rollback_of(self.state, self.root());
+        self.root_has_previous() && rollback_refusal(self.state, self.root(), &back).is_none()
+    }
+
+    /// A refused or failed try: again after a pause, a bounded number of times.
+    pub fn retry(&self, step: Step, why: &str) -> Advance {
+        let attempts = self.operation.attempts + 1;
+        if attempts >= ATTEMPTS_MAX {
+            return self.fail(&format!("{why} ({attempts} tries)"));
+        }
+        Advance { attempts, ..self.to(step, None, format!("try {attempts}: {why}")) }
+    }
+
+    /// Whether the pause after a failed try is over. One that failed in the step in which it began is a line in the log, and no
+    /// new step.
+    pub fn rested(&self) -> bool {
+        let pause = Millis(RETRY_PAUSE.0 * u64::from(self.operation.attempts));
+        let noted = self.operation.log.last().map_or(self.operation.step_since, |(at, _)| *at);
+        self.now.since(noted.max(self.operation.step_since)) >= pause
+    }
+
+    /// The end.
+    pub fn end(&self, outcome: Outcome, status: impl Into<String>) -> Advance {
+        Advance {
+            outcome: Some(outcome),
+            deadline: None,
+            status: status.into(),
+            clear_tasks: true,
+            ..self.same()
+        }
+    }
+
+    /// The service at the top of its family.
+    pub fn root(&self) -> &'a Name {
+        self.state.root(&self.operation.service)
+    }
+
+    /// Something of the family gets a newer revision, or got it by this update. Otherwise only the platform's own settings changed, say,
+    /// and what an earlier spec changed has no part in the failure.
+    fn brings_revision(&self) -> bool {
+        let family = self.state.family(self.root());
+        let mut members = family.flat_map(|(name, _)| self.state.members_of(name).into_values());
+        !self.operation.todo.is_empty() || members.any(|(_, member)| gets_revision(member))
+    }
+
+    fn root_has_previous(&self) -> bool {
+        self.state.services.get(self.root()).is_some_and(|root| !root.previous.is_empty())
+    }
+}
+
+/// What waits for its turn is of a newer revision than what it was made of.
+pub(crate) fn gets_revision(member: &Member) -> bool {
+    let revision = |rendering: &Rendering| rendering.revision;
+    member.pending.as_ref().map(revision) > member.rendering.as_ref().map(revision)
+}
+
+impl Advance {
+    /// With a task to be done.
+    pub(crate) fn with_task(self, task: TaskDraft) -> Self {
+        Self { task: Some(task), ..self }
+    }
+
+    /// With steps on a service.
+    pub(crate) fn with_acts(mut self, service: &Name, acts: Vec<Act>) -> Self {
+        self.acts.push((service.clone(), acts));
+        self
+    }
+
+    /// As a command.
+    pub(crate) fn command(self) -> Command {
+        Command::internal(CommandKind::Advance(Box::new(self)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use muster_model::ids::MemberId;
+    use muster_model::spec::PlatformSpec;
+
+    use super::*;
+    use crate::tests::{World, all_ready, name};
+
+    fn platform(detection: &str, shop: &serde_json::Value) -> Arc<PlatformSpec> {
+        let value = serde_json::json!({ "muster": 1, "platform": "demo", "detection": detection,
+            "services": { "shop": shop } });
+        Arc::new(serde_json::from_value(value).unwrap())
+    }
+
+    /// The platform's own setting once took back what an earlier spec had changed.
+    #[test]
+    fn only_an_update_to_another_revision_goes_back() {
+        let update = serde_json::json!({ "on_failure": "rollback" });
+        let first = serde_json::json!({ "kind": "mariadb" });
+        let second = serde_json::json!({ "kind": "mariadb", "update": update });
+        let third =
+            serde_json::json!({ "kind": "mariadb", "update": update, "image": "muster/mariadb:next" });
+        for (written, goes_back) in [(&second, false), (&third, true)] {
+            let mut world = World::new(3);
+            world.apply_spec(&platform("vps", &first));
+            world.run_until("ready", |s| s.members_of(&name("shop")).len() == 3 && all_ready(s));
+            world.run_for(Millis::seconds(5));
+            world.apply_spec(&platform("vps", &second));
+            world.run_for(Millis::seconds(5));
+            world.apply_spec(&platform("wan", written));
+            // By then no other member tells what changed.
+            world.run_until("the last one comes up", |s| {
+                let settles = |op: &Operation| op.outcome.is_none() && matches!(op.step, Step::Settle { .. });
+                let waits = |(_, member): &(MemberId, &Member)| member.pending.is_some();
+                s.operations.values().any(settles) && !s.members_of(&name("shop")).values().any(waits)
+            });
+            let (id, operation) = world.state.holder(&name("shop")).unwrap();
+            let turn = Turn { state: &world.state, id, operation, now: world.now };
+            let failed = turn.fail("it does not serve");
+            assert_eq!((failed.outcome.is_some(), failed.needs_operator.is_none()), (goes_back, goes_back));
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Moves the leading role by a guarded task, and believes it only when the new leader was seen.
+
+use muster_model::ids::Name;
+use muster_model::observed::TaskOutcome;
+use muster_model::time::Millis;
+
+use super::step::Turn;
+use crate::apply::PLATFORM;
+use crate::facts::kind_of;
+use crate::kind::{Kind, ServiceFacts};
+use crate::state::command::{Act, Advance, TaskDraft};
+use crate::state::{OperationKind, Outcome, State, Step};
+
+/// Time for the task and for the new leader to be seen.
+const SWITCH_SPAN: Millis = Millis::seconds(60);
+
+/// Why no role of this service can ever be moved; absent = there is one.
+#[must_use]
+pub fn refusal(state: &State, service: &Name) -> Option<String> {
+    let row = state.services.get(service)?;
+    kind_of(row)?.role_moves(&row.spec).err().map(|why| why.0)
+}
+
+/// The operation `switchover`.
+pub fn switchover(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    to: Option<u32>,
+) -> Option<Advance> {
+    if let Some(slot) = to.filter(|slot| kind.leads(facts, *slot)) {
+        return Some(turn.end(Outcome::Done, format!("{}/{slot} leads", facts.name)));
+    }
+    let leading = facts.members.iter().filter(|member| kind.leads(facts, member.slot)).count();
+    if to.is_none()
+        && leading > 1
+        && let Err(why) = kind.switchover(facts, None)
+    {
+        return Some(turn.end(Outcome::Failed, why.0));
+    }
+    if turn.rested() { begin(turn, facts, kind, to) } else { None }
+}
+
+/// Gives the task to the agent.
+pub fn begin(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, to: Option<u32>) -> Option<Advance> {
+    match kind.switchover(facts, to) {
+        Err(why) => turn.wait(SWITCH_SPAN, &why.0),
+        Ok(task) => {
+            let from = kind.leader(facts);
+            let target =
+                to.map_or_else(|| "the best member".to_owned(), |slot| format!("{}/{slot}", facts.name));
+            let status = format!("switchover to {target}");
+            let next = turn.to(Step::Switching { from, to }, Some(SWITCH_SPAN), status);
+            let draft = TaskDraft {
+                member: task.member,
+                guard: task.guard,
+                what: task.what,
+                timeout_ms: task.timeout_ms,
+            };
+            Some(Advance { attempts: turn.operation.attempts, ..next.with_task(draft) })
+        }
+    }
+}
+
+/// Waits for the answer, then for the role.
+pub fn switching(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    from: Option<u32>,
+    to: Option<u32>,
+) -> Option<Advance> {
+    if let Some(leader) = moved(facts, kind, from, to) {
+        return Some(arrived(turn, facts, kind, leader));
+    }
+    match turn.answer() {
+        Some(Some(TaskOutcome::Refused { why })) => {
+            Some(turn.retry(Step::Choose, &format!("refused: {why}")))
+        }
+        Some(Some(TaskOutcome::Failed { why })) => Some(turn.retry(Step::Choose, &format!("failed: {why}"))),
+        Some(Some(TaskOutcome::Interrupted)) => {
+            Some(turn.retry(Step::Choose, "interrupted, whether it took effect is not known"))
+        }
+        Some(Some(TaskOutcome::Done { .. })) => turn.wait(SWITCH_SPAN, "waits until the new leader is seen"),
+        Some(None) | None => turn.wait(SWITCH_SPAN, "waits for the agent's answer to the switchover"),
+    }
+}
+
+/// Who leads, if that is who was to.
+pub fn moved(facts: &ServiceFacts<'_>, kind: &dyn Kind, from: Option<u32>, to: Option<u32>) -> Option<u32> {
+    match to {
+        Some(to) => Some(to).filter(|to| kind.leads(facts, *to)),
+        None => kind.leader(facts).filter(|leader| Some(*leader) != from),
+    }
+}
+
+fn arrived(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, leader: u32) -> Advance {
+    let status = format!("{}/{leader} leads", facts.name);
+    if matches!(turn.operation.kind, OperationKind::Switchover { .. }) {
+        // What the platform itself moved out of the way may move back.
+        let asked = turn.operation.actor != PLATFORM;
+        let chosen = asked.then(|| kind.failover()?.operators_choice(facts, leader)).flatten();
+        let acts = chosen.into_iter().map(|(key, value)| Act::Record { key, value }).collect();
+        return turn.end(Outcome::Done, status).with_acts(facts.name, acts);
+    }
+    turn.to(Step::Choose, None, status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kind::MemberFacts;
+    use crate::kinds::golden::{facts, member, name};
+    use crate::state::command::{Command, CommandKind};
+    use crate::tests::{World, spec};
+
+    /// One that takes writes for a part of all keys.
+    fn master(slot: u32) -> MemberFacts {
+        let mut master = member(slot, "master", true);
+        let seen = master.seen.as_mut().expect("it runs");
+        for (key, value) in [("at", "10.0.0.1"), ("slot_count", "5461"), ("knows", "")] {
+            seen.facts.insert(key.to_owned(), value.to_owned());
+        }
+        master
+    }
+
+    /// A step of a switchover that this one asked for, of a service in which these slots lead.
+    fn next(
+        actor: &str,
+        masters: &[u32],
+        step: impl FnOnce(&Turn<'_>, &ServiceFacts<'_>, &dyn Kind) -> Option<Advance>,
+    ) -> Advance {
+        let mut world = World::new(0);
+        world.apply_spec(&spec(serde_json::json!({ "cache": { "kind": "redis", "mode": "cluster" } })));
+        let (service, kind) = (name("cache"), OperationKind::Switchover { to: None });
+        let what = CommandKind::StartOperation { service: service.clone(), kind, seen: None };
+        let reply = world.command(&Command::from_actor(actor, None, what)).expect("nothing holds it");
+        let id = reply.operation.expect("it starts one");
+        let turn = Turn { state: &world.state, id, operation: world.operation(id.0), now: world.now };
+        let row = &world.state.services[&service];
+        let facts = facts(&service, &row.spec, masters.iter().copied().map(master).collect());
+        step(&turn, &facts, kind_of(row).expect("a known kind")).expect("it goes on")
+    }
+
+    #[test]
+    fn a_role_can_move_where_there_is_one_and_somebody_to_take_it() {
+        let mut world = World::new(0);
+        world.apply_spec(&spec(serde_json::json!({
+            "cluster": { "kind": "redis", "mode": "cluster" },
+            "single": { "kind": "redis", "mode": "single" },
+            "web": { "kind": "app", "image": "web:1" },
+        })));
+        let why = |service| refusal(&world.state, &name(service));
+        assert_eq!(why("cluster"), None);
+        assert_eq!(why("single").as_deref(), Some("it has one member, and nobody to take its role"));
+        assert_eq!(why("web").as_deref(), Some("a service of kind `app` has no leading role"));
+    }
+
+    #[test]
+    fn without_a_target_it_fails_where_several_lead_and_waits_where_one_does() {
+        let outcome = |masters: &[u32]| {
+            next("admin", masters, |turn, facts, kind| switchover(turn, facts, kind, None)).outcome
+        };
+        assert_eq!(outcome(&[11, 21]), Some(Outcome::Failed));
+        assert_eq!(outcome(&[11]), None, "the others may not be seen yet");
+    }
+
+    #[test]
+    fn who_leads_is_recorded_if_an_operator_chose_it_and_not_if_the_platform_did() {
+        let recorded = |actor| {
+            let next =
+                next(actor, &[12], |turn, facts, kind| switching(turn, facts, kind, Some(11), Some(12)));
+            next.acts.into_iter().flat_map(|(_, acts)| acts).collect::<Vec<Act>>()
+        };
+        let choice = Act::Record { key: "master-1".to_owned(), value: "12".to_owned() };
+        assert_eq!(recorded("admin"), [choice]);
+        assert!(recorded(PLATFORM).is_empty());
+    }
+}

@@ -1,0 +1,171 @@
+//! Adopts a service that is newer than the restored snapshot, from what its hosts stored.
+//! See `docs/development/adr/0027-services-taken-back.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::Ipv4Net;
+use muster_model::ids::{HostId, MemberId, Name};
+use muster_model::spec::NetworkSpec;
+
+use crate::facts::kind_of;
+use crate::state::command::{Adoption, NewBlock};
+use crate::state::key_holders;
+use crate::state::secret_is_of;
+use crate::state::{Member, Service, State};
+
+type Services = BTreeMap<Name, Service>;
+type Members = BTreeMap<MemberId, Member>;
+
+/// The service with its child services, as it was in the state `before`, which was rebuilt from what its hosts kept. Its secrets
+/// are still without their values.
+///
+/// # Errors
+/// Why it cannot be taken back as it runs, and what to do about it.
+pub fn of(state: &State, before: &State, name: &Name) -> Result<Adoption, String> {
+    let row = before.services.get(name).ok_or_else(|| format!("no host kept anything of `{name}`"))?;
+    if let Some(parent) = &row.parent {
+        return Err(format!("`{name}` belongs to `{0}`: `muster service adopt {0}`", parent.owner));
+    }
+    if row.removing.is_some() {
+        return Err(format!("`{name}` was being removed: `muster host settle HOST` ends that"));
+    }
+    is_unknown(state, before, name)?;
+    let services: Services = before.family(name).map(|(name, row)| (name.clone(), row.clone())).collect();
+    has_what_it_uses(state, before, &services)?;
+    let members = members(state, before, &services)?;
+    let ours = |secret: &str| services.keys().any(|service| secret_is_of(secret, service));
+    let secrets = before.secrets.iter().filter(|(secret, _)| ours(secret));
+    Ok(Adoption {
+        service: name.clone(),
+        networks: networks(state, before, &members)?,
+        blocks: blocks(state, before, &members)?,
+        secrets: secrets.map(|(secret, row)| (secret.clone(), row.clone())).collect(),
+        services,
+        members,
+    })
+}
+
+fn is_unknown(state: &State, before: &State, name: &Name) -> Result<(), String> {
+    if !state.services.contains_key(name) {
+        return Ok(());
+    }
+    if before.members.of(name).any(|(id, _)| state.members.contains_key(&id)) {
+        return Err(format!(
+            "`{name}` is known as it was before a change: apply the file that it was changed with, and nothing is \
+             started again"
+        ));
+    }
+    Err(format!(
+        "`{name}` is known here, with other members: if it is the one in use, there is nothing to take back; \
+         only if it is not: `muster service remove {name} --keep-data`, then try again"
+    ))
+}
+
+/// Without it its members would be rendered again, and perhaps started again.
+fn has_what_it_uses(state: &State, before: &State, services: &Services) -> Result<(), String> {
+    for (name, row) in services {
+        let uses = kind_of(row).map(|kind| kind.uses(&row.spec)).unwrap_or_default();
+        let known = |used: &Name| state.services.contains_key(used) || services.contains_key(used);
+        if let Some(used) = uses.iter().find(|used| before.services.contains_key(*used) && !known(used)) {
+            return Err(format!(
+                "`{name}` uses `{used}`, which is not known here either: `muster service adopt {used}` first"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn members(state: &State, before: &State, services: &Services) -> Result<Members, String> {
+    let mut taken = Members::new();
+    for (id, row) in services.keys().flat_map(|name| before.members.of(name)) {
+        let (title, name) = (row.title(id), before.host_name(&row.host));
+        match state.hosts.get(&row.host) {
+            // Its plans are whole: what it had and is not known here is no longer there.
+            Some(host) if host.inventory.is_none() => {}
+            // Made of something else than what runs, it would be started again.
+            Some(_) if row.is_planned() && row.rendering.is_none() => {
+                return Err(format!(
+                    "{title} is on {name}, which does not say what runs there: try again when it is ready; if it is lost \
+                     for good, `muster host remove {name}` first"
+                ));
+            }
+            Some(_) => drop(taken.insert(id, row.clone())),
+            None if row.is_planned() && key_holders::of_host(state, &row.host).is_none() => {
+                return Err(format!(
+                    "{title} is on {name}, which joined later: `muster-agent join --adopt` there, then try again"
+                ));
+            }
+            // An operator removed the host: what it had is lost with it, and made anew.
+            None => {}
+        }
+    }
+    if taken.values().any(Member::is_planned) { Ok(taken) } else { Err("nothing of it runs".to_owned()) }
+}
+
+fn networks(state: &State, before: &State, members: &Members) -> Result<BTreeMap<Name, NetworkSpec>, String> {
+    let joined: BTreeSet<&Name> =
+        members.values().flat_map(|row| &row.addresses).map(|place| &place.network).collect();
+    let mut missing = BTreeMap::new();
+    for name in joined {
+        let now = state.spec().and_then(|spec| spec.network(name));
+        let Some(was) = before.spec().and_then(|spec| spec.network(name)) else { continue };
+        match now {
+            None => {
+                if let Some(other) = in_its_place(state, was.subnet) {
+                    return Err(format!(
+                        "its network {name} was {}, where {other} is here: apply a file that gives that one another subnet",
+                        was.subnet
+                    ));
+                }
+                missing.insert(name.clone(), was);
+            }
+            Some(now) if now.subnet == was.subnet => {}
+            Some(now) => {
+                return Err(format!(
+                    "its network {name} is {} here, and was {}: apply the file that changed it first",
+                    now.subnet, was.subnet
+                ));
+            }
+        }
+    }
+    Ok(missing)
+}
+
+/// What is here that has some of these addresses.
+fn in_its_place(state: &State, subnet: Ipv4Net) -> Option<String> {
+    let spec = state.spec()?;
+    let used = spec.networks.keys().chain(state.blocks.keys());
+    let used = used.filter_map(|name| Some((format!("network {name}"), spec.network(name)?.subnet)));
+    let mut known = used.chain([("the mesh".to_owned(), spec.mesh.subnet)]);
+    let found = known.find(|(_, other)| other.contains(&subnet) || subnet.contains(other));
+    found.map(|(other, _)| other)
+}
+
+fn blocks(state: &State, before: &State, members: &Members) -> Result<Vec<(HostId, NewBlock)>, String> {
+    let mut places: BTreeSet<(&HostId, &Name)> = BTreeSet::new();
+    for row in members.values() {
+        places.extend(row.addresses.iter().map(move |place| (&row.host, &place.network)));
+    }
+    let mut missing = Vec::new();
+    for (host, network) in places {
+        let known = state.blocks_of(network, host);
+        for net in before.blocks_of(network, host).iter().filter(|net| !known.contains(net)) {
+            if let Some(other) = owner(state, network, *net) {
+                return Err(format!(
+                    "its addresses in {network} ({net}) were given to {other} since: it cannot stay as it runs. Copy its \
+                     data out, then `muster host settle {}`: docs/troubleshooting/control-plane-recovery.md",
+                    before.host_name(host)
+                ));
+            }
+            missing.push((host.clone(), NewBlock { network: network.clone(), net: *net }));
+        }
+    }
+    Ok(missing)
+}
+
+/// Name of the host that has a part of this block.
+fn owner(state: &State, network: &Name, net: Ipv4Net) -> Option<String> {
+    let mut blocks = state.blocks.get(network)?.iter();
+    let found = blocks.find(|(other, _)| other.contains(&net) || net.contains(*other));
+    found.map(|(_, block)| state.host_name(&block.host))
+}

@@ -1,0 +1,87 @@
+//! Versions of the stored state and of log entries. A newer format is refused.
+
+use serde::Deserialize;
+
+use crate::state::State;
+use crate::state::command::Command;
+
+/// Every format ever written, with what changed. Append only; each has a fixture under `fixtures/`. A new one is due whenever
+/// a program without the change would read what is stored, and miss something.
+pub const HISTORY: &[(u32, &str)] = &[
+    (1, "first"),
+    (2, "hosts at rest, a new CA, members that are shut out"),
+    (PINS_FORMAT, "image pins, image settings, registry logins, typed reasons"),
+];
+
+/// The format that a platform starts in. The leader raises it once every coordinator reads the newest one, so that old and new
+/// coordinators can share a log during an upgrade.
+pub const BASE_FORMAT: u32 = 2;
+/// The first format with image pins.
+pub const PINS_FORMAT: u32 = 3;
+/// The first format with typed reasons.
+pub const REASONS_FORMAT: u32 = 3;
+
+/// The newest format that this version reads and writes.
+pub const STATE_FORMAT: u32 = HISTORY[HISTORY.len() - 1].0;
+
+/// Why stored bytes cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum FormatError {
+    /// Written by a newer version.
+    #[error("written in format {found}, this version reads up to {STATE_FORMAT}: install the newer version")]
+    Newer {
+        /// The format found.
+        found: u32,
+    },
+    /// Not what it should be.
+    #[error("stored {what} cannot be read")]
+    Unreadable {
+        /// `state` or `command`.
+        what: &'static str,
+        /// Why.
+        #[source]
+        source: serde_json::Error,
+    },
+}
+
+/// Refuses what a newer version wrote, whatever it says.
+fn check(what: &'static str, bytes: &[u8]) -> Result<(), FormatError> {
+    #[derive(Deserialize)]
+    struct Head {
+        /// Entries that every format has do not say it.
+        #[serde(default)]
+        format: u32,
+    }
+    let head: Head =
+        serde_json::from_slice(bytes).map_err(|source| FormatError::Unreadable { what, source })?;
+    if head.format > STATE_FORMAT {
+        return Err(FormatError::Newer { found: head.format });
+    }
+    Ok(())
+}
+
+/// Bytes of a snapshot.
+#[must_use]
+pub fn encode_state(state: &State) -> Vec<u8> {
+    serde_json::to_vec(state).expect("plain data always has a JSON form")
+}
+
+/// Reads a snapshot.
+pub fn decode_state(bytes: &[u8]) -> Result<State, FormatError> {
+    check("state", bytes)?;
+    let unreadable = |source| FormatError::Unreadable { what: "state", source };
+    let state: State = serde_json::from_slice(bytes).map_err(unreadable)?;
+    Ok(State { format: state.format.max(BASE_FORMAT), ..state })
+}
+
+/// Bytes of an entry. One that programs of an earlier format would misunderstand must say so, as `format`.
+#[must_use]
+pub fn encode_command(command: &Command) -> Vec<u8> {
+    serde_json::to_vec(command).expect("plain data always has a JSON form")
+}
+
+/// Reads an entry.
+pub fn decode_command(bytes: &[u8]) -> Result<Command, FormatError> {
+    check("command", bytes)?;
+    serde_json::from_slice(bytes).map_err(|source| FormatError::Unreadable { what: "command", source })
+}

@@ -1,0 +1,126 @@
+//! The platform's time, used to stamp log entries and make decisions.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use muster_core::observe::liveness::Outages;
+use muster_core::state::State;
+use muster_model::time::{Millis, Timestamp};
+use muster_runtime::clock::SharedClock;
+use tokio::sync::watch;
+
+use crate::cluster::replica::Replica;
+
+/// The machine's wall clock, but never behind the log: where a leader's clock was ahead, time runs on from there instead of
+/// standing still until everybody's clock has caught up. Then no deadline would pass, and no pause end.
+#[derive(Clone)]
+pub struct LogTime {
+    clock: SharedClock,
+    replica: Replica,
+    /// A time of the log that was ahead, and the monotonic clock at that moment.
+    ahead: Arc<Mutex<(u64, Duration)>>,
+    outages: Arc<Mutex<Outages>>,
+}
+
+impl fmt::Debug for LogTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LogTime").field("now", &self.now()).finish_non_exhaustive()
+    }
+}
+
+impl LogTime {
+    /// The time of this replica's log.
+    #[must_use]
+    pub fn new(clock: SharedClock, replica: Replica) -> Self {
+        Self { clock, replica, ahead: Arc::default(), outages: Arc::default() }
+    }
+
+    /// Now.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        let seen = self.replica.at().0;
+        let (wall, monotonic) = (self.clock.now_ms(), self.clock.monotonic());
+        let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
+        let passed = Millis::from(monotonic.saturating_sub(ahead.1));
+        let now = wall.max(ahead.0.saturating_add(passed.0));
+        if seen > now {
+            *ahead = (seen, monotonic);
+        }
+        Timestamp(now.max(seen))
+    }
+
+    /// Looks at every entry when it is applied, also where nobody asks for the time: looked at later, one that was ahead would
+    /// seem to be of just now, and what is to happen in a quarter of an hour to be over for the others.
+    pub async fn follow(self, mut applied: watch::Receiver<u64>) {
+        while applied.changed().await.is_ok() {
+            let _ = self.now();
+            self.outages().follow(&self.replica.state(), self.clock.monotonic().into());
+        }
+    }
+
+    /// [`Outages::corrected`], for a leadership that began at this time and by this monotonic clock.
+    #[must_use]
+    pub fn corrected(&self, state: &State, (at, clock): (Timestamp, Duration)) -> Option<State> {
+        self.outages().corrected(state, (at, clock.into()))
+    }
+
+    fn outages(&self) -> MutexGuard<'_, Outages> {
+        self.outages.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_consensus::StateMachine as _;
+    use muster_core::state::command::{Command, CommandKind, HostRegistration};
+    use muster_core::state::format::encode_command;
+    use muster_model::ids::{HostId, Name};
+    use muster_runtime::clock::{Clock as _, ManualClock};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn time_that_was_ahead_runs_on_while_nothing_happens() {
+        let (clock, mut replica) = (Arc::new(ManualClock::new(1_000)), Replica::default());
+        let time = LogTime::new(Arc::clone(&clock) as SharedClock, replica.clone());
+        let (entries, applied) = watch::channel(0);
+        let follow = tokio::task::JoinSet::from_iter([time.clone().follow(applied)]);
+        tokio::task::yield_now().await;
+        let entry = encode_command(&Command::internal(CommandKind::Audit { action: String::new() }));
+        replica.apply(1, 3_600_000, &entry).unwrap();
+        entries.send_replace(1);
+        drop(entries);
+        follow.join_all().await;
+        clock.advance(Duration::from_secs(1_200));
+        assert_eq!(time.now(), Timestamp(3_600_000 + 1_200_000));
+    }
+
+    #[tokio::test]
+    async fn a_host_is_down_for_as_long_as_that_was_seen_here_although_the_logs_time_jumped() {
+        let (clock, mut replica) = (Arc::new(ManualClock::new(1_000)), Replica::default());
+        let time = LogTime::new(Arc::clone(&clock) as SharedClock, replica.clone());
+        // It is down until its agent beats for the first time.
+        let host = HostRegistration {
+            id: HostId::new("0000000000000001").unwrap(),
+            name: Name::new("vps-1").unwrap(),
+            address: "203.0.113.1".parse().unwrap(),
+            zone: String::new(),
+            labels: Default::default(),
+            key_digest: String::new(),
+        };
+        let init = CommandKind::Init { id: "f00d".to_owned(), name: Name::new("demo").unwrap() };
+        for (index, what) in (1..).zip([init, CommandKind::RegisterHost(host)]) {
+            replica.apply(index, 1_000, &encode_command(&Command::internal(what))).unwrap();
+        }
+        let (entries, applied) = watch::channel(0);
+        entries.send_replace(2);
+        drop(entries);
+        time.clone().follow(applied).await;
+        clock.advance(Duration::from_secs(60));
+        let began = Timestamp(1_000 + 60_000 + 1_200_000);
+        let corrected = time.corrected(&replica.state(), (began, clock.monotonic())).unwrap();
+        let since: Vec<Timestamp> = corrected.hosts.values().map(|host| host.since).collect();
+        assert_eq!(since, [Timestamp(1_000 + 1_200_000)]);
+    }
+}

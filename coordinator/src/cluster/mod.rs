@@ -1,0 +1,9 @@
+//! This node as a member of the Raft cluster: its replica, proposals, peers and clock.
+
+pub mod dialer;
+pub mod group;
+pub mod log_time;
+pub mod membership;
+pub mod proposer;
+pub mod replica;
+pub mod wall_clock;

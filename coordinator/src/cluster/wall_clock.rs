@@ -1,0 +1,191 @@
+//! The wall clock, without large steps that the majority of coordinators did not make.
+//!
+//! What is done by a clock that is far ahead stays when it is right again: the log's time never goes back, and certificates
+//! are renewed with a first day that has not come. A step may also be the right one, after a pause of the machine or a boot
+//! without the time; only the others can tell.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use muster_model::time::Millis;
+use muster_runtime::certificate::BACKDATED;
+use muster_runtime::clock::{Clock, SharedClock};
+use muster_runtime::tasks::OnError;
+use muster_runtime::tls::Tls;
+
+use crate::cluster::membership::{Answered, WAIT, greet};
+use crate::lifecycle::run::Parts;
+
+/// Feature of a greeting, followed by milliseconds since 1970: it comes back if this machine's clock says about that.
+const CLOCK: &str = "clock:";
+/// Longest step that is followed at once: what is signed after it is still believed by clocks that are a little late.
+const STEP_MAX_MS: u64 = (BACKDATED.as_secs() - 300) * 1_000;
+/// Between two looks.
+const LOOK: Duration = Duration::from_secs(2);
+
+/// Both clocks of the machine at one moment.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    wall_ms: u64,
+    monotonic: Duration,
+}
+
+impl Reading {
+    fn of(clock: &dyn Clock) -> Self {
+        Self { wall_ms: clock.now_ms(), monotonic: clock.monotonic() }
+    }
+
+    /// What the wall clock would say at a later reading if nobody had set it.
+    fn run_on(self, later: Self) -> u64 {
+        self.wall_ms.saturating_add(Millis::from(later.monotonic.saturating_sub(self.monotonic)).0)
+    }
+
+    fn fits(self, later: Self) -> bool {
+        self.run_on(later).abs_diff(later.wall_ms) <= STEP_MAX_MS
+    }
+}
+
+/// After a long step of the machine's wall clock it runs on from before that, by the monotonic one.
+#[derive(Debug)]
+pub struct FilteredClock {
+    machine: SharedClock,
+    believed: Mutex<Reading>,
+}
+
+impl FilteredClock {
+    /// It begins with whatever the machine says.
+    #[must_use]
+    pub fn new(machine: SharedClock) -> Self {
+        Self { believed: Mutex::new(Reading::of(machine.as_ref())), machine }
+    }
+
+    /// The feature of another one's greeting, if it asks about a time that this machine has, too.
+    #[must_use]
+    pub fn confirmed(&self, features: &[String]) -> Option<String> {
+        let asked = features.iter().find(|feature| feature.starts_with(CLOCK))?;
+        let wall_ms: u64 = asked.strip_prefix(CLOCK)?.parse().ok()?;
+        (wall_ms.abs_diff(self.machine.now_ms()) <= STEP_MAX_MS).then(|| asked.clone())
+    }
+
+    /// What the machine says, if that is not believed.
+    fn doubted(&self) -> Option<Reading> {
+        let (believed, now) = (self.believed(), Reading::of(self.machine.as_ref()));
+        (!believed.fits(now)).then_some(now)
+    }
+
+    fn believed(&self) -> MutexGuard<'_, Reading> {
+        self.believed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Clock for FilteredClock {
+    fn now_ms(&self) -> u64 {
+        let mut believed = self.believed();
+        let now = Reading::of(self.machine.as_ref());
+        if believed.fits(now) {
+            *believed = now;
+        }
+        believed.run_on(now)
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.machine.monotonic()
+    }
+}
+
+/// Starts the task that asks the others about long steps.
+pub fn start(parts: &Parts) {
+    let (parts, stop) = (parts.clone(), parts.tasks.token());
+    parts.tasks.clone().spawn("clock", OnError::Log, async move {
+        stop.run_until_cancelled(watch(&parts)).await;
+        Ok::<(), Infallible>(())
+    });
+}
+
+async fn watch(parts: &Parts) {
+    let mut told: Option<Reading> = None;
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let doubted = parts.steady.doubted();
+        let before = std::mem::replace(&mut told, doubted);
+        let Some(reading) = doubted else { continue };
+        let by_s = (i128::from(reading.wall_ms) - i128::from(parts.steady.now_ms())) / 1_000;
+        if most_agree(parts, reading).await {
+            *parts.steady.believed() = reading;
+            tracing::info!(%by_s, "this machine's clock was set, to the time of most coordinators: it is followed");
+        } else if before.is_none_or(|before| !before.fits(reading)) {
+            tracing::warn!(
+                %by_s,
+                "this machine's clock was set, and most coordinators do not confirm its time: this one goes on from \
+                 the time before. Put the clock right before this coordinator is started again"
+            );
+        }
+    }
+}
+
+/// Of those that vote, and this one. One that is alone has nobody to ask.
+async fn most_agree(parts: &Parts, reading: Reading) -> bool {
+    // By the new time: by one that was far behind, no certificate has begun yet.
+    let (trust, pins) = (Arc::clone(parts.tls.trust()), Arc::clone(parts.tls.pins()));
+    let tls = Tls::new(None, trust, pins, Arc::clone(&parts.steady.machine));
+    let (status, asked) = (parts.consensus.status(), format!("{CLOCK}{}", reading.wall_ms));
+    let (mut agree, mut all) = (1, 1);
+    for other in status.members.iter().filter(|member| member.voter && member.node.id != status.node) {
+        let answer = greet(&other.node.endpoint, &other.node.key, &tls, vec![asked.clone()], WAIT).await;
+        agree += usize::from(matches!(answer, Answered::Hello(reply) if reply.features.contains(&asked)));
+        all += 1;
+    }
+    2 * agree > all
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_runtime::clock::ManualClock;
+
+    use super::*;
+
+    const NOW: u64 = 1_800_000_000_000;
+    const HOUR: u64 = 3_600_000;
+    const TEN_YEARS: u64 = 3_652 * 24 * HOUR;
+
+    fn clocks() -> (Arc<ManualClock>, FilteredClock) {
+        let machine = Arc::new(ManualClock::new(NOW));
+        (Arc::clone(&machine), FilteredClock::new(machine))
+    }
+
+    #[test]
+    fn after_a_long_step_time_runs_on_from_before_it() {
+        for wrong in [NOW + HOUR, NOW - HOUR, NOW + TEN_YEARS, NOW - TEN_YEARS] {
+            let (machine, clock) = clocks();
+            machine.set_wall_ms(wrong);
+            assert_eq!(clock.now_ms(), NOW);
+            machine.advance(Duration::from_millis(2 * HOUR));
+            assert_eq!(clock.now_ms(), NOW + 2 * HOUR);
+            assert_eq!(clock.doubted().map(|reading| reading.wall_ms), Some(wrong + 2 * HOUR));
+            machine.set_wall_ms(NOW + 2 * HOUR + 7);
+            assert!(clock.doubted().is_none());
+            assert_eq!(clock.now_ms(), NOW + 2 * HOUR + 7);
+        }
+    }
+
+    #[test]
+    fn a_short_step_is_followed_at_once() {
+        let (machine, clock) = clocks();
+        for wall_ms in [NOW + STEP_MAX_MS, NOW, NOW - STEP_MAX_MS] {
+            machine.set_wall_ms(wall_ms);
+            assert_eq!(clock.now_ms(), wall_ms);
+        }
+    }
+
+    #[test]
+    fn a_time_is_confirmed_by_the_machines_clock_also_where_that_is_doubted() {
+        let (machine, clock) = clocks();
+        let confirms =
+            |time: &str| clock.confirmed(&["other".to_owned(), format!("{CLOCK}{time}")]).is_some();
+        let (now, later) = ((NOW + 5_000).to_string(), (NOW + 2 * HOUR).to_string());
+        assert!(confirms(&now) && !confirms(&later) && !confirms("soon"));
+        machine.set_wall_ms(NOW + 2 * HOUR);
+        assert!(!confirms(&now) && confirms(&later));
+    }
+}

@@ -1,0 +1,485 @@
+//! The agents connected to this leader: their last reports and their outgoing queues. Not replicated.
+
+mod clones;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use muster_model::ids::{BootId, Generation, HostId};
+use muster_model::observed::{Condition, Report};
+use muster_proto::agents::{LogChunk, LogRequest, NotLeader, ToAgent, to_agent};
+use tokio::sync::{mpsc, watch};
+
+pub use clones::AgentRun;
+use clones::Clones;
+
+/// Messages that wait for a slow agent before its session is given up.
+const QUEUE: usize = 64;
+/// Bytes of a member's output that wait for a slow reader: the longest past that an agent sends, with what each chunk costs.
+const WAITING_MAX: usize = 12 << 20;
+const CHUNK_COST: usize = 256;
+
+/// One agent's session.
+#[derive(Debug)]
+struct Session {
+    number: u64,
+    run: AgentRun,
+    to: mpsc::Sender<ToAgent>,
+    beat: Duration,
+    /// Newest plan that was handed to the session.
+    sent: Generation,
+    report: Option<Arc<Report>>,
+    /// Mark of the CAs that it follows.
+    ca: String,
+    /// The features that it announced.
+    features: Arc<[String]>,
+    /// The feature for lack of which its newest plan is withheld.
+    lacks: Option<&'static str>,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    next: u64,
+    open: bool,
+    by_host: BTreeMap<HostId, Session>,
+    /// Of every host that beat, also while it has no session.
+    clones: BTreeMap<HostId, Clones>,
+    logs: BTreeMap<u64, LogReader>,
+}
+
+impl Tables {
+    /// What an agent sends of its members' output ends with its session: readers must hear of that, and not wait on.
+    fn end_readers(&mut self, host: &HostId) {
+        self.logs.retain(|_, reader| reader.host != *host);
+    }
+
+    /// Where another machine with this host's key is, if that one keeps the session.
+    fn kept_by(&mut self, host: &HostId, run: &AgentRun, now: Duration) -> Option<IpAddr> {
+        let (session, clones) = (self.by_host.get(host)?, self.clones.get_mut(host)?);
+        clones.turn_away(run, &session.run, session.beat, now).then_some(session.run.address)
+    }
+
+    /// What a host's agent said last, and what it cannot know: that a clone has its key.
+    fn report(&self, host: &HostId, session: &Session) -> Option<Arc<Report>> {
+        let mut report = session.report.clone()?;
+        if let Some(notice) = self.clones.get(host).and_then(|clones| clones.notice(session.run.address)) {
+            Arc::make_mut(&mut report).conditions.push(notice);
+        }
+        if let Some(feature) = session.lacks {
+            let text = format!(
+                "changes for this host wait: its agent lacks the feature `{feature}`; run `muster upgrade`"
+            );
+            Arc::make_mut(&mut report).conditions.push(Condition { code: "agent-too-old".to_owned(), text });
+        }
+        Some(report)
+    }
+}
+
+/// Why an agent gets no session.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoSession {
+    /// Another coordinator may lead.
+    #[error("this coordinator does not lead")]
+    NotLeader,
+    /// Another machine with the host's key, at this address, has the session.
+    #[error(
+        "the machine at {0} has the same key and is connected as this host. If this one is its clone: \
+         `muster-agent uninstall --yes --force` here, then `muster-agent join` with a new token and another \
+         `--name`"
+    )]
+    Cloned(IpAddr),
+}
+
+/// Who reads a member's output.
+#[derive(Debug)]
+struct LogReader {
+    host: HostId,
+    to: mpsc::Sender<LogChunk>,
+    /// Sizes of the chunks that wait, oldest first, and their sum.
+    waiting: VecDeque<usize>,
+    bytes: usize,
+}
+
+impl LogReader {
+    /// False = it is gone, or too slow. Never waits: the same loop answers the agent's beats.
+    fn take(&mut self, chunk: LogChunk) -> bool {
+        let left = self.to.max_capacity() - self.to.capacity();
+        let read = self.waiting.len().saturating_sub(left);
+        self.bytes -= self.waiting.drain(..read).sum::<usize>();
+        let size = CHUNK_COST + chunk.data.len() + chunk.error.len();
+        self.waiting.push_back(size);
+        self.bytes += size;
+        self.bytes <= WAITING_MAX && self.to.try_send(chunk).is_ok()
+    }
+}
+
+/// All sessions of the leader.
+#[derive(Debug, Clone)]
+pub struct Sessions {
+    tables: Arc<Mutex<Tables>>,
+    changed: watch::Sender<u64>,
+}
+
+/// A session as the leader's duties see it.
+#[derive(Debug, Clone)]
+pub struct SessionView {
+    /// Never that of another session of this leader.
+    pub number: u64,
+    /// The agent's run.
+    pub boot: BootId,
+    /// When it beat last, by the monotonic clock.
+    pub beat: Duration,
+    /// Newest plan that was handed to the session.
+    pub sent: Generation,
+    /// What it said last.
+    pub report: Option<Arc<Report>>,
+    /// Mark of the CAs that it trusts and of which it has its certificate.
+    pub ca: String,
+    /// The features that it announced.
+    pub features: Arc<[String]>,
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self { tables: Arc::default(), changed: watch::Sender::new(0) }
+    }
+}
+
+impl Sessions {
+    fn tables(&self) -> MutexGuard<'_, Tables> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn touch(&self) {
+        self.changed.send_modify(|count| *count = count.wrapping_add(1));
+    }
+
+    /// Wakes whenever a session begins, ends or reports.
+    #[must_use]
+    pub fn watch(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    /// This node leads from now on: sessions are welcome.
+    pub fn open(&self) {
+        self.tables().open = true;
+    }
+
+    /// This node no longer leads: every session is told where to go, and ends.
+    pub fn close(&self, leader: Option<String>) {
+        let mut tables = self.tables();
+        tables.open = false;
+        for session in std::mem::take(&mut tables.by_host).into_values() {
+            let message =
+                to_agent::Message::NotLeader(NotLeader { leader: leader.clone().unwrap_or_default() });
+            // A full queue ends the session too.
+            drop(session.to.try_send(ToAgent { message: Some(message) }));
+        }
+        tables.clones.clear();
+        tables.logs.clear();
+        drop(tables);
+        self.touch();
+    }
+
+    /// Begins a session; an older one of the same host ends.
+    ///
+    /// # Errors
+    /// This node does not lead, or the session is another machine's.
+    pub fn begin(
+        &self,
+        host: &HostId,
+        run: AgentRun,
+        now: Duration,
+    ) -> Result<(u64, mpsc::Receiver<ToAgent>), NoSession> {
+        let mut tables = self.tables();
+        if !tables.open {
+            return Err(NoSession::NotLeader);
+        }
+        if let Some(other) = tables.kept_by(host, &run, now) {
+            return Err(NoSession::Cloned(other));
+        }
+        tables.next += 1;
+        let number = tables.next;
+        let (to, from) = mpsc::channel(QUEUE);
+        let session = Session {
+            number,
+            run,
+            to,
+            beat: now,
+            sent: Generation::default(),
+            report: None,
+            ca: String::new(),
+            features: Arc::default(),
+            lacks: None,
+        };
+        if tables.by_host.insert(host.clone(), session).is_some() {
+            tables.end_readers(host);
+        }
+        drop(tables);
+        self.touch();
+        Ok((number, from))
+    }
+
+    /// Ends a session, unless a newer one took its place.
+    pub fn end(&self, host: &HostId, number: u64) {
+        let mut tables = self.tables();
+        if tables.by_host.get(host).is_some_and(|session| session.number == number) {
+            tables.by_host.remove(host);
+            tables.end_readers(host);
+        }
+        drop(tables);
+        self.touch();
+    }
+
+    fn with<T>(&self, host: &HostId, number: u64, act: impl FnOnce(&mut Session) -> T) -> Option<T> {
+        let mut tables = self.tables();
+        tables.by_host.get_mut(host).filter(|session| session.number == number).map(act)
+    }
+
+    /// A beat arrived, with the mark of the CAs that the agent follows. False = the session is over.
+    #[must_use]
+    pub fn beat(&self, host: &HostId, number: u64, now: Duration, ca: String) -> bool {
+        let mut tables = self.tables();
+        let Tables { by_host, clones, .. } = &mut *tables;
+        let session = by_host.get_mut(host).filter(|session| session.number == number);
+        let Some(session) = session else { return false };
+        (session.beat, session.ca) = (now, ca);
+        clones.entry(host.clone()).or_default().beat(&session.run, now);
+        true
+    }
+
+    /// A report arrived. False = the session is over.
+    #[must_use]
+    pub fn report(&self, host: &HostId, number: u64, report: Report) -> bool {
+        let known = self.with(host, number, |session| session.report = Some(Arc::new(report))).is_some();
+        if known {
+            self.touch();
+        }
+        known
+    }
+
+    /// Sends to a host's agent. False = there is no session, or it is too slow and was ended.
+    #[must_use]
+    pub fn send(&self, host: &HostId, message: to_agent::Message) -> bool {
+        let mut tables = self.tables();
+        let Some(session) = tables.by_host.get(host) else { return false };
+        if session.to.try_send(ToAgent { message: Some(message) }).is_ok() {
+            return true;
+        }
+        tables.by_host.remove(host);
+        tables.end_readers(host);
+        drop(tables);
+        self.touch();
+        false
+    }
+
+    /// Notes which plan was sent to a session. One that began meanwhile may not have got it.
+    pub fn sent(&self, host: &HostId, number: u64, generation: Generation) {
+        self.with(host, number, |session| session.sent = generation);
+    }
+
+    /// Records the features of a session's agent.
+    pub fn announce(&self, host: &HostId, number: u64, features: Vec<String>) {
+        self.with(host, number, |session| session.features = features.into());
+    }
+
+    /// Records for lack of which feature a session's plan is withheld, if it is.
+    pub fn withhold(&self, host: &HostId, number: u64, feature: Option<&'static str>) {
+        self.with(host, number, |session| session.lacks = feature);
+    }
+
+    /// All sessions as they are now.
+    #[must_use]
+    pub fn views(&self) -> BTreeMap<HostId, SessionView> {
+        let tables = self.tables();
+        let view = |host: &HostId, session: &Session| SessionView {
+            number: session.number,
+            boot: session.run.boot.clone(),
+            beat: session.beat,
+            sent: session.sent,
+            report: tables.report(host, session),
+            ca: session.ca.clone(),
+            features: Arc::clone(&session.features),
+        };
+        tables.by_host.iter().map(|(host, session)| (host.clone(), view(host, session))).collect()
+    }
+
+    /// Asks a host's agent for a member's output. Absent = no session.
+    #[must_use]
+    pub fn logs(&self, host: &HostId, request: LogRequest) -> Option<(u64, mpsc::Receiver<LogChunk>)> {
+        self.request(host, |number| to_agent::Message::Log(LogRequest { request: number, ..request }))
+    }
+
+    /// Sends a numbered request to which the agent responds in chunks. Absent = no session.
+    #[must_use]
+    pub fn request(
+        &self,
+        host: &HostId,
+        message: impl FnOnce(u64) -> to_agent::Message,
+    ) -> Option<(u64, mpsc::Receiver<LogChunk>)> {
+        let (to, from) = mpsc::channel(WAITING_MAX / CHUNK_COST);
+        let number = {
+            let mut tables = self.tables();
+            tables.next += 1;
+            let number = tables.next;
+            let reader = LogReader { host: host.clone(), to, waiting: VecDeque::new(), bytes: 0 };
+            tables.logs.insert(number, reader);
+            number
+        };
+        if self.send(host, message(number)) {
+            return Some((number, from));
+        }
+        self.tables().logs.remove(&number);
+        None
+    }
+
+    /// A chunk of output arrived; it goes to its reader, or nowhere if the reader is gone or too slow.
+    pub fn log_chunk(&self, host: &HostId, chunk: LogChunk) {
+        let (number, ended) = (chunk.request, chunk.end);
+        let mut tables = self.tables();
+        let reader = tables.logs.get_mut(&number).filter(|reader| reader.host == *host);
+        let Some(delivered) = reader.map(|reader| reader.take(chunk)) else { return };
+        drop(tables);
+        if !delivered || ended {
+            self.end_logs(number);
+        }
+    }
+
+    /// The reader of a member's output went away.
+    pub fn end_logs(&self, number: u64) {
+        let Some(LogReader { host, .. }) = self.tables().logs.remove(&number) else { return };
+        let cancel = LogRequest { request: number, cancel: true, ..LogRequest::default() };
+        // If the agent is gone, so is its output.
+        let _ = self.send(&host, to_agent::Message::Log(cancel));
+    }
+}
+
+/// JSON for a message's body.
+#[must_use]
+pub fn json<T: serde::Serialize>(value: &T) -> Bytes {
+    Bytes::from(serde_json::to_vec(value).expect("plain data always has a JSON form"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use muster_model::observed::{EngineStatus, HostFacts};
+    use muster_model::time::Timestamp;
+
+    use super::*;
+
+    const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+
+    fn host() -> HostId {
+        HostId::new("0123456789abcdef").unwrap()
+    }
+
+    fn run(boot: &str) -> AgentRun {
+        AgentRun { boot: BootId(boot.to_owned()), address: ADDRESS, at_home: true }
+    }
+
+    /// A session that beats once, in this second; its number.
+    fn speak(sessions: &Sessions, boot: &str, second: u64) -> Result<u64, NoSession> {
+        let now = Duration::from_secs(second);
+        let (number, _) = sessions.begin(&host(), run(boot), now)?;
+        assert!(sessions.beat(&host(), number, now, String::new()));
+        Ok(number)
+    }
+
+    #[test]
+    fn only_a_leader_welcomes_sessions_and_a_newer_one_replaces_the_older() {
+        let sessions = Sessions::default();
+        let refused = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap_err();
+        assert_eq!(refused, NoSession::NotLeader);
+        sessions.open();
+        let (first, mut from_first) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
+        let (second, _from_second) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
+        assert!(from_first.try_recv().is_err());
+        assert!(!sessions.beat(&host(), first, Duration::ZERO, String::new()));
+        sessions.end(&host(), first);
+        assert!(sessions.beat(&host(), second, Duration::ZERO, String::new()));
+        let plan = Generation { incarnation: 1, counter: 7 };
+        sessions.sent(&host(), first, plan);
+        assert_eq!(sessions.views()[&host()].sent, Generation::default(), "the newer one did not get it");
+        sessions.close(Some("10.0.0.1:7400".to_owned()));
+        assert!(!sessions.beat(&host(), second, Duration::ZERO, String::new()));
+    }
+
+    #[test]
+    fn a_session_that_was_replaced_ends_with_its_next_report_also_if_it_never_beats() {
+        let sessions = Sessions::default();
+        sessions.open();
+        let report = Report {
+            boot: BootId("a".to_owned()),
+            generation: Generation::default(),
+            engine: EngineStatus { answering: true, since: Timestamp(0), version: String::new() },
+            facts: HostFacts::default(),
+            members: Vec::new(),
+            answers: Vec::new(),
+            conditions: Vec::new(),
+            images: None,
+            links: None,
+        };
+        let (first, _) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
+        let (second, _) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
+        assert!(!sessions.report(&host(), first, report.clone()));
+        assert!(sessions.report(&host(), second, report));
+    }
+
+    #[test]
+    fn of_two_machines_with_one_key_the_first_keeps_the_session_while_it_beats() {
+        let sessions = Sessions::default();
+        sessions.open();
+        speak(&sessions, "first", 1).unwrap();
+        speak(&sessions, "clone", 2).unwrap();
+        let first = speak(&sessions, "first", 3).unwrap();
+        assert_eq!(speak(&sessions, "clone", 4), Err(NoSession::Cloned(ADDRESS)));
+        assert!(sessions.beat(&host(), first, Duration::from_secs(4), String::new()), "it was not replaced");
+        sessions.end(&host(), first);
+        speak(&sessions, "clone", 4).expect("nobody else has the session");
+    }
+
+    #[test]
+    fn the_late_hello_of_an_agent_that_has_ended_makes_no_clone_of_the_next_one() {
+        let sessions = Sessions::default();
+        sessions.open();
+        speak(&sessions, "before", 1).unwrap();
+        speak(&sessions, "after", 2).unwrap();
+        let _late = sessions.begin(&host(), run("before"), Duration::from_secs(3)).unwrap();
+        speak(&sessions, "after", 3).unwrap();
+        speak(&sessions, "another", 3).expect("the agent was started again");
+    }
+
+    #[test]
+    fn output_ends_with_the_session_that_it_came_by_also_if_a_newer_one_took_its_place() {
+        let sessions = Sessions::default();
+        sessions.open();
+        let (first, _agent) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
+        let (_, mut from) = sessions.logs(&host(), LogRequest::default()).unwrap();
+        let _again = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
+        sessions.end(&host(), first);
+        assert_eq!(from.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
+    }
+
+    #[test]
+    fn a_reader_may_fall_behind_by_so_many_bytes_and_is_dropped_then() {
+        let sessions = Sessions::default();
+        sessions.open();
+        let (_, _agent) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
+        let (request, mut from) = sessions.logs(&host(), LogRequest::default()).unwrap();
+        let other = HostId::new("fedcba9876543210").unwrap();
+        let chunk = || LogChunk { request, data: vec![0; 1 << 20].into(), ..LogChunk::default() };
+        sessions.log_chunk(&other, chunk());
+        for _ in 0..30 {
+            sessions.log_chunk(&host(), chunk());
+            from.try_recv().expect("whoever keeps up stays");
+        }
+        (0..20).for_each(|_| sessions.log_chunk(&host(), chunk()));
+        let waiting = std::iter::from_fn(|| from.try_recv().ok()).count();
+        assert_eq!((waiting, from.try_recv()), (11, Err(mpsc::error::TryRecvError::Disconnected)));
+    }
+}

@@ -1,0 +1,570 @@
+//! `recover` and `restore`: a cluster of one out of what is left, on a coordinator that does not run. Docs:
+//! `docs/troubleshooting/control-plane-recovery.md`, and why it is safe: `docs/development/adr/0014-recovery.md`.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use muster_consensus::{Beginning, Disk, Node, OsDisk, Position, Stopped, found};
+use muster_core::apply::apply;
+use muster_core::recovery::incarnation;
+use muster_core::state::command::{Command, LogMeta};
+use muster_core::state::format::{decode_state, encode_state};
+use muster_core::state::{Host, State};
+use muster_model::ids::{HostId, LogIndex};
+use muster_model::time::Timestamp;
+use muster_runtime::clock::SystemClock;
+use muster_runtime::snapshot_file::{self, STATE_MAX};
+
+use crate::cluster::membership::{Answered, hello};
+use crate::cluster::replica::Replica;
+use crate::lifecycle::data_dir::{DataDir, Known, NodeFile, group_name};
+use crate::pki::authority::{catch_up, record, signs};
+
+/// Entries left out: what others had behind the last known one has other numbers than what comes now.
+const ENTRIES_SKIPPED: u64 = 1_000;
+/// The log while it is written.
+const NEW: &str = "log.new";
+
+/// What `recover` is told.
+#[derive(Debug)]
+pub struct Recover {
+    /// Directories of other survivors, or copies of them.
+    pub others: Vec<PathBuf>,
+    /// The operator has compared them by hand.
+    pub compared: bool,
+    /// Where others reach it from now on; absent = as before.
+    pub advertise: Option<SocketAddr>,
+}
+
+/// What `restore` is told.
+#[derive(Debug)]
+pub struct Restore {
+    /// The snapshot.
+    pub from: PathBuf,
+    /// Also if this coordinator knows something newer.
+    pub older: bool,
+    /// Where others reach it from now on; absent = as before.
+    pub advertise: Option<SocketAddr>,
+}
+
+/// Goes on from this coordinator's own log. What was done, line by line.
+///
+/// # Errors
+/// It runs, a majority answers, another survivor knows more, or nobody has compared them.
+pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
+    let _lock = home.lock()?;
+    let mut node = ready(home)?;
+    if finish_interrupted(home)? {
+        return Ok(vec!["an interrupted recovery was finished".to_owned()]);
+    }
+    let disk = open(&home.path("log"))?;
+    let own = Stopped::open(&disk)?;
+    let mut lines = vec![line(&home.path("log"), &own)];
+    let (mut most, mut better) = (own.position(), None);
+    for dir in &wish.others {
+        let dir = if dir.join("log").is_dir() { dir.join("log") } else { dir.clone() };
+        let other = Stopped::open(&open(&dir)?)?;
+        ensure!(
+            other.platform() == own.platform(),
+            "{} is of {}, this coordinator of {}",
+            dir.display(),
+            other.platform(),
+            own.platform()
+        );
+        lines.push(line(&dir, &other));
+        if other.position() > most {
+            (most, better) = (other.position(), Some(dir));
+        }
+    }
+    let table = lines.join("\n");
+    if let Some(better) = better {
+        bail!(
+            "{table}\n{} knows more than this one: run `recover` there, and let this one join anew",
+            better.display()
+        );
+    }
+    let voters = own.voters();
+    if wish.others.is_empty() && !wish.compared && voters.len() > 1 {
+        bail!(
+            "{table}\nof {} coordinators with a vote only this one was looked at. If another one survived, compare: the \
+             higher term wins, then the higher index; `--others DIRECTORY` does it with copies of their directories. If \
+             this is the best of all that is left: `--i-have-compared`",
+            voters.len()
+        );
+    }
+    refuse_living(home, &node, &voters).await?;
+    let mut replica = Replica::default();
+    let at_ms = own.replay(&mut replica)?;
+    let state = State::clone(&replica.state());
+    let moved = move_to(&mut node, wish.advertise, &state);
+    let found = Found { state, at_ms, term: own.term(), from: own.position(), how: "recovered".to_owned() };
+    drop((own, disk));
+    let begun = begin(home, node, found, &BTreeSet::new())?;
+    lines.extend(told(home, &begun)?);
+    lines.extend(moved);
+    Ok(lines)
+}
+
+/// Goes on from a saved snapshot.
+///
+/// # Errors
+/// As for [`recover`]; or the snapshot is damaged, another platform's, or older than what is known here.
+pub async fn restore(home: &DataDir, wish: &Restore) -> Result<Vec<String>> {
+    let _lock = home.lock()?;
+    let mut node = ready(home)?;
+    if finish_interrupted(home)? {
+        return Ok(vec!["an interrupted recovery was finished".to_owned()]);
+    }
+    let size =
+        std::fs::metadata(&wish.from).with_context(|| format!("reading {}", wish.from.display()))?.len();
+    ensure!(size <= STATE_MAX + 4096, "{} is larger than any snapshot", wish.from.display());
+    let file = std::fs::read(&wish.from).with_context(|| format!("reading {}", wish.from.display()))?;
+    let (head, body) = snapshot_file::decode(&file).with_context(|| format!("{}", wish.from.display()))?;
+    ensure!(
+        head.platform_id == node.platform_id,
+        "{} is of platform {} ({}), this coordinator of {} ({})",
+        wish.from.display(),
+        head.platform,
+        head.platform_id,
+        node.platform,
+        node.platform_id
+    );
+    let mut from = Position { term: head.term, index: head.index };
+    // What the log says is better, but there may be none that can be read.
+    let (mut term, mut voters) = (head.term, known(&node));
+    let mut lines =
+        vec![format!("{}  incarnation {}  index {}", wish.from.display(), head.incarnation, head.index)];
+    if let Some(own) = own_log(home, wish.older, &mut lines)? {
+        let newer = (node.incarnation, own.position().index) > (head.incarnation, head.index);
+        if newer && !wish.older {
+            bail!(
+                "{}\nthis coordinator's own log is newer than the snapshot: `recover` loses less. To go back to the \
+                 snapshot all the same: `--older`; what was changed since is then not known any more",
+                lines.join("\n")
+            );
+        }
+        (term, voters) = (term.max(own.term()), own.voters());
+        from = Position {
+            term: from.term.max(own.position().term),
+            index: from.index.max(own.position().index),
+        };
+    }
+    let mut state = decode_state(body).with_context(|| format!("{}", wish.from.display()))?;
+    follow_ca(home, &mut state).with_context(|| format!("{}", wish.from.display()))?;
+    refuse_living(home, &node, &voters).await?;
+    node.incarnation = node.incarnation.max(head.incarnation);
+    let moved = move_to(&mut node, wish.advertise, &state);
+    let how = format!("restored from a snapshot of index {}", head.index);
+    let at_ms = state.at.0;
+    let begun = begin(home, node, Found { state, at_ms, term, from, how }, &BTreeSet::new())?;
+    lines.extend(told(home, &begun)?);
+    lines.extend(moved);
+    Ok(lines)
+}
+
+/// A copy of the directory may be from before a rotation of the CA that the snapshot knows of. Others believe a certificate of
+/// the new one only, also those that are asked whether they run.
+fn follow_ca(home: &DataDir, state: &mut State) -> Result<()> {
+    let (seal, own) = (home.seal_key()?, home.ca_pem()?);
+    if signs(state, &seal, &own)? {
+        return Ok(());
+    }
+    let who = home.credentials()?.certificate().identity.clone();
+    let csr = home.key()?.csr(&who.name)?;
+    let given = catch_up(state, &seal, &own, &csr, &who, SystemClock::shared().now_ms())?.context(
+        "it is from before a rotation of the CA (`muster ca rotate`): agents, operators and the other coordinators no longer \
+         trust that one. Take a newer snapshot; without one, `rebuild` from the hosts: docs/troubleshooting/control-plane-recovery.md",
+    )?;
+    home.store_certificate(&given.pem, &given.ca_pem)?;
+    let meta = LogMeta { index: state.index, at: state.at };
+    apply(state, &Command::internal(record(&given.certificate)), meta)?;
+    Ok(())
+}
+
+/// Where others reach this coordinator from now on; what an operator does about it if that is new.
+fn move_to(node: &mut NodeFile, advertise: Option<SocketAddr>, state: &State) -> Vec<String> {
+    let Some(at) = advertise.filter(|at| *at != node.advertise) else { return Vec::new() };
+    node.advertise = at;
+    let told = "contexts and agents know only addresses of before. A context for where you work:\n  muster-coordinator admin \
+                issue --name NAME --out FILE\nthen each host, with a token of its own (`muster token host`); its members run \
+                on meanwhile:";
+    std::iter::once(told.to_owned()).chain(joins(state, &BTreeSet::new(), at)).collect()
+}
+
+/// What an operator types on each host.
+pub(crate) fn joins(state: &State, lost: &BTreeSet<HostId>, at: SocketAddr) -> Vec<String> {
+    let hosts = state.hosts.iter().filter(|(id, _)| !lost.contains(*id));
+    let line = |host: &Host| {
+        format!(
+            "  {}: systemctl stop muster-agent && muster-agent join --adopt --coordinator {at} --advertise {} --token TOKEN \
+             && systemctl start muster-agent",
+            host.name, host.address
+        )
+    };
+    hosts.map(|(_, host)| line(host)).collect()
+}
+
+/// This coordinator's log, if there is one that can be read. One that cannot be is put aside only if that was meant.
+fn own_log(home: &DataDir, older: bool, lines: &mut Vec<String>) -> Result<Option<Stopped>> {
+    let dir = home.path("log");
+    if !dir.join("node.json").exists() {
+        return Ok(None);
+    }
+    match Stopped::open(&open(&dir)?) {
+        Ok(own) => {
+            lines.push(line(&dir, &own));
+            Ok(Some(own))
+        }
+        Err(_) if older => {
+            lines.push(format!("{} cannot be read, and is put aside as it is", dir.display()));
+            Ok(None)
+        }
+        Err(error) => bail!("{error}\nto go on from the snapshot all the same: `--older`"),
+    }
+}
+
+/// The coordinators that were there when this one ran last.
+fn known(node: &NodeFile) -> Vec<Node> {
+    let known = node.known.iter();
+    known.map(|k| Node { id: k.node, endpoint: k.endpoint.clone(), key: k.key_digest.clone() }).collect()
+}
+
+fn ready(home: &DataDir) -> Result<NodeFile> {
+    if let Some(why) = home.removed()? {
+        bail!("{why}");
+    }
+    home.node()
+}
+
+fn open(dir: &Path) -> Result<Arc<dyn Disk>> {
+    ensure!(dir.is_dir(), "{} does not exist", dir.display());
+    Ok(Arc::new(OsDisk::open(dir)?))
+}
+
+fn line(dir: &Path, of: &Stopped) -> String {
+    let last = of.position();
+    format!(
+        "{}  coordinator {}  last term {}  last index {}",
+        dir.display(),
+        of.node(),
+        last.term,
+        last.index
+    )
+}
+
+/// A group that can still decide must not get a second one beside it.
+async fn refuse_living(home: &DataDir, node: &NodeFile, voters: &[Node]) -> Result<()> {
+    let tls = home.tls(node, SystemClock::shared())?;
+    let mut living = Vec::new();
+    for other in voters.iter().filter(|other| other.id != node.node) {
+        match hello(&other.endpoint, &other.key, &tls).await {
+            Answered::Hello(_) => living.push(other.endpoint.clone()),
+            Answered::Revoked => bail!(
+                "the platform goes on at {} without this coordinator: move {} away, then join anew",
+                other.endpoint,
+                home.path("").display()
+            ),
+            Answered::Nothing => {}
+        }
+    }
+    if living.len() + 1 > voters.len() / 2 && !living.is_empty() {
+        bail!(
+            "{} run: with this coordinator they are a majority. Start it (`systemctl start muster-coordinator`), nothing \
+             has to be recovered",
+            living.join(" and ")
+        );
+    }
+    Ok(())
+}
+
+/// What a new incarnation begins with.
+pub(crate) struct Found {
+    pub state: State,
+    pub at_ms: u64,
+    pub term: u64,
+    pub from: Position,
+    pub how: String,
+}
+
+/// What began.
+pub(crate) struct Begun {
+    pub incarnation: u64,
+    /// Where the log before is kept; absent = there was none.
+    pub aside: Option<PathBuf>,
+}
+
+/// What an operator is told after it, and does next.
+fn told(home: &DataDir, begun: &Begun) -> Result<Vec<String>> {
+    let node = home.node()?;
+    let kept = begun.aside.iter().map(|aside| format!("the log before is kept in {}", aside.display()));
+    let next = [
+        format!(
+            "incarnation {} of platform {} begins with this coordinator alone, {} at {}",
+            begun.incarnation, node.platform, node.name, node.advertise
+        ),
+        "next, here:\n  systemctl enable --now muster-coordinator".to_owned(),
+        "the others do not come back as they were: empty their directories, then `muster-coordinator join`"
+            .to_owned(),
+    ];
+    Ok(kept.chain(next).collect())
+}
+
+/// Everything new is written aside first: until the last step this can be done again. Hosts that are `lost` are not waited
+/// for.
+pub(crate) fn begin(
+    home: &DataDir,
+    node: NodeFile,
+    found_here: Found,
+    lost: &BTreeSet<HostId>,
+) -> Result<Begun> {
+    let Found { mut state, at_ms, term, from, how } = found_here;
+    let key = home.key()?.digest().to_string();
+    let index = from.index + ENTRIES_SKIPPED;
+    let at_ms = at_ms.max(SystemClock::shared().now_ms());
+    let incarnation = node.incarnation + 1;
+    let beginning = incarnation::Beginning {
+        node: node.node,
+        key: key.clone(),
+        incarnation,
+        index: LogIndex(index),
+        at: Timestamp(at_ms),
+        how,
+    };
+    ensure!(incarnation::begin(&mut state, &beginning, lost), "there is no platform in it");
+    let node = NodeFile {
+        known: vec![Known { node: node.node, endpoint: node.advertise.to_string(), key_digest: key.clone() }],
+        has_log: true,
+        incarnation,
+        ..node
+    };
+    let new = home.path(NEW);
+    if new.exists() {
+        std::fs::remove_dir_all(&new).with_context(|| format!("removing {}", new.display()))?;
+    }
+    std::fs::create_dir(&new).with_context(|| format!("making {}", new.display()))?;
+    let disk: Arc<dyn Disk> = Arc::new(OsDisk::open(&new)?);
+    let member = Node { id: node.node, endpoint: node.advertise.to_string(), key };
+    let group = group_name(&node.platform_id, incarnation);
+    let body = encode_state(&state);
+    let from = Position { term: from.term, index };
+    found(&disk, &Beginning { platform: &group, node: member, from, term, at_ms, body: &body })?;
+    drop(disk);
+    home.store_node(&node)?;
+    let before = home.path("log").exists();
+    let aside = before.then(|| home.path(&format!("log.before-{incarnation}")));
+    if let Some(path) = &aside {
+        std::fs::rename(home.path("log"), path).with_context(|| format!("renaming to {}", path.display()))?;
+    }
+    finish_interrupted(home)?;
+    Ok(Begun { incarnation, aside })
+}
+
+/// The last step: true = it was still to be done.
+fn finish_interrupted(home: &DataDir) -> Result<bool> {
+    let (log, new) = (home.path("log"), home.path(NEW));
+    if log.join("node.json").exists() || !new.join("node.json").exists() {
+        return Ok(false);
+    }
+    if log.exists() {
+        // A start in between made it; there is nothing in it but its lock.
+        std::fs::remove_file(log.join("lock")).ok();
+        std::fs::remove_dir(&log)
+            .with_context(|| format!("{} has no node.json, and is not empty", log.display()))?;
+    }
+    std::fs::rename(&new, &log).with_context(|| format!("renaming {}", new.display()))?;
+    std::fs::File::open(home.path(""))?.sync_all()?;
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+    use muster_core::state::command::{CommandKind, HostRegistration, NewCa};
+    use muster_model::ca::mark;
+    use muster_model::ids::Name;
+    use muster_runtime::ca::Ca;
+    use muster_runtime::seal::SealKey;
+
+    use super::*;
+    use crate::lifecycle::init::{Init, init};
+    use crate::pki::authority::{CA_KEY, bound_to};
+
+    fn shop() -> Name {
+        Name::new("shop").unwrap()
+    }
+
+    fn change(state: &mut State, index: u64, what: CommandKind) {
+        let meta = LogMeta { index: LogIndex(index), at: Timestamp(index) };
+        apply(state, &Command::internal(what), meta).unwrap();
+    }
+
+    fn platform() -> State {
+        let mut state = State::default();
+        change(&mut state, 1, CommandKind::Init { id: "x".to_owned(), name: shop() });
+        state
+    }
+
+    #[test]
+    fn the_one_that_goes_on_keeps_its_key_also_under_an_earlier_number_and_after_its_removal() {
+        let mut state = platform();
+        for (serial, number, key) in [("01", 7, "own"), ("02", 8, "own"), ("03", 9, "other")] {
+            let (subject, key_digest) = (format!("muster://shop/coordinator/{number}"), key.to_owned());
+            let (serial, expires) = (serial.to_owned(), Timestamp(9));
+            change(
+                &mut state,
+                number,
+                CommandKind::RecordCertificate { serial, subject, key_digest, expires },
+            );
+        }
+        change(&mut state, 10, CommandKind::RemoveCoordinator { node: 8 });
+        let beginning = incarnation::Beginning {
+            node: 8,
+            key: "own".to_owned(),
+            incarnation: 2,
+            index: LogIndex(10),
+            at: Timestamp(10),
+            how: "recovered".to_owned(),
+        };
+        assert!(incarnation::begin(&mut state, &beginning, &BTreeSet::new()));
+        let revoked = state.certificates.iter().filter(|(_, row)| row.revoked.is_some());
+        assert_eq!(revoked.map(|(serial, _)| serial.as_str()).collect::<Vec<_>>(), ["03"]);
+    }
+
+    #[test]
+    fn a_copy_from_before_a_rotation_follows_the_ca_of_the_snapshot() {
+        let root = std::env::temp_dir().join(format!("muster-recovery-ca-{}", std::process::id()));
+        let (home, advertise) = (DataDir::new(&root), "127.0.0.1:7400".parse().unwrap());
+        let context = home.path("context.json");
+        init(&home, &Init { platform: shop(), name: shop(), advertise, timings: "lan".to_owned(), context })
+            .unwrap();
+        let (seal, former) = (home.seal_key().unwrap(), home.bootstrap_ca().unwrap().unwrap());
+        let later = SystemClock::shared().now_ms() + 60_000;
+        let next = Ca::create(&shop(), later).unwrap();
+        let sealed =
+            |ca: &Ca| STANDARD.encode(seal.seal(ca.key_pem().expose().as_bytes(), bound_to(CA_KEY)).unwrap());
+        let mut before = platform();
+        let (name, of_former) = (CA_KEY.to_owned(), sealed(&former));
+        change(
+            &mut before,
+            2,
+            CommandKind::PutSecret { name, sealed: of_former, replaces: 0, certificate: None },
+        );
+        let mut after = before.clone();
+        let new = NewCa {
+            pem: next.pem().to_owned(),
+            vouched: former.vouch_for(&next, &shop(), later).unwrap(),
+            former: former.pem().to_owned(),
+            sealed: sealed(&next),
+        };
+        change(&mut after, 3, CommandKind::BeginCaRotation(Box::new(new)));
+
+        follow_ca(&home, &mut before).unwrap();
+        assert!(before.certificates.is_empty(), "it has that one");
+        follow_ca(&home, &mut after).unwrap();
+        assert_eq!(home.credentials().unwrap().ca(), mark(&after.ca.as_ref().unwrap().bundle()));
+        assert_eq!(after.certificates.len(), 1);
+        let (foreign, own) = (SealKey::generate().unwrap(), home.ca_pem().unwrap());
+        assert!(signs(&after, &seal, &own).unwrap());
+        assert!(signs(&after, &foreign, &own).is_err(), "no secret of this state could be opened");
+        let refused = follow_ca(&home, &mut before).unwrap_err().to_string();
+        assert!(refused.contains("is from before a rotation of the CA"), "{refused}");
+        std::fs::remove_dir_all(root).unwrap();
+    }
+
+    #[test]
+    fn of_another_address_every_host_is_told() {
+        let mut state = platform();
+        let host = HostRegistration {
+            id: HostId::new("0123456789abcdef").unwrap(),
+            name: Name::new("h2").unwrap(),
+            address: [10, 0, 0, 2].into(),
+            zone: "z".to_owned(),
+            labels: Default::default(),
+            key_digest: String::new(),
+        };
+        change(&mut state, 2, CommandKind::RegisterHost(host));
+        let (before, new): (SocketAddr, SocketAddr) =
+            ("10.0.0.1:7400".parse().unwrap(), "10.0.0.9:7400".parse().unwrap());
+        let mut node = NodeFile {
+            node: 1,
+            name: Name::new("h1").unwrap(),
+            platform_id: "x".to_owned(),
+            platform: shop(),
+            advertise: before,
+            timings: "lan".to_owned(),
+            known: Vec::new(),
+            has_log: true,
+            incarnation: 1,
+        };
+        for same in [None, Some(before)] {
+            assert!(move_to(&mut node, same, &state).is_empty() && node.advertise == before);
+        }
+        let told = move_to(&mut node, Some(new), &state);
+        assert_eq!(node.advertise, new);
+        assert!(told[0].contains("admin issue"), "{told:?}");
+        assert!(told[1].contains("h2: ") && told[1].contains("--coordinator 10.0.0.9:7400"), "{told:?}");
+    }
+
+    fn made(root: &Path) -> DataDir {
+        let (home, advertise) = (DataDir::new(root), "127.0.0.1:7400".parse().expect("an address"));
+        let context = home.path("context.json");
+        let wish = Init { platform: shop(), name: shop(), advertise, timings: "lan".to_owned(), context };
+        init(&home, &wish).expect("the directory is new");
+        home
+    }
+
+    #[tokio::test]
+    async fn of_several_survivors_that_know_more_the_best_is_named() {
+        let root = std::env::temp_dir().join(format!("muster-recovery-best-{}", std::process::id()));
+        let home = made(&root);
+        for (dir, index) in [("log", 5), ("best", 9), ("better", 7)] {
+            std::fs::create_dir(home.path(dir)).expect("a directory can be made");
+            let disk = open(&home.path(dir)).expect("nobody has it");
+            let node = Node { id: 1, endpoint: "127.0.0.1:7400".to_owned(), key: "k".to_owned() };
+            let from = Position { term: 1, index };
+            let beginning = Beginning { platform: "x", node, from, term: 1, at_ms: 1, body: b"state" };
+            found(&disk, &beginning).expect("it is empty");
+        }
+        let others = vec![home.path("best"), home.path("better")];
+        let wish = Recover { others, compared: false, advertise: None };
+        let refused = recover(&home, &wish).await.expect_err("both know more").to_string();
+        let best = format!("{} knows more than this one", home.path("best").display());
+        assert!(refused.contains(&best), "{refused}");
+        std::fs::remove_dir_all(root).expect("the directory is ours");
+    }
+
+    #[test]
+    fn a_log_is_said_to_be_kept_only_if_there_was_one() {
+        let root = std::env::temp_dir().join(format!("muster-recovery-kept-{}", std::process::id()));
+        let home = made(&root);
+        let begin_anew = || {
+            let from = Position { term: 1, index: 1 };
+            let found = Found { state: platform(), at_ms: 1, term: 1, from, how: "restored".to_owned() };
+            let node = home.node().expect("it is a coordinator's");
+            let begun = begin(&home, node, found, &BTreeSet::new()).expect("nothing is in the way");
+            told(&home, &begun).expect("it is a coordinator's").join("\n")
+        };
+        let (first, second) = (begin_anew(), begin_anew());
+        assert!(!first.contains("the log before"), "{first}");
+        assert!(second.contains("the log before is kept in") && second.contains("log.before-3"), "{second}");
+        std::fs::remove_dir_all(root).expect("the directory is ours");
+    }
+
+    #[test]
+    fn a_log_that_cannot_be_read_is_put_aside_only_if_that_was_meant() {
+        let root = std::env::temp_dir().join(format!("muster-recovery-{}", std::process::id()));
+        let (home, mut lines) = (DataDir::new(&root), Vec::new());
+        std::fs::create_dir_all(home.path("log")).unwrap();
+        assert!(own_log(&home, false, &mut lines).unwrap().is_none() && lines.is_empty());
+        std::fs::write(home.path("log").join("node.json"), "half").unwrap();
+        let refused = own_log(&home, false, &mut lines).err().unwrap().to_string();
+        assert!(refused.contains("node.json") && refused.ends_with("`--older`"), "{refused}");
+        assert!(own_log(&home, true, &mut lines).unwrap().is_none());
+        assert!(lines[0].ends_with("put aside as it is"), "{lines:?}");
+        std::fs::remove_dir_all(root).unwrap();
+    }
+}

@@ -1,0 +1,409 @@
+//! `run`: reads the log, serves, leads when elected, and transfers leadership on shutdown.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use muster_consensus::{Config, Consensus, Disk, Node, OsDisk, SnapshotPolicy, Timings};
+use muster_core::state::command::{Command, CommandKind, Rejected};
+use muster_proto::agents::agents_server::AgentsServer;
+use muster_proto::control::control_server::ControlServer;
+use muster_proto::identity::identity_server::IdentityServer;
+use muster_runtime::access::Access;
+use muster_runtime::audit::Audit;
+use muster_runtime::clock::{SharedClock, SystemClock};
+use muster_runtime::net::Listener;
+use muster_runtime::rpc::MESSAGE_MAX;
+use muster_runtime::server::{self, Limits};
+use muster_runtime::simulated;
+use muster_runtime::tasks::{OnError, TaskGroup, termination};
+use muster_runtime::tls::Tls;
+use tonic::service::Routes;
+
+use crate::cluster::dialer::TlsDialer;
+use crate::cluster::log_time::LogTime;
+use crate::cluster::membership;
+use crate::cluster::membership::Lost;
+use crate::cluster::proposer::{ChangeError, Proposer};
+use crate::cluster::replica::Replica;
+use crate::cluster::wall_clock::{self, FilteredClock};
+use crate::leader;
+use crate::leader::exec::ExecSessions;
+use crate::leader::pushes::Pushes;
+use crate::leader::sessions::Sessions;
+use crate::leader::{Heard, Leader};
+use crate::lifecycle::data_dir::{DataDir, NodeFile};
+use crate::lifecycle::snapshots;
+use crate::pki::authority::{Authority, CA_KEY, record};
+use crate::pki::renew;
+use crate::pki::revoked::Revoked;
+use crate::rpc::agents::AgentSessions;
+use crate::rpc::control::Controls;
+use crate::rpc::identity::Identities;
+use crate::rpc::refusal_log::RefusalLog;
+use crate::rpc::{access_table, admin};
+use muster_runtime::spool::Spool;
+
+/// How long the handover of leadership may take.
+const HANDOVER: Duration = Duration::from_secs(3);
+/// Between two looks at archives of images that may be over.
+const SWEEP: Duration = Duration::from_secs(2);
+/// How long tasks may take to end.
+const DRAIN: Duration = Duration::from_secs(5);
+
+/// Longest message about identities, in bytes: anybody may send one. A join with as many labels as it may have is below 10 KiB.
+const IDENTITY_MAX: usize = 16 * 1024;
+
+/// Everything a running coordinator is made of; cheap to clone.
+#[derive(Clone)]
+pub struct Parts {
+    /// Raft.
+    pub consensus: Consensus,
+    /// The state.
+    pub replica: Replica,
+    /// Changes.
+    pub proposer: Proposer,
+    /// CA and secrets.
+    pub authority: Authority,
+    /// Connected agents.
+    pub sessions: Sessions,
+    /// Images on their way to hosts.
+    pub pushes: Pushes,
+    /// Their archives.
+    pub spool: Spool,
+    /// Programs that operators run inside members.
+    pub programs: ExecSessions,
+    /// What this node heard of hosts while it leads.
+    pub heard: Heard,
+    /// Random text of this process.
+    pub run: String,
+    /// TLS, with the keys that are pinned.
+    pub tls: Arc<Tls>,
+    /// The machine's clocks, without long steps that only this one made.
+    pub clock: SharedClock,
+    /// The same, for who decides about such steps.
+    pub steady: Arc<FilteredClock>,
+    /// The platform's time.
+    pub time: LogTime,
+    /// Tasks of the process.
+    pub tasks: TaskGroup,
+}
+
+/// What `run` is told.
+#[derive(Debug)]
+pub struct RunOptions {
+    /// Address to listen on; absent = all at the port that others use.
+    pub listen: Option<SocketAddr>,
+    /// Address at which others must know it; absent = not checked.
+    pub advertise: Option<SocketAddr>,
+    /// Snapshots that it keeps.
+    pub snapshots: snapshots::Schedule,
+}
+
+/// Runs until SIGTERM, or until something without which it must not go on has failed.
+///
+/// # Errors
+/// It cannot start, or failed; [`Final`] if it would again.
+pub async fn run(home: &DataDir, wish: &RunOptions) -> Result<()> {
+    let _lock = home.lock()?;
+    let parts =
+        start(home, wish, |log| Ok((Arc::new(OsDisk::open(log)?), SnapshotPolicy::default()))).await?;
+    admin::start(home, &parts)?;
+    snapshots::start(home, &parts, wish.snapshots);
+    sweep_images(&parts);
+    wait_for_end(home, &parts).await
+}
+
+/// Lets the coordinator of this directory serve, and lead when it is elected. `open` opens the disk of its log, and says when
+/// snapshots of it are taken.
+///
+/// # Errors
+/// It cannot start; [`Final`] if another start would end in the same way.
+pub async fn start(
+    home: &DataDir,
+    wish: &RunOptions,
+    open: impl FnOnce(&Path) -> io::Result<(Arc<dyn Disk>, SnapshotPolicy)>,
+) -> Result<Parts> {
+    let node = home.node()?;
+    if let Some(why) = home.removed()? {
+        return Err(Final(why).into());
+    }
+    if let Some(other) = wish.advertise.filter(|other| *other != node.advertise) {
+        return Err(Final(format!(
+            "this is coordinator {} at {}, which cannot become {other}: others know it by that address. Remove it and \
+             join a new one with --advertise {other}: docs/guides/coordinators.md",
+            node.name, node.advertise
+        ))
+        .into());
+    }
+    let clock = Arc::new(FilteredClock::new(SystemClock::shared()));
+    let tls = Arc::new(home.tls(&node, Arc::clone(&clock) as SharedClock)?);
+    membership::warn_of_foreign_address(&node);
+    membership::refuse_double(home, &node, &tls).await.map_err(|error| Final(error.to_string()))?;
+    let log = open(&home.path("log")).context("opening the log")?;
+    let parts = take_part(home, &node, log, &tls, clock).await?;
+    keep_time(&parts);
+    wall_clock::start(&parts);
+    let listen = wish.listen.unwrap_or_else(|| everywhere(node.advertise));
+    serve(&parts, listen).await?;
+    tracing::info!(%listen, node = node.node, platform = %node.platform, "serving");
+    match home.bootstrap_ca()? {
+        Some(ca) => form(home, &node, &parts, &ca).await?,
+        // A removal may have been interrupted.
+        None => home.end_bootstrap()?,
+    }
+    lead(&parts);
+    renew::start(home, &node, &parts);
+    Ok(parts)
+}
+
+/// All addresses of the kind that others use: a socket for IPv4 takes nobody who comes by IPv6.
+fn everywhere(advertise: SocketAddr) -> SocketAddr {
+    let any = if advertise.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    SocketAddr::new(any, advertise.port())
+}
+
+fn keep_time(parts: &Parts) {
+    let (stop, follow) = (parts.tasks.token(), parts.time.clone().follow(parts.consensus.watch_applied()));
+    parts.tasks.spawn("time", OnError::Log, async move {
+        stop.run_until_cancelled(follow).await;
+        Ok::<(), std::convert::Infallible>(())
+    });
+}
+
+/// Takes archives away once nobody needs them.
+fn sweep_images(parts: &Parts) {
+    let (parts, stop) = (parts.clone(), parts.tasks.token());
+    let tasks = parts.tasks.clone();
+    tasks.spawn("images", OnError::Log, async move {
+        let mut tick = tokio::time::interval(SWEEP);
+        while stop.run_until_cancelled(tick.tick()).await.is_some() {
+            let (over, keep) = (parts.pushes.over(parts.clock.monotonic()), parts.pushes.under_way());
+            let spool = parts.spool.clone();
+            let swept = simulated::blocking(move || {
+                over.iter().for_each(|sha256| spool.remove(sha256));
+                spool.sweep(&keep);
+            });
+            swept.await.ok();
+        }
+        Ok::<(), std::convert::Infallible>(())
+    });
+}
+
+/// An end after which a start would end in the same way: systemd does not try again.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Final(String);
+
+async fn take_part(
+    home: &DataDir,
+    node: &NodeFile,
+    (disk, snapshots): (Arc<dyn Disk>, SnapshotPolicy),
+    tls: &Arc<Tls>,
+    steady: Arc<FilteredClock>,
+) -> Result<Parts> {
+    let clock = Arc::clone(&steady) as SharedClock;
+    let config = Config {
+        node_id: node.node,
+        platform: node.group(),
+        disk,
+        timings: timings(&node.timings)?,
+        snapshots,
+        expect_existing: node.has_log,
+    };
+    let replica = Replica::default();
+    let time = LogTime::new(Arc::clone(&clock), replica.clone());
+    let stamps = time.clone();
+    let consensus = Consensus::start(
+        config,
+        Box::new(replica.clone()),
+        Arc::new(TlsDialer(Arc::clone(tls))),
+        Arc::new(move || stamps.now().0),
+    )
+    .await?;
+    if !node.has_log {
+        home.store_node(&NodeFile { has_log: true, ..node.clone() })?;
+    }
+    let proposer = Proposer::new(consensus.clone(), replica.clone());
+    let seal = home.seal_key()?;
+    let ca_pem = home.ca_pem()?;
+    let authority = Authority::new(&ca_pem, seal, replica.clone(), proposer.clone(), Arc::clone(&clock));
+    Ok(Parts {
+        consensus,
+        replica,
+        proposer,
+        authority,
+        sessions: Sessions::default(),
+        pushes: Pushes::default(),
+        programs: ExecSessions::default(),
+        spool: Spool::new(&home.path("images")),
+        heard: Heard::default(),
+        run: random_text()?,
+        tls: Arc::clone(tls),
+        clock,
+        steady,
+        time,
+        tasks: TaskGroup::new(),
+    })
+}
+
+fn random_text() -> Result<String> {
+    let mut bytes = [0_u8; 16];
+    getrandom::fill(&mut bytes).map_err(std::io::Error::other)?;
+    Ok(hex::encode(bytes))
+}
+
+fn timings(name: &str) -> Result<Timings> {
+    match name {
+        "lan" => Ok(Timings::LAN),
+        "vps" => Ok(Timings::VPS),
+        "wan" => Ok(Timings::WAN),
+        other => bail!("timings `{other}` are not known: lan, vps or wan"),
+    }
+}
+
+async fn serve(parts: &Parts, listen: SocketAddr) -> Result<()> {
+    let listener = Listener::bind(listen).await.with_context(|| format!("listening on {listen}"))?;
+    let refusals = Arc::new(RefusalLog::start(&parts.tasks, parts.proposer.clone()));
+    let access = Access {
+        table: access_table::table()?,
+        revocations: Arc::new(Revoked {
+            replica: parts.replica.clone(),
+            members: Arc::clone(parts.tls.pins()),
+        }),
+        pins: Arc::clone(parts.tls.pins()),
+        clock: Arc::clone(&parts.clock),
+        audit: Arc::clone(&refusals) as Arc<dyn Audit>,
+    };
+    let identities = Identities {
+        consensus: parts.consensus.clone(),
+        replica: parts.replica.clone(),
+        proposer: parts.proposer.clone(),
+        authority: parts.authority.clone(),
+        audit: refusals,
+        run: parts.run.clone(),
+        clock: Arc::clone(&parts.steady),
+    };
+    let agents = AgentSessions {
+        consensus: parts.consensus.clone(),
+        replica: parts.replica.clone(),
+        sessions: parts.sessions.clone(),
+        pushes: parts.pushes.clone(),
+        programs: parts.programs.clone(),
+        spool: parts.spool.clone(),
+        clock: Arc::clone(&parts.clock),
+        tasks: parts.tasks.clone(),
+    };
+    let control = ControlServer::new(Controls::new(parts.clone()));
+    let routes = Routes::new(parts.consensus.raft_service())
+        .add_service(IdentityServer::new(identities).max_decoding_message_size(IDENTITY_MAX))
+        .add_service(AgentsServer::new(agents).max_decoding_message_size(MESSAGE_MAX))
+        .add_service(control.max_decoding_message_size(1024 * 1024));
+    server::start(
+        &parts.tasks,
+        listener,
+        parts.tls.server_config()?,
+        Arc::new(access),
+        Limits::default(),
+        routes,
+    );
+    Ok(())
+}
+
+/// The first run of a new platform: a group of one, the platform's row, the CA's key sealed in the log.
+async fn form(home: &DataDir, node: &NodeFile, parts: &Parts, ca: &muster_runtime::ca::Ca) -> Result<()> {
+    let key = home.key()?.digest().to_string();
+    let first = Node { id: node.node, endpoint: node.advertise.to_string(), key };
+    if let Err(error) = parts.consensus.initialize(first).await {
+        // A first run that was interrupted: the group exists, the rest may be missing.
+        tracing::info!(%error, "the group exists already");
+    }
+    let init = CommandKind::Init { id: node.platform_id.clone(), name: node.platform.clone() };
+    once(&parts.proposer, init).await?;
+    for certificate in &home.first_certificates()? {
+        once(&parts.proposer, record(certificate)).await?;
+    }
+    if !parts.replica.state().secrets.contains_key(CA_KEY) {
+        once(&parts.proposer, parts.authority.seal(CA_KEY, ca.key_pem().expose().as_bytes())?).await?;
+    }
+    home.end_bootstrap()
+}
+
+/// A recorded one-shot: done already is as good as done now.
+async fn once(proposer: &Proposer, what: CommandKind) -> Result<()> {
+    match proposer.propose(&Command::from_actor("init", None, what)).await {
+        Ok(_) | Err(ChangeError::Rejected(Rejected::Exists { .. } | Rejected::Stale { .. })) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Everything that only a leader does lives inside [`Leader`] and ends with its leadership.
+fn lead(parts: &Parts) {
+    let (parts, stop) = (parts.clone(), parts.tasks.token());
+    let tasks = parts.tasks.clone();
+    tasks.spawn("lead", OnError::Shutdown, async move {
+        let mut leadership = parts.consensus.watch_leadership();
+        let duty = async {
+            loop {
+                let began = leadership.wait_for(|now| now.am_leader).await.map(|now| *now);
+                let Ok(this) = began else { return };
+                tracing::info!("this coordinator leads");
+                Leader::new(parts.clone()).lead_until(leader::ended(&mut leadership, this)).await;
+                tracing::info!("this coordinator no longer leads");
+                if leadership.has_changed().is_err() {
+                    return;
+                }
+            }
+        };
+        stop.run_until_cancelled(duty).await;
+        Ok::<(), std::convert::Infallible>(())
+    });
+}
+
+async fn wait_for_end(home: &DataDir, parts: &Parts) -> Result<()> {
+    let failure = tokio::select! {
+        ended = termination() => ended.err().map(anyhow::Error::from),
+        failure = failed(home, parts) => Some(failure),
+    };
+    match failure {
+        // In memory may be more than on disk: stop at once, hand nothing over.
+        Some(reason) => {
+            parts.consensus.halt().await;
+            Err(reason)
+        }
+        None => {
+            parts.consensus.shutdown(HANDOVER).await;
+            Ok(parts.tasks.drain(DRAIN).await?)
+        }
+    }
+}
+
+/// Resolves when the coordinator must not go on, with the reason; [`Final`] if another start would end in the same way.
+pub async fn failed(home: &DataDir, parts: &Parts) -> anyhow::Error {
+    let node = match home.node() {
+        Ok(node) => node,
+        Err(error) => return error,
+    };
+    let stop = parts.tasks.token();
+    tokio::select! {
+        reason = parts.consensus.failed() => anyhow::Error::msg(reason),
+        () = stop.cancelled() => anyhow::Error::msg("a task without which it cannot go on has failed"),
+        lost = membership::lost(home, &node, parts) => end_of(home, lost),
+    }
+}
+
+fn end_of(home: &DataDir, lost: Lost) -> anyhow::Error {
+    let why = match lost {
+        Lost::Unfit(why) => why,
+        Lost::Removed(why) => {
+            if let Err(error) = home.mark_removed(&why) {
+                tracing::error!(error = format!("{error:#}"), "the removal could not be written down");
+            }
+            why
+        }
+    };
+    Final(why).into()
+}

@@ -1,0 +1,229 @@
+//! Snapshot files for operators, saved on request and on a schedule. Raft's own snapshots are in `muster-consensus`.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, Result};
+use muster_core::state::State;
+use muster_core::state::format::encode_state;
+use muster_model::time::Millis;
+use muster_runtime::simulated;
+use muster_runtime::snapshot_file::{self, Head};
+use muster_runtime::state_dir::{PRIVATE, create_private_dir, write_atomic};
+use muster_runtime::tasks::OnError;
+
+use crate::lifecycle::data_dir::DataDir;
+use crate::lifecycle::run::Parts;
+use crate::rpc::identity::PROGRAM;
+
+/// Between two looks at the age of the newest one.
+const LOOK: Duration = Duration::from_secs(1);
+const SUFFIX: &str = ".muster-snapshot";
+
+/// How often, and how many are kept.
+#[derive(Debug, Clone, Copy)]
+pub struct Schedule {
+    /// Age of the newest one at which another is made, once as many are there as are kept; 0 = none are made.
+    pub every: Duration,
+    /// The newest ones that stay; 0 = none are made.
+    pub keep: usize,
+}
+
+/// Halvings of the age for a young platform: of six hours, ten seconds.
+const HALVINGS: usize = 11;
+
+impl Schedule {
+    const fn is_off(self) -> bool {
+        self.keep == 0 || self.every.is_zero()
+    }
+
+    /// Age of the newest one at which another is made. With each one that is missing it is half as much: what an operator
+    /// sets up on the first day must not have to wait for the first evening.
+    fn due(self, kept: usize) -> Duration {
+        self.every / (1 << self.keep.saturating_sub(kept).min(HALVINGS))
+    }
+}
+
+/// The file; absent before the platform was made.
+#[must_use]
+pub fn file(state: &State, term: u64) -> Option<Vec<u8>> {
+    let platform = state.platform.as_ref()?;
+    let head = Head {
+        muster_snapshot: snapshot_file::FORMAT,
+        platform_id: platform.id.clone(),
+        platform: platform.name.clone(),
+        incarnation: platform.incarnation,
+        index: state.index.0,
+        term,
+        at_ms: state.at.0,
+        program: PROGRAM.to_owned(),
+        length: 0,
+        sha256: String::new(),
+    };
+    Some(snapshot_file::encode(head, &encode_state(state)))
+}
+
+/// Keeps the newest ones in `snapshots`; a full disk or the like is said, and tried again.
+pub fn start(home: &DataDir, parts: &Parts, schedule: Schedule) {
+    if schedule.is_off() {
+        return;
+    }
+    let (dir, parts) = (home.path("snapshots"), parts.clone());
+    let (tasks, stop) = (parts.tasks.clone(), parts.tasks.token());
+    tasks.spawn("snapshots", OnError::Log, async move {
+        let mut tick = tokio::time::interval(LOOK);
+        while stop.run_until_cancelled(tick.tick()).await.is_some() {
+            if let Err(error) = look(&dir, &parts, schedule).await {
+                tracing::warn!(error = format!("{error:#}"), "a snapshot could not be kept, trying on");
+                let again = tokio::time::sleep(schedule.every.min(Duration::from_secs(60)));
+                stop.run_until_cancelled(again).await;
+            }
+        }
+        Ok::<(), Infallible>(())
+    });
+}
+
+async fn look(dir: &Path, parts: &Parts, schedule: Schedule) -> Result<()> {
+    let at = dir.to_owned();
+    if !simulated::blocking(move || is_due(&at, schedule)).await?? {
+        return Ok(());
+    }
+    // What this one knew before it was away would be kept as the newest, and the oldest deleted for it.
+    if parts.consensus.linearizable(LOOK).await.is_err() {
+        return Ok(());
+    }
+    let (dir, state, term) = (dir.to_owned(), parts.replica.state(), parts.consensus.status().term);
+    simulated::blocking(move || keep(&dir, schedule.keep, &state, term)).await?
+}
+
+/// Those that this coordinator keeps, newest first, each with what an operator chooses by. One that is damaged says so.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn list(home: &DataDir) -> Result<Vec<String>> {
+    let dir = home.path("snapshots");
+    let kept = kept(&dir).with_context(|| format!("reading {}", dir.display()))?;
+    kept.into_iter().map(|(at, path)| line(at, &path)).collect()
+}
+
+fn line(at: SystemTime, path: &Path) -> Result<String> {
+    let age = Millis::from(at.elapsed().unwrap_or_default());
+    let file = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+    let what = match snapshot_file::decode(&file) {
+        Ok((head, _)) => {
+            format!("platform {}  incarnation {}  index {}", head.platform, head.incarnation, head.index)
+        }
+        Err(error) => error.to_string(),
+    };
+    Ok(format!("{}  {age} old  {what}", path.display()))
+}
+
+/// Newest first.
+fn kept(dir: &Path) -> Result<Vec<(SystemTime, PathBuf)>> {
+    let mut all = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.to_string_lossy().ends_with(SUFFIX) {
+            all.push((std::fs::metadata(&path)?.modified()?, path));
+        }
+    }
+    all.sort();
+    all.reverse();
+    Ok(all)
+}
+
+/// Whether the newest one is old enough for another.
+fn is_due(dir: &Path, schedule: Schedule) -> Result<bool> {
+    create_private_dir(dir)?;
+    let kept = kept(dir)?;
+    let Some((at, newest)) = kept.first() else { return Ok(true) };
+    let Ok(age) = at.elapsed() else {
+        // The clock was set back. Counted as old, it would stay the newest, and each look would make another one.
+        std::fs::File::open(newest)?.set_modified(SystemTime::now())?;
+        return Ok(false);
+    };
+    Ok(age >= schedule.due(kept.len()))
+}
+
+/// Writes another one, and deletes the oldest beyond the `newest` ones.
+fn keep(dir: &Path, newest: usize, state: &State, term: u64) -> Result<()> {
+    let Some(file) = file(state, term) else { return Ok(()) };
+    let incarnation = state.platform.as_ref().map_or(0, |platform| platform.incarnation);
+    let name = format!("{incarnation:04}-{:012}{SUFFIX}", state.index.0);
+    write_atomic(&dir.join(name), &file, PRIVATE)?;
+    for (_, old) in kept(dir)?.into_iter().skip(newest) {
+        std::fs::remove_file(old)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_core::apply::apply;
+    use muster_core::state::command::{Command, CommandKind, LogMeta};
+    use muster_model::ids::{LogIndex, Name};
+    use muster_model::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_young_platform_is_kept_more_often() {
+        let schedule = Schedule { every: Duration::from_secs(6 * 3600), keep: 12 };
+        assert_eq!(schedule.due(1).as_secs(), 10);
+        assert_eq!(schedule.due(6).as_secs(), 337);
+        assert_eq!(schedule.due(11), Duration::from_secs(3 * 3600));
+        assert_eq!(schedule.due(12), schedule.every);
+    }
+
+    #[test]
+    fn none_are_made_without_a_time_or_a_number() {
+        let schedule = Schedule { every: Duration::from_secs(1), keep: 1 };
+        assert!(!schedule.is_off());
+        assert!(Schedule { keep: 0, ..schedule }.is_off());
+        assert!(Schedule { every: Duration::ZERO, ..schedule }.is_off());
+    }
+
+    #[test]
+    fn the_newest_are_kept_and_each_can_be_read() {
+        let home = DataDir::new(&std::env::temp_dir().join(format!("muster-saved-{}", std::process::id())));
+        let root = home.path("snapshots");
+        let look = |schedule: Schedule, state: &State| {
+            if is_due(&root, schedule).unwrap() {
+                keep(&root, schedule.keep, state, 1).unwrap();
+            }
+        };
+        let mut state = State::default();
+        let schedule = Schedule { every: Duration::ZERO, keep: 2 };
+        look(schedule, &state);
+        assert!(kept(&root).unwrap().is_empty());
+        let init = CommandKind::Init { id: "x".to_owned(), name: Name::new("shop").unwrap() };
+        let meta = |index| LogMeta { index: LogIndex(index), at: Timestamp(index) };
+        apply(&mut state, &Command::internal(init), meta(1)).unwrap();
+        for index in 2..6 {
+            let audit = CommandKind::Audit { action: "test".to_owned() };
+            apply(&mut state, &Command::internal(audit), meta(index)).unwrap();
+            look(schedule, &state);
+        }
+        let left = kept(&root).unwrap();
+        assert_eq!(left.len(), 2);
+        let file = std::fs::read(&left[0].1).unwrap();
+        assert_eq!(snapshot_file::decode(&file).unwrap().0.index, 5);
+        let long = Schedule { every: Duration::from_secs(3600), keep: 2 };
+        apply(&mut state, &Command::internal(CommandKind::Audit { action: String::new() }), meta(7)).unwrap();
+        look(long, &state);
+        assert_eq!(kept(&root).unwrap(), left);
+        let ahead = SystemTime::now() + schedule.every + Duration::from_secs(3600);
+        std::fs::File::open(&left[0].1).unwrap().set_modified(ahead).unwrap();
+        look(schedule, &state);
+        let after = kept(&root).unwrap();
+        assert!(after[0].0 < ahead && after[0].1 == left[0].1 && after.len() == 2, "{after:?}");
+        std::fs::write(&left[1].1, "half").unwrap();
+        let lines = list(&home).unwrap();
+        // What was damaged was written last, or at the same tick of the clock.
+        let told = |name: &str, end: &str| lines.iter().any(|l| l.contains(name) && l.ends_with(end));
+        assert!(told("000005.muster-snapshot", "old  platform shop  incarnation 1  index 5"), "{lines:?}");
+        assert!(told("000004.muster-snapshot", "no snapshot of muster"), "{lines:?}");
+        std::fs::remove_dir_all(home.path("")).unwrap();
+    }
+}

@@ -1,0 +1,356 @@
+//! The platform's CA and its encrypted secrets. They are decrypted with this node's seal key and never written in plain text.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use muster_core::kind::CA_SECRET;
+use muster_core::plan::certificates::CertificateNeed;
+use muster_core::state::command::{Caller, Command, CommandKind, NewCa};
+use muster_core::state::{CertificateNote, State};
+use muster_model::ca::mark;
+use muster_model::time::{Millis, Timestamp};
+use muster_runtime::ca::{Ca, Issued, LEAF_LIFE, SERIAL_LEN};
+use muster_runtime::certificate::{CaFacts, PeerCertificate};
+use muster_runtime::clock::SharedClock;
+use muster_runtime::identity::Identity;
+use muster_runtime::keys::CaDigest;
+use muster_runtime::seal::SealKey;
+use muster_runtime::secret::Secret;
+use sha2::{Digest as _, Sha256};
+
+use crate::cluster::proposer::Proposer;
+use crate::cluster::replica::Replica;
+use crate::lifecycle::init::certificate_life;
+
+pub use muster_core::state::CA_KEY;
+
+/// Name of the certificates of the CAs before a rebuild, which members of services trust too.
+pub const FORMER_CA: &str = "/ca-former";
+
+/// Bytes of a generated password before encoding: 192 bits.
+const PASSWORD_BYTES: usize = 24;
+
+/// A certificate, and the CAs that its holder is to trust.
+pub struct Given {
+    /// What was signed.
+    pub certificate: PeerCertificate,
+    /// It as PEM; during a rotation with the word of the CA before.
+    pub pem: String,
+    /// The CAs as PEM, the one that signed it first.
+    pub ca_pem: String,
+}
+
+/// Opens secrets, makes them, signs certificates.
+#[derive(Clone)]
+pub struct Authority {
+    ca_pem: Arc<str>,
+    seal: Arc<SealKey>,
+    replica: Replica,
+    proposer: Proposer,
+    clock: SharedClock,
+}
+
+impl Authority {
+    /// With this node's seal key.
+    #[must_use]
+    pub fn new(
+        ca_pem: &str,
+        seal: SealKey,
+        replica: Replica,
+        proposer: Proposer,
+        clock: SharedClock,
+    ) -> Self {
+        Self { ca_pem: Arc::from(ca_pem), seal: Arc::new(seal), replica, proposer, clock }
+    }
+
+    /// All CAs that are trusted as PEM, the one that signs first.
+    #[must_use]
+    pub fn ca_pem(&self) -> String {
+        self.trusted(&self.replica.state())
+    }
+
+    fn trusted(&self, state: &State) -> String {
+        state.ca.as_ref().map_or_else(|| self.ca_pem.to_string(), |ca| ca.bundle())
+    }
+
+    /// What opens secrets; for another coordinator only.
+    #[must_use]
+    pub fn seal_key(&self) -> &Secret<[u8; 32]> {
+        self.seal.secret()
+    }
+
+    /// Opens one secret; the CA's certificate is known by a name like theirs.
+    ///
+    /// # Errors
+    /// It does not exist, or was sealed with another key.
+    pub fn open(&self, state: &State, name: &str) -> Result<Secret<Vec<u8>>> {
+        if name == CA_SECRET {
+            let former = former_cas(state, &self.seal, self.clock.now_ms())?;
+            return Ok(Secret::new([self.trusted(state).as_bytes(), former.expose()].concat()));
+        }
+        opened(state, &self.seal, name)
+    }
+
+    /// A secret's value as the state holds it.
+    ///
+    /// # Errors
+    /// Sealing failed.
+    pub fn sealed(&self, name: &str, plain: &[u8]) -> Result<String> {
+        Ok(STANDARD.encode(self.seal.seal(plain, bound_to(name))?))
+    }
+
+    /// The command that stores a secret which must not exist yet.
+    ///
+    /// # Errors
+    /// Sealing failed.
+    pub fn seal(&self, name: &str, plain: &[u8]) -> Result<CommandKind> {
+        let sealed = self.sealed(name, plain)?;
+        Ok(CommandKind::PutSecret { name: name.to_owned(), sealed, replaces: 0, certificate: None })
+    }
+
+    /// The command that stores a new key and a certificate for it.
+    ///
+    /// # Errors
+    /// The CA cannot be opened, or nothing can be signed or sealed.
+    pub fn make_certificate(&self, need: &CertificateNeed) -> Result<CommandKind> {
+        let (life, now, state) = (certificate_life(), self.clock.now_ms(), self.replica.state());
+        let made = self.ca(&state)?.issue_service(&need.service, &need.names, life, now)?;
+        let mut pem = Secret::new(made.pem.expose().clone());
+        // Clients elsewhere have the CA before until somebody brings them the new one.
+        if let Some(ca) = state.ca.as_ref().filter(|ca| outlives(ca.since, now)) {
+            pem = Secret::new([pem.expose().as_str(), &ca.vouched].concat());
+        }
+        let sealed = STANDARD.encode(self.seal.seal(pem.expose().as_bytes(), bound_to(&need.secret))?);
+        let note = CertificateNote {
+            names: need.names.clone(),
+            renew: Timestamp(made.renew),
+            expires: Timestamp(made.expires),
+            ca: state.ca.as_ref().map(|ca| ca.signer()).unwrap_or_default(),
+        };
+        let (name, replaces) = (need.secret.clone(), need.replaces);
+        Ok(CommandKind::PutSecret { name, sealed, replaces, certificate: Some(note) })
+    }
+
+    /// The command that stores a new random password. Letters and digits only: it fits into URLs and quoted files.
+    ///
+    /// # Errors
+    /// The system has no randomness.
+    pub fn make_password(&self, name: &str) -> Result<CommandKind> {
+        let mut bytes = zeroize::Zeroizing::new([0_u8; PASSWORD_BYTES]);
+        getrandom::fill(bytes.as_mut()).map_err(std::io::Error::other)?;
+        let text = zeroize::Zeroizing::new(hex::encode(bytes.as_ref()));
+        self.seal(name, text.as_bytes())
+    }
+
+    fn ca(&self, state: &State) -> Result<Ca> {
+        let pem = state.ca.as_ref().map_or(&*self.ca_pem, |ca| ca.pem.as_str());
+        Ok(Ca::from_pem(pem, &ca_key(state, &self.seal)?)?)
+    }
+
+    /// The command that begins a rotation of the CA: another key and certificate, and the present one's word for them.
+    ///
+    /// # Errors
+    /// The platform is not ready, or the CA cannot be opened or made.
+    pub fn new_ca(&self) -> Result<CommandKind> {
+        let (state, now) = (self.replica.state(), self.clock.now_ms());
+        let platform = &state.platform.as_ref().context("the platform is not ready")?.name;
+        let (former, next) = (self.ca(&state)?, Ca::create(platform, now)?);
+        let sealed = self.seal.seal(next.key_pem().expose().as_bytes(), bound_to(CA_KEY))?;
+        Ok(CommandKind::BeginCaRotation(Box::new(NewCa {
+            pem: next.pem().to_owned(),
+            vouched: former.vouch_for(&next, platform, now)?,
+            former: former.pem().to_owned(),
+            sealed: STANDARD.encode(sealed),
+        })))
+    }
+
+    /// Signs a certificate; it is recorded in the log before it is handed out.
+    ///
+    /// # Errors
+    /// The request is unusable, or the log does not take the record.
+    pub async fn issue(&self, csr_pem: &str, identity: &Identity, actor: &str) -> Result<Given> {
+        let state = self.replica.state();
+        let issued = self.ca(&state)?.issue(csr_pem, identity, certificate_life(), self.clock.now_ms())?;
+        let given = given(&state, issued, self.trusted(&state));
+        let what = record(&given.certificate);
+        self.proposer.propose(&Command::from_actor(actor, None, what)).await?;
+        Ok(given)
+    }
+
+    /// Signs a certificate that is the same for all repetitions of a call: it has the call's own serial and, if `expires`
+    /// tells when the first one ends, the same life. Does not record it.
+    ///
+    /// # Errors
+    /// The request is unusable.
+    pub fn sign_for_call(
+        &self,
+        csr_pem: &str,
+        identity: &Identity,
+        actor: &str,
+        caller: &Caller,
+        expires: Option<Timestamp>,
+    ) -> Result<Given> {
+        let known = self.derived(&["certificate", actor, &caller.client, &caller.serial.to_string()]);
+        let mut serial = [0; SERIAL_LEN];
+        serial.copy_from_slice(&known.expose()[..SERIAL_LEN]);
+        let life = certificate_life();
+        let began = |end: Timestamp| end.0.saturating_sub(Millis::from(life).0);
+        let now_ms = expires.map_or_else(|| self.clock.now_ms(), began);
+        let state = self.replica.state();
+        let issued = self.ca(&state)?.issue_numbered(csr_pem, identity, life, now_ms, serial)?;
+        Ok(given(&state, issued, self.trusted(&state)))
+    }
+
+    /// Bytes that only coordinators can compute, always the same for the same `parts`: a repeated call gets the same
+    /// answer from every coordinator.
+    #[must_use]
+    pub fn derived(&self, parts: &[&str]) -> Secret<[u8; 32]> {
+        let mut said = Sha256::new();
+        for part in parts {
+            said.update((part.len() as u64).to_be_bytes());
+            said.update(part);
+        }
+        let keyed = Sha256::new().chain_update(self.seal.secret().expose()).chain_update(said.finalize());
+        Secret::new(keyed.finalize().into())
+    }
+
+    /// The CA's digest, for tokens.
+    ///
+    /// # Errors
+    /// The CA cannot be opened.
+    pub fn ca_digest(&self) -> Result<CaDigest> {
+        Ok(self.ca(&self.replica.state())?.digest().clone())
+    }
+
+    /// The digests that tokens may pin: of all CAs that are trusted.
+    ///
+    /// # Errors
+    /// A certificate cannot be read.
+    pub fn ca_digests(&self) -> Result<Vec<CaDigest>> {
+        Ok(CaFacts::all(&self.ca_pem())?.into_iter().map(|ca| ca.digest).collect())
+    }
+
+    /// What everybody should have who follows a rotation; empty = there never was one.
+    #[must_use]
+    pub fn ca_mark(&self) -> String {
+        self.replica.state().ca.as_ref().map(|ca| mark(&ca.bundle())).unwrap_or_default()
+    }
+
+    /// The time, milliseconds since 1970.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        Timestamp(self.clock.now_ms())
+    }
+}
+
+/// Who trusts only the CA before believes a certificate of the new one if shown that one's word for it.
+fn given(state: &State, issued: Issued, ca_pem: String) -> Given {
+    let rotating = state.ca.as_ref().filter(|ca| ca.rotation.is_some());
+    let word = rotating.map_or("", |ca| ca.vouched.as_str());
+    let (certificate, pem) = (issued.certificate, [issued.pem.as_str(), word].concat());
+    Given { certificate, pem, ca_pem }
+}
+
+fn opened(state: &State, seal: &SealKey, name: &str) -> Result<Secret<Vec<u8>>> {
+    let row = state.secrets.get(name).with_context(|| format!("there is no secret {name}"))?;
+    let sealed = STANDARD.decode(&row.sealed).context("a sealed secret is not base64")?;
+    Ok(seal.open(&sealed, bound_to(name))?)
+}
+
+fn ca_key(state: &State, seal: &SealKey) -> Result<Secret<String>> {
+    let key = String::from_utf8(opened(state, seal, CA_KEY)?.expose().clone());
+    Ok(Secret::new(key.context("the CA's key is not text")?))
+}
+
+/// Certificates of services that the CAs before a rebuild signed are good until they are renewed, and no longer than one lives.
+fn former_cas(state: &State, seal: &SealKey, now_ms: u64) -> Result<Secret<Vec<u8>>> {
+    match state.secrets.get(FORMER_CA) {
+        // One that an earlier version wrote has no time.
+        Some(row) if row.changed == Timestamp(0) || outlives(row.changed, now_ms) => {
+            opened(state, seal, FORMER_CA)
+        }
+        _ => Ok(Secret::new(Vec::new())),
+    }
+}
+
+/// Something of the CA before may still be good: it was replaced less than a certificate's life ago.
+fn outlives(replaced: Timestamp, now_ms: u64) -> bool {
+    now_ms < replaced.after(LEAF_LIFE.into()).0
+}
+
+/// Signs a certificate for a coordinator that does not run, and whose own files have an earlier CA than this state. Does not
+/// record it. Absent = this state's CA is the earlier one.
+///
+/// # Errors
+/// The request is unusable, or the CA cannot be opened.
+pub(crate) fn catch_up(
+    state: &State,
+    seal: &SealKey,
+    own: &str,
+    csr_pem: &str,
+    identity: &Identity,
+    now_ms: u64,
+) -> Result<Option<Given>> {
+    let born = |pem: &str| anyhow::Ok(CaFacts::all(pem)?.first().map(|ca| ca.not_before));
+    let Some(present) = &state.ca else { return Ok(None) };
+    if born(&present.pem)? < born(own)? {
+        return Ok(None);
+    }
+    let ca = Ca::from_pem(&present.pem, &ca_key(state, seal)?)?;
+    let issued = ca.issue(csr_pem, identity, certificate_life(), now_ms)?;
+    Ok(Some(given(state, issued, present.bundle())))
+}
+
+/// Whether the CA of this state is the one that signs among these certificates.
+///
+/// # Errors
+/// The CA's key cannot be opened: the state was sealed with another key.
+pub(crate) fn signs(state: &State, seal: &SealKey, trusted: &str) -> Result<bool> {
+    if let Some(ca) = &state.ca {
+        let same = trusted.starts_with(ca.pem.trim());
+        if same {
+            // Anybody may have its certificate. A coordinator that cannot open its key opens no secret, and signs nothing.
+            ca_key(state, seal)?;
+        }
+        return Ok(same);
+    }
+    Ok(!state.secrets.contains_key(CA_KEY) || Ca::from_pem(trusted, &ca_key(state, seal)?).is_ok())
+}
+
+/// What a sealed value is bound to, so that it cannot be put in the place of another secret. The next and the previous
+/// value of a secret may become its present one.
+pub(crate) fn bound_to(name: &str) -> &[u8] {
+    name.split('@').next().unwrap_or(name).as_bytes()
+}
+
+/// The command that records a certificate: only what is recorded can be revoked.
+#[must_use]
+pub fn record(certificate: &PeerCertificate) -> CommandKind {
+    CommandKind::RecordCertificate {
+        serial: certificate.serial.clone(),
+        subject: certificate.identity.uri(),
+        key_digest: certificate.key.to_string(),
+        expires: Timestamp(certificate.not_after.saturating_mul(1000)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_core::state::SecretRow;
+
+    use super::*;
+
+    #[test]
+    fn the_ca_before_a_rebuild_is_trusted_as_long_as_a_certificate_of_it_lives() {
+        let (seal, mut state) = (SealKey::generate().unwrap(), State::default());
+        assert!(former_cas(&state, &seal, 0).unwrap().expose().is_empty());
+        let sealed = STANDARD.encode(seal.seal(b"former", bound_to(FORMER_CA)).unwrap());
+        let (rebuilt, life) = (1_790_000_000_000, 30 * 86_400_000);
+        let row = SecretRow { sealed, version: 1, changed: Timestamp(rebuilt), certificate: None };
+        state.secrets.insert(FORMER_CA.to_owned(), row);
+        assert_eq!(former_cas(&state, &seal, rebuilt + life - 1).unwrap().expose(), b"former");
+        assert!(former_cas(&state, &seal, rebuilt + life).unwrap().expose().is_empty());
+    }
+}

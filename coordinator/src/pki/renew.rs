@@ -1,0 +1,176 @@
+//! Renews this coordinator's certificate, and keeps its pinned peer keys current.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::Result;
+use muster_core::state::command::{Command, CommandKind};
+use muster_core::state::{CaFollower, State};
+use muster_runtime::keys::NodeKey;
+use muster_runtime::tasks::OnError;
+
+use crate::lifecycle::data_dir::{DataDir, Known, NodeFile};
+use crate::lifecycle::run::Parts;
+
+/// Between two looks.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// After something could not be stored: what keeps it from that, such as a full disk, lasts.
+const AGAIN: Duration = Duration::from_secs(2);
+
+/// Longest wait for the state that a majority agrees on.
+const FRESH: Duration = Duration::from_secs(5);
+
+/// Starts the task.
+pub fn start(home: &DataDir, node: &NodeFile, parts: &Parts) {
+    let (home, parts, mut node) = (home.clone(), parts.clone(), node.clone());
+    node.has_log = true;
+    let (tasks, stop) = (parts.tasks.clone(), parts.tasks.token());
+    tasks.spawn("own certificate", OnError::Log, async move {
+        let mut tick = tokio::time::interval(LOOK);
+        while stop.run_until_cancelled(tick.tick()).await.is_some() {
+            if let Err(error) = follow_group(&home, &mut node, &parts) {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "the known coordinators could not be stored, trying on"
+                );
+                tokio::time::sleep(AGAIN).await;
+            }
+            tell_name(&node, &parts).await;
+            if let Err(error) = renew(&home, &parts).await {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "the certificate could not be renewed, trying on"
+                );
+                tokio::time::sleep(AGAIN).await;
+            }
+            tell_ca(&node, &parts).await;
+        }
+        Ok::<(), Infallible>(())
+    });
+}
+
+/// A platform that was off for months starts again by the pinned keys: they must be on disk.
+fn follow_group(home: &DataDir, node: &mut NodeFile, parts: &Parts) -> Result<()> {
+    let members = parts.consensus.status().members;
+    // What a joiner has read of the log may be of a time before it came: it was told of those who are there now.
+    if !members.iter().any(|member| member.node.id == node.node) {
+        return Ok(());
+    }
+    let known: Vec<Known> = members
+        .into_iter()
+        .map(|m| Known { node: m.node.id, endpoint: m.node.endpoint, key_digest: m.node.key })
+        .collect();
+    if known != node.known {
+        parts.tls.pins().replace(known.iter().filter_map(|known| known.key_digest.parse().ok()));
+        remember(home, node, known)?;
+    }
+    Ok(())
+}
+
+/// What could not be stored does not count as known: the next look stores it.
+fn remember(home: &DataDir, node: &mut NodeFile, known: Vec<Known>) -> Result<()> {
+    let newer = NodeFile { known, ..node.clone() };
+    home.store_node(&newer)?;
+    *node = newer;
+    Ok(())
+}
+
+/// Raft knows only numbers and addresses. It is told once, and again after an upgrade from a version that did not.
+async fn tell_name(node: &NodeFile, parts: &Parts) {
+    let member = parts.consensus.status().members.iter().any(|member| member.node.id == node.node);
+    let known = parts.replica.state().coordinators.get(&node.node) == Some(&node.name);
+    if !member || known || parts.consensus.leader().is_none() {
+        return;
+    }
+    let what = CommandKind::NameCoordinator { node: node.node, name: node.name.clone() };
+    if let Err(error) = parts.proposer.propose(&Command::internal(what)).await {
+        tracing::debug!(%error, "the others do not know this coordinator's name yet");
+    }
+}
+
+/// A rotation of the CA waits for the word of every coordinator.
+async fn tell_ca(node: &NodeFile, parts: &Parts) {
+    let (state, mark) = (parts.replica.state(), parts.authority.ca_mark());
+    let Some(credentials) = parts.tls.credentials().filter(|ours| ours.ca() == mark) else { return };
+    let key = credentials.certificate().key.as_str();
+    let ours = |follower: &CaFollower| is_ours(&state, node, key, follower);
+    let Some(follower) = state.ca_waits_for().into_iter().find(ours) else { return };
+    if parts.consensus.leader().is_none() {
+        return;
+    }
+    let what = CommandKind::FollowCa { follower, mark };
+    if let Err(error) = parts.proposer.propose(&Command::internal(what)).await {
+        tracing::debug!(%error, "that this coordinator follows the CA's rotation is not agreed on yet");
+    }
+}
+
+/// Also under a number that only a repeated join gave to this key: nobody else will ever speak for that.
+fn is_ours(state: &State, node: &NodeFile, key: &str, follower: &CaFollower) -> bool {
+    let CaFollower::Coordinator(number) = follower else { return false };
+    let subject = format!("/coordinator/{number}");
+    let mut of_key = state.certificates.values().filter(|row| row.key_digest == key);
+    *number == node.node || of_key.any(|row| row.subject.ends_with(&subject))
+}
+
+async fn renew(home: &DataDir, parts: &Parts) -> Result<()> {
+    let Some(credentials) = parts.tls.credentials() else { return Ok(()) };
+    let certificate = credentials.certificate();
+    let follows = || {
+        let rotated = parts.authority.ca_mark();
+        rotated.is_empty() || credentials.ca() == rotated
+    };
+    let due = || !follows() || parts.clock.now_ms() >= certificate.renew_at_ms();
+    if !due() || parts.consensus.leader().is_none() {
+        return Ok(());
+    }
+    // A log that is still being read may tell of CAs that nobody trusts any more.
+    parts.consensus.linearizable(FRESH).await?;
+    if !due() {
+        return Ok(());
+    }
+    // What is no longer trusted must not wait for a new certificate; what is now, everybody may show at once.
+    parts.tls.trust().replace(&[parts.authority.ca_pem()])?;
+    // Each one that is made stays in the state for a year, whether it can be stored here or not.
+    home.store_certificate_again()?;
+    let key = NodeKey::load(&home.path("node.key"))?;
+    let who = certificate.identity.clone();
+    let issued = parts.authority.issue(&key.csr(&who.name)?, &who, &who.to_string()).await?;
+    home.store_certificate(&issued.pem, &issued.ca_pem)?;
+    parts.tls.rotate(home.credentials()?);
+    tracing::info!(serial = issued.certificate.serial, "own certificate renewed");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_model::ids::Name;
+
+    use super::*;
+
+    #[test]
+    fn coordinators_that_could_not_be_stored_are_stored_by_a_later_look() {
+        let root = std::env::temp_dir().join(format!("muster-renew-{}", std::process::id()));
+        let (home, name) = (DataDir::new(&root), Name::new("h1").expect("a name"));
+        let mut node = NodeFile {
+            node: 1,
+            name: name.clone(),
+            platform_id: "x".to_owned(),
+            platform: name,
+            advertise: "10.0.0.1:7400".parse().expect("an address"),
+            timings: "lan".to_owned(),
+            known: Vec::new(),
+            has_log: true,
+            incarnation: 1,
+        };
+        let other = Known { node: 8, endpoint: "10.0.0.2:7400".to_owned(), key_digest: "k8".to_owned() };
+        let present = vec![other];
+        remember(&home, &mut node, present.clone()).expect_err("there is no directory yet");
+        assert_ne!(node.known, present);
+        std::fs::create_dir_all(home.path("identity")).expect("the directory can be made");
+        remember(&home, &mut node, present.clone()).expect("it can be written now");
+        assert_eq!(node.known, present);
+        assert_eq!(home.node().expect("the file is there").known, present);
+        std::fs::remove_dir_all(root).expect("the directory is ours");
+    }
+}

@@ -1,0 +1,149 @@
+//! Which certificates were revoked, as the replicated state says.
+
+use std::sync::Arc;
+
+use muster_core::state::State;
+use muster_model::time::Millis;
+use muster_runtime::access::Revocations;
+use muster_runtime::certificate::PeerCertificate;
+use muster_runtime::identity::Role;
+use muster_runtime::tls::PinnedKeys;
+
+use crate::cluster::replica::Replica;
+
+/// How the event ends that tells of a rotation's end.
+const ROTATED: &str = "its rotation is done";
+/// After a rotation it takes a moment until no coordinator trusts the CA before, and its last connections are cut.
+const CUT_OFF: Millis = Millis(60_000);
+
+/// Reads the state of this node.
+#[derive(Debug)]
+pub struct Revoked {
+    /// The state.
+    pub replica: Replica,
+    /// The keys of the group's members: the state forgets certificates in time, and a joiner has not read of all yet.
+    pub members: Arc<PinnedKeys>,
+}
+
+impl Revocations for Revoked {
+    fn is_revoked(&self, certificate: &PeerCertificate) -> bool {
+        let state = self.replica.state();
+        let key = certificate.key.as_str();
+        let member =
+            || certificate.identity.role == Role::Coordinator && self.members.contains(&certificate.key);
+        // A thief who has renewed holds a newer certificate of the same key: the key is what was lost.
+        let mut of_key = state.certificates.values().filter(|row| row.key_digest == key);
+        of_key.any(|row| row.revoked.is_some())
+            || (state.ca.is_some() && !known(&state, certificate) && !member() && rotates(&state))
+    }
+}
+
+/// Whether the platform itself gave this key a certificate, and for whom this one names.
+fn known(state: &State, certificate: &PeerCertificate) -> bool {
+    let (who, key) = (&certificate.identity, certificate.key.as_str());
+    let subject = who.uri();
+    let is_host = |id: &str| who.role == Role::Agent && id == who.id.as_str();
+    state.certificates.values().any(|row| row.key_digest == key && row.subject == subject)
+        || state.hosts.iter().any(|(id, host)| host.key_digest == key && is_host(id.as_str()))
+}
+
+/// While the CA before is trusted, its key may be a thief's, and its word is not enough, on connections that are open too.
+/// Later it must be again: a coordinator that was away does not know the keys of those who came meanwhile, and could not
+/// follow a leader among them.
+fn rotates(state: &State) -> bool {
+    let ended = || state.events.iter().rev().find(|event| event.text.ends_with(ROTATED));
+    state.ca.as_ref().is_some_and(|ca| ca.rotation.is_some())
+        || ended().is_some_and(|event| state.at < event.at.after(CUT_OFF))
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_consensus::StateMachine as _;
+    use muster_core::apply::apply;
+    use muster_core::state::Certificate;
+    use muster_core::state::command::{Command, CommandKind, LogMeta, NewCa};
+    use muster_core::state::format::encode_state;
+    use muster_model::ids::{LogIndex, Name};
+    use muster_model::time::Timestamp;
+    use muster_runtime::certificate::Usage;
+    use muster_runtime::identity::Identity;
+    use muster_runtime::keys::Sha256Hex;
+
+    use super::*;
+
+    fn shown(serial: &str, key: &[u8]) -> PeerCertificate {
+        let (platform, name) = (Name::new("p").unwrap(), Name::new("eve").unwrap());
+        PeerCertificate {
+            identity: Identity { platform, role: Role::Admin, id: name.clone(), name },
+            serial: serial.to_owned(),
+            key: Sha256Hex::of(key),
+            not_before: 0,
+            not_after: u64::MAX,
+            usage: Usage { server: false, client: true },
+            issuer: String::new(),
+        }
+    }
+
+    fn reading(state: &State, members: &[&[u8]]) -> Revoked {
+        let mut replica = Replica::default();
+        replica.restore(&encode_state(state)).unwrap();
+        let members = members.iter().map(|key| Sha256Hex::of(key));
+        Revoked { replica, members: Arc::new(PinnedKeys::new(members)) }
+    }
+
+    #[test]
+    fn a_renewed_certificate_of_a_revoked_key_is_revoked_too() {
+        let row = |key: &[u8], revoked: Option<&str>| Certificate {
+            subject: "muster://p/admin/eve".to_owned(),
+            key_digest: Sha256Hex::of(key).to_string(),
+            expires: Timestamp(0),
+            revoked: revoked.map(str::to_owned),
+        };
+        let mut state = State::default();
+        state.certificates.insert("01".to_owned(), row(b"lost", Some("stolen")));
+        state.certificates.insert("02".to_owned(), row(b"lost", None));
+        state.certificates.insert("03".to_owned(), row(b"kept", None));
+        let revoked = reading(&state, &[b"lost"]);
+        assert!(revoked.is_revoked(&shown("01", b"lost")));
+        assert!(revoked.is_revoked(&shown("02", b"lost")));
+        assert!(!revoked.is_revoked(&shown("03", b"kept")));
+        assert!(!revoked.is_revoked(&shown("04", b"forged")), "the CA was never rotated: its word is enough");
+    }
+
+    #[test]
+    fn until_the_ca_before_is_forgotten_only_keys_count_that_the_platform_gave_a_certificate() {
+        let change = |state: &mut State, what: CommandKind, at: u64| {
+            let meta = LogMeta { index: LogIndex(at), at: Timestamp(at) };
+            apply(state, &Command::internal(what), meta).unwrap();
+        };
+        let revoked = |state: &State, certificate: &PeerCertificate| {
+            reading(state, &[b"member"]).is_revoked(certificate)
+        };
+        let (kept, forged) = (shown("03", b"kept"), shown("04", b"forged"));
+        let mut promoted = kept.clone();
+        promoted.identity.id = Name::new("ada").unwrap();
+        let posing = shown("05", b"member");
+        let mut member = posing.clone();
+        member.identity.role = Role::Coordinator;
+
+        let mut state = State::default();
+        change(&mut state, CommandKind::Init { id: "x".to_owned(), name: Name::new("p").unwrap() }, 1);
+        let (subject, key_digest, expires) = (kept.identity.uri(), kept.key.to_string(), Timestamp(9));
+        change(
+            &mut state,
+            CommandKind::RecordCertificate { serial: "03".to_owned(), subject, key_digest, expires },
+            2,
+        );
+        let [pem, vouched, former, sealed] = ["new", "", "old", ""].map(str::to_owned);
+        change(&mut state, CommandKind::BeginCaRotation(Box::new(NewCa { pem, vouched, former, sealed })), 3);
+        assert!(!revoked(&state, &kept));
+        assert!(revoked(&state, &forged));
+        assert!(revoked(&state, &promoted), "a known key does not make its holder somebody else");
+        assert!(!revoked(&state, &member), "a coordinator whose certificates the state forgot");
+        assert!(revoked(&state, &posing), "its key is no administrator's");
+        change(&mut state, CommandKind::FinishCaRotation { version: 2 }, 4);
+        assert!(revoked(&state, &forged), "a connection of before may be open yet");
+        change(&mut state, CommandKind::Audit { action: String::new() }, 4 + CUT_OFF.0);
+        assert!(!revoked(&state, &forged), "only the new CA is trusted, so its word is enough");
+    }
+}

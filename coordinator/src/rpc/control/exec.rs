@@ -1,0 +1,148 @@
+//! `muster exec`: connects the operator's stream to the agent's.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use muster_core::state::command::CommandKind;
+use muster_proto::agents::{ProgramInput, ProgramOutput, ProgramRequest, TerminalSize, to_agent};
+use muster_proto::control as pb;
+use muster_runtime::tasks::OnError;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::{Response, Status, Streaming};
+
+use super::{Controls, Outputs, audited};
+use crate::cluster::group;
+use crate::rpc::errors;
+
+/// Words of a program's command line, and their bytes in all.
+const ARGV_MAX: usize = 64;
+const ARGV_LEN_MAX: usize = 4_096;
+/// Longest wait for the operator's first message, and for the agent's call.
+const FIRST: Duration = Duration::from_secs(5);
+/// Messages that wait for a slow reader.
+const QUEUE: usize = 16;
+
+impl Controls {
+    /// Runs a program inside a member; in the audit log before it begins.
+    pub(super) async fn run_inside(
+        &self,
+        actor: String,
+        mut from: Streaming<pb::ExecInput>,
+    ) -> Result<Response<Outputs>, Status> {
+        if !self.parts.consensus.watch_leadership().borrow().am_leader {
+            return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
+        }
+        let begin = first(&mut from).await?;
+        let state = self.read().await?;
+        let (member, host) = super::streams::member_in(&state, &begin.slot)?;
+        let away = || {
+            let name = state.host_name(&host);
+            Status::unavailable(format!("the agent of {name} is not connected; on the host: docker exec"))
+        };
+        // The caller tries again, and each try that gets further is in the audit log.
+        if !self.parts.sessions.views().contains_key(&host) {
+            return Err(away());
+        }
+        let words = audited(&begin.argv.join(" "));
+        let action = format!("exec in {}: {words}", begin.slot);
+        self.propose(actor, None, CommandKind::Audit { action }).await?;
+        let mut expected = self.parts.programs.expect(&host);
+        let request = ProgramRequest {
+            request: expected.number,
+            member: member.0,
+            argv: begin.argv,
+            terminal: begin.terminal.map(size),
+            input: begin.input,
+        };
+        if !self.parts.sessions.send(&host, to_agent::Message::Program(request)) {
+            return Err(away());
+        }
+        let Ok(Ok(line)) = tokio::time::timeout(FIRST, &mut expected.line).await else {
+            let what = "the agent did not begin it; whether the program ran is not known";
+            return Err(Status::unknown(what));
+        };
+        let (to, out) = mpsc::channel(QUEUE);
+        let stop = self.parts.tasks.token();
+        self.parts.tasks.spawn("program", OnError::Log, async move {
+            stop.run_until_cancelled(join(from, line.from, line.to, to)).await;
+            Ok::<(), Infallible>(())
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(out))))
+    }
+}
+
+/// What an operator wants to run.
+async fn first(from: &mut Streaming<pb::ExecInput>) -> Result<pb::ExecBegin, Status> {
+    let first = tokio::time::timeout(FIRST, from.message()).await;
+    let first = first.map_err(|_| Status::deadline_exceeded("no first message"))??;
+    let begin = first.and_then(|message| message.begin);
+    let begin = begin.ok_or_else(|| Status::invalid_argument("the first message must say what to run"))?;
+    let length: usize = begin.argv.iter().map(String::len).sum();
+    if begin.argv.is_empty() || begin.argv.len() > ARGV_MAX || length > ARGV_LEN_MAX {
+        let limits = format!("argv: 1 to {ARGV_MAX} words of {ARGV_LEN_MAX} bytes in all");
+        return Err(Status::invalid_argument(limits));
+    }
+    Ok(begin)
+}
+
+const fn size(said: pb::TerminalSize) -> TerminalSize {
+    TerminalSize { rows: said.rows, columns: said.columns }
+}
+
+/// Passes both ways until the program ends or one side is gone; the other one hears of it by the end of its stream.
+async fn join(
+    mut operator: impl Stream<Item = Result<pb::ExecInput, Status>> + Unpin,
+    mut from: impl Stream<Item = Result<ProgramOutput, Status>> + Unpin,
+    to: mpsc::Sender<ProgramInput>,
+    out: mpsc::Sender<Result<pb::ExecOutput, Status>>,
+) {
+    let talk = async {
+        while let Some(Ok(said)) = operator.next().await {
+            let input = ProgramInput { data: said.data, end: said.end, terminal: said.terminal.map(size) };
+            if to.send(input).await.is_err() {
+                break;
+            }
+        }
+    };
+    let listen = async {
+        loop {
+            let message = match from.next().await {
+                Some(Ok(said)) => output(said),
+                None | Some(Err(_)) => {
+                    Err(Status::unknown("the agent went away; whether the program ended is not known"))
+                }
+            };
+            let last = message.as_ref().map_or(true, |message| message.end.is_some());
+            if out.send(message).await.is_err() || last {
+                break;
+            }
+        }
+    };
+    // An operator who left would else go unnoticed while the program neither reads nor says anything, and holds locks.
+    tokio::select! { () = talk => {} () = listen => {} () = out.closed() => {} }
+}
+
+fn output(said: ProgramOutput) -> Result<pb::ExecOutput, Status> {
+    let end = match said.end {
+        Some(end) if !end.error.is_empty() => return Err(Status::failed_precondition(end.error)),
+        end => end.map(|end| pb::ExecEnd { code: end.code }),
+    };
+    Ok(pb::ExecOutput { data: said.data, errors: said.errors, end })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_operator_who_left_ends_a_program_that_neither_reads_nor_says_anything() {
+        let typed = tokio_stream::iter((0..2).map(|_| Ok(pb::ExecInput::default())));
+        let (to, _unread) = mpsc::channel(1);
+        let (out, left) = mpsc::channel(1);
+        drop(left);
+        let joined = join(typed, tokio_stream::pending(), to, out);
+        tokio::time::timeout(FIRST, joined).await.unwrap();
+    }
+}

@@ -1,0 +1,131 @@
+//! Losses that no rule can judge: what the platform asks, that it does nothing before the answer, and what follows on it.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::{MemberView, OperationState, OperationView};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::clock::wait;
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::mariadb::cluster;
+use crate::scenarios::network::audiences::container;
+use crate::scenarios::redis::cluster;
+
+pub const TAKEOVER: Scenario = Scenario {
+    name: "redis-takeover",
+    what: "a master's host lost for good while its replica starts anew: nobody is elected, an operator's word makes that one master",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: takeover,
+};
+
+pub const COLD_START: Scenario = Scenario {
+    name: "mariadb-cold-start-volume-lost",
+    what: "all members stopped and one's data gone: begun without it on an operator's word only, and made anew by `service replace`",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: cold_start,
+};
+
+const DOCKER: Duration = Duration::from_secs(120);
+/// An election that can succeed is over long before; then the platform asks.
+const ASKED: Duration = Duration::from_secs(180);
+/// Longer than anything would need to happen by itself.
+const SPELL: Duration = Duration::from_secs(15);
+const WHOLE: Duration = Duration::from_secs(180);
+
+/// The operation that waits for an operator because of this; it waits on.
+pub fn asked(platform: &Platform, about: &str) -> Result<OperationView> {
+    let ask = || {
+        let operations: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
+        let asks = |op: &OperationView| op.state == OperationState::NeedsOperator && op.step.contains(about);
+        operations.into_iter().find(asks).with_context(|| format!("nobody asks about \"{about}\""))
+    };
+    let first = wait("a question", ASKED, ask)?;
+    sleep(SPELL);
+    let later = ask()?;
+    ensure!(later.id == first.id, "operation {} asked, now {} does", first.id, later.id);
+    Ok(first)
+}
+
+/// Starts a member's server anew while its agent is away, so that nothing else happens to it.
+fn kill_quietly(host: &Host, member: &MemberView) -> Result<()> {
+    host.unit_stop("muster-agent")?;
+    host.docker(&["kill", &container(host, member)?], DOCKER).map(drop)
+}
+
+fn takeover(platform: &Platform) -> Result<Value> {
+    let writer = cluster::writer(platform, "takeover")?;
+    sleep(Duration::from_secs(5));
+    let members = cluster::members(platform)?;
+    let (master, dark) = cluster::master(platform)?;
+    let of_shard = |m: &&MemberView| m.slot.index / 10 == master.slot.index / 10 && m.slot != master.slot;
+    let replica = members.iter().find(of_shard).context("no replica")?;
+    let host = platform.testbed.host(replica.host.as_str())?;
+    dark.kill()?;
+    kill_quietly(&host, replica)?;
+    host.unit_start("muster-agent")?;
+    let begin = Instant::now();
+    let question = asked(platform, "no replica is elected")?;
+    let asked_s = begin.elapsed().as_secs_f64() - SPELL.as_secs_f64();
+    let said = Instant::now();
+    platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
+    wait("the replica leads", WHOLE, || {
+        let now = platform.service(platform.settings.cache_service.as_str())?;
+        let leads = |m: &MemberView| m.slot == replica.slot && m.ready && m.role.as_deref() == Some("master");
+        ensure!(now.members.iter().any(leads), "{:?}", now.members);
+        Ok(())
+    })?;
+    let leads_s = said.elapsed().as_secs_f64();
+    platform.testbed.start(dark.name())?;
+    let mut samples = cluster::finish(platform, writer, 100, 600_000)?;
+    samples["question"] = json!(question.step);
+    samples["asked_after_s"] = json!(asked_s);
+    samples["leads_after_word_s"] = json!(leads_s);
+    Ok(samples)
+}
+
+fn cold_start(platform: &Platform) -> Result<Value> {
+    let (writer, ..) = cluster::writing(platform, "volume-lost")?;
+    let service = cluster::healthy(platform)?;
+    let before = cluster::history(platform, &service)?;
+    for host in platform.hosts()? {
+        host.unit_stop("muster-agent")?;
+    }
+    for member in &service.members {
+        let host = platform.testbed.host(member.host.as_str())?;
+        host.docker(&["stop", "-t", "120", &container(&host, member)?], DOCKER)?;
+    }
+    // The first to stop has the fewest rows.
+    let lost = service.members.first().context("no member")?;
+    let host = platform.testbed.host(lost.host.as_str())?;
+    exec(&host, &["rm", "-r", &format!("/var/lib/muster/agent/members/{}", lost.member)])?;
+    for host in platform.hosts()? {
+        host.unit_start("muster-agent")?;
+    }
+    let question = asked(platform, "whose data is gone")?;
+    platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
+    let name = platform.settings.mariadb.as_str();
+    wait("the others take writes", WHOLE, || {
+        let now = platform.service(name)?;
+        let ready = now.members.iter().filter(|m| m.ready).count();
+        ensure!(ready == 2, "{:?}", now.members);
+        Ok(())
+    })?;
+    let begin = Instant::now();
+    platform.cli.run(&["--yes", "service", "replace", &lost.slot.to_string()])?;
+    let service = cluster::healthy(platform)?;
+    let replaced_s = begin.elapsed().as_secs_f64();
+    let after = cluster::history(platform, &service)?;
+    ensure!(before == after, "the history was {before}, is {after}");
+    let mut samples = cluster::judged(writer, 100, 600_000)?;
+    samples["question"] = json!(question.step);
+    samples["replaced_s"] = json!(replaced_s);
+    Ok(samples)
+}

@@ -1,0 +1,55 @@
+//! A host of a platform with every engine is emptied, while all of them are written to.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::{MemberView, PlatformView};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::platform::{end, wait_whole, writers};
+use crate::platform::Platform;
+use crate::run::Scenario;
+
+pub const DRAIN: Scenario = Scenario {
+    name: "all-engines-drain",
+    what: "the host with most members is emptied under writes to every engine: nothing lost, what stays says why (4 hosts)",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: drain,
+};
+
+const BEFORE: Duration = Duration::from_secs(5);
+
+/// Members that a host is to run.
+fn on<'a>(status: &'a PlatformView, host: &'a Host) -> impl Iterator<Item = &'a MemberView> {
+    let members = status.services.iter().flat_map(|service| &service.members);
+    members.filter(|member| member.host.as_str() == host.name() && member.state != "retiring")
+}
+
+fn drain(platform: &Platform) -> Result<Value> {
+    let hosts = platform.hosts()?;
+    ensure!(hosts.len() >= 4, "this needs MUSTER_SHOW_HOSTS=4");
+    let status = wait_whole(platform)?;
+    let (client, others) = hosts.split_first().context("no host")?;
+    let host = others.iter().max_by_key(|host| on(&status, host).count()).context("no other host")?;
+    let members = on(&status, host).count();
+    let writers = writers(platform, client)?;
+    sleep(BEFORE);
+    let begin = Instant::now();
+    let out = platform.cli.output(&["--yes", "host", "drain", host.name()])?;
+    let took = begin.elapsed().as_secs_f64();
+    let said = format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+    let after = platform.status()?;
+    platform.cli.run(&["host", "uncordon", host.name()])?;
+    let left: Vec<String> = on(&after, host).map(|member| member.slot.to_string()).collect();
+    for slot in &left {
+        ensure!(said.contains(&format!("{slot} stays: ")), "{slot} stays without a reason: {said}");
+    }
+    ensure!(left.len() < members, "nothing left the host: {said}");
+    wait_whole(platform)?;
+    let writes = end(writers, &[])?;
+    Ok(json!({ "drained_s": took, "members": members, "stay": left, "writes": writes }))
+}

@@ -1,0 +1,78 @@
+//! A member's data directory is gone, of every engine: nothing is started on an empty one, the others serve, and one command
+//! makes the member anew.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::{MemberView, PlatformView};
+use serde_json::{Map, Value, json};
+
+use super::platform::{end, wait_whole, writers};
+use crate::clock::wait;
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::network::audiences::container;
+
+pub const LOST: Scenario = Scenario {
+    name: "all-engines-volume-lost",
+    what: "a member's data directory gone, of each engine: refused, never started empty, made anew by `service replace`; nothing lost",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: volumes_lost,
+};
+
+const ENGINES: [&str; 4] = ["postgres", "mariadb", "redis", "s3"];
+const DOCKER: Duration = Duration::from_secs(120);
+const SEEN: Duration = Duration::from_secs(60);
+/// Time in which a member would be started after all.
+const WATCHED: Duration = Duration::from_secs(10);
+
+fn volumes_lost(platform: &Platform) -> Result<Value> {
+    let status = wait_whole(platform)?;
+    let client = platform.hosts()?.into_iter().next().context("no host")?;
+    let writers = writers(platform, &client)?;
+    let mut samples = Map::new();
+    for kind in ENGINES {
+        let member = follower(&status, kind)?;
+        let (detail, replaced_s) = lost(platform, &member).with_context(|| member.slot.to_string())?;
+        samples.insert(kind.to_owned(), json!({ "said": detail, "replaced_s": replaced_s }));
+    }
+    samples.insert("writes".to_owned(), end(writers, &[])?);
+    Ok(Value::Object(samples))
+}
+
+/// A member that does not lead, of the first service of a kind.
+fn follower(status: &PlatformView, kind: &str) -> Result<MemberView> {
+    let service = status.services.iter().find(|service| service.kind.as_str() == kind);
+    let members = &service.with_context(|| format!("the file has no {kind}"))?.members;
+    let follows = |member: &&MemberView| !matches!(member.role.as_deref(), Some("leader" | "master"));
+    members.iter().find(follows).cloned().context("all lead")
+}
+
+/// What the platform says of a member whose directory is gone, and how long it takes to make it anew.
+fn lost(platform: &Platform, member: &MemberView) -> Result<(String, f64)> {
+    let host = platform.testbed.host(member.host.as_str())?;
+    let running = container(&host, member)?;
+    host.unit_stop("muster-agent")?;
+    host.docker(&["stop", "-t", "60", &running], DOCKER)?;
+    exec(&host, &["rm", "-r", &format!("/var/lib/muster/agent/members/{}", member.member)])?;
+    host.unit_start("muster-agent")?;
+    let service = member.slot.service.as_str();
+    let told = wait("that its volume is lost", SEEN, || {
+        let members = platform.service(service)?.members;
+        let now = members.into_iter().find(|m| m.member == member.member).context("no member")?;
+        ensure!(!now.ready && now.detail.contains("volume lost"), "{now:?}");
+        Ok(now.detail)
+    })?;
+    sleep(WATCHED);
+    ensure!(container(&host, member).is_err(), "it was started on an empty directory");
+    let begin = Instant::now();
+    // Refused while another member is late with an answer, on a busy machine.
+    wait("its replacement", SEEN, || {
+        platform.cli.run(&["--yes", "service", "replace", &member.slot.to_string()])
+    })?;
+    wait_whole(platform)?;
+    Ok((told, begin.elapsed().as_secs_f64()))
+}

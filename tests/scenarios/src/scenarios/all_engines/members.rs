@@ -1,0 +1,218 @@
+//! Members that come, go and are replaced by command, and verbs that an engine cannot have: what a client saw of it.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use muster_model::view::{MemberView, OperationView, ServiceView};
+use serde_json::{Value, json};
+
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::mariadb::cluster;
+use crate::scenarios::network::audiences::container;
+use crate::scenarios::redis::cluster;
+use crate::scenarios::s3::cluster;
+
+const DEADLINE: Duration = Duration::from_secs(300);
+
+/// What a program of a service's containers says of its version, the same in all of them.
+///
+/// # Errors
+/// One does not run, or they differ.
+pub fn version(platform: &Platform, service: &ServiceView, program: &str) -> Result<String> {
+    let mut found = BTreeSet::new();
+    for member in &service.members {
+        let host = platform.testbed.host(member.host.as_str())?;
+        let said = host.docker(&["exec", &container(&host, member)?, program, "--version"], DEADLINE)?;
+        found.insert(said.trim().to_owned());
+    }
+    ensure!(found.len() == 1, "{} runs {found:?}", service.name);
+    found.pop_first().context("no member")
+}
+
+pub const MARIADB_REPLACE: Scenario = Scenario {
+    name: "mariadb-replace",
+    what: "the member that takes the writing is made anew on another host by command, and runs on until the new one serves (4 hosts)",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: mariadb_replace,
+};
+
+pub const MARIADB_SCALE: Scenario = Scenario {
+    name: "mariadb-scale",
+    what: "three members become five and three again under load (5 hosts)",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: mariadb_scale,
+};
+
+pub const REDIS_REPLACE: Scenario = Scenario {
+    name: "redis-replace",
+    what: "the master of a shard is made anew on another host by command; the others forget the old one (4 hosts)",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: redis_replace,
+};
+
+pub const REDIS_KILL_ALL: Scenario = Scenario {
+    name: "redis-kill-all",
+    what: "all members of a cluster killed at once come back with their keys",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: redis_kill_all,
+};
+
+pub const S3_REFUSALS: Scenario = Scenario {
+    name: "s3-refusals",
+    what: "verbs that S3 cannot have are refused with the reason, and nothing changes",
+    runs: 1,
+    in_ci: false,
+    medians: &[],
+    act: s3_refusals,
+};
+
+pub fn hosts_needed(platform: &Platform, count: usize) -> Result<()> {
+    ensure!(platform.hosts()?.len() >= count, "this needs MUSTER_SHOW_HOSTS={count}");
+    Ok(())
+}
+
+fn mariadb_replace(platform: &Platform) -> Result<Value> {
+    hosts_needed(platform, 4)?;
+    let before = cluster::healthy(platform)?;
+    let history = cluster::history(platform, &before)?;
+    let (writer, leader, _) = cluster::writing(platform, "replace")?;
+    let begin = Instant::now();
+    let (fewest, beside) = while_replaced(platform, &leader)?;
+    let took = begin.elapsed().as_secs_f64();
+    // The new one and who gives it the copy are not in step; without the old one, that would leave one.
+    ensure!(fewest >= 2 && beside, "{fewest} in step at least; the old one beside the new one: {beside}");
+    let after = wait("the old one to be gone", DEADLINE, || {
+        let after = cluster::healthy(platform)?;
+        ensure!(after.members.iter().all(|member| member.member != leader.member), "{:?}", after.members);
+        Ok(after)
+    })?;
+    let new = after.members.iter().find(|m| m.slot == leader.slot).context("the slot is empty")?;
+    ensure!(new.host != leader.host, "{leader:?} became {new:?}");
+    ensure!(cluster::history(platform, &after)? == history, "another history than {history}");
+    let mut samples = cluster::judged(writer, 200, 5_000)?;
+    samples["replaced_s"] = json!(took);
+    samples["fewest_in_step"] = json!(fewest);
+    Ok(samples)
+}
+
+/// Replaces a member; returns the fewest that were in step meanwhile, and whether the old one was so beside the new one.
+fn while_replaced(platform: &Platform, old: &MemberView) -> Result<(usize, bool)> {
+    let over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let watch = scope.spawn(|| -> Result<(usize, bool)> {
+            let (mut fewest, mut beside) = (usize::MAX, false);
+            while !over.load(Ordering::Relaxed) {
+                let members = platform.service(old.slot.service.as_str())?.members;
+                let serves = |member: &&MemberView| member.ready;
+                fewest = fewest.min(members.iter().filter(serves).count());
+                let in_slot = members.iter().filter(|member| member.slot == old.slot).count();
+                beside |= in_slot == 2 && members.iter().filter(serves).any(|m| m.member == old.member);
+                sleep(Duration::from_millis(200));
+            }
+            Ok((fewest, beside))
+        });
+        let done = platform.cli.run(&["--yes", "service", "replace", &old.slot.to_string()]);
+        over.store(true, Ordering::Relaxed);
+        let seen = watch.join().map_err(|_| anyhow!("the watch ended"))?;
+        done.and(seen)
+    })
+}
+
+fn mariadb_scale(platform: &Platform) -> Result<Value> {
+    hosts_needed(platform, 5)?;
+    let usual = cluster::usual(platform);
+    let (writer, ..) = cluster::writing(platform, "scale")?;
+    let mut spans = Vec::new();
+    for count in [5, 3] {
+        let begin = Instant::now();
+        let line = "    mode: ha\n";
+        platform.apply(&usual.replace(line, &format!("{line}    members: {count}\n")))?;
+        wait(&format!("{count} members"), DEADLINE, || {
+            let service = cluster::healthy(platform)?;
+            ensure!(service.members.len() == count, "{} members", service.members.len());
+            cluster::history(platform, &service)
+        })?;
+        spans.push(begin.elapsed().as_secs_f64());
+    }
+    let mut samples = cluster::judged(writer, 300, 5_000)?;
+    samples["out_s"] = json!(spans[0]);
+    samples["in_s"] = json!(spans[1]);
+    Ok(samples)
+}
+
+fn redis_replace(platform: &Platform) -> Result<Value> {
+    hosts_needed(platform, 4)?;
+    let writer = cluster::writer(platform, "replace")?;
+    sleep(Duration::from_secs(3));
+    let (leader, host) = cluster::master(platform)?;
+    let begin = Instant::now();
+    platform.cli.run(&["--yes", "service", "replace", &leader.slot.to_string()])?;
+    let took = begin.elapsed().as_secs_f64();
+    let after = cluster::members(platform)?;
+    let new = after.iter().find(|m| m.slot == leader.slot).context("the slot is empty")?;
+    ensure!(new.member != leader.member, "{leader:?} is still there");
+    cluster::judge_placement(&after)?;
+    cluster::judge_known(platform, &after)?;
+    let mut samples = cluster::finish(platform, writer, 200, 10_000)?;
+    samples["replaced_s"] = json!(took);
+    samples["hosts"] = json!([host.name(), new.host]);
+    Ok(samples)
+}
+
+fn redis_kill_all(platform: &Platform) -> Result<Value> {
+    let writer = cluster::writer(platform, "kill-all")?;
+    sleep(Duration::from_secs(5));
+    let members = cluster::members(platform)?;
+    let had = cluster::keys_of_all(platform, &members)?;
+    cluster::kill_at_once(platform, &members)?;
+    let begin = Instant::now();
+    sleep(Duration::from_secs(4));
+    let members = cluster::members(platform)?;
+    let whole = begin.elapsed().as_secs_f64();
+    let has = cluster::keys_of_all(platform, &members)?;
+    ensure!(has >= had, "{has} keys, there were {had}");
+    cluster::judge_placement(&members)?;
+    let mut samples = cluster::finish(platform, writer, 200, 60_000)?;
+    samples["healthy_after_s"] = json!(whole);
+    samples["keys"] = json!([had, has]);
+    Ok(samples)
+}
+
+fn s3_refusals(platform: &Platform) -> Result<Value> {
+    let name = cluster::name(platform);
+    let before = platform.wait_healthy(name, DEADLINE)?;
+    let slots: Vec<String> = before.members.iter().map(|m| m.member.to_string()).collect();
+    let mut said = Vec::new();
+    for words in [&["service", "switchover", name][..], &["service", "scale", name, "4"]] {
+        let out = platform.cli.output(&[&["--yes"], words].concat())?;
+        let text = String::from_utf8_lossy(&out.stderr).trim().to_owned();
+        ensure!(!out.status.success() && !text.is_empty(), "{words:?} was accepted: {text}");
+        said.push(text);
+    }
+    let running: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
+    ensure!(running.is_empty(), "what was refused holds the service: {running:?}");
+    let more = cluster::spec(platform, crate::specs::S3_IMAGE)
+        .replace("    kind: s3\n", "    kind: s3\n    hosts: 4\n");
+    let path = platform.write_spec("four.yaml", &more)?;
+    let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
+    let text = String::from_utf8_lossy(&out.stderr).trim().to_owned();
+    ensure!(!out.status.success() && text.contains("hosts"), "a fourth host was accepted: {text}");
+    said.push(text);
+    let after = platform.wait_healthy(name, DEADLINE)?;
+    let now: Vec<String> = after.members.iter().map(|m| m.member.to_string()).collect();
+    ensure!(slots == now && after.revision == before.revision, "{slots:?} became {now:?}");
+    Ok(json!({ "said": said }))
+}

@@ -1,0 +1,14 @@
+//! Scenarios that run against several engines on one platform.
+
+pub mod confirmation;
+pub mod drain;
+pub mod drills;
+pub mod frozen_host;
+pub mod lost_volume;
+pub mod members;
+pub mod metrics;
+pub mod one_writer;
+pub mod platform;
+pub mod rollback;
+pub mod singles;
+pub mod unreachable_host;

@@ -1,0 +1,162 @@
+//! Galera's writer or a Redis master is cut off or stands still, and believes that it has its role while another member takes it.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::MemberView;
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::clock::{now_ms, wait};
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::hosts::faults::MISSED;
+use crate::scenarios::hosts::partial_faults::wait_well;
+use crate::scenarios::mariadb::cluster;
+use crate::scenarios::redis::cluster;
+use crate::witnesses::Witnesses;
+use crate::writer::{LAST_WRITES, WRITES_PER_SECOND, Writer, judge_losses_within};
+
+pub const MARIADB_PARTITION: Scenario = Scenario {
+    name: "mariadb-partition",
+    what: "the writer's host is cut off with a proxy and its client: it acknowledges nothing, never two writers, nothing is lost",
+    runs: 5,
+    in_ci: false,
+    medians: &[],
+    act: |platform| galera(platform, Away::CutOff),
+};
+
+pub const MARIADB_PAUSED: Scenario = Scenario {
+    name: "mariadb-host-paused",
+    what: "the writer's host stands still with a proxy and its client, and wakes up: never two writers, nothing is lost",
+    runs: 5,
+    in_ci: false,
+    medians: &[],
+    act: |platform| galera(platform, Away::Still),
+};
+
+pub const REDIS_PARTITION: Scenario = Scenario {
+    name: "redis-partition",
+    what: "a master's host is cut off with a client: it takes writes for one and a half `node_timeout` at most",
+    runs: 5,
+    in_ci: false,
+    medians: &[],
+    act: |platform| shard(platform, Away::CutOff),
+};
+
+pub const REDIS_PAUSED: Scenario = Scenario {
+    name: "redis-host-paused",
+    what: "a master's host stands still with a client, and wakes up: it takes writes beside the new master for no longer than if it were cut off",
+    runs: 5,
+    in_ci: false,
+    medians: &[],
+    act: |platform| shard(platform, Away::Still),
+};
+
+/// By then an engine goes on without a host, on a busy machine, too.
+const LATEST: Duration = Duration::from_secs(60);
+/// What `plan` says of the default `node_timeout`, and half a second for a master to look at its clock on a busy machine.
+const REDIS_ALONE_MS: u64 = 7_500 + 500;
+/// What two masters of one hash slot may acknowledge beside each other, to one witness each.
+const REDIS_BESIDE: u64 = 2 * WRITES_PER_SECOND * REDIS_ALONE_MS / 1_000;
+
+#[derive(Clone, Copy)]
+enum Away {
+    CutOff,
+    Still,
+}
+
+impl Away {
+    /// Keeps a host away until it is missed and a client elsewhere writes again. From when to when it was surely away.
+    fn keep(self, platform: &Platform, host: &Host, elsewhere: &Writer) -> Result<(u64, u64)> {
+        let made = match self {
+            Self::CutOff => platform.testbed.isolate(host),
+            Self::Still => host.pause(),
+        };
+        let from = now_ms();
+        let shown = made.and_then(|()| {
+            sleep(MISSED);
+            wait("writes without the host", LATEST, || {
+                let count = elsewhere.writes()?.iter().filter(|write| write.sent > from).count();
+                ensure!(count as u64 >= WRITES_PER_SECOND, "{count} were acknowledged");
+                Ok(())
+            })
+        });
+        let to = now_ms();
+        match self {
+            Self::CutOff => platform.testbed.heal()?,
+            Self::Still => host.resume()?,
+        }
+        shown.map(|()| (from, to))
+    }
+
+    /// One run. The old member may take writes for `alone_ms` of its absence, and so many beside the new one.
+    fn show(
+        self,
+        platform: &Platform,
+        (host, elsewhere): (&Host, &Writer),
+        witnesses: Witnesses,
+        (alone_ms, beside_max): (u64, u64),
+    ) -> Result<Value> {
+        let old = witnesses.writes()?.pop().context("no write")?.by;
+        let (from, to) = self.keep(platform, host, elsewhere)?;
+        let back = Instant::now();
+        wait_well(platform)?;
+        let well = back.elapsed().as_secs_f64();
+        let writes = witnesses.writes()?;
+        let meanwhile = || writes.iter().filter(|write| write.sent > from && write.at < to);
+        ensure!(meanwhile().any(|write| write.by != old), "no other member took a write: nothing was shown");
+        let alone = meanwhile().filter(|write| write.by == old).map(|write| write.sent - from).max();
+        ensure!(
+            alone.is_none_or(|ms| ms <= alone_ms),
+            "{old} took writes for {alone:?} ms while it was away"
+        );
+        Ok(json!({ "writers": witnesses.judge(beside_max)?, "took_alone_ms": alone, "well_after_s": well }))
+    }
+}
+
+fn galera(platform: &Platform, away: Away) -> Result<Value> {
+    write_beside_a_proxy(platform)?;
+    let (writer, _, host) = cluster::writing(platform, "away")?;
+    let shown = away.show(platform, (&host, &writer), cluster::witnesses(platform, None)?, (0, 0))?;
+    cluster::history(platform, &cluster::healthy(platform)?)?;
+    with_losses(shown, writer, 0)
+}
+
+/// A writer that no proxy reaches has no clients, and would show nothing.
+fn write_beside_a_proxy(platform: &Platform) -> Result<()> {
+    let service = cluster::healthy(platform)?;
+    let proxies = cluster::proxies(platform)?;
+    let has_proxy = |member: &MemberView| proxies.iter().any(|proxy| proxy.host == member.host);
+    let name = service.name.as_str();
+    if !has_proxy(&platform.leader(name)?.0) {
+        let heir =
+            service.members.iter().find(|member| has_proxy(member)).context("no proxy beside a member")?;
+        platform.cli.run(&["--yes", "service", "switchover", name, "--to", &heir.slot.to_string()])?;
+    }
+    wait("a writer beside a proxy", LATEST, || {
+        let (leader, _) = platform.leader(name)?;
+        ensure!(has_proxy(&leader), "{} is written to", leader.slot);
+        Ok(())
+    })
+}
+
+fn shard(platform: &Platform, away: Away) -> Result<Value> {
+    let writer = cluster::writer(platform, "away")?;
+    let (_, host) = cluster::master(platform)?;
+    let witnesses = cluster::witnesses(platform, None)?;
+    let shown = away.show(platform, (&host, &writer), witnesses, (REDIS_ALONE_MS, REDIS_BESIDE))?;
+    cluster::judge_placement(&cluster::members(platform)?)?;
+    with_losses(shown, writer, LAST_WRITES)
+}
+
+/// The samples with what the client on another host was acknowledged, and has lost.
+fn with_losses(mut samples: Value, writer: Writer, lost_max: u64) -> Result<Value> {
+    let summary = writer.finish()?;
+    judge_losses_within(lost_max, &summary, 200)?;
+    samples["acked"] = summary["acked"].clone();
+    samples["acked_lost"] = summary["acked_lost_count"].clone();
+    samples["max_gap_ms"] = summary["max_gap_ms"].clone();
+    Ok(samples)
+}

@@ -1,0 +1,152 @@
+//! All engines on one platform, two services of one kind among them: do they fit? And what every scenario on it needs.
+
+use std::fs;
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::{HealthWord, PlatformView, ServiceView};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::clock::wait;
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses_within};
+
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "all-engines",
+        what: "every engine on three hosts from one file, all written to at once: memory",
+        runs: 3,
+        in_ci: false,
+        medians: &[("mib", 6_144.0)],
+        act: all_engines,
+    },
+    crate::scenarios::hosts::whatif::WHAT_IF,
+    super::unreachable_host::DARK,
+    super::unreachable_host::SILENT,
+    super::unreachable_host::LATE,
+    super::frozen_host::PAUSED,
+    super::drain::DRAIN,
+    super::rollback::UNDONE,
+    super::lost_volume::LOST,
+    crate::scenarios::security::secret_leaks::CANARY,
+    crate::scenarios::security::exposure::EXPOSURE,
+    crate::scenarios::control_plane::rebuild::ALL_ENGINES,
+    crate::scenarios::security::ca::ALL_ENGINES,
+    crate::scenarios::hosts::maintenance::MAINTENANCE,
+    crate::scenarios::hosts::maintenance::REBOOT,
+    crate::scenarios::hosts::maintenance::REBOOT_EVERY,
+];
+
+const WHOLE: Duration = Duration::from_secs(420);
+const FIRST_PORT: u16 = 9_421;
+
+/// The file: `MUSTER_SHOW_SPEC`, or the example with all engines.
+pub fn spec(platform: &Platform) -> Result<String> {
+    let example = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../deploy/examples/data-ha.yaml");
+    let path = std::env::var_os("MUSTER_SHOW_SPEC").map_or_else(example, PathBuf::from);
+    let yaml = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
+    let named = format!("platform: {}", platform.settings.platform);
+    let lines: Vec<&str> =
+        yaml.lines().map(|line| if line.starts_with("platform:") { &named } else { line }).collect();
+    Ok(lines.join("\n") + "\n")
+}
+
+/// Brings the platform and its services up where they are not.
+pub fn prepare(platform: &Platform) -> Result<()> {
+    platform.up()?;
+    platform.apply(&spec(platform)?)?;
+    wait_whole(platform).map(drop)
+}
+
+/// Every service healthy.
+pub fn healthy(platform: &Platform) -> Result<PlatformView> {
+    let status = platform.status()?;
+    for service in &status.services {
+        let health = &service.health;
+        ensure!(
+            health.word == HealthWord::Healthy,
+            "{} is {}: {}",
+            service.name,
+            health.word,
+            health.reasons.join("; ")
+        );
+    }
+    Ok(status)
+}
+
+/// Everything healthy, nothing on its way.
+pub fn whole(platform: &Platform) -> Result<PlatformView> {
+    let status = healthy(platform)?;
+    ensure!(status.operations.is_empty(), "operation {} runs", status.operations[0].id);
+    Ok(status)
+}
+
+/// Waits until it is [`whole`].
+pub fn wait_whole(platform: &Platform) -> Result<PlatformView> {
+    wait("everything healthy", WHOLE, || whole(platform))
+}
+
+/// The services that the file names.
+fn written(status: &PlatformView) -> impl Iterator<Item = &ServiceView> {
+    status.services.iter().filter(|service| service.owner.is_none())
+}
+
+/// One writer for each service, all on one host.
+pub fn writers(platform: &Platform, host: &Host) -> Result<Vec<(String, Writer)>> {
+    let status = platform.status()?;
+    let mut all = Vec::new();
+    for (port, service) in (FIRST_PORT..).zip(written(&status)) {
+        let name = service.name.as_str();
+        let endpoints = connections_of(platform, name, "write")?;
+        let writer =
+            Writer::of(service.kind.as_str(), host.clone(), &format!("all-{name}"), &endpoints, port)?;
+        all.push((name.to_owned(), writer));
+    }
+    for (name, writer) in &all {
+        writer.wait_steady().with_context(|| name.clone())?;
+    }
+    Ok(all)
+}
+
+/// What was acknowledged, by service; nothing of it may be lost, but for the last writes of those that may lose them.
+pub fn end(writers: Vec<(String, Writer)>, may_lose: &[String]) -> Result<Value> {
+    let mut acked = serde_json::Map::new();
+    for (name, writer) in writers {
+        let summary = writer.finish().with_context(|| name.clone())?;
+        let most = if may_lose.contains(&name) { LAST_WRITES } else { 0 };
+        judge_losses_within(most, &summary, 20).with_context(|| name.clone())?;
+        acked.insert(name, json!({
+            "acked": summary["acked"], "lost": summary["acked_lost_count"], "max_gap_ms": summary["max_gap_ms"],
+        }));
+    }
+    Ok(Value::Object(acked))
+}
+
+/// Memory of every process of a host, each shared page counted once, without the page cache. MiB.
+fn memory_mib(host: &Host) -> Result<f64> {
+    let sum = "cat /proc/[0-9]*/smaps_rollup 2>/dev/null | awk '/^Pss_(Anon|Shmem):/ { kib += $2 } END { print kib }'";
+    let said = exec(host, &["/bin/sh", "-c", sum])?;
+    let kib: f64 = said.trim().parse().with_context(|| format!("memory of {}: {said}", host.name()))?;
+    ensure!(kib > 0.0, "no process was seen on {}", host.name());
+    Ok(kib / 1_024.0)
+}
+
+fn all_engines(platform: &Platform) -> Result<Value> {
+    let begin = Instant::now();
+    let status = wait_whole(platform)?;
+    let kinds: Vec<&str> = written(&status).map(|service| service.kind.as_str()).collect();
+    let hosts = platform.hosts()?;
+    let members: usize = status.services.iter().map(|service| service.members.len()).sum();
+    let writers = writers(platform, hosts.first().context("no host")?)?;
+    sleep(Duration::from_secs(20));
+    let by_host: Vec<f64> = hosts.iter().map(memory_mib).collect::<Result<_>>()?;
+    let acked = end(writers, &[])?;
+    Ok(json!({
+        "kinds": kinds, "members": members, "mib": by_host.iter().sum::<f64>(), "mib_by_host": by_host,
+        "writes": acked, "took_s": begin.elapsed().as_secs_f64(),
+    }))
+}

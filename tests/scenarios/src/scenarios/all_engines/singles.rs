@@ -1,0 +1,112 @@
+//! Services of one member: nobody takes over from it, so that each fault is a pause, and none loses anything.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::ServiceView;
+use serde_json::{Value, json};
+
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::network::audiences::container;
+use crate::specs;
+use crate::writer::{Writer, connections_of, judge_losses};
+
+/// On a platform of their own.
+pub const SCENARIOS: &[Scenario] = &[Scenario {
+    name: "singles",
+    what: "MariaDB, Redis and S3 with one member each, under writes: killed, restarted, updated; nothing acknowledged is lost",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: singles,
+}];
+
+const WHOLE: Duration = Duration::from_secs(240);
+const DOCKER: Duration = Duration::from_secs(60);
+const BETWEEN: Duration = Duration::from_secs(4);
+const FIRST_PORT: u16 = 9_461;
+
+/// The three services with these images.
+fn spec(platform: &Platform, images: [&str; 3]) -> String {
+    let settings = &platform.settings;
+    let names = [&settings.mariadb, &settings.cache_service, &settings.s3];
+    let service = |((name, kind), image)| {
+        format!(
+            "  {name}:\n    kind: {kind}\n    mode: single\n    network: dbnet\n    image: {image}\n    update: {{ deadline: 90s, soak: 1s }}\n"
+        )
+    };
+    let all: Vec<String> =
+        names.into_iter().zip(["mariadb", "redis", "s3"]).zip(images).map(service).collect();
+    specs::platform(settings, &all)
+}
+
+const USUAL: [&str; 3] = [specs::MARIADB, specs::REDIS, specs::S3_IMAGE];
+const OTHER: [&str; 3] = [specs::MARIADB_BEFORE, specs::REDIS_NEXT, specs::S3_NEXT];
+
+/// The services, healthy; others on the platform are taken down first.
+///
+/// # Errors
+/// They do not come up.
+pub fn prepare(platform: &Platform) -> Result<()> {
+    let settings = &platform.settings;
+    let names = [&settings.mariadb, &settings.cache_service, &settings.s3];
+    let ours = |s: &ServiceView| {
+        names.contains(&&s.name) && s.members.len() == 1
+            || s.owner.as_ref().is_some_and(|o| names.contains(&o))
+    };
+    if platform.status().is_ok_and(|status| !status.services.iter().all(ours)) {
+        platform.testbed.down(false, false)?;
+    }
+    platform.up()?;
+    platform.apply(&spec(platform, USUAL))?;
+    whole(platform).map(drop)
+}
+
+fn whole(platform: &Platform) -> Result<Vec<ServiceView>> {
+    let settings = &platform.settings;
+    let names = [&settings.mariadb, &settings.cache_service, &settings.s3];
+    names.into_iter().map(|name| platform.wait_healthy(name.as_str(), WHOLE)).collect()
+}
+
+fn singles(platform: &Platform) -> Result<Value> {
+    let services = whole(platform)?;
+    let client = platform.hosts()?.into_iter().next_back().context("no host")?;
+    let mut writers = Vec::new();
+    for (port, service) in (FIRST_PORT..).zip(&services) {
+        let (name, kind) = (service.name.as_str(), service.kind.as_str());
+        let endpoints = connections_of(platform, name, "write")?;
+        let writer = Writer::of(kind, client.clone(), &format!("single-{name}"), &endpoints, port)?;
+        writer.wait_steady()?;
+        writers.push((kind.to_owned(), writer));
+    }
+    for service in &services {
+        let member = service.members.first().context("no member")?;
+        let host = platform.testbed.host(member.host.as_str())?;
+        host.docker(&["kill", &container(&host, member)?], DOCKER)?;
+    }
+    sleep(BETWEEN);
+    for service in whole(platform)? {
+        platform.cli.run(&["--yes", "service", "restart", service.name.as_str()])?;
+    }
+    whole(platform)?;
+    sleep(BETWEEN);
+    let before = whole(platform)?;
+    platform.apply(&spec(platform, OTHER))?;
+    for (service, before) in whole(platform)?.iter().zip(&before) {
+        ensure!(service.revision > before.revision, "{} was not updated", service.name);
+    }
+    sleep(BETWEEN);
+    let mut samples = json!({});
+    for (kind, writer) in writers {
+        let summary = writer.finish().with_context(|| kind.clone())?;
+        judge_losses(&summary, 100).with_context(|| kind.clone())?;
+        samples[kind] = json!({
+            "acked": summary["acked"], "lost": summary["acked_lost_count"], "max_gap_ms": summary["max_gap_ms"],
+        });
+    }
+    platform.apply(&spec(platform, USUAL))?;
+    whole(platform)?;
+    Ok(samples)
+}

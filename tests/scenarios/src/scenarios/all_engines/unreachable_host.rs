@@ -1,0 +1,301 @@
+//! Silence on a platform with every engine: a host that goes dark, an agent that is away, and a host that comes back late,
+//! when its members were replaced and nobody tells it so.
+
+use std::collections::BTreeMap;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_model::ids::Name;
+use muster_model::view::PlatformView;
+use muster_testbed::Host;
+use serde_json::{Map, Value, json};
+
+use super::platform::{end, healthy, spec, wait_whole, whole, writers};
+use crate::clock::{now_ms, wait};
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::control_plane::recovery::{Starts, all_starts};
+use crate::scenarios::hosts::faults::starts;
+use crate::scenarios::hosts::whatif::{may_lose, predicted};
+use crate::scenarios::network::dead_host::{Idle, RESET_MAX_MS, went_down};
+use crate::writer::Writer;
+
+pub const DARK: Scenario = Scenario {
+    name: "all-engines-dark",
+    what: "a host goes dark under writes to every engine: how long after *down* each is written to again",
+    runs: 3,
+    in_ci: false,
+    medians: &[("s3_after_down_ms", 1_000.0)],
+    act: dark,
+};
+
+pub const SILENT: Scenario = Scenario {
+    name: "all-engines-silent-agent",
+    what: "the agent is away for a minute on the host of PostgreSQL's leader and a Redis master: no role moves, nothing is reset or lost",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: silent,
+};
+
+pub const LATE: Scenario = Scenario {
+    name: "all-engines-late-host",
+    what: "a host returns after its members were replaced, with no coordinator there: its old members do no harm (4 hosts)",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: late,
+};
+
+const DOWN: Duration = Duration::from_secs(60);
+/// Longer than any engine needs to go on without the host.
+const DARKNESS: Duration = Duration::from_secs(45);
+const BACK: Duration = Duration::from_secs(120);
+const AWAY: Duration = Duration::from_secs(60);
+/// Time in which an old member could do harm.
+const UNTOLD: Duration = Duration::from_secs(45);
+const REPLACED: Duration = Duration::from_secs(420);
+const BEFORE: Duration = Duration::from_secs(5);
+/// Longest pause of a client while only an agent is away: no election of any engine is as short.
+const STEADY_MS: u64 = 2_000;
+/// Longest pause while old members start beside the new ones.
+const UNHARMED_MS: u64 = 5_000;
+
+/// Roles that take writes, by slot.
+fn leading(status: &PlatformView) -> Vec<String> {
+    let members = status.services.iter().flat_map(|service| &service.members);
+    let leads = members.filter(|m| matches!(m.role.as_deref(), Some("leader" | "master")));
+    leads.map(|member| member.slot.to_string()).collect()
+}
+
+/// Longest time between two acknowledged writes since then, and when it ended.
+pub(crate) fn longest_since(writer: &Writer, since: u64) -> Result<(u64, u64)> {
+    let all = writer.acknowledged()?;
+    let pairs = all.windows(2).filter(|pair| pair[1] > since);
+    pairs.map(|pair| (pair[1] - pair[0], pair[1])).max().context("nothing was written")
+}
+
+/// Of the hosts without the leading coordinator and without the clients, the one on which the fewest members lead.
+fn quietest(platform: &Platform, client: &Host) -> Result<Host> {
+    let (status, coordinator) = (platform.status()?, platform.leading_coordinator()?);
+    let slots = leading(&status);
+    let leads = |host: &Host| {
+        let members = status.services.iter().flat_map(|service| &service.members);
+        members.filter(|m| m.host.as_str() == host.name() && slots.contains(&m.slot.to_string())).count()
+    };
+    let hosts = platform.hosts()?.into_iter();
+    let free = hosts.filter(|host| host.name() != client.name() && host.name() != coordinator.name());
+    free.min_by_key(leads).context("this needs three hosts")
+}
+
+fn dark(platform: &Platform) -> Result<Value> {
+    wait_whole(platform)?;
+    let client = platform.hosts()?.into_iter().next().context("no host")?;
+    let lost = quietest(platform, &client)?;
+    let bounded = may_lose(&predicted(platform, "host", &[lost.name()])?);
+    let writers = writers(platform, &client)?;
+    sleep(BEFORE);
+    let idle = idle_to(&platform.status()?, &client, &lost)?;
+    let cut = now_ms();
+    platform.testbed.isolate(&lost)?;
+    let down = wait("the host down", DOWN, || went_down(platform, lost.name(), cut));
+    sleep(DARKNESS);
+    let seen = down.and_then(|down| {
+        let pauses = writers.iter().map(|(name, writer)| Ok((name, longest_since(writer, cut)?)));
+        Ok((down, pauses.collect::<Result<Vec<_>>>()?))
+    });
+    platform.testbed.heal()?;
+    let (down, pauses) = seen?;
+    let mut samples = json!({ "down_after_ms": down - cut, "reset_after_down_ms": resets(&idle, down)? });
+    for (name, (pause, until)) in pauses {
+        samples[name] = json!({ "pause_ms": pause, "after_down_ms": until.saturating_sub(down) });
+    }
+    samples["s3_after_down_ms"] = samples[platform_s3(platform)?]["after_down_ms"].clone();
+    // Writers at full speed leave S3 no time to compare all objects.
+    wait("every service healthy", BACK, || healthy(platform))?;
+    samples["writes"] = end(writers, &bounded)?;
+    wait_whole(platform)?;
+    Ok(samples)
+}
+
+/// Idle connections between members of each service, its proxies too, to the host that is about to go dark.
+fn idle_to(status: &PlatformView, near: &Host, lost: &Host) -> Result<Vec<(String, Idle)>> {
+    let kind = |name: &Name| status.services.iter().find(|s| s.name == *name).map(|s| s.kind.as_str());
+    let mut all = Vec::new();
+    for service in &status.services {
+        let proxy = service.kind.as_str() == "haproxy";
+        let port = match service.owner.as_ref().map_or_else(|| kind(&service.name), kind) {
+            Some("postgres") if proxy => 5000,
+            Some("postgres") => 5432,
+            Some("mariadb") => 3306,
+            Some("redis") => 6379,
+            Some("s3") => 9000,
+            _ => continue,
+        };
+        let on = |host: &Host| service.members.iter().find(|m| m.ready && m.host.as_str() == host.name());
+        let serves = service.owner.is_none() || proxy;
+        let (Some(from), Some(to)) = (on(near), on(lost).filter(|_| serves)) else { continue };
+        // Proxies may be in a network for browsers, too.
+        let owner =
+            status.services.iter().find(|s| s.name == *service.owner.as_ref().unwrap_or(&service.name));
+        let network = owner.and_then(|owner| owner.members.first()?.addresses.keys().next());
+        let address = network.and_then(|network| to.addresses.get(network)).context("no address")?;
+        let name = service.name.to_string();
+        all.push((
+            name.clone(),
+            Idle::open(near, from, &format!("{address}/{port}"), &format!("idle-{name}"))?,
+        ));
+    }
+    ensure!(
+        all.len() >= 4,
+        "only {} services have members on {} and {}",
+        all.len(),
+        near.name(),
+        lost.name()
+    );
+    Ok(all)
+}
+
+/// How long after *down* each of them was over. The network alone would have told nobody for minutes.
+fn resets(idle: &[(String, Idle)], down: u64) -> Result<Value> {
+    let mut found = Map::new();
+    for (name, idle) in idle {
+        let ended = idle.ended()?.with_context(|| format!("a connection to {name} is still open"))?;
+        ensure!(ended >= down, "a connection to {name} ended {} ms before down", down - ended);
+        let after = ended - down;
+        ensure!(after <= RESET_MAX_MS, "a connection to {name} was over only {after} ms after down");
+        found.insert(name.clone(), json!(after));
+    }
+    Ok(Value::Object(found))
+}
+
+/// The S3 service of the file.
+fn platform_s3(platform: &Platform) -> Result<String> {
+    let status = platform.status()?;
+    let found = status.services.iter().find(|service| service.kind.as_str() == "s3");
+    Ok(found.context("the file has no S3 service")?.name.to_string())
+}
+
+/// Start times of all containers but the proxies': as soon as its host is down, one has a place elsewhere, and leaves its old one.
+fn databases(status: &PlatformView, hosts: &[Host]) -> Result<Starts> {
+    let proxies = status.services.iter().filter(|service| service.kind.as_str() == "haproxy");
+    let names: Vec<String> = proxies.map(|service| format!("-{}-", service.name)).collect();
+    let mut starts = all_starts(hosts)?;
+    for containers in starts.values_mut() {
+        containers.retain(|container, _| !names.iter().any(|name| container.contains(name)));
+    }
+    Ok(starts)
+}
+
+/// Databases and their hosts do not notice that an agent is away.
+fn silent(platform: &Platform) -> Result<Value> {
+    let status = wait_whole(platform)?;
+    let roles = leading(&status);
+    let postgres = status.services.iter().find(|service| service.kind.as_str() == "postgres");
+    let (_, quiet) = platform.leader(postgres.context("the file has no PostgreSQL")?.name.as_str())?;
+    let master = |member: &&muster_model::view::MemberView| {
+        member.role.as_deref() == Some("master") && member.host.as_str() == quiet.name()
+    };
+    let members = status.services.iter().flat_map(|service| &service.members);
+    ensure!(members.filter(master).count() > 0, "{} has no master of Redis", quiet.name());
+    let hosts = platform.hosts()?;
+    let before = databases(&status, &hosts)?;
+    let client = hosts.iter().find(|host| host.name() != quiet.name()).context("no other host")?;
+    let writers = writers(platform, client)?;
+    sleep(BEFORE);
+    let stopped = now_ms();
+    quiet.unit_stop("muster-agent")?;
+    let down = wait("the host down", DOWN, || went_down(platform, quiet.name(), stopped));
+    sleep(AWAY);
+    quiet.unit_start("muster-agent")?;
+    let down = down?;
+    let now = wait_whole(platform)?;
+    let mut pauses = Map::new();
+    for (name, writer) in &writers {
+        let (pause, until) = longest_since(writer, stopped)?;
+        let at = i128::from(until) - i128::from(down);
+        ensure!(
+            pause <= STEADY_MS,
+            "{name} was not written to for {pause} ms, until {at} ms after the host was down"
+        );
+        pauses.insert(name.clone(), json!(pause));
+    }
+    ensure!(leading(&now) == roles, "{roles:?} led, now {:?}", leading(&now));
+    let after = databases(&now, &hosts)?;
+    ensure!(after == before, "containers were started again: {before:?} became {after:?}");
+    let writes = end(writers, &[])?;
+    Ok(json!({ "down_after_ms": down - stopped, "pause_ms": pauses, "roles": roles, "writes": writes }))
+}
+
+/// The file, with lost members replaced after a moment.
+fn impatient(platform: &Platform) -> Result<String> {
+    let lines = spec(platform)?;
+    let more = |line: &str| {
+        let service = line.starts_with("    kind: ");
+        if service { format!("{line}\n    replace_after: 15s\n") } else { format!("{line}\n") }
+    };
+    Ok(lines.lines().map(more).collect())
+}
+
+fn late(platform: &Platform) -> Result<Value> {
+    ensure!(platform.hosts()?.len() >= 4, "this needs MUSTER_SHOW_HOSTS=4");
+    platform.apply(&impatient(platform)?)?;
+    wait_whole(platform)?;
+    let client = platform.hosts()?.into_iter().next().context("no host")?;
+    let lost = quietest(platform, &client)?;
+    let bounded = may_lose(&predicted(platform, "host", &[lost.name()])?);
+    let old = on(&platform.status()?, &lost);
+    let writers = writers(platform, &client)?;
+    sleep(BEFORE);
+    lost.kill()?;
+    let replaced = wait("every member of the host on another one", REPLACED, || elsewhere(platform, &lost));
+    let shown = replaced.and_then(|()| untold(platform, &lost, &writers));
+    platform.testbed.start(lost.name())?;
+    platform.start_coordinators()?;
+    let pauses = shown?;
+    wait_whole(platform)?;
+    let writes = end(writers, &bounded)?;
+    platform.apply(&spec(platform)?)?;
+    wait_whole(platform)?;
+    Ok(json!({ "returned": old, "pause_ms": pauses, "writes": writes }))
+}
+
+/// Slots of a host, by service.
+fn on(status: &PlatformView, host: &Host) -> BTreeMap<String, Vec<String>> {
+    let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for member in status.services.iter().flat_map(|service| &service.members) {
+        if member.host.as_str() == host.name() {
+            found.entry(member.slot.service.to_string()).or_default().push(member.slot.to_string());
+        }
+    }
+    found
+}
+
+/// No service waits for this host any more.
+fn elsewhere(platform: &Platform, lost: &Host) -> Result<()> {
+    let status = whole(platform)?;
+    let members = status.services.iter().flat_map(|service| &service.members);
+    let stays = members.filter(|m| m.state != "retiring").find(|m| m.host.as_str() == lost.name());
+    ensure!(stays.is_none(), "still on {}: {stays:?}", lost.name());
+    Ok(())
+}
+
+/// The host boots with its old plan while no coordinator answers: the longest pause of each client.
+fn untold(platform: &Platform, lost: &Host, writers: &[(String, Writer)]) -> Result<Value> {
+    for other in platform.hosts()?.iter().filter(|other| other.name() != lost.name()) {
+        other.unit_stop("muster-coordinator")?;
+    }
+    let begin = now_ms();
+    platform.testbed.start(lost.name())?;
+    lost.unit_stop("muster-coordinator")?;
+    sleep(UNTOLD);
+    ensure!(!starts(lost)?.is_empty(), "no old member was started: nothing was shown");
+    let mut pauses = Map::new();
+    for (name, writer) in writers {
+        let (pause, _) = longest_since(writer, begin)?;
+        ensure!(pause <= UNHARMED_MS, "{name} was not written to for {pause} ms beside its old members");
+        pauses.insert(name.clone(), json!(pause));
+    }
+    Ok(Value::Object(pauses))
+}

@@ -1,0 +1,5 @@
+//! Applications and their images.
+
+pub mod images;
+pub mod platform;
+pub mod registry;

@@ -1,0 +1,194 @@
+//! The wall clock of one program is set while it runs, by an hour and by ten years: nothing of it may stay.
+
+use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+
+use super::membership::all_vote;
+use super::recovery::{UNIT, faketime, three, writer};
+use crate::cli::Cli;
+use crate::clock::{now_ms, wait};
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::hosts::partial_faults::{called_down, databases, wait_well};
+use crate::scenarios::security::ca::said;
+use crate::scenarios::security::certificates::ENVIRONMENT;
+use crate::scenarios::security::identity::{join, token};
+use crate::witnesses::{Witnesses, longest_pause};
+use crate::writer::judge_losses;
+
+pub const STEPS: Scenario = Scenario {
+    name: "clock-steps",
+    what: "the clock of the leading coordinator, then of the primary's agent, is set by +1 h, -1 h, +10 years, -10 years and back: never two writers, nothing lost or started again, and afterwards new tokens and certificates are good",
+    runs: 15,
+    in_ci: false,
+    medians: &[],
+    act: clock_steps,
+};
+
+const HOUR_S: i64 = 3_600;
+const TEN_YEARS_S: i64 = 3_652 * 24 * HOUR_S;
+/// How wrong a clock is, one after the other.
+const OFFSETS_S: [i64; 4] = [HOUR_S, -HOUR_S, TEN_YEARS_S, -TEN_YEARS_S];
+/// How long each lasts: longer than any part of either program sleeps between two looks at the clock.
+const HELD: Duration = Duration::from_millis(2_500);
+/// Two readings of one clock, on a busy machine, are no further apart.
+const SAME_S: u64 = 60;
+const SOON: Duration = Duration::from_secs(30);
+
+/// A program whose clock can be set.
+struct Program {
+    unit: &'static str,
+    /// What it reads when it starts.
+    environment: &'static str,
+}
+
+const COORDINATOR: Program = Program { unit: UNIT, environment: ENVIRONMENT };
+const AGENT: Program = Program { unit: "muster-agent", environment: "/etc/muster/agent.env" };
+
+fn clock_steps(platform: &Platform) -> Result<Value> {
+    wait_well(platform)?;
+    let name = platform.settings.service.as_str();
+    let (_, primary) = platform.leader(name)?;
+    let (running, members) = (databases(platform)?, members(platform)?);
+    let shown = restart(platform, &primary, Program::loosen).and_then(|()| under_writes(platform, &primary));
+    // Everybody dials anew, and shows the certificate that it has stored.
+    let usual = restart(platform, &primary, Program::fasten);
+    let samples = shown?;
+    usual?;
+    let after = databases(platform)?;
+    ensure!(after == running, "databases were started again: {running:?} became {after:?}");
+    let now = self::members(platform)?;
+    ensure!(now == members, "members were replaced: {members:?} became {now:?}");
+    Ok(samples)
+}
+
+fn members(platform: &Platform) -> Result<Vec<String>> {
+    let service = platform.service(platform.settings.service.as_str())?;
+    Ok(service.members.iter().map(|member| member.member.to_string()).collect())
+}
+
+/// The agent of this host and all coordinators, since any of them may lead afterwards; the one that leads is the last.
+fn restart(platform: &Platform, primary: &Host, change: fn(&Program, &Host) -> Result<()>) -> Result<()> {
+    let mut coordinators = three(platform)?;
+    change(&AGENT, primary)?;
+    coordinators.iter().try_for_each(|host| change(&COORDINATOR, host))?;
+    primary.unit_restart(AGENT.unit)?;
+    let leader = wait("who leads", SOON, || platform.leading_coordinator())?;
+    coordinators.sort_by_key(|host| host.name() == leader.name());
+    for host in &coordinators {
+        host.unit_restart(COORDINATOR.unit)?;
+        all_vote(platform, coordinators.len())?;
+    }
+    wait_well(platform)
+}
+
+/// All is judged before anything is started again: nobody restarts a program after its clock was put right.
+fn under_writes(platform: &Platform, primary: &Host) -> Result<Value> {
+    let witnesses = Witnesses::of_postgres(platform, None)?;
+    let (leader, begin) = (platform.leading_coordinator()?, now_ms());
+    let coordinator = stepped(platform, &COORDINATOR, &leader)?;
+    let agent = stepped(platform, &AGENT, primary)?;
+    wait_well(platform)?;
+    all_vote(platform, 3)?;
+    let ahead_s = as_before(platform, primary)?;
+    let writes = witnesses.judge_lossless(200)?;
+    Ok(json!({
+        "changes_taken": { "coordinator": coordinator, "agent": agent }, "same_host": leader.name() == primary.name(),
+        "called_down": called_down(platform, begin)?, "platform_ahead_s": ahead_s, "acked": writes.len(),
+        "max_gap_ms": longest_pause(&writes),
+    }))
+}
+
+/// Each step, and back; whether a change was taken at each. One that is taken is stamped by the leader.
+fn stepped(platform: &Platform, program: &Program, host: &Host) -> Result<Vec<bool>> {
+    let before = program.lines_ahead(host)?;
+    let step = |offset_s: &i64| {
+        program.set(host, *offset_s)?;
+        sleep(HELD);
+        if *offset_s == TEN_YEARS_S {
+            wait("a line of its log that is dated ten years ahead", SOON, || {
+                ensure!(program.lines_ahead(host)? > before, "{} wrote none", program.unit);
+                Ok(())
+            })?;
+        }
+        Ok(platform.cli.run(&["token", "host"]).is_ok())
+    };
+    let taken = OFFSETS_S.iter().map(step).collect();
+    program.set(host, 0)?;
+    taken
+}
+
+/// What depends on the time works; by how many seconds the platform's own is ahead. It never goes back.
+fn as_before(platform: &Platform, host: &Host) -> Result<u64> {
+    let joined = join(platform, host, &token(platform, "host", "15m")?).context("a new token")?;
+    platform.cli.run(&["--yes", "host", "remove", &joined])?;
+    new_operator(platform).context("a new certificate")?;
+    let client = writer(platform, host).context("a new client that checks the service's certificate")?;
+    judge_losses(&client.finish()?, 1)?;
+    let ahead_s = platform.status()?.at.0.saturating_sub(now_ms()) / 1_000;
+    ensure!(ahead_s <= SAME_S, "the platform's time stays {ahead_s} s ahead");
+    Ok(ahead_s)
+}
+
+fn new_operator(platform: &Platform) -> Result<()> {
+    let (config, name) = (platform.testbed.config(), format!("try-{}", now_ms()));
+    let context = config.dir.join(format!("{name}.json"));
+    platform.cli.run(&["operator", "add", &name, "--role", "viewer", "--out", &context.to_string_lossy()])?;
+    let seen = Cli::new(&config.bin_dir.join("muster"), &context).run(&["status"]);
+    fs::remove_file(&context)?;
+    platform.cli.run(&["--yes", "operator", "revoke", &name, "--why", "only tried"])?;
+    seen.map(drop)
+}
+
+impl Program {
+    /// Says by how much its clock is wrong, and is read whenever it looks at that.
+    fn offset_file(&self) -> String {
+        format!("{}.clock", self.environment)
+    }
+
+    /// From its next start on its clock can be set.
+    fn loosen(&self, host: &Host) -> Result<()> {
+        let (file, environment) = (self.offset_file(), self.environment);
+        let mut settings = faketime(host)?.context("this needs the package faketime")?;
+        settings.extend([format!("FAKETIME_TIMESTAMP_FILE={file}"), "FAKETIME_NO_CACHE=1".to_owned()]);
+        let lines = settings.join(" ");
+        let script = format!("umask 022; echo +0 > {file}; printf '%s\\n' {lines} >> {environment}");
+        exec(host, &["sh", "-ec", &script]).map(drop)
+    }
+
+    /// From its next start on it has the machine's clock; without the file it has that at once.
+    fn fasten(&self, host: &Host) -> Result<()> {
+        let (file, environment) = (self.offset_file(), self.environment);
+        let script = format!("touch {environment}; sed -i /fake/Id {environment}; rm -f {file}");
+        exec(host, &["sh", "-ec", &script]).map(drop)
+    }
+
+    /// Sets it, and reads it with the environment of the running process.
+    fn set(&self, host: &Host, offset_s: i64) -> Result<()> {
+        let (file, unit) = (self.offset_file(), self.unit);
+        let process = host.unit_status(unit)?.pid.with_context(|| format!("{unit} does not run"))?;
+        let script = format!(
+            "umask 022; echo {offset_s:+} > {file}.new; mv {file}.new {file}; \
+             env $(tr '\\0' '\\n' < /proc/{process}/environ | grep -i fake | grep -v _SHARED=) date +%s"
+        );
+        let read: i64 = exec(host, &["sh", "-ec", &script])?.trim().parse()?;
+        let wrong_s = read - i64::try_from(now_ms() / 1_000)?;
+        ensure!(
+            wrong_s.abs_diff(offset_s) <= SAME_S,
+            "the clock of {unit} is wrong by {wrong_s} s, not {offset_s}"
+        );
+        Ok(())
+    }
+
+    /// Its own word that it saw a step: lines of its log with the date in ten years.
+    fn lines_ahead(&self, host: &Host) -> Result<usize> {
+        let then = OffsetDateTime::from_unix_timestamp(i64::try_from(now_ms() / 1_000)? + TEN_YEARS_S)?;
+        said(host, self.unit, &format!("{}-{:02}-", then.year(), u8::from(then.month())))
+    }
+}

@@ -1,0 +1,292 @@
+//! Coordinators that die while an operator makes changes all the time, and a whole host that stands still.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::AuditView;
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::membership::all_vote;
+use super::recovery::{UNIT, all_starts, three};
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::hosts::partial_faults::wait_well;
+use crate::witnesses::{Witnesses, longest_pause};
+
+pub const KILLED: Scenario = Scenario {
+    name: "coordinators-killed",
+    what: "the leading coordinator killed, then another one, two at once and all three, under an operator's changes: each acknowledged one is there once, one coordinator alone takes none, no container restarts",
+    runs: 20,
+    in_ci: false,
+    medians: &[("leader_gap_ms", 2_000.0)],
+    act: coordinators_killed,
+};
+
+pub const PAUSED: Scenario = Scenario {
+    name: "host-paused",
+    what: "the host of PostgreSQL's leader stands still for 2, 10 and 30 s: never two writers, nothing lost, all well afterwards",
+    runs: 5,
+    in_ci: false,
+    medians: &[],
+    act: host_paused,
+};
+
+const SOON: Duration = Duration::from_secs(30);
+
+/// Between an answer and the operator's next change.
+const BETWEEN: Duration = Duration::from_millis(20);
+/// So many changes in a row are no luck.
+const ENOUGH: usize = 10;
+/// Longest time until a change is refused: `muster` tries for ten seconds, and each try may take as long.
+const REFUSED: Duration = Duration::from_secs(40);
+/// By then an answer has come that was on its way when its coordinator died.
+pub(crate) const ON_ITS_WAY: Duration = Duration::from_secs(2);
+
+/// How long the host stands still: the last is longer than PostgreSQL's lock lasts without its holder.
+const PAUSES: [Duration; 3] = [BLIP, Duration::from_secs(10), Duration::from_secs(30)];
+/// Shorter than the silence after which a host is *down*: it moves nothing.
+const BLIP: Duration = Duration::from_secs(2);
+
+fn coordinators_killed(platform: &Platform) -> Result<Value> {
+    let (mut samples, acked) = under_changes(platform, |hosts, operator| deaths(platform, hosts, operator))?;
+    samples["acked"] = json!(acked);
+    Ok(samples)
+}
+
+/// Trouble for coordinators while an operator makes changes: each acknowledged one is there once afterwards, and what
+/// runs has not noticed. The trouble's samples, and how many changes that were.
+pub(crate) fn under_changes(
+    platform: &Platform,
+    trouble: impl FnOnce(&[Host; 3], &Operator) -> Result<Value>,
+) -> Result<(Value, usize)> {
+    wait_well(platform)?;
+    all_vote(platform, 3)?;
+    let hosts = three(platform)?;
+    let service = platform.settings.service.as_str();
+    let (leader, _) = platform.leader(service)?;
+    let before = all_starts(&hosts)?;
+    let operator = Operator::default();
+    let shown = thread::scope(|scope| {
+        scope.spawn(|| operator.work(platform, &hosts[0]));
+        let shown = trouble(&hosts, &operator);
+        // Whatever came of it.
+        let started = platform.start_coordinators();
+        operator.stops.store(true, Ordering::Relaxed);
+        shown.and_then(|samples| started.map(|()| samples))
+    });
+    let samples = shown?;
+    wait_well(platform)?;
+    let acked = judge(platform, &operator.asked())?;
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    let (now, _) = platform.leader(service)?;
+    ensure!(now.slot == leader.slot, "the leading role moved from {} to {}", leader.slot, now.slot);
+    Ok((samples, acked))
+}
+
+/// The longest time without an acknowledged change for each kind of death.
+fn deaths(platform: &Platform, hosts: &[Host; 3], operator: &Operator) -> Result<Value> {
+    let begin = Instant::now();
+    operator.goes_on()?;
+    let leader = leading(platform)?;
+    let leader_ms = killed(platform, std::slice::from_ref(&leader), operator, || operator.goes_on())?;
+    let leader = leading(platform)?;
+    let other = hosts.iter().find(|host| host.name() != leader.name()).context("no other coordinator")?;
+    let follower_ms = killed(platform, std::slice::from_ref(other), operator, || operator.goes_on())?;
+    let refusal = operator.refusal();
+    ensure!(refusal.is_none(), "a change failed although two coordinators were there: {refusal:?}");
+    let leader_left = leading(platform)?.name() == hosts[0].name();
+    let two_ms = killed(platform, &hosts[1..], operator, || operator.is_refused())?;
+    let (_, refused) = operator.answers(begin);
+    let all_ms = killed(platform, hosts, operator, || Ok(()))?;
+    Ok(json!({
+        "leader_gap_ms": leader_ms, "follower_gap_ms": follower_ms, "two_gap_ms": two_ms,
+        "all_gap_ms": all_ms, "refused_by_one": refused, "that_one_led": leader_left,
+    }))
+}
+
+pub(crate) fn leading(platform: &Platform) -> Result<Host> {
+    wait("who leads", SOON, || platform.leading_coordinator())
+}
+
+/// Kills these coordinators at once, and starts them again after `meanwhile`. All three are there when it returns; says
+/// how long no change was acknowledged, in milliseconds.
+fn killed(
+    platform: &Platform,
+    hosts: &[Host],
+    operator: &Operator,
+    meanwhile: impl FnOnce() -> Result<()>,
+) -> Result<u64> {
+    let begin = Instant::now();
+    hosts.iter().try_for_each(|host| host.unit_kill(UNIT))?;
+    // Their units would start them again half a second later.
+    hosts.iter().try_for_each(|host| host.unit_stop(UNIT))?;
+    meanwhile()?;
+    hosts.iter().try_for_each(|host| host.unit_start(UNIT))?;
+    operator.goes_on()?;
+    all_vote(platform, 3)?;
+    Ok(u64::try_from(operator.longest_gap(begin).as_millis())?)
+}
+
+/// A change that was asked for.
+struct Asked {
+    /// When its answer came.
+    at: Instant,
+    /// Where it is in the log; an error = it was not acknowledged.
+    index: Result<u64>,
+}
+
+/// An operator who makes one change after the other.
+#[derive(Default)]
+pub(crate) struct Operator {
+    asked: Mutex<Vec<Asked>>,
+    stops: AtomicBool,
+}
+
+impl Operator {
+    /// Lets a host take members that takes them already: agreed on like any change, and all that it leaves is a line
+    /// in the audit log.
+    fn work(&self, platform: &Platform, host: &Host) {
+        while !self.stops.load(Ordering::Relaxed) {
+            let answer: Result<Value> = platform.cli.json(&["host", "uncordon", host.name()]);
+            let index = answer.and_then(|told| told["index"].as_u64().context("no index in the answer"));
+            self.asked().push(Asked { at: Instant::now(), index });
+            sleep(BETWEEN);
+        }
+    }
+
+    fn asked(&self) -> MutexGuard<'_, Vec<Asked>> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How many changes were acknowledged since then, and how many were not.
+    pub(crate) fn answers(&self, since: Instant) -> (usize, usize) {
+        let asked = self.asked();
+        let later = asked.iter().filter(|one| one.at > since);
+        let acknowledged = later.clone().filter(|one| one.index.is_ok()).count();
+        (acknowledged, later.count() - acknowledged)
+    }
+
+    /// Why a change was not acknowledged, the last time that one was not.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let asked = self.asked();
+        let last = asked.iter().rev().find_map(|one| one.index.as_ref().err());
+        last.map(|why| format!("{why:#}"))
+    }
+
+    /// Waits until changes are acknowledged one after the other.
+    pub(crate) fn goes_on(&self) -> Result<()> {
+        let since = Instant::now();
+        wait("acknowledged changes", SOON, || {
+            let (acknowledged, _) = self.answers(since);
+            ensure!(acknowledged >= ENOUGH, "{acknowledged}, the last refusal: {:?}", self.refusal());
+            Ok(())
+        })
+    }
+
+    /// Waits for the next answer of a coordinator that can agree on nothing: it must be a refusal.
+    pub(crate) fn is_refused(&self) -> Result<()> {
+        let since = Instant::now() + ON_ITS_WAY;
+        let (acknowledged, _) = wait("the answer of one coordinator", REFUSED, || {
+            let answers = self.answers(since);
+            ensure!(answers != (0, 0), "none yet");
+            Ok(answers)
+        })?;
+        ensure!(acknowledged == 0, "a change was acknowledged that cannot have been agreed on");
+        Ok(())
+    }
+
+    /// Between two acknowledged changes, of which the later one came after that moment.
+    pub(crate) fn longest_gap(&self, since: Instant) -> Duration {
+        let asked = self.asked();
+        let times: Vec<Instant> = asked.iter().filter(|one| one.index.is_ok()).map(|one| one.at).collect();
+        let gaps = times.windows(2).filter(|pair| pair[1] > since).map(|pair| pair[1] - pair[0]);
+        gaps.max().unwrap_or_default()
+    }
+}
+
+/// Compares what was acknowledged with the audit log; how many changes that were.
+fn judge(platform: &Platform, asked: &[Asked]) -> Result<usize> {
+    let answers: Vec<Option<u64>> = asked.iter().map(|one| one.index.as_ref().ok().copied()).collect();
+    let first = answers.iter().flatten().next().context("nothing was acknowledged")?;
+    let log: Vec<AuditView> = platform.cli.json(&["audit", "--tail", "0"])?;
+    let line = log.iter().find(|line| line.index.0 == *first);
+    let line = line.with_context(|| format!("the first acknowledged change, {first}, is lost"))?;
+    let same = log.iter().filter(|one| one.index >= line.index && one.action == line.action);
+    let there: Vec<u64> = same.map(|one| one.index.0).collect();
+    each_once(&answers, &there)?;
+    Ok(answers.iter().flatten().count())
+}
+
+/// Each acknowledged change is there once, in its order. One without an answer may be there too, in its place.
+fn each_once(answers: &[Option<u64>], there: &[u64]) -> Result<()> {
+    let mut there = there.iter();
+    let mut unknown = 0;
+    for answer in answers {
+        let Some(index) = answer else {
+            unknown += 1;
+            continue;
+        };
+        let more = there.position(|at| at == index);
+        let more = more.with_context(|| format!("acknowledged change {index} is lost"))?;
+        ensure!(more <= unknown, "{more} changes too many before {index}, where {unknown} had no answer");
+        unknown = 0;
+    }
+    let more = there.len();
+    ensure!(more <= unknown, "{more} changes too many at the end, where {unknown} had no answer");
+    Ok(())
+}
+
+fn host_paused(platform: &Platform) -> Result<Value> {
+    wait_well(platform)?;
+    let witnesses = Witnesses::of_postgres(platform, None)?;
+    let pauses = PAUSES.iter().map(|span| pause(platform, *span)).collect::<Result<Vec<Value>>>()?;
+    let writes = witnesses.judge_lossless(500)?;
+    Ok(json!({ "pauses": pauses, "acked": writes.len(), "max_gap_ms": longest_pause(&writes) }))
+}
+
+/// Everything on the leader's host stands still, and nobody reaches it; what became of the leading role.
+fn pause(platform: &Platform, span: Duration) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    let (leader, host) = platform.leader(service)?;
+    let coordinator = leading(platform)?;
+    let paused = host.pause();
+    sleep(span);
+    // Also one that stands still only in part.
+    host.resume()?;
+    paused?;
+    let resumed = Instant::now();
+    wait_well(platform)?;
+    let well = resumed.elapsed().as_secs_f64();
+    let (now, _) = platform.leader(service)?;
+    let moved = now.slot != leader.slot;
+    ensure!(!moved || span > BLIP, "the leading role moved from {} to {}", leader.slot, now.slot);
+    Ok(json!({
+        "s": span.as_secs(), "moved": moved, "coordinator_led_there": coordinator.name() == host.name(),
+        "well_after_s": well,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_that_are_lost_or_there_twice_are_found() {
+        let holds = |answers: &[Option<u64>], there: &[u64]| each_once(answers, there).is_ok();
+        let all = [Some(3), Some(5), Some(9)];
+        assert!(holds(&all, &[3, 5, 9]));
+        for wrong in [&[3, 5][..], &[3, 9], &[3, 5, 7, 9], &[3, 5, 9, 11]] {
+            assert!(!holds(&all, wrong), "{wrong:?}");
+        }
+        let one_unknown = [Some(3), None, Some(9)];
+        assert!(holds(&one_unknown, &[3, 9]) && holds(&one_unknown, &[3, 7, 9]));
+        assert!(!holds(&one_unknown, &[3, 6, 7, 9]) && !holds(&one_unknown, &[3, 7, 9, 11]));
+        assert!(holds(&[Some(3), None], &[3, 7]) && !holds(&[None, Some(3)], &[7]));
+    }
+}

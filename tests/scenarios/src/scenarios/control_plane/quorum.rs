@@ -1,0 +1,77 @@
+//! A minute without a majority of coordinators.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::leader_loss::{ON_ITS_WAY, Operator, under_changes};
+use super::membership::{all_vote, remove};
+use super::recovery::{UNIT, end, lose, three, writer};
+use crate::platform::Platform;
+use crate::run::Scenario;
+
+pub const LOST: Scenario = Scenario {
+    name: "quorum-lost",
+    what: "two of three coordinators are away for 60 s under writes, and one of them comes back empty: every change is refused in time, rows go on, no container restarts, changes go on afterwards",
+    runs: 5,
+    in_ci: false,
+    medians: &[],
+    act: quorum_lost,
+};
+
+const SPELL: Duration = Duration::from_secs(60);
+/// About as long as a refusal takes: to wait for one more would make the spell longer.
+const LAST_REFUSAL: Duration = Duration::from_secs(15);
+/// Rows that wait for so long have stopped, also on a busy machine.
+const GAP_MAX_MS: u64 = 10_000;
+
+fn quorum_lost(platform: &Platform) -> Result<Value> {
+    under_writes(platform, |hosts, operator| away(platform, hosts, operator))
+}
+
+/// [`under_changes`], and PostgreSQL takes rows all the time.
+pub(crate) fn under_writes(
+    platform: &Platform,
+    trouble: impl FnOnce(&[Host; 3], &Operator) -> Result<Value>,
+) -> Result<Value> {
+    let writer = writer(platform, &three(platform)?[0])?;
+    let (mut samples, changes) = under_changes(platform, trouble)?;
+    let (acked, gap) = end(writer)?;
+    ensure!(gap <= GAP_MAX_MS, "no row was acknowledged for {gap} ms");
+    samples["changes"] = json!(changes);
+    samples["acked"] = acked;
+    samples["max_gap_ms"] = json!(gap);
+    Ok(samples)
+}
+
+/// The first one stays: joiners are sent to it.
+fn away(platform: &Platform, [_, whole, wiped]: &[Host; 3], operator: &Operator) -> Result<Value> {
+    operator.goes_on()?;
+    for host in [whole, wiped] {
+        host.unit_kill(UNIT)?;
+        host.unit_stop(UNIT)?;
+    }
+    let begin = Instant::now();
+    lose(wiped)?;
+    // Each of them fails if no answer comes in time.
+    while begin.elapsed() < SPELL - LAST_REFUSAL {
+        operator.is_refused()?;
+    }
+    sleep(SPELL.saturating_sub(begin.elapsed()));
+    let (acknowledged, refused) = operator.answers(begin + ON_ITS_WAY);
+    ensure!(acknowledged == 0, "one coordinator of three acknowledged {acknowledged} changes");
+    let said = operator.refusal();
+    let back = Instant::now();
+    whole.unit_start(UNIT)?;
+    operator.goes_on()?;
+    let changes = back.elapsed().as_secs_f64();
+    remove(platform, wiped)?;
+    platform.join_coordinator(wiped)?;
+    all_vote(platform, 3)?;
+    let vote = back.elapsed().as_secs_f64();
+    operator.goes_on()?;
+    Ok(json!({ "refused": refused, "said": said, "changes_after_s": changes, "three_vote_after_s": vote }))
+}

@@ -1,0 +1,210 @@
+//! All coordinators and their disks are lost: the platform comes back from what the agents kept.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::process::Stdio;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::recovery::{WHOLE, all_starts, end, lose, settled, three, whole_again, writer};
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::all_engines::platform;
+use crate::scenarios::hosts::replacement;
+use crate::scenarios::postgres::bootstrap;
+use crate::specs;
+use crate::writer::trust;
+
+pub const REBUILD: Scenario = Scenario {
+    name: "rebuild",
+    what: "all three coordinators and their disks lost under writes: rebuilt from the agents, no container restarts",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: rebuild,
+};
+
+pub const WITHOUT: Scenario = Scenario {
+    name: "rebuild-without",
+    what: "all coordinators lost and a host with a database for good: rebuilt from the others, which take its place",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: without,
+};
+
+pub const ALL_ENGINES: Scenario = Scenario {
+    name: "all-engines-rebuild",
+    what: "all coordinators lost on a platform with every engine, all written to at once: no container restarts",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: all_engines,
+};
+
+/// As `scp` would.
+fn put(host: &Host, file: &str, content: &str) -> Result<()> {
+    let mut command = host.command(&["sh", "-c", "umask 077; cat > \"$0\"", file])?;
+    let mut child = command.stdin(Stdio::piped()).spawn().context("writing inside")?;
+    child.stdin.take().context("no way in")?.write_all(content.as_bytes())?;
+    ensure!(child.wait()?.success(), "{file} could not be written");
+    Ok(())
+}
+
+/// Bundles of these hosts, and a new first coordinator from them, which says what it made of them; `without` are lost for
+/// good.
+fn make_anew(platform: &Platform, from: &[Host], without: &[String]) -> Result<String> {
+    let first = from.first().context("no host")?;
+    let mut words = ["muster-coordinator", "rebuild", "--name", first.name()].map(str::to_owned).to_vec();
+    words.extend(["--advertise".to_owned(), platform.endpoint(first)]);
+    for host in from {
+        let (file, name) = (format!("/root/{}.bundle", host.name()), host.name());
+        exec(host, &["rm", "-f", &file])?;
+        let said = exec(host, &["muster-agent", "bundle", "--out", &file])?;
+        print!("{name}$ muster-agent bundle --out {file}\n{said}");
+        let there = exec(host, &["cat", &file])?;
+        exec(host, &["rm", "-f", &file])?;
+        put(first, &file, &there)?;
+        words.extend(["--from".to_owned(), file]);
+    }
+    words.extend(without.iter().flat_map(|name| ["--without".to_owned(), name.clone()]));
+    let typed: Vec<&str> = words.iter().map(String::as_str).collect();
+    let said = exec(first, &typed)?;
+    println!("$ {}\n{said}", words.join(" "));
+    platform.rejoin(first)?;
+    trust(platform)?;
+    Ok(said)
+}
+
+/// Gives the servers the passwords that only the lost coordinators had.
+fn renew_lost(platform: &Platform, said: &str) -> Result<Vec<String>> {
+    let lost = said.lines().filter(|line| line.contains(" is on no host"));
+    let names = lost.filter_map(|line| line.split_whitespace().nth(1));
+    names
+        .map(|name| {
+            platform.cli.run(&["--yes", "secret", "rotate", name])?;
+            Ok(name.to_owned())
+        })
+        .collect()
+}
+
+fn adopt(platform: &Platform, hosts: &[Host]) -> Result<()> {
+    for host in hosts {
+        host.unit_stop("muster-agent")?;
+        println!("{}", platform.adopt(host)?);
+        host.unit_start("muster-agent")?;
+    }
+    Ok(())
+}
+
+/// What there is: slot, number, host and revision of every member.
+fn members(platform: &Platform) -> Result<Vec<String>> {
+    let services = platform.status()?.services;
+    let lines = services.iter().flat_map(|one| &one.members);
+    let mut lines: Vec<String> =
+        lines.map(|m| format!("{} {} {} {}", m.slot, m.member, m.host, m.revision)).collect();
+    lines.sort();
+    Ok(lines)
+}
+
+fn rebuild(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    platform.wait_healthy(service, WHOLE)?;
+    let (hosts, all) = (three(platform)?, platform.hosts()?);
+    let (before, known) = (all_starts(&all)?, members(platform)?);
+    let writer = writer(platform, &hosts[0])?;
+    let begin = Instant::now();
+    hosts.iter().try_for_each(lose)?;
+    make_anew(platform, &all, &[])?;
+    let back = begin.elapsed().as_secs_f64();
+    adopt(platform, &all)?;
+    whole_again(platform, &hosts)?;
+    let whole = begin.elapsed().as_secs_f64();
+    let (acked, gap) = end(writer)?;
+    let after = all_starts(&all)?;
+    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    let now = members(platform)?;
+    ensure!(now == known, "other members: {known:?} became {now:?}");
+    platform.apply(&bootstrap::spec(platform, specs::BEFORE)?)?;
+    platform.wait_healthy(service, WHOLE)?;
+    ensure!(all_starts(&all)? != before, "the update changed nothing");
+    let containers: usize = before.values().map(BTreeMap::len).sum();
+    Ok(json!({
+        "answers_after_s": back, "three_and_healthy_after_s": whole, "containers": containers, "acked": acked, "gap_ms": gap
+    }))
+}
+
+/// The last of the hosts with a replica of the database is gone with its disk.
+fn without(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    ensure!(platform.settings.hosts >= 4, "this needs a fourth host: set MUSTER_SHOW_HOSTS=4");
+    let usual = replacement::impatient(platform, service)?;
+    let view = platform.wait_healthy(service, WHOLE)?;
+    let hosts = three(platform)?;
+    let (_, leading) = platform.leader(service)?;
+    let used = |host: &&Host| view.members.iter().any(|member| member.host.as_str() == host.name());
+    let all = platform.hosts()?;
+    // Writes come from the first host, which becomes the first coordinator.
+    let lost = all[1..].iter().filter(used).find(|host| host.name() != leading.name());
+    let lost = lost.context("the database is on one host alone")?.clone();
+    let rest: Vec<Host> = all.iter().filter(|host| host.name() != lost.name()).cloned().collect();
+    let before = all_starts(&rest)?;
+    let writer = writer(platform, &hosts[0])?;
+    let begin = Instant::now();
+    hosts.iter().try_for_each(lose)?;
+    lost.kill()?;
+    make_anew(platform, &rest, &[lost.name().to_owned()])?;
+    let back = begin.elapsed().as_secs_f64();
+    adopt(platform, &rest)?;
+    settled(platform)?;
+    replacement::wait_whole(platform, service, Some(lost.name()), WHOLE)?;
+    let whole = begin.elapsed().as_secs_f64();
+    let (acked, gap) = end(writer)?;
+    let after = all_starts(&rest)?;
+    for (host, old) in &before {
+        let gone = old.iter().find(|(name, at)| after.get(host).and_then(|now| now.get(*name)) != Some(at));
+        ensure!(gone.is_none(), "{gone:?} of {host} was stopped or started again");
+    }
+    platform.apply(&usual)?;
+    Ok(json!({
+        "lost": lost.name(), "answers_after_s": back, "whole_after_s": whole, "acked": acked, "gap_ms": gap
+    }))
+}
+
+fn all_engines(platform: &Platform) -> Result<Value> {
+    platform::wait_whole(platform)?;
+    let (hosts, all) = (three(platform)?, platform.hosts()?);
+    let (before, known) = (all_starts(&all)?, members(platform)?);
+    let writers = platform::writers(platform, &hosts[0])?;
+    let begin = Instant::now();
+    hosts.iter().try_for_each(lose)?;
+    let said = make_anew(platform, &all, &[])?;
+    let back = begin.elapsed().as_secs_f64();
+    adopt(platform, &all)?;
+    settled(platform)?;
+    platform.join_coordinator(&hosts[1])?;
+    platform.join_coordinator(&hosts[2])?;
+    platform.wait_for_voters(3)?;
+    platform::wait_whole(platform)?;
+    let whole = begin.elapsed().as_secs_f64();
+    let writes = platform::end(writers, &[])?;
+    let after = all_starts(&all)?;
+    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    let now = members(platform)?;
+    ensure!(now == known, "other members: {known:?} became {now:?}");
+    let renewed = renew_lost(platform, &said)?;
+    platform::wait_whole(platform)?;
+    // With the strings that `muster conn` gives now.
+    let again = platform::writers(platform, &hosts[0])?;
+    sleep(Duration::from_secs(5));
+    let again = platform::end(again, &[])?;
+    let containers: usize = before.values().map(BTreeMap::len).sum();
+    Ok(json!({
+        "answers_after_s": back, "three_and_healthy_after_s": whole, "containers": containers, "writes": writes,
+        "renewed": renewed, "writes_afterwards": again,
+    }))
+}

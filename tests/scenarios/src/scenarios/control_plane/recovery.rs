@@ -1,0 +1,298 @@
+//! The control plane's own disasters: what runs on the hosts must not notice.
+
+use std::collections::BTreeMap;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::membership::remove;
+use crate::clock::wait;
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::hosts::faults::starts;
+use crate::scenarios::hosts::replacement::longest_gap;
+use crate::scenarios::postgres::bootstrap;
+use crate::scenarios::security::certificates::ENVIRONMENT;
+use crate::specs;
+use crate::writer::{Writer, connections, connections_of, judge_losses};
+
+/// Three hosts with a coordinator each. The first one survives, since joiners are sent to it.
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "coordinator-replace",
+        what: "a coordinator lost for good is removed while it is down, and another joins in its place, under writes",
+        runs: 10,
+        in_ci: false,
+        medians: &[],
+        act: replace,
+    },
+    Scenario {
+        name: "recover",
+        what: "two of three coordinators lost for good: the third goes on alone, two join anew, no container restarts",
+        runs: 5,
+        in_ci: false,
+        medians: &[],
+        act: recover,
+    },
+    super::rebuild::REBUILD,
+    super::rebuild::WITHOUT,
+    Scenario {
+        name: "snapshot-restore",
+        what: "set back, as if a day later, to the schedule's snapshot from before two services were made: nothing is started again, one is taken back as it runs, one is given up",
+        runs: 1,
+        in_ci: false,
+        medians: &[],
+        act: restore,
+    },
+    super::membership::GROW,
+    super::membership::ADDRESS,
+    super::leader_loss::KILLED,
+    super::disks::FSYNC,
+    super::disks::DISK,
+    super::quorum::LOST,
+    crate::scenarios::hosts::cloned::CLONED,
+];
+
+pub(crate) const WHOLE: Duration = Duration::from_secs(180);
+const SOON: Duration = Duration::from_secs(60);
+const WRITER_PORT: u16 = 9_421;
+const KEPT_PORT: u16 = 9_422;
+pub(crate) const DIR: &str = "/var/lib/muster/coordinator";
+const SNAPSHOTS: &str = "/var/lib/muster/coordinator/snapshots";
+/// Time in which a coordinator that takes others for long lost has acted on it.
+const WATCHED: Duration = Duration::from_secs(20);
+/// Services that the snapshot does not know: one is given up in the end, the other one is a database that is kept.
+const LATE: &str = "latecomer";
+const KEPT: &str = "late-db";
+pub(crate) const UNIT: &str = "muster-coordinator";
+
+pub(crate) type Starts = BTreeMap<String, BTreeMap<String, String>>;
+
+pub(crate) fn all_starts(hosts: &[Host]) -> Result<Starts> {
+    let all = hosts.iter().map(|host| Ok((host.name().to_owned(), starts(host)?)));
+    let all = all.collect::<Result<Starts>>()?;
+    ensure!(all.values().any(|here| !here.is_empty()), "nothing of ours runs: nothing could be compared");
+    Ok(all)
+}
+
+/// Kills a coordinator and takes everything that it had.
+pub(crate) fn lose(host: &Host) -> Result<()> {
+    host.unit_stop(UNIT)?;
+    exec(host, &["rm", "-rf", DIR]).map(drop)
+}
+
+pub(crate) fn writer(platform: &Platform, host: &Host) -> Result<Writer> {
+    let writer = Writer::start(host.clone(), "control-plane", &connections(platform, "write")?, WRITER_PORT)?;
+    writer.wait_steady()?;
+    Ok(writer)
+}
+
+/// Acknowledged rows, and the longest gap in milliseconds; none may be lost.
+pub(crate) fn end(writer: Writer) -> Result<(Value, u64)> {
+    let gap = longest_gap(&writer.acknowledged()?);
+    let summary = writer.finish()?;
+    judge_losses(&summary, 100)?;
+    Ok((summary["acked"].clone(), gap))
+}
+
+pub(crate) fn three(platform: &Platform) -> Result<[Host; 3]> {
+    let hosts = platform.hosts()?;
+    let three: Option<[Host; 3]> = hosts.get(..3).and_then(|three| three.to_vec().try_into().ok());
+    three.context("this needs three hosts")
+}
+
+pub(crate) fn settled(platform: &Platform) -> Result<()> {
+    wait("inventories", SOON, || {
+        let waits =
+            platform.status()?.notices.into_iter().find(|notice| notice.contains("inventory is awaited"));
+        ensure!(waits.is_none(), "{waits:?}");
+        Ok(())
+    })
+}
+
+fn replace(platform: &Platform) -> Result<Value> {
+    platform.wait_healthy(platform.settings.service.as_str(), WHOLE)?;
+    let hosts = three(platform)?;
+    let before = all_starts(&hosts)?;
+    let writer = writer(platform, &hosts[0])?;
+    let begin = Instant::now();
+    lose(&hosts[2])?;
+    remove(platform, &hosts[2])?;
+    let removed = begin.elapsed().as_secs_f64();
+    platform.join_coordinator(&hosts[2])?;
+    platform.wait_for_voters(3)?;
+    let whole = begin.elapsed().as_secs_f64();
+    let (acked, gap) = end(writer)?;
+    ensure!(all_starts(&hosts)? == before, "containers were restarted");
+    Ok(json!({ "removed_after_s": removed, "three_after_s": whole, "acked": acked, "gap_ms": gap }))
+}
+
+fn recover(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    platform.wait_healthy(service, WHOLE)?;
+    let hosts = three(platform)?;
+    let before = all_starts(&hosts)?;
+    let writer = writer(platform, &hosts[0])?;
+    let begin = Instant::now();
+    lose(&hosts[1])?;
+    lose(&hosts[2])?;
+    hosts[0].unit_stop(UNIT)?;
+    let said = exec(&hosts[0], &["muster-coordinator", "recover", "--i-have-compared"])?;
+    ensure!(said.contains("incarnation"), "{said}");
+    hosts[0].unit_start(UNIT)?;
+    wait("the recovered platform", SOON, || platform.status())?;
+    let back = begin.elapsed().as_secs_f64();
+    whole_again(platform, &hosts)?;
+    let whole = begin.elapsed().as_secs_f64();
+    let (acked, gap) = end(writer)?;
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    let containers: usize = before.values().map(BTreeMap::len).sum();
+    Ok(json!({
+        "answers_after_s": back, "three_and_healthy_after_s": whole, "containers": containers, "acked": acked, "gap_ms": gap
+    }))
+}
+
+/// From one coordinator to three, and the database healthy.
+pub(crate) fn whole_again(platform: &Platform, hosts: &[Host]) -> Result<()> {
+    settled(platform)?;
+    platform.join_coordinator(&hosts[1])?;
+    platform.join_coordinator(&hosts[2])?;
+    platform.wait_for_voters(3)?;
+    platform.wait_healthy(platform.settings.service.as_str(), WHOLE).map(drop)
+}
+
+/// Services that are made after the snapshot.
+fn late(platform: &Platform) -> Result<String> {
+    let client = specs::client(LATE, &platform.settings, "proxy", 3, false);
+    let (image, etcd) = (specs::IMAGE, specs::ETCD);
+    Ok(format!(
+        "{client}  {KEPT}:
+    kind: postgres
+    mode: single
+    image: {image}
+    etcd_image: {etcd}
+    resources: {{ memory: 512MiB }}
+"
+    ))
+}
+
+/// One command makes the database a part of the platform again, with the passwords that its clients have.
+fn take_back(platform: &Platform, strings: &[String]) -> Result<()> {
+    // A coordinator that started just now hears with the agents' next reports what runs there.
+    wait("its adoption", SOON, || platform.cli.run(&["service", "adopt", KEPT]))?;
+    wait("its hosts do not name it any more", SOON, || {
+        let notices = platform.status()?.notices;
+        ensure!(notices.iter().all(|notice| !notice.contains(KEPT)), "{notices:?}");
+        Ok(())
+    })?;
+    platform.wait_healthy(KEPT, WHOLE)?;
+    ensure!(connections_of(platform, KEPT, "write")? == strings, "the passwords are others");
+    Ok(())
+}
+
+/// The schedule's own snapshot of the platform as it is now. Those before it are made to look a day old: otherwise it may
+/// be hours until the next one is due.
+fn scheduled(host: &Host) -> Result<String> {
+    exec(host, &["find", SNAPSHOTS, "-type", "f", "-exec", "touch", "-d", "1 day ago", "{}", "+"])?;
+    wait("a snapshot by the schedule", SOON, || {
+        let new = exec(host, &["find", SNAPSHOTS, "-name", "*.muster-snapshot", "-mmin", "-60"])?;
+        new.lines().next().map(str::to_owned).context("none yet")
+    })
+}
+
+/// Settings by which a program's wall clock can be moved, while its monotonic one stays right; absent where faketime is not
+/// installed.
+pub(crate) fn faketime(host: &Host) -> Result<Option<Vec<String>>> {
+    let found = host.exec(&["sh", "-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"])?.stdout;
+    let others = ["FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"].map(str::to_owned);
+    Ok(found.lines().next().map(|library| [&[format!("LD_PRELOAD={library}")][..], &others].concat()))
+}
+
+/// Settings by which a coordinator's clock is a day ahead; none where faketime is not installed.
+/// It keeps no snapshots meanwhile: each would be a day old at once, and the next one due.
+fn a_day_ahead(host: &Host) -> Result<Vec<String>> {
+    let Some(mut settings) = faketime(host)? else { return Ok(Vec::new()) };
+    settings.extend(["FAKETIME=+1d", "MUSTER_SNAPSHOT_KEEP=0"].map(str::to_owned));
+    Ok(settings)
+}
+
+/// Restores a snapshot, and lets the coordinator decide alone for a while, by a clock that is a day ahead where that can be
+/// had. On how many hosts it found what the snapshot does not know, and whether the clock was ahead.
+fn go_back(platform: &Platform, host: &Host, file: &str) -> Result<(usize, bool)> {
+    host.unit_stop(UNIT)?;
+    let clock = a_day_ahead(host)?;
+    let clock: Vec<&str> = clock.iter().map(String::as_str).collect();
+    let program = "/usr/local/lib/muster/muster-coordinator";
+    exec(host, &[&["env"][..], clock.as_slice(), &[program, "restore", "--older", "--from", file]].concat())?;
+    let usual = format!("{ENVIRONMENT}.usual");
+    let change =
+        format!("touch {ENVIRONMENT}; cp {ENVIRONMENT} {usual}; printf '%s\\n' \"$@\" >> {ENVIRONMENT}");
+    exec(host, &[&["sh", "-ec", &change, "sh"][..], clock.as_slice()].concat())?;
+    let found = host.unit_start(UNIT).and_then(|()| found_late(platform)).inspect(|_| sleep(WATCHED));
+    exec(host, &["mv", &usual, ENVIRONMENT])?;
+    host.unit_restart(UNIT)?;
+    Ok((found?, !clock.is_empty()))
+}
+
+/// On how many hosts the platform found the service that it does not know.
+fn found_late(platform: &Platform) -> Result<usize> {
+    wait("the service is found", SOON, || {
+        let status = platform.status()?;
+        let unknown = status.services.iter().all(|one| one.name.as_str() != LATE);
+        ensure!(unknown, "the snapshot has {LATE}");
+        let found = |notice: &&String| notice.contains("not in the spec: ") && notice.contains(LATE);
+        let told = status.notices.iter().filter(found).count();
+        ensure!(told > 0, "{:?}", status.notices);
+        Ok(told)
+    })
+}
+
+fn restore(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    platform.wait_healthy(service, WHOLE)?;
+    let hosts = three(platform)?;
+    let file = scheduled(&hosts[0])?;
+    platform.apply(&(bootstrap::spec(platform, specs::IMAGE)? + &late(platform)?))?;
+    platform.wait_healthy(LATE, SOON)?;
+    platform.wait_healthy(KEPT, WHOLE)?;
+    let before = all_starts(&hosts)?;
+    let writer = writer(platform, &hosts[0])?;
+    let strings = connections_of(platform, KEPT, "write")?;
+    let clients = Writer::start(hosts[0].clone(), "late-db", &strings, KEPT_PORT)?;
+    clients.wait_steady()?;
+    lose(&hosts[1])?;
+    lose(&hosts[2])?;
+    let (told, ahead) = go_back(platform, &hosts[0], &file)?;
+    let begin = Instant::now();
+    whole_again(platform, &hosts)?;
+    let whole = begin.elapsed().as_secs_f64();
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "containers were stopped or restarted: {before:?} became {after:?}");
+    take_back(platform, &strings)?;
+    for host in &hosts {
+        // One on which nothing was found has settled by itself.
+        platform.cli.output(&["--yes", "host", "settle", host.name()])?;
+    }
+    wait("what was found goes when an operator says so", SOON, || {
+        let left = all_starts(&hosts)?;
+        let found = left.values().flat_map(BTreeMap::keys).filter(|name| name.contains(LATE)).count();
+        ensure!(found == 0, "{found} are left");
+        Ok(())
+    })?;
+    let (acked, gap) = end(writer)?;
+    let (taken_back, taken_back_gap) = end(clients)?;
+    let kept = |all: &Starts| -> Vec<String> {
+        let lines = all.values().flatten().filter(|(name, _)| !name.contains(LATE));
+        lines.map(|(name, at)| format!("{name} {at}")).collect()
+    };
+    ensure!(kept(&all_starts(&hosts)?) == kept(&before), "others were restarted");
+    platform.cli.run(&["--yes", "service", "remove", KEPT, "--destroy-data"])?;
+    Ok(json!({
+        "hosts_with_finds": told, "a_day_later": ahead, "whole_after_s": whole, "acked": acked, "gap_ms": gap,
+        "taken_back": { "acked": taken_back, "gap_ms": taken_back_gap },
+    }))
+}

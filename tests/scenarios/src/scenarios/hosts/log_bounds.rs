@@ -1,0 +1,107 @@
+//! A container that writes without end: its log files stay small, and the last lines are still told.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::clock::wait;
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::apps::platform::spec;
+use crate::scenarios::network::audiences::container;
+
+pub const LOG_BOUNDS: Scenario = Scenario {
+    name: "log-bounds",
+    what: "a container writes 60 MiB to its standard output: its log files stay within three of 10 MB, and `logs` has the last lines",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: log_bounds,
+};
+
+const SERVICE: &str = "log-bounds";
+/// Of 1 KiB each, numbered.
+const LINES: usize = 61_440;
+/// Asked for at the end: enough to lie in more than one file at times.
+const TAIL: usize = 5_000;
+/// What agents ask of the engine for every container: so many files of 10 MB, each closed by the line that goes over.
+const FILES: usize = 3;
+const FILE_BYTES: u64 = (10 << 20) + 2_048;
+const SOON: Duration = Duration::from_secs(60);
+
+/// Waits until it is told to begin.
+fn service() -> String {
+    format!(
+        r#"  {SERVICE}:
+    kind: app
+    image: muster/busybox:1.35
+    command: [sh, /write]
+    files:
+      - path: /write
+        content: |
+          until [ -e /tmp/begin ]; do sleep 1; done
+          awk 'BEGIN {{ for (line = 1; line <= {LINES}; line++) printf "%07d %1015s\n", line, "." }}'
+          exec sleep 1000000
+    stop: {{ timeout: 1s }}
+"#
+    )
+}
+
+fn log_bounds(platform: &Platform) -> Result<Value> {
+    let usual = spec(platform)?;
+    platform.apply(&format!("{usual}{}", service()))?;
+    let shown = written(platform);
+    platform.cli.run(&["--yes", "service", "remove", SERVICE, "--destroy-data"])?;
+    platform.apply(&usual)?;
+    shown
+}
+
+fn written(platform: &Platform) -> Result<Value> {
+    let member =
+        platform.wait_healthy(SERVICE, SOON)?.members.into_iter().next().context("it has no member")?;
+    let (slot, host) = (member.slot.to_string(), platform.testbed.host(member.host.as_str())?);
+    let id = container(&host, &member)?;
+    let log = host.docker(&["inspect", "-f", "{{.LogPath}}", &id], SOON)?.trim().to_owned();
+    platform.cli.run(&["exec", &slot, "--", "touch", "/tmp/begin"])?;
+    let begin = Instant::now();
+    let mut largest = 0_u64;
+    wait("the last line told", SOON, || {
+        largest = largest.max(sizes(&host, &log)?.iter().sum());
+        let last = numbers(&platform.cli.run(&["logs", &slot, "--tail", "1"])?);
+        ensure!(last == [LINES], "told is {last:?}");
+        Ok(())
+    })?;
+    let took = begin.elapsed().as_secs_f64();
+    let files = sizes(&host, &log)?;
+    ensure!(
+        files.len() == FILES && files.iter().all(|bytes| *bytes <= FILE_BYTES),
+        "the files have {files:?} bytes"
+    );
+    let most = FILE_BYTES * u64::try_from(FILES)?;
+    ensure!(largest <= most, "once there were {largest} bytes");
+    let told = numbers(&platform.cli.run(&["logs", &slot, "--tail", &TAIL.to_string()])?);
+    ensure!(
+        told.iter().copied().eq(LINES - TAIL + 1..=LINES),
+        "{} lines were told, {:?} to {:?}",
+        told.len(),
+        told.first(),
+        told.last()
+    );
+    Ok(json!({
+        "written_bytes": LINES << 10, "took_s": took, "largest_bytes": largest, "files_bytes": files, "told": told.len(),
+    }))
+}
+
+/// Bytes of each log file of a container.
+fn sizes(host: &Host, log: &str) -> Result<Vec<u64>> {
+    let said = exec(host, &["sh", "-c", &format!("stat -c %s {log}*")])?;
+    said.lines().map(|bytes| Ok(bytes.parse()?)).collect()
+}
+
+/// The number at the beginning of each line.
+fn numbers(said: &str) -> Vec<usize> {
+    let number = |line: &str| line.split_whitespace().next()?.parse().ok();
+    said.lines().filter_map(number).collect()
+}

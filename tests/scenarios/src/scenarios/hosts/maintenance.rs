@@ -1,0 +1,141 @@
+//! Hosts that are stopped in order, rebooted and taken back, one by one, with data in every service.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::{Liveness, PlatformView};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::clock::wait;
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
+use crate::writer::{judge_losses, verified};
+
+pub const REBOOT: Scenario = Scenario {
+    name: "reboot-all",
+    what: "every host but the writers' own prepared, stopped in order, rebooted and taken back, one by one, under writes to every engine",
+    runs: 3,
+    in_ci: false,
+    medians: &[("max_gap_ms", 8_000.0)],
+    act: reboot_all,
+};
+
+pub const REBOOT_EVERY: Scenario = Scenario {
+    name: "reboot-every",
+    what: "`host reboot --all --one-by-one`, no host left out: what every engine acknowledged before is there, all members are where they were",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: reboot_every,
+};
+
+pub const MAINTENANCE: Scenario = Scenario {
+    name: "maintenance",
+    what: "a host rests and then loses power: nothing is replaced, a second host is refused, all comes back",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: maintenance,
+};
+
+const SOON: Duration = Duration::from_secs(30);
+/// How long every engine is written to before all hosts are rebooted.
+const WRITTEN: Duration = Duration::from_secs(10);
+
+fn members_of(status: &PlatformView) -> Vec<String> {
+    let members = status.services.iter().flat_map(|service| &service.members);
+    let mut all: Vec<String> = members.map(|m| format!("{} {} on {}", m.slot, m.member, m.host)).collect();
+    all.sort();
+    all
+}
+
+fn reboot_all(platform: &Platform) -> Result<Value> {
+    let before = members_of(&wait_whole(platform)?);
+    let hosts = platform.hosts()?;
+    // The writers run there, so that host is not rebooted.
+    let quiet = hosts.last().context("no host")?;
+    let others: Vec<&str> = hosts.iter().filter(|h| h.name() != quiet.name()).map(|h| h.name()).collect();
+    let all = writers(platform, quiet)?;
+    let begin = Instant::now();
+    let took = reboot(platform, &others)?;
+    let all_took = begin.elapsed().as_secs_f64();
+    let after = members_of(&wait_whole(platform)?);
+    ensure!(before == after, "members moved: {before:?} became {after:?}");
+    let writes = end(all, &[])?;
+    let gaps = writes.as_object().into_iter().flatten().filter_map(|(_, one)| one["max_gap_ms"].as_u64());
+    let longest = gaps.max().context("nothing was written")?;
+    Ok(json!({ "hosts": took, "took_s": all_took, "writes": writes, "max_gap_ms": longest }))
+}
+
+/// As an operator does it from a machine that is none of the hosts. How long each took.
+fn reboot(platform: &Platform, which: &[&str]) -> Result<Value> {
+    let testbed = platform.testbed.config().bin_dir.join("testbed");
+    let command = format!("{0} kill {{host}} && {0} start {{host}}", testbed.display());
+    platform.cli.json(&[&["--yes", "host", "reboot"], which, &["--command", &command]].concat())
+}
+
+/// Writers are in the network of a host, and each host is away once: they end before that.
+fn reboot_every(platform: &Platform) -> Result<Value> {
+    let before = members_of(&wait_whole(platform)?);
+    let hosts = platform.hosts()?;
+    let client = hosts.first().context("no host")?;
+    // What earlier items wrote was judged by them.
+    exec(client, &["sh", "-c", "rm -f /var/lib/muster/all-*"])?;
+    let all = writers(platform, client)?;
+    let services = all.len();
+    sleep(WRITTEN);
+    let writes = end(all, &[])?;
+    let begin = Instant::now();
+    let took = reboot(platform, &["--all", "--one-by-one"])?;
+    let all_took = begin.elapsed().as_secs_f64();
+    let rebooted = took.as_array().map_or(0, Vec::len);
+    ensure!(rebooted == hosts.len(), "{rebooted} of {} hosts were rebooted: {took}", hosts.len());
+    let after = members_of(&wait_whole(platform)?);
+    ensure!(before == after, "members moved: {before:?} became {after:?}");
+    let found = compare_again(client)?;
+    ensure!(found.len() == services, "{} of {services} services were compared", found.len());
+    Ok(json!({ "hosts": took, "took_s": all_took, "writes": writes, "found_after": found }))
+}
+
+/// Compares what this host's writers were acknowledged once more: how many items each service still has.
+fn compare_again(host: &Host) -> Result<Vec<u64>> {
+    let configs = exec(host, &["sh", "-ec", "ls /var/lib/muster/all-*.json"])?;
+    let mut found = Vec::new();
+    for config in configs.lines() {
+        let summary = verified(host, config).with_context(|| config.to_owned())?;
+        judge_losses(&summary, 20).with_context(|| config.to_owned())?;
+        found.push(summary["acked"].as_u64().unwrap_or_default());
+    }
+    Ok(found)
+}
+
+fn maintenance(platform: &Platform) -> Result<Value> {
+    let before = members_of(&wait_whole(platform)?);
+    let hosts = platform.hosts()?;
+    let [host, other, ..] = hosts.as_slice() else { anyhow::bail!("two hosts are needed") };
+    let begin = Instant::now();
+    platform.cli.run(&["--yes", "host", "maintenance", host.name()])?;
+    let rests = begin.elapsed().as_secs_f64();
+    let running = exec(host, &["docker", "ps", "-q"])?;
+    ensure!(running.trim().is_empty(), "containers run on {}: {running}", host.name());
+    let refused = platform.cli.output(&["--yes", "host", "maintenance", other.name()])?;
+    ensure!(refused.status.code() == Some(3), "a second host was taken: {}", refused.status);
+    let said = String::from_utf8_lossy(&refused.stderr).trim().to_owned();
+    host.kill()?;
+    let is = |wanted: Liveness| -> Result<()> {
+        let status = platform.status()?;
+        let row = status.hosts.iter().find(|row| row.name.as_str() == host.name()).context("no host")?;
+        ensure!(row.liveness == wanted && row.rests, "{:?}, rests: {}", row.liveness, row.rests);
+        Ok(())
+    };
+    wait("the host down", SOON, || is(Liveness::Down))?;
+    platform.testbed.start(host.name())?;
+    wait("the host back and at rest", SOON, || is(Liveness::Ready))?;
+    platform.cli.run(&["host", "uncordon", host.name()])?;
+    let after = members_of(&wait_whole(platform)?);
+    ensure!(before == after, "members moved: {before:?} became {after:?}");
+    Ok(json!({ "rests_after_s": rests, "second_host": said }))
+}

@@ -1,0 +1,87 @@
+//! What agents need in memory while they work for long.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_bench::rounds::median;
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::apps::images::resident;
+use crate::specs;
+
+pub const SCENARIOS: &[Scenario] = &[Scenario {
+    name: "agent-memory",
+    what: "the memory of an agent with 30 members while it makes 1,000 containers anew: at most 15 MB, and no more in the second half than in the first",
+    runs: 1,
+    in_ci: false,
+    medians: &[("growth_mb", 1.0), ("largest_mb", 15.0)],
+    act: agents,
+}];
+
+/// Members of the application; each round makes all of them anew.
+const MEMBERS: usize = 30;
+/// Containers made in all, at least.
+const OPERATIONS: usize = 1_000;
+/// Rounds in which the memory may still grow: buffers and caches find their size.
+const WARM: usize = 4;
+const SOON: Duration = Duration::from_secs(180);
+const MB: f64 = 1e6;
+
+fn app(platform: &Platform, round: usize) -> String {
+    let (settings, name) = (&platform.settings, &platform.settings.app);
+    let app = format!(
+        "  {name}:
+    kind: app
+    image: muster/busybox:1.35
+    command: [sh, -c, \"trap 'exit 0' TERM; : round {round}.; sleep 1000000 & wait\"]
+    networks: [proxy]
+    replicas: {MEMBERS}
+    resources: {{ memory: 64MiB }}
+    update: {{ soak: 0s }}
+    stop: {{ timeout: 1s }}
+"
+    );
+    specs::platform(settings, &[app])
+}
+
+/// Containers of this round.
+fn made(host: &Host, round: usize) -> Result<usize> {
+    let mark = format!("round {round}.");
+    let text = host.docker(&["ps", "--no-trunc", "--format", "{{.Command}}"], SOON)?;
+    Ok(text.lines().filter(|line| line.contains(&mark)).count())
+}
+
+/// All members on one host: the others are only its peers in the mesh.
+fn agents(platform: &Platform) -> Result<Value> {
+    let hosts = platform.hosts()?;
+    let (full, others) = hosts.split_last().context("no host")?;
+    let all =
+        |verb| others.iter().try_for_each(|host| platform.cli.run(&["host", verb, host.name()]).map(drop));
+    all("cordon")?;
+    let shown = rounds(platform, full);
+    all("uncordon")?;
+    shown
+}
+
+fn rounds(platform: &Platform, host: &Host) -> Result<Value> {
+    let (began, mut samples) = (Instant::now(), Vec::new());
+    let rounds = OPERATIONS.div_ceil(MEMBERS) + WARM;
+    for round in 0..rounds {
+        platform.apply(&app(platform, round))?;
+        platform.wait_healthy(platform.settings.app.as_str(), SOON)?;
+        let made = made(host, round)?;
+        ensure!(made == MEMBERS, "{made} of {MEMBERS} members on {} are of round {round}", host.name());
+        #[expect(clippy::cast_precision_loss, reason = "bytes of a small program")]
+        samples.push(resident(host, "muster-agent")? as f64 / MB);
+    }
+    let warm = samples.get(WARM..).unwrap_or_default();
+    let (first, second) = warm.split_at(warm.len() / 2);
+    Ok(json!({
+        "operations": rounds * MEMBERS, "took_s": began.elapsed().as_secs_f64(),
+        "growth_mb": median(second.iter().copied()) - median(first.iter().copied()),
+        "largest_mb": samples.iter().copied().fold(0.0, f64::max), "agent_mb": samples,
+    }))
+}

@@ -1,0 +1,12 @@
+//! Host faults, maintenance and replacement.
+
+pub mod cloned;
+pub mod disk;
+pub mod drift;
+pub mod faults;
+pub mod log_bounds;
+pub mod maintenance;
+pub mod memory;
+pub mod partial_faults;
+pub mod replacement;
+pub mod whatif;

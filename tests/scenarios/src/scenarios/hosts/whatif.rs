@@ -1,0 +1,392 @@
+//! What `whatif` says beside what happens: coordinators and hosts lost, each alone and each two together.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::spec::Span;
+use muster_model::time::{Millis, Timestamp};
+use muster_model::view::{LossView, MemberView, PlatformView, ServiceView, WhatIfView};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::clock::{now_ms, wait};
+use crate::matrix::{Cell, Matrix, Row, bearing, flow};
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
+use crate::scenarios::control_plane::membership::all_vote;
+use crate::scenarios::control_plane::recovery::UNIT;
+use crate::scenarios::network::audiences::container;
+use crate::writer::{Reader, Writer, connections_of};
+
+pub const WHAT_IF: Scenario = Scenario {
+    name: "all-engines-whatif",
+    what: "each coordinator and each two stopped, each host and each two killed under writes to every engine: what was predicted is what happened",
+    runs: 1,
+    in_ci: false,
+    medians: &[],
+    act: what_if,
+};
+
+/// Writes before a fault: several times what an engine may lose by it.
+const BEFORE: Duration = Duration::from_secs(5);
+/// Every engine has missed a lost host by then: what serves then does not stop later.
+const MISSED: Duration = Duration::from_secs(25);
+/// Every engine that can go on without its lost hosts does so by then, on a busy machine, too.
+const TRUE_AFTER: Duration = Duration::from_secs(45);
+/// Longest wait for what was said to serve, or to be made anew.
+const LATEST: Duration = Duration::from_secs(90);
+/// A new client tries one server after the other, two seconds each.
+const LATELY: Duration = Duration::from_secs(8);
+const AGAIN: Duration = Duration::from_secs(1);
+/// Two questions after each other have the same answer by then.
+const SETTLED: Duration = Duration::from_secs(10);
+/// Hosts stay away for longer than this: what has room elsewhere is made anew there meanwhile.
+const REPLACE_AFTER: Millis = Millis::seconds(5);
+
+fn what_if(platform: &Platform) -> Result<Value> {
+    let hosts = platform.hosts()?;
+    // With more of them two may be borne one after the other, and not at once.
+    ensure!(hosts.len() == 3, "this needs MUSTER_SHOW_HOSTS=3");
+    wait_whole(platform)?;
+    zones_are_hosts(platform)?;
+    let mut matrix = Matrix::default();
+    stop_coordinators(platform, &hosts, &mut matrix)?;
+    let shown = kill_hosts(platform, hosts, &mut matrix);
+    matrix.judge_one_more();
+    println!("{matrix}");
+    let undone = platform.apply(&spec(platform)?);
+    shown?;
+    undone?;
+    let wrong = matrix.wrong();
+    ensure!(wrong == 0, "{wrong} predictions were wrong: {}", json!(matrix.wrong_rows()));
+    Ok(json!({ "rows": matrix, "wrong": wrong }))
+}
+
+/// Where each host is a zone of its own, the zone's loss is the host's.
+pub(crate) fn zones_are_hosts(platform: &Platform) -> Result<()> {
+    for host in platform.status()?.hosts {
+        wait("the same for a host and its zone", SETTLED, || {
+            let alone = predicted(platform, "host", &[host.name.as_str()])?;
+            let zone = predicted(platform, "zone", &[host.zone.as_str()])?;
+            ensure!(alone == zone, "{}: {alone:?}, zone {}: {zone:?}", host.name, host.zone);
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+/// Whether the coordinators still take a change, beside what was said of that.
+pub(crate) fn coordinators(platform: &Platform, lost: &[&str], said: &WhatIfView) -> Result<Value> {
+    let changes = takes_changes(platform, said);
+    let right = changes_go_on(said) == changes;
+    Ok(json!({ "lost": lost, "coordinators": said.control_plane, "changes": changes, "right": right }))
+}
+
+/// What the platform says that these losses would do.
+pub(crate) fn predicted(platform: &Platform, what: &str, names: &[&str]) -> Result<WhatIfView> {
+    platform.cli.json(&[&["whatif", what, "down"][..], names].concat())
+}
+
+/// Services with asynchronous replicas, which may lose their last writes.
+pub(crate) fn may_lose(said: &WhatIfView) -> Vec<String> {
+    let asynchronous = said.services.iter().filter(|service| !service.may_lose.is_empty());
+    asynchronous.map(|service| service.service.to_string()).collect()
+}
+
+/// Nothing is said where none of them is lost.
+fn changes_go_on(said: &WhatIfView) -> bool {
+    said.control_plane.as_deref().is_none_or(|line| line.contains("changes go on"))
+}
+
+/// Whether a change is taken. `muster` itself tries for ten seconds: on a busy machine another leader may take longer.
+fn takes_changes(platform: &Platform, said: &WhatIfView) -> bool {
+    let patience = if changes_go_on(said) { TRUE_AFTER } else { Duration::ZERO };
+    // A token is an entry of the log, and disturbs nobody.
+    wait("a change", patience, || platform.cli.run(&["token", "host"])).is_ok()
+}
+
+fn names(lost: &[Host]) -> Vec<&str> {
+    lost.iter().map(Host::name).collect()
+}
+
+/// Each of them alone, the first one first, then each two together.
+fn losses(hosts: &[Host]) -> Vec<Vec<Host>> {
+    let mut all: Vec<Vec<Host>> = hosts.iter().map(|one| vec![one.clone()]).collect();
+    for (at, one) in hosts.iter().enumerate() {
+        all.extend(hosts[at + 1..].iter().map(|other| vec![one.clone(), other.clone()]));
+    }
+    all
+}
+
+/// The coordinators' row of a loss: whether they take changes.
+fn group(what: &'static str, names: &[&str], said: &WhatIfView, changes: bool) -> Row {
+    let spare = said.control_plane.as_deref().is_none_or(|line| !line.contains(" 0 more may be lost"));
+    Row {
+        what,
+        names: names.iter().map(|name| (*name).to_owned()).collect(),
+        service: "(changes)".to_owned(),
+        writes: Cell::new(flow(changes_go_on(said)), flow(changes)),
+        reads: None,
+        copies_left: None,
+        one_more: Cell::unseen(bearing(changes_go_on(said) && spare)),
+        whole_again: None,
+    }
+}
+
+/// Coordinators alone, without their hosts.
+fn stop_coordinators(platform: &Platform, hosts: &[Host], matrix: &mut Matrix) -> Result<()> {
+    for lost in losses(hosts) {
+        all_vote(platform, hosts.len())?;
+        let names = names(&lost);
+        let said = predicted(platform, "coordinator", &names)?;
+        let stopped = lost.iter().try_for_each(|host| host.unit_stop(UNIT));
+        let changes = stopped.map(|()| takes_changes(platform, &said));
+        platform.start_coordinators()?;
+        matrix.add([group("coordinator", &names, &said, changes?)]);
+    }
+    all_vote(platform, hosts.len()).map(drop)
+}
+
+/// Whole hosts. On the first one is a copy for which there is room elsewhere, of a service that is there only for it.
+fn kill_hosts(platform: &Platform, mut hosts: Vec<Host>, matrix: &mut Matrix) -> Result<()> {
+    let own = quick(&spec(platform)?);
+    let name = format!("{}-spare", platform.settings.cache_service);
+    let first = kill_copy(platform, &format!("{own}{}", spare(&name)), &name, matrix);
+    let removed = platform.cli.run(&["--yes", "service", "remove", &name, "--destroy-data"]);
+    let first = first?;
+    removed?;
+    hosts.sort_by_key(|host| host.name() != first);
+    for lost in &losses(&hosts)[1..] {
+        matrix.add(kill(platform, lost)?);
+    }
+    Ok(())
+}
+
+/// The file, with lost members replaced after a moment. Not those of a Redis Cluster: they have room on two hosts, would
+/// stay there, and every later loss would be another one.
+fn quick(yaml: &str) -> String {
+    let mut lines = String::new();
+    for line in yaml.lines() {
+        lines.push_str(&format!("{line}\n"));
+        let kind = line.strip_prefix("    kind: ").and_then(|rest| rest.split_whitespace().next());
+        if kind.is_some_and(|kind| kind != "redis") {
+            lines.push_str(&format!("    replace_after: {}\n", Span(REPLACE_AFTER)));
+        }
+    }
+    lines
+}
+
+/// Two members on three hosts.
+fn spare(name: &str) -> String {
+    format!(
+        "  {name}:
+    kind: redis
+    mode: replicated
+    replicas: 1
+    replace_after: {}
+    resources: {{ memory: 128MiB }}
+",
+        Span(REPLACE_AFTER)
+    )
+}
+
+/// Kills the host of a service's replica, and says which it was. A lost master would wait for an operator's word.
+fn kill_copy(platform: &Platform, yaml: &str, service: &str, matrix: &mut Matrix) -> Result<String> {
+    platform.apply(yaml)?;
+    let replica = |member: &MemberView| member.role.as_deref() == Some("replica");
+    let copy = wait("a replica", SETTLED, || {
+        platform.service(service)?.members.into_iter().find(replica).context("none is known")
+    })?;
+    matrix.add(kill(platform, &[platform.testbed.host(copy.host.as_str())?])?);
+    Ok(copy.host.to_string())
+}
+
+/// Hosts lose power together and come back: all services, and the coordinators.
+fn kill(platform: &Platform, lost: &[Host]) -> Result<Vec<Row>> {
+    let before = wait_whole(platform)?;
+    let (hosts, names) = (platform.hosts()?, names(lost));
+    let client = hosts.iter().find(|host| !names.contains(&host.name())).context("no other host")?;
+    let loss = Loss { platform, said: predicted(platform, "host", &names)?, before, names };
+    let mut writers = writers(platform, client)?;
+    let read_at = writers.iter().map(|(name, _)| connections_of(platform, name, "read"));
+    let read_at: Vec<Vec<String>> = read_at.collect::<Result<_>>()?;
+    sleep(BEFORE);
+    let killed = lost.iter().try_for_each(Host::kill);
+    let seen = killed.and_then(|()| loss.watch(&writers, &read_at));
+    // Under full writes S3 compares its objects for minutes.
+    let ended = writers.iter_mut().try_for_each(|(_, writer)| writer.end());
+    platform.testbed.up(hosts.len())?;
+    let rows = seen?;
+    ended?;
+    // What is said to wait for its host is whole once that is back, or the run ends here.
+    wait_whole(platform)?;
+    end(writers, &may_lose(&loss.said))?;
+    Ok(rows)
+}
+
+/// Hosts without power, and what was known before.
+struct Loss<'a> {
+    platform: &'a Platform,
+    said: WhatIfView,
+    before: PlatformView,
+    names: Vec<&'a str>,
+}
+
+/// A service with its clients.
+struct Watched<'a> {
+    said: &'a LossView,
+    before: &'a ServiceView,
+    writer: &'a Writer,
+    reader: Reader,
+}
+
+/// What becomes of a service while hosts are away.
+struct Seen {
+    writes: bool,
+    reads: bool,
+    /// Members from before that are left.
+    copies: usize,
+    /// How long after the loss everything that was lost ran elsewhere.
+    anew: Option<Millis>,
+}
+
+impl Loss<'_> {
+    /// Looks until everything is as it was said, or the time is over in which that must have come true.
+    fn watch(&self, writers: &[(String, Writer)], read_at: &[Vec<String>]) -> Result<Vec<Row>> {
+        let (begin, since) = (Instant::now(), Timestamp(now_ms()));
+        let changes = takes_changes(self.platform, &self.said);
+        let all_serve = self.said.services.iter().all(|said| said.writes && said.reads);
+        let span = if all_serve { MISSED } else { TRUE_AFTER };
+        sleep(span.saturating_sub(LATELY + begin.elapsed()));
+        // New clients: old ones may have sessions that outlive what new ones need.
+        let all = writers.iter().zip(read_at).map(|((name, writer), at)| self.watched(name, writer, at));
+        let all: Vec<Watched<'_>> = all.collect::<Result<_>>()?;
+        sleep(LATELY);
+        loop {
+            let now = changes.then(|| self.platform.status()).transpose()?;
+            let seen = all.iter().map(|one| self.look(one, now.as_ref(), since));
+            let seen: Vec<Seen> = seen.collect::<Result<_>>()?;
+            let is_as_said = all.iter().zip(&seen).all(|(one, seen)| seen.is_as_said(one.said));
+            if is_as_said || begin.elapsed() > LATEST {
+                let rows = all.iter().zip(&seen).map(|(one, seen)| self.row(one.said, seen));
+                return Ok(rows.chain([group("host", &self.names, &self.said, changes)]).collect());
+            }
+            sleep(AGAIN);
+        }
+    }
+
+    fn watched<'w>(&'w self, name: &str, writer: &'w Writer, read_at: &[String]) -> Result<Watched<'w>> {
+        let said = self.said.services.iter().find(|said| said.service.as_str() == name);
+        let before = self.before.services.iter().find(|service| service.name.as_str() == name);
+        Ok(Watched {
+            said: said.with_context(|| format!("nothing was said of {name}"))?,
+            before: before.with_context(|| format!("there was no {name}"))?,
+            writer,
+            reader: writer.reader_at(read_at)?,
+        })
+    }
+
+    /// `now` is absent where too few coordinators are left to say anything.
+    fn look(&self, one: &Watched<'_>, now: Option<&PlatformView>, since: Timestamp) -> Result<Seen> {
+        let now = now.and_then(|now| now.services.iter().find(|service| service.name == one.before.name));
+        let (lost, left): (Vec<&MemberView>, Vec<&MemberView>) =
+            one.before.members.iter().partition(|member| self.names.contains(&member.host.as_str()));
+        let serves = |member: &MemberView| match now {
+            Some(now) => now.members.iter().any(|m| m.member == member.member && m.ready),
+            None => self.runs(member),
+        };
+        Ok(Seen {
+            writes: is_recent(&one.writer.acknowledged()?),
+            // It has a file once it read something.
+            reads: one.reader.reads().is_ok_and(|all| is_recent(&all)),
+            copies: left.into_iter().filter(|member| serves(member)).count(),
+            // Nothing gets another place without the coordinators.
+            anew: now.and_then(|now| made_anew(&lost, now)).map(|at| at.since(since)),
+        })
+    }
+
+    /// By its host's own engine.
+    fn runs(&self, member: &MemberView) -> bool {
+        self.platform.testbed.host(member.host.as_str()).and_then(|host| container(&host, member)).is_ok()
+    }
+
+    fn row(&self, said: &LossView, seen: &Seen) -> Row {
+        Row {
+            what: "host",
+            names: self.names.iter().map(|name| (*name).to_owned()).collect(),
+            service: said.service.to_string(),
+            writes: Cell::new(flow(said.writes), flow(seen.writes)),
+            reads: Some(Cell::new(flow(said.reads), flow(seen.reads))),
+            copies_left: Some(Cell::new(&said.copies_left.to_string(), &seen.copies.to_string())),
+            one_more: Cell::unseen(bearing(said.bears_another)),
+            whole_again: (!said.repair.is_empty()).then(|| whole_again(&said.repair, seen.anew)),
+        }
+    }
+}
+
+impl Seen {
+    fn is_as_said(&self, said: &LossView) -> bool {
+        let serves = (self.writes, self.reads) == (said.writes, said.reads);
+        let anew = due(&said.repair).is_some_and(|due| due <= REPLACE_AFTER);
+        serves && self.copies == said.copies_left as usize && self.anew.is_some() == anew
+    }
+}
+
+fn is_recent(times: &[u64]) -> bool {
+    let lately = Timestamp(now_ms()).since(Timestamp(times.iter().copied().max().unwrap_or_default()));
+    u128::from(lately.0) < LATELY.as_millis()
+}
+
+/// When the last one of these had a successor that serves; absent = one has none.
+fn made_anew(lost: &[&MemberView], now: &ServiceView) -> Option<Timestamp> {
+    let successor = |old: &&MemberView| {
+        let new = now.members.iter().find(|m| m.slot == old.slot && m.member != old.member && m.ready)?;
+        new.running_since
+    };
+    let all: Option<Vec<Timestamp>> = lost.iter().map(successor).collect();
+    all?.into_iter().max()
+}
+
+/// How long after a loss it is said to be made anew elsewhere; absent = the host is waited for.
+fn due(said: &str) -> Option<Millis> {
+    let when = said.strip_prefix("elsewhere, ")?;
+    let after = when.strip_prefix("after ").and_then(|span| span.parse::<Span>().ok());
+    Some(after.map_or(Millis(0), |span| span.0))
+}
+
+/// What is not made anew elsewhere is whole once its hosts are back: that is waited for.
+fn whole_again(said: &str, anew: Option<Millis>) -> Cell {
+    let seen = anew.map_or_else(|| "with its host".to_owned(), |took| format!("elsewhere, after {took}"));
+    match due(said) {
+        // The hosts were back before.
+        Some(due) if due > REPLACE_AFTER => Cell::unseen(said),
+        Some(due) => Cell::judged(said, seen, anew.is_some_and(|took| took >= due)),
+        None => Cell::judged(said, seen, anew.is_none()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_members_are_replaced_soon_but_for_those_of_redis() {
+        let file = "services:\n  a:\n    kind: s3    # drives\n  b:\n    kind: redis\n    shards: 3\n";
+        assert_eq!(quick(file), file.replace("drives\n", "drives\n    replace_after: 5s\n"));
+    }
+
+    #[test]
+    fn a_repair_is_where_and_not_before_it_was_said() {
+        let cell = |said: &str, anew: Option<u64>| whole_again(said, anew.map(Millis)).to_string();
+        let (host, soon) = ("when the host is back", "elsewhere, after 5s");
+        assert_eq!(cell(host, None), "when the host is back / with its host");
+        assert_eq!(cell(soon, Some(12_300)), "elsewhere, after 5s / elsewhere, after 12.3s");
+        assert_eq!(cell("elsewhere, after 15m", None), "elsewhere, after 15m / not seen");
+        let wrong = [(host, Some(12_300)), (soon, Some(4_000)), (soon, None), ("elsewhere, at once", None)];
+        for (said, anew) in wrong {
+            assert!(cell(said, anew).ends_with("WRONG"), "{said}: {anew:?}");
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Installing, upgrading and uninstalling Muster.
+
+pub mod bring_up;
+pub mod provision;
+pub mod uninstall;
+pub mod upgrade;

@@ -1,0 +1,321 @@
+//! Muster's own programs are exchanged for newer ones, host by host, while every engine is written to.
+
+use std::env;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::ids::Name;
+use muster_model::view::{GroupView, HostView};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::provision::{checkout, collect_binaries, empty_testbed, load, succeeded};
+use crate::cli::Cli;
+use crate::clock::{step, wait};
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
+use crate::scenarios::control_plane::leader_loss_per_step::{beside, update};
+use crate::scenarios::control_plane::recovery::all_starts;
+use crate::scenarios::postgres::update::{samples, writer};
+use crate::writer::judge_losses;
+
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "upgrade",
+        what: "a platform of an earlier version of Muster gets this one, host by host, under writes to every engine: nothing restarts",
+        runs: 3,
+        in_ci: false,
+        medians: &[],
+        act: upgrade,
+    },
+    Scenario {
+        name: "downgrade",
+        what: "the same platform gets this version, a change, and the earlier one again, coordinators first: nothing restarts, nothing is lost",
+        runs: 3,
+        in_ci: false,
+        medians: &[],
+        act: downgrade,
+    },
+];
+
+/// On hosts with sshd.
+pub const OVER_SSH: &[Scenario] = &[Scenario {
+    name: "upgrade-ssh",
+    what: "`muster upgrade --ssh` upgrades a manually installed platform of an earlier version under writes to every engine: nothing restarts",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: upgrade_over_ssh,
+}];
+
+/// On a platform with PostgreSQL alone, which this version made.
+pub const MIDWAY: Scenario = Scenario {
+    name: "upgrade-midway",
+    what: "while PostgreSQL gets another image under writes, the coordinators get the earlier programs, and these again: the update goes on with both and ends, nothing is lost",
+    runs: 5,
+    in_ci: false,
+    medians: &[],
+    act: midway,
+};
+
+const SOON: Duration = Duration::from_secs(60);
+/// Time in which a newer program would have started a container again.
+const WATCHED: Duration = Duration::from_secs(15);
+/// Exit code of `muster upgrade`.
+const STEPS_LEFT: i32 = 2;
+const REFUSED: i32 = 3;
+const PROGRAMS: &str = "/usr/local/lib/muster";
+const COORDINATOR: &str = "muster-coordinator";
+const AGENT: &str = "muster-agent";
+
+/// Programs of the earlier version; `tests/show` builds them.
+fn earlier() -> Result<PathBuf> {
+    env::var_os("MUSTER_EARLIER_BIN_DIR")
+        .map(PathBuf::from)
+        .context("MUSTER_EARLIER_BIN_DIR names no folder with earlier programs")
+}
+
+/// As an operator would copy it there: a program that runs goes on with its old file.
+fn install(host: &Host, from: &Path, program: &str) -> Result<()> {
+    let source = from.join(program);
+    let file = File::open(&source).with_context(|| format!("reading {}", source.display()))?;
+    let put = "cat > \"$0.new\" && chmod 755 \"$0.new\" && mv \"$0.new\" \"$0\"";
+    let mut command = host.command(&["sh", "-c", put, &format!("{PROGRAMS}/{program}")])?;
+    ensure!(command.stdin(file).status()?.success(), "{program} could not be installed on {}", host.name());
+    Ok(())
+}
+
+/// The platform with every engine, made by the earlier programs.
+pub fn prepare(platform: &Platform) -> Result<()> {
+    let earlier = fs::canonicalize(earlier()?)?;
+    platform.testbed.down(false, false)?;
+    for host in platform.boot()? {
+        for program in [COORDINATOR, AGENT] {
+            install(&host, &earlier, program)?;
+        }
+    }
+    platform.up()?;
+    platform.apply(&spec(platform)?)?;
+    wait_whole(platform).map(drop)
+}
+
+/// The same on empty hosts, installed as the earlier version's guide says: its binaries, its units, and its CLI if that
+/// was kept. The directory of the earlier binaries is named after their commit.
+pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
+    let earlier = fs::canonicalize(earlier()?)?;
+    let commit = earlier.file_name().context("no commit")?.to_string_lossy();
+    let testbed = empty_testbed(platform)?;
+    let hosts = step("empty hosts", || testbed.up(platform.settings.hosts))?;
+    let current = collect_binaries(&testbed)?;
+    for host in &hosts {
+        exec(host, &["mkdir", "-p", PROGRAMS])?;
+        for program in [COORDINATOR, AGENT] {
+            install(host, &earlier, program)?;
+        }
+        for program in ["muster-writer", "gotatun"].into_iter().filter(|name| current.join(name).exists()) {
+            install(host, &current, program)?;
+        }
+        for unit in [AGENT, COORDINATOR, "muster-mesh"] {
+            let file = format!("{commit}:deploy/systemd/{unit}.service");
+            let text = succeeded(Command::new("git").arg("-C").arg(checkout()?).args(["show", &file]))?;
+            exec(host, &["sh", "-c", "printf %s \"$1\" >/etc/systemd/system/$0.service", unit, &text])?;
+        }
+        exec(host, &["systemctl", "daemon-reload"])?;
+    }
+    load(&testbed, &["etcd", "haproxy", "mariadb", "minio", "postgres", "redis"])?;
+    let context = testbed.config().dir.join("operator.context.json");
+    let cli = Some(earlier.join("muster")).filter(|path| path.exists());
+    let cli = cli.map_or_else(|| platform.cli.clone(), |path| Cli::new(&path, &context));
+    let released = Platform { settings: platform.settings.clone(), testbed, cli };
+    released.up()?;
+    step("all engines", || released.apply(&spec(&released)?))?;
+    wait_whole(platform).map(drop)
+}
+
+fn upgrade_over_ssh(platform: &Platform) -> Result<Value> {
+    let (hosts, testbed) = (platform.hosts()?, &platform.testbed);
+    let upgrade = |destinations: &[String]| {
+        let mut command = platform.cli.command(&["--yes", "-o", "json", "upgrade", "--ssh"]);
+        command.args(destinations).env("PATH", testbed.ssh().path());
+        command
+    };
+    let setup = testbed.config().dir.join("operator.context.setup.json");
+    if setup.exists() {
+        fs::remove_file(setup)?;
+    }
+    let unknown = upgrade(&[]).output()?;
+    ensure!(unknown.status.code() == Some(REFUSED), "without destinations: {unknown:?}");
+
+    let writers = writers(platform, hosts.first().context("no host")?)?;
+    let before = all_starts(&hosts)?;
+    let users = ["admin"].into_iter().chain(std::iter::repeat("root"));
+    let destinations: Vec<String> =
+        users.zip(&hosts).map(|(user, host)| format!("{user}@{}", host.address())).collect();
+    let begin = Instant::now();
+    let steps = step("muster upgrade --ssh", || succeeded(&mut upgrade(&destinations)))?;
+    let all_s = begin.elapsed().as_secs_f64();
+    let steps: Vec<Value> = serde_json::from_str(&steps)?;
+    let order: Vec<&str> = steps.iter().filter_map(|step| step["program"].as_str()).collect();
+    ensure!(order == [vec![AGENT; hosts.len()], vec![COORDINATOR; 3]].concat(), "steps: {steps:?}");
+    sleep(WATCHED);
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    let writes = end(writers, &[])?;
+
+    platform.cli.run(&["upgrade"]).context("somebody still runs the earlier version")?;
+    let again = succeeded(&mut upgrade(&[]))?;
+    ensure!(again.trim() == "[]", "a second upgrade took steps: {again}");
+    for host in &hosts {
+        exec(host, &["systemctl", "is-active", "muster-shutdown"]).context("the new unit does not run")?;
+    }
+    // The unchanged spec must not roll out anything either.
+    step("apply the same spec", || platform.apply(&spec(platform)?))?;
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "apply restarted containers: {before:?} became {after:?}");
+    Ok(json!({ "all_s": all_s, "writes": writes, "restarted_after": change(platform)? }))
+}
+
+fn all_answer(platform: &Platform) -> Result<()> {
+    let group: GroupView = platform.cli.json(&["coordinator", "ls"])?;
+    let away = group.coordinators.iter().find(|one| !one.reachable || one.lag != Some(0));
+    ensure!(away.is_none(), "{away:?} does not answer or is behind");
+    Ok(())
+}
+
+/// The present run of a host's agent.
+fn run_of(platform: &Platform, host: &Host) -> Result<String> {
+    let hosts: Vec<HostView> = platform.cli.json(&["host", "ls"])?;
+    let view = hosts.into_iter().find(|view| view.name.as_str() == host.name());
+    Ok(view.with_context(|| format!("{} is not a host", host.name()))?.run)
+}
+
+fn exchange_agents(platform: &Platform, programs: &Path) -> Result<()> {
+    for host in &in_order(platform, AGENT)? {
+        let run = run_of(platform, host)?;
+        install(host, programs, AGENT)?;
+        host.unit_restart(AGENT)?;
+        wait("the other agent", SOON, || {
+            ensure!(run_of(platform, host)? != run, "{} is not connected anew", host.name());
+            Ok(())
+        })?;
+        wait_whole(platform)?;
+    }
+    Ok(())
+}
+
+fn exchange_coordinators(platform: &Platform, programs: &Path) -> Result<()> {
+    restart_coordinators(platform, programs)?;
+    wait_whole(platform).map(drop)
+}
+
+/// The hosts of one program, in the order that `muster upgrade` gives for a version that nobody runs.
+fn in_order(platform: &Platform, program: &str) -> Result<Vec<Host>> {
+    let out = platform.cli.output(&["-o", "json", "upgrade", "--to", "another"])?;
+    ensure!(out.status.code() == Some(STEPS_LEFT), "muster upgrade: {out:?}");
+    let steps: Vec<Value> = serde_json::from_slice(&out.stdout)?;
+    let ours = steps.iter().filter(|step| step["program"] == program);
+    let hosts = ours.map(|step| platform.testbed.host(step["host"].as_str().unwrap_or_default()));
+    let hosts = hosts.collect::<Result<Vec<Host>>>()?;
+    ensure!(hosts.len() >= 3, "{program} is left out on some hosts: {steps:?}");
+    Ok(hosts)
+}
+
+/// With these programs.
+fn restart_coordinators(platform: &Platform, programs: &Path) -> Result<()> {
+    for host in &wait("the order", SOON, || in_order(platform, COORDINATOR))? {
+        install(host, programs, COORDINATOR)?;
+        host.unit_restart(COORDINATOR)?;
+        wait("all coordinators", SOON, || all_answer(platform))?;
+    }
+    Ok(())
+}
+
+/// A change that needs both, as an operator would make it afterwards.
+fn change(platform: &Platform) -> Result<Name> {
+    let service = platform.status()?.services.into_iter().next().context("no service")?.name;
+    platform.cli.run(&["--yes", "service", "restart", service.as_str()])?;
+    wait_whole(platform)?;
+    Ok(service)
+}
+
+/// Agents first: the newer ones read what older coordinators write.
+fn upgrade(platform: &Platform) -> Result<Value> {
+    let hosts = platform.hosts()?;
+    let newer = platform.testbed.config().bin_dir.clone();
+    let writers = writers(platform, hosts.first().context("no host")?)?;
+    let before = all_starts(&hosts)?;
+    let begin = Instant::now();
+    exchange_agents(platform, &newer)?;
+    let agents_s = begin.elapsed().as_secs_f64();
+    exchange_coordinators(platform, &newer)?;
+    let all_s = begin.elapsed().as_secs_f64();
+    sleep(WATCHED);
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    let writes = end(writers, &[])?;
+    Ok(
+        json!({ "agents_s": agents_s, "all_s": all_s, "writes": writes, "restarted_after": change(platform)? }),
+    )
+}
+
+/// The other way round: newer agents read what older coordinators write, too. Both versions must have the same state format.
+fn downgrade(platform: &Platform) -> Result<Value> {
+    let hosts = platform.hosts()?;
+    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), fs::canonicalize(earlier()?)?);
+    exchange_agents(platform, &newer)?;
+    exchange_coordinators(platform, &newer)?;
+    let changed = change(platform)?;
+    let writers = writers(platform, hosts.first().context("no host")?)?;
+    let before = all_starts(&hosts)?;
+    let begin = Instant::now();
+    exchange_coordinators(platform, &earlier)?;
+    let coordinators_s = begin.elapsed().as_secs_f64();
+    exchange_agents(platform, &earlier)?;
+    let all_s = begin.elapsed().as_secs_f64();
+    sleep(WATCHED);
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    let writes = end(writers, &[])?;
+    change(platform)?;
+    Ok(
+        json!({ "coordinators_s": coordinators_s, "all_s": all_s, "writes": writes, "restarted_between": changed }),
+    )
+}
+
+fn midway(platform: &Platform) -> Result<Value> {
+    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), fs::canonicalize(earlier()?)?);
+    let same = fs::read(newer.join(COORDINATOR))? == fs::read(earlier.join(COORDINATOR))?;
+    ensure!(!same, "the earlier coordinator is this one: nothing would be shown");
+    let writer = writer(platform, "midway")?;
+    let [down, up] = beside(
+        || update(platform),
+        |_| {
+            let there = step_after(platform, 0)
+                .and_then(|_| restart_coordinators(platform, &earlier))
+                .and_then(|()| step_after(platform, 0))
+                .and_then(|down| Ok([down, step_after(platform, down)?]));
+            // Whatever came of it.
+            let back = restart_coordinators(platform, &newer);
+            there.and_then(|steps| back.map(|()| steps))
+        },
+    )?;
+    let summary = writer.finish()?;
+    judge_losses(&summary, 300)?;
+    Ok(json!({ "earlier_from_step": down, "earlier_until_step": up, "writes": samples(&summary) }))
+}
+
+/// Waits until the database's update runs and has more than so many steps behind it; how many.
+fn step_after(platform: &Platform, steps: usize) -> Result<usize> {
+    wait(&format!("an update that runs, beyond step {steps}"), SOON, || {
+        let operations = platform.status()?.operations;
+        let ours = operations.iter().find(|one| one.service == platform.settings.service);
+        let ours = ours.context("none runs")?;
+        ensure!(ours.log.len() > steps, "{}", ours.step);
+        Ok(ours.log.len())
+    })
+}

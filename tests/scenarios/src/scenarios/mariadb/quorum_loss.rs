@@ -1,0 +1,155 @@
+//! A Galera cluster of which too little is left, or whose volumes tell two stories: nothing begins before an operator looked.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::{MemberView, ServiceView};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::cluster::{EXCHANGE, HISTORY_OF, healthy, history, judged, on_volume, usual, writing};
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::all_engines::confirmation::asked;
+use crate::scenarios::network::audiences::container;
+use crate::writer::{Writer, connections_of};
+
+pub const HOSTS: Scenario = Scenario {
+    name: "mariadb-hosts-lost",
+    what: "two of three members' hosts lost for good: begun anew from the last one on an operator's word only, whole on spare hosts (6 hosts)",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: hosts_lost,
+};
+
+pub const HISTORIES: Scenario = Scenario {
+    name: "mariadb-two-histories",
+    what: "all members stopped, one's data belongs to another cluster: the table of all volumes is told, begun without it on an operator's word only",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: two_histories,
+};
+
+const DOCKER: Duration = Duration::from_secs(200);
+const WHOLE: Duration = Duration::from_secs(300);
+const PATIENCE: &str = "40s";
+
+/// A majority of coordinators outlives any two hosts.
+fn five_coordinators(platform: &Platform) -> Result<Vec<Host>> {
+    let hosts = platform.hosts()?;
+    ensure!(hosts.len() >= 6, "this needs MUSTER_SHOW_HOSTS=6");
+    hosts[3..5].iter().try_for_each(|host| platform.join_coordinator(host))?;
+    platform.wait_for_voters(5)?;
+    Ok(hosts)
+}
+
+/// The service, whose lost members are given up soon.
+fn impatient(platform: &Platform) -> String {
+    usual(platform).replace("    mode: ha\n", &format!("    mode: ha\n    replace_after: {PATIENCE}\n"))
+}
+
+fn hosts_lost(platform: &Platform) -> Result<Value> {
+    let hosts = five_coordinators(platform)?;
+    platform.apply(&impatient(platform))?;
+    let service = healthy(platform)?;
+    let before = history(platform, &service)?;
+    let lost: Vec<&MemberView> = service.members.iter().take(2).collect();
+    let free = |host: &&Host| !lost.iter().any(|member| member.host.as_str() == host.name());
+    let client = hosts.iter().find(free).context("no other host")?.clone();
+    let name = platform.settings.mariadb.as_str();
+    let writer =
+        Writer::of("mariadb", client, "hosts-lost", &connections_of(platform, name, "write")?, 9_341)?;
+    writer.wait_steady()?;
+    sleep(Duration::from_secs(3));
+    for member in &lost {
+        platform.testbed.host(member.host.as_str())?.kill()?;
+    }
+    let shown = begun_anew(platform);
+    // They come back to a cluster that went on without them.
+    for member in &lost {
+        platform.testbed.start(member.host.as_str())?;
+    }
+    let mut samples = shown?;
+    let now = connections_of(platform, name, "write")?;
+    samples["writes"] = judged(writer.with_endpoints(&now)?, 100, 600_000)?;
+    let service = healthy(platform)?;
+    ensure!(history(platform, &service)? == before, "another history");
+    // The others of this table want three coordinators.
+    platform.testbed.down(false, false)?;
+    Ok(samples)
+}
+
+/// Asked, answered, and whole again on other hosts.
+fn begun_anew(platform: &Platform) -> Result<Value> {
+    let begin = Instant::now();
+    let question = asked(platform, "left out")?;
+    let asked_s = begin.elapsed().as_secs_f64();
+    platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
+    let said = Instant::now();
+    let name = platform.settings.mariadb.as_str();
+    wait("one member that takes writes", WHOLE, || {
+        let now = platform.service(name)?;
+        ensure!(now.members.iter().any(|member| member.ready), "{:?}", now.members);
+        Ok(())
+    })?;
+    let serves_s = said.elapsed().as_secs_f64();
+    // Where more than a third of all hosts went down together, nothing would be replaced until they return.
+    healthy(platform)?;
+    Ok(json!({
+        "question": question.step, "asked_after_s": asked_s, "serves_after_word_s": serves_s,
+        "whole_after_word_s": said.elapsed().as_secs_f64(),
+    }))
+}
+
+/// Stops every member's server in order, while no agent could start one again.
+fn stop_all(platform: &Platform, service: &ServiceView) -> Result<()> {
+    for host in platform.hosts()? {
+        host.unit_stop("muster-agent")?;
+    }
+    for member in &service.members {
+        let host = platform.testbed.host(member.host.as_str())?;
+        host.docker(&["stop", "-t", "120", &container(&host, member)?], DOCKER)?;
+    }
+    Ok(())
+}
+
+fn two_histories(platform: &Platform) -> Result<Value> {
+    let (writer, ..) = writing(platform, "two-histories")?;
+    let service = healthy(platform)?;
+    let ours = history(platform, &service)?;
+    let odd = service.members.first().context("no member")?;
+    let host = platform.testbed.host(odd.host.as_str())?;
+    let id = container(&host, odd)?;
+    stop_all(platform, &service)?;
+    let theirs = on_volume(&host, &id, &format!("{EXCHANGE}\n{HISTORY_OF}"))?;
+    let theirs = theirs.split_whitespace().last().unwrap_or_default();
+    ensure!(theirs.len() == 36 && theirs != ours, "the data that was put there has the history {theirs:?}");
+    for host in platform.hosts()? {
+        host.unit_start("muster-agent")?;
+    }
+    let question = asked(platform, "data of another cluster")?;
+    let told = [ours.as_str(), theirs].iter().all(|history| question.step.contains(history));
+    ensure!(told, "not every history is told: {}", question.step);
+    let name = platform.settings.mariadb.as_str();
+    let now = platform.service(name)?;
+    ensure!(!now.members.iter().any(|member| member.ready), "one began: {:?}", now.members);
+    platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
+    let begin = Instant::now();
+    wait("the others take writes", WHOLE, || {
+        let ready = platform.service(name)?.members.iter().filter(|m| m.ready).count();
+        ensure!(ready == 2, "{ready} are ready");
+        Ok(())
+    })?;
+    let serves_s = begin.elapsed().as_secs_f64();
+    platform.cli.run(&["--yes", "service", "replace", &odd.slot.to_string()])?;
+    let service = healthy(platform)?;
+    ensure!(history(platform, &service)? == ours, "another history");
+    let mut samples = judged(writer, 100, 600_000)?;
+    samples["question"] = json!(question.step);
+    samples["serves_after_word_s"] = json!(serves_s);
+    Ok(samples)
+}

@@ -1,0 +1,158 @@
+//! `muster net check` beside real tunnels: each fault named where it is, with its remedy, and nothing else.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use muster_model::link::NetView;
+use muster_model::network::Mesh;
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::clock::wait;
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::security::exposure::plan;
+
+pub const NET_CHECK: Scenario = Scenario {
+    name: "net-check",
+    what: "a way between two hosts cut, a UDP port shut, large packets lost, forwarding switched off: `net check` names each where it is, and nothing else",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: net_check,
+};
+
+/// Hosts measure every 5 s, and a tunnel that was cut is tried anew every 5 s.
+const SOON: Duration = Duration::from_secs(60);
+/// A full packet of the mesh is 60 bytes longer on the way, so it does not pass where only 20 more do.
+const NARROWER: u16 = 20;
+const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
+
+/// Where something is to be wrong, and the remedy that is to be told there.
+#[derive(Default)]
+struct Wrong {
+    /// From a host to another one.
+    ways: BTreeMap<(String, String), String>,
+    /// A host by itself.
+    host: Option<(String, &'static str)>,
+}
+
+impl Wrong {
+    /// Both ways between a host and each of the others; the remedy is told the other end's name.
+    fn between(host: &Host, others: &[&Host], remedy: impl Fn(&str) -> String) -> Self {
+        let mut ways = BTreeMap::new();
+        for other in others {
+            for (from, to) in [(host.name(), other.name()), (other.name(), host.name())] {
+                ways.insert((from.to_owned(), to.to_owned()), remedy(to));
+            }
+        }
+        Self { ways, host: None }
+    }
+}
+
+/// The matrix, if it has every pair of hosts and exactly this is wrong in it.
+fn look(platform: &Platform, mesh: &Mesh, wrong: &Wrong) -> Result<NetView> {
+    let out = platform.cli.output(&["-o", "json", "net", "check"])?;
+    let net: NetView = serde_json::from_slice(&out.stdout)
+        .with_context(|| String::from_utf8_lossy(&out.stderr).into_owned())?;
+    ensure!(out.status.code() == Some(i32::from(!net.is_good())), "{} with {net:?}", out.status);
+    let hosts = platform.hosts()?;
+    ensure!(net.cells.len() == hosts.len() * (hosts.len() - 1), "not one cell for each pair: {net:?}");
+    for from in &hosts {
+        for to in hosts.iter().filter(|to| to.name() != from.name()) {
+            let (from, to) = (from.name(), to.name());
+            let cell = net.cells.iter().find(|cell| cell.from.as_str() == from && cell.to.as_str() == to);
+            let cell = cell.with_context(|| format!("no cell for {from} -> {to}"))?;
+            let right = match wrong.ways.get(&(from.to_owned(), to.to_owned())) {
+                Some(remedy) => cell.wrong.contains(remedy),
+                None => {
+                    cell.wrong.is_empty() && cell.round_trip_us.is_some() && cell.packet == Some(mesh.mtu)
+                }
+            };
+            ensure!(right, "{from} -> {to}: {cell:?}");
+        }
+    }
+    let right = match &wrong.host {
+        Some((host, remedy)) => {
+            net.hosts.iter().all(|row| row.host.as_str() == host)
+                && net.hosts.iter().any(|row| row.wrong.contains(remedy))
+        }
+        None => net.hosts.is_empty(),
+    };
+    ensure!(right, "hosts: {:?}", net.hosts);
+    Ok(net)
+}
+
+/// Makes a fault until exactly that is named, and ends it until nothing is.
+fn shown(
+    platform: &Platform,
+    mesh: &Mesh,
+    wrong: &Wrong,
+    make: &dyn Fn() -> Result<()>,
+    end: &dyn Fn() -> Result<()>,
+) -> Result<Value> {
+    let begin = Instant::now();
+    let named = make().and_then(|()| wait("the fault named", SOON, || look(platform, mesh, wrong)));
+    let named_after = begin.elapsed().as_secs_f64();
+    let ended = end();
+    let named = named?;
+    ended?;
+    let begin = Instant::now();
+    wait("a clean matrix again", SOON, || look(platform, mesh, &Wrong::default()))?;
+    let ways = named.cells.iter().map(|cell| &cell.wrong).filter(|wrong| !wrong.is_empty());
+    let said: BTreeSet<&String> = ways.chain(named.hosts.iter().map(|host| &host.wrong)).collect();
+    Ok(json!({
+        "said": said, "named_after_s": named_after, "clean_after_s": begin.elapsed().as_secs_f64(),
+    }))
+}
+
+/// No packet of the mesh gets to a host or away from it. No session is left from before the firewall, as
+/// `muster-mesh` makes the devices anew: the kernel's would outlive a restart of that unit.
+fn shut(platform: &Platform, host: &Host, port: u16) -> Result<()> {
+    let address = host.address();
+    platform.testbed.filter(&format!("ip daddr {address} udp dport {port}"))?;
+    platform.testbed.filter(&format!("ip saddr {address} udp sport {port}"))?;
+    platform.hosts()?.iter().try_for_each(|host| exec(host, &["ip", "link", "del", "muster0"]).map(drop))
+}
+
+/// Switched off, and read-only: otherwise its agent has it on again within 5 s.
+fn stop_forwarding(host: &Host) -> Result<()> {
+    let script = format!(
+        "echo 0 > {FORWARDING}; mount --bind {FORWARDING} {FORWARDING}; mount -o remount,bind,ro {FORWARDING}"
+    );
+    exec(host, &["sh", "-ec", &script]).map(drop)
+}
+
+fn net_check(platform: &Platform) -> Result<Value> {
+    let hosts = platform.hosts()?;
+    let leader = platform.leading_coordinator()?;
+    // Between these two the way can be cut, and both agents still reach the coordinator that answers.
+    let quiet: Vec<&Host> = hosts.iter().filter(|host| host.name() != leader.name()).collect();
+    let [host, other, ..] = quiet.as_slice() else { bail!("this needs three hosts") };
+    let others: Vec<&Host> = hosts.iter().filter(|other| other.name() != host.name()).collect();
+    let mesh = plan(host)?.network.mesh.context("the hosts have no mesh")?;
+    let (port, mtu, address) = (mesh.port, mesh.mtu, host.address());
+    let clean = wait("a clean matrix", SOON, || look(platform, &mesh, &Wrong::default()))?;
+    let trips: Vec<u64> = clean.cells.iter().filter_map(|cell| cell.round_trip_us).collect();
+    let mut samples =
+        json!({ "ip_forward_at_boot": platform.testbed.config().forward, "round_trips_us": trips });
+    let mut fault =
+        |what: &str, wrong: Wrong, make: &dyn Fn() -> Result<()>, end: &dyn Fn() -> Result<()>| {
+            samples[what] = shown(platform, &mesh, &wrong, make, end).with_context(|| what.to_owned())?;
+            anyhow::Ok(())
+        };
+    let heal = || platform.testbed.heal();
+    let cut = Wrong::between(host, &[*other], |to| format!("cut just now, or {to} drops"));
+    fault("way cut", cut, &|| platform.testbed.partition(host, other), &heal)?;
+    let closed = Wrong::between(host, &others, |to| format!("open {port}/udp towards {to} in both hosts'"));
+    fault("port shut", closed, &|| shut(platform, host, port), &heal)?;
+    let narrow = Wrong::between(host, &others, |_| format!("raise the MTU on the way to {} bytes", mtu + 80));
+    let large = format!("ip daddr {address} udp dport {port} ip length > {}", mtu + NARROWER);
+    fault("large packets lost", narrow, &|| platform.testbed.filter(&large), &heal)?;
+    let remedy = "`sysctl -w net.ipv4.ip_forward=1`";
+    let off = Wrong { host: Some((host.name().to_owned(), remedy)), ..Wrong::default() };
+    let writable = || exec(host, &["umount", FORWARDING]).map(drop);
+    fault("forwarding off", off, &|| stop_forwarding(host), &writable)?;
+    Ok(samples)
+}

@@ -1,0 +1,138 @@
+//! Names of services in a running container: they follow when what is behind them moves to another host, and only who
+//! declares them has them.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::MemberView;
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::audiences::{container, reaches};
+use super::dns::looked_up;
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::hosts::replacement::wait_whole;
+
+pub const FOLLOWS: Scenario = Scenario {
+    name: "name-follows",
+    what: "a proxy's host is emptied: an application that was never restarted reaches the database by the same name, and finds nobody by a name that it does not declare",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: follows,
+};
+
+const WHOLE: Duration = Duration::from_secs(180);
+const DOCKER: Duration = Duration::from_secs(20);
+/// Of the proxies, for writes.
+const PORT: u16 = 5000;
+/// The application that uses the database.
+const CLIENT: &str = "dbclient";
+/// One that uses nothing. It is in a network with the application that everybody may call.
+const STRANGER: &str = "outsider";
+
+/// A running container that knows the service by its name.
+struct Client<'a> {
+    host: Host,
+    id: String,
+    service: &'a str,
+}
+
+impl Client<'_> {
+    /// Which container it is, and since when it runs.
+    fn run(&self) -> Result<String> {
+        self.host.docker(&["inspect", "-f", "{{.Id}} {{.State.StartedAt}}", &self.id], DOCKER)
+    }
+
+    /// Addresses that the name stands for.
+    fn addresses(&self) -> Result<BTreeSet<String>> {
+        let text = self.host.docker(&["exec", &self.id, "cat", "/etc/hosts"], DOCKER)?;
+        let lines = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let ours = lines.filter(|words| words.iter().skip(1).any(|word| *word == self.service));
+        Ok(ours.map(|words| words[0].to_owned()).collect())
+    }
+
+    /// Whether a program in there is given an address for a name; nobody has to answer at it.
+    fn resolves(&self, name: &str) -> Result<bool> {
+        // A name server that does not answer must be given up before `nc` is: only then it says that there is no address.
+        let script = format!("RES_OPTIONS='timeout:1 attempts:1' nc -w 20 {name} {PORT} </dev/null 2>&1");
+        let out = self.host.docker_command(&["exec", &self.id, "sh", "-c", &script]).output()?;
+        let said = String::from_utf8_lossy(&out.stdout);
+        ensure!(out.status.success() || said.contains("nc: "), "{} cannot be asked: {out:?}", self.id);
+        Ok(!said.contains("bad address"))
+    }
+
+    /// The name stands for exactly these, in the file and by DNS, and each of them answers, as does the name.
+    fn finds(&self, proxies: &[MemberView]) -> Result<BTreeSet<String>> {
+        let named = self.addresses()?;
+        let there: BTreeSet<String> =
+            proxies.iter().flat_map(|proxy| proxy.addresses.values().cloned()).collect();
+        ensure!(named == there, "{} stands for {named:?}, its proxies are at {there:?}", self.service);
+        let answered = looked_up(&self.host, &self.id, self.service)?;
+        ensure!(answered == there, "DNS says {answered:?}, the proxies are at {there:?}");
+        for to in named.iter().map(String::as_str).chain([self.service]) {
+            ensure!(reaches(&self.host, &self.id, to, PORT)?, "{to} does not answer");
+        }
+        Ok(named)
+    }
+}
+
+pub(crate) fn proxies(platform: &Platform) -> Result<Vec<MemberView>> {
+    let proxies = platform.service(&format!("{}-proxy", platform.settings.service))?.members;
+    Ok(proxies.into_iter().filter(|proxy| proxy.state != "retiring").collect())
+}
+
+/// An application is given an address for the service that it uses, and for no other.
+fn only_declared(platform: &Platform) -> Result<()> {
+    let (service, app) = (platform.settings.service.as_str(), platform.settings.app.as_str());
+    for name in [CLIENT, STRANGER] {
+        let member = platform.wait_healthy(name, WHOLE)?.members.into_iter().next().context("no member")?;
+        let host = platform.testbed.host(member.host.as_str())?;
+        let client = Client { id: container(&host, &member)?, host, service };
+        for of in [service, app] {
+            let (declared, resolves) = (name == CLIENT && of == service, client.resolves(of)?);
+            ensure!(
+                resolves == declared,
+                "{name} is given an address for {of}: {resolves}; it declares it: {declared}"
+            );
+        }
+    }
+    Ok(())
+}
+
+fn follows(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    wait_whole(platform, service, None, WHOLE)?;
+    let (_, leads) = platform.leader(service)?;
+    let before = proxies(platform)?;
+    // Not the leader's host: its role would move, too, and a name has nothing to do with that.
+    let leaves = before.iter().find(|proxy| proxy.host.as_str() != leads.name()).context("no such proxy")?;
+    let clients = platform.wait_healthy(CLIENT, WHOLE)?.members;
+    let stays = clients.iter().find(|client| client.host != leaves.host).context("no client elsewhere")?;
+    let host = platform.testbed.host(stays.host.as_str())?;
+    let client = Client { id: container(&host, stays)?, host, service };
+    let run = client.run()?;
+    let from = client.finds(&before)?;
+    let begin = Instant::now();
+    let out = platform.cli.output(&["--yes", "host", "drain", leaves.host.as_str()])?;
+    let drained = begin.elapsed().as_secs_f64();
+    let begin = Instant::now();
+    let found = wait("the name follows", WHOLE, || {
+        let now = proxies(platform)?;
+        let left = now.iter().all(|proxy| proxy.host != leaves.host) && now.len() == before.len();
+        ensure!(left, "the proxies are {now:?}; {}", String::from_utf8_lossy(&out.stderr));
+        client.finds(&now)
+    });
+    let named_after = begin.elapsed().as_secs_f64();
+    platform.cli.run(&["host", "uncordon", leaves.host.as_str()])?;
+    let to = found?;
+    ensure!(to != from, "nothing moved: {to:?}");
+    let still = client.run()?;
+    ensure!(still == run, "the application was started again: {run} became {still}");
+    wait_whole(platform, service, None, WHOLE)?;
+    only_declared(platform)?;
+    Ok(json!({ "from": from, "to": to, "drained_s": drained, "named_after_s": named_after }))
+}

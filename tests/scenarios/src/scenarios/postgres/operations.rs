@@ -1,0 +1,279 @@
+//! PostgreSQL's day two: a parameter that needs a restart, declared extensions, a replica that cannot follow any more,
+//! and an update that goes back by itself.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::{HealthWord, MemberView, OperationState, OperationView};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::bootstrap::spec_with;
+use super::update::{judge_gaps, writer};
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::network::audiences::container;
+use crate::specs;
+use crate::writer::judge_losses;
+
+const WHOLE: Duration = Duration::from_secs(180);
+/// Writes stop for so long while a leader restarts in place and the proxies find it again.
+const IN_PLACE_MAX_MS: u64 = 6_000;
+
+/// What this file shows.
+pub const RESTART_ASKED: Scenario = Scenario {
+    name: "postgres-restart-asked",
+    what: "a parameter that needs a restart takes effect member by member, also a lower one; a declared extension is there",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: restart_asked,
+};
+
+/// The log that a replica needs is gone.
+pub const RECLONE: Scenario = Scenario {
+    name: "postgres-reclone",
+    what: "a replica whose log is gone on the leader copies it anew by itself",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: reclone,
+};
+
+/// The same for a leader, whose server waits for that log before it runs at all.
+pub const LATE_LEADER: Scenario = Scenario {
+    name: "postgres-late-leader",
+    what: "a leader that returns when the log it needs is gone copies the new one anew by itself",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: late_leader,
+};
+
+/// What it wrote while it was cut off is nobody's, and cannot be taken back.
+pub const REWIND_FAILED: Scenario = Scenario {
+    name: "postgres-rewind-failed",
+    what: "a leader that went apart from the others and cannot be rewound copies the new leader anew by itself",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: rewind_failed,
+};
+
+/// Nobody has to be there.
+pub const ROLLS_BACK: Scenario = Scenario {
+    name: "postgres-rolls-back",
+    what: "with `on_failure: rollback` an image that never becomes healthy is taken back by itself",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: rolls_back,
+};
+
+/// What the server itself answers, over its own socket.
+fn ask(host: &Host, member: &MemberView, database: &str, query: &str) -> Result<String> {
+    let id = container(host, member)?;
+    let psql = "/usr/lib/postgresql/15/bin/psql";
+    let words =
+        ["exec", &id, psql, "-h", "/run/postgresql", "-U", "postgres", "-d", database, "-XtAc", query];
+    Ok(host.docker(&words, Duration::from_secs(60))?.trim().to_owned())
+}
+
+fn judge(summary: &Value) -> Result<()> {
+    judge_losses(summary, 200)?;
+    judge_gaps(summary, 1)
+}
+
+/// More connections, then as many as before; the engine says each time that it waits for a restart, and gets it.
+fn restart_asked(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    platform.wait_healthy(service, WHOLE)?;
+    let (leader, host) = platform.leader(service)?;
+    let before: u32 = ask(&host, &leader, "postgres", "show max_connections")?.parse()?;
+    let (more, warned) = restarted(platform, before + 7)?;
+    ensure!(!warned, "`plan` says that more connections stop writes");
+    judge(&more)?;
+    let (leader, host) = platform.leader(service)?;
+    let made = ask(&host, &leader, "app", "select count(*) from pg_extension where extname = 'pg_trgm'")?;
+    ensure!(made == "1", "the extension is not there: {made}");
+    ensure!(ask(&host, &leader, "app", "show work_mem")? == "5MB", "work_mem was not reloaded");
+    let (fewer, warned) = restarted(platform, before)?;
+    ensure!(warned, "`plan` does not say that fewer connections stop writes");
+    judge_losses(&fewer, 200)?;
+    let (now, _) = platform.leader(service)?;
+    ensure!(now.slot == leader.slot, "the leader was not restarted in place");
+    let longest = fewer["max_gap_ms"].as_u64().context("no max_gap_ms")?;
+    ensure!(longest <= IN_PLACE_MAX_MS, "a gap of {longest} ms, at most {IN_PLACE_MAX_MS} ms: {fewer}");
+    Ok(json!({ "from": before, "more": more, "fewer": fewer }))
+}
+
+/// All members have this number of connections, by the file, while a client writes: what it saw, and whether `plan` warned.
+fn restarted(platform: &Platform, wanted: u32) -> Result<(Value, bool)> {
+    let service = platform.settings.service.as_str();
+    let more = format!(
+        "    parameters: {{ max_connections: {wanted}, work_mem: 5MB }}\n    extensions: [{{ name: pg_trgm }}]\n"
+    );
+    let spec = spec_with(platform, specs::IMAGE, &more)?;
+    let path = platform.write_spec("restart.yaml", &spec)?;
+    let plan = platform.cli.output(&["plan", &path.to_string_lossy()])?;
+    let warned = String::from_utf8_lossy(&plan.stdout).contains("writes stop for some seconds");
+    let writer = writer(platform, "restart-asked")?;
+    let begin = Instant::now();
+    platform.apply(&spec)?;
+    wait("the new number on every member", WHOLE, || {
+        let now = platform.service(service)?;
+        for member in &now.members {
+            let host = platform.testbed.host(member.host.as_str())?;
+            let number = ask(&host, member, "postgres", "show max_connections")?;
+            ensure!(number == wanted.to_string(), "{number} on {}", member.host);
+        }
+        Ok(())
+    })?;
+    let took = begin.elapsed().as_secs_f64();
+    platform.wait_healthy(service, WHOLE)?;
+    sleep(Duration::from_secs(3));
+    let mut summary = writer.finish()?;
+    summary["everywhere_after_s"] = json!(took);
+    Ok((summary, warned))
+}
+
+fn reclone(platform: &Platform) -> Result<Value> {
+    left_behind(platform, false)
+}
+
+fn late_leader(platform: &Platform) -> Result<Value> {
+    left_behind(platform, true)
+}
+
+/// A replica's host, or the leader's, is away while more is written than what is kept of the log.
+fn left_behind(platform: &Platform, leads: bool) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    let more = "    parameters: { max_slot_wal_keep_size: 48MB, wal_keep_size: 16MB, max_wal_size: 64MB }\n";
+    platform.apply(&spec_with(platform, specs::IMAGE, more)?)?;
+    let now = platform.wait_healthy(service, WHOLE)?;
+    let (leader, _) = platform.leader(service)?;
+    let coordinator = platform.leading_coordinator()?;
+    let away = |m: &&MemberView| {
+        if leads {
+            m.slot == leader.slot
+        } else {
+            m.slot != leader.slot && m.host.as_str() != coordinator.name()
+        }
+    };
+    let lost = now.members.iter().find(away).context("this needs a replica on a host that leads nothing")?;
+    let operations = || platform.cli.json::<Vec<OperationView>>(&["op", "ls", "--all"]);
+    let before = operations()?.iter().map(|op| op.id).max();
+    let host = platform.testbed.host(lost.host.as_str())?;
+    host.kill()?;
+    let (leader, leaders) = wait("a leader elsewhere", Duration::from_secs(90), || {
+        let found = platform.leader(service)?;
+        ensure!(found.0.slot != lost.slot, "{} still leads", lost.slot);
+        Ok(found)
+    })?;
+    let fill = "create table if not exists fill(x text); insert into fill select repeat(md5(i::text), 40) from generate_series(1, 60000) i; truncate fill; select pg_switch_wal(); checkpoint";
+    let filled = (0..4).try_for_each(|_| {
+        fill.split("; ").try_for_each(|query| ask(&leaders, &leader, "postgres", query).map(drop))
+    });
+    platform.testbed.start(host.name())?;
+    filled?;
+    let begin = Instant::now();
+    let seen = wait("the member copied anew", Duration::from_secs(420), || {
+        let found = operations()?.into_iter().filter(|op| Some(op.id) > before);
+        let mut found =
+            found.filter(|op| op.kind.contains("reclone") || op.step.contains("copies the leader"));
+        found.next().context("no operation copies it anew")
+    })?;
+    let asked = begin.elapsed().as_secs_f64();
+    platform.wait_healthy(service, WHOLE)?;
+    platform.apply(&spec_with(platform, specs::IMAGE, "")?)?;
+    platform.wait_healthy(service, WHOLE)?;
+    Ok(json!({ "asked_after_s": asked, "healthy_after_s": begin.elapsed().as_secs_f64(), "said": seen.step }))
+}
+
+/// Three segments of log that only this leader has; the name of the first one that its recovery needs.
+const APART: &str = "select pg_logical_emit_message(false, 'apart', 'x') from generate_series(1, 9); select pg_switch_wal(); \
+    select pg_logical_emit_message(false, 'apart', 'y'); select pg_switch_wal(); \
+    select pg_logical_emit_message(false, 'apart', 'z'); checkpoint; \
+    select pg_walfile_name(redo_lsn) from pg_control_checkpoint()";
+
+/// The leader's host is cut off, its server writes on, and loses the log from before, by which it could be taken back.
+fn rewind_failed(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    platform.wait_healthy(service, WHOLE)?;
+    let (old, host) = platform.leader(service)?;
+    let writer = writer(platform, "rewind-failed")?;
+    sleep(Duration::from_secs(3));
+    platform.testbed.isolate(&host)?;
+    let apart = lose_log(&host, &old);
+    host.kill()?;
+    platform.testbed.heal()?;
+    apart?;
+    wait("a leader elsewhere", Duration::from_secs(90), || {
+        let (leader, _) = platform.leader(service)?;
+        ensure!(leader.slot != old.slot, "{} still leads", old.slot);
+        Ok(())
+    })?;
+    platform.testbed.start(host.name())?;
+    let begin = Instant::now();
+    let mut said = Vec::new();
+    wait("everybody there again", Duration::from_secs(420), || {
+        let now = platform.service(service)?;
+        let member = now.members.iter().find(|member| member.slot == old.slot).context("no such member")?;
+        if said.last() != Some(&member.detail) {
+            said.push(member.detail.clone());
+        }
+        ensure!(now.health.word == HealthWord::Healthy, "{service} is {}", now.health.word);
+        Ok(())
+    })?;
+    let healthy = begin.elapsed().as_secs_f64();
+    let log = platform.cli.output(&["logs", &old.slot.to_string()])?;
+    let log = String::from_utf8_lossy(&log.stdout).into_owned();
+    ensure!(log.contains("pg_rewind exit code=1"), "{} was not rewound in vain", old.slot);
+    let mut summary = writer.finish()?;
+    judge_losses(&summary, 200)?;
+    summary["healthy_after_s"] = json!(healthy);
+    summary["said"] = json!(said);
+    Ok(summary)
+}
+
+fn lose_log(host: &Host, leader: &MemberView) -> Result<()> {
+    let said = ask(host, leader, "postgres", APART)?;
+    let first = said.lines().last().context("no name of a file")?;
+    let data = ask(host, leader, "postgres", "show data_directory")?;
+    let older =
+        format!("cd {data}/pg_wal && ls | grep -E '^[0-9A-F]{{24}}$' | awk '$0 < \"{first}\"' | xargs rm -v");
+    let id = container(host, leader)?;
+    let gone = host.docker(&["exec", &id, "/bin/sh", "-c", &older], Duration::from_secs(20))?;
+    ensure!(gone.lines().count() >= 2, "log that was lost: {gone}");
+    Ok(())
+}
+
+/// One member is touched, and it goes back to what it was.
+fn rolls_back(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    let policy = |image| {
+        let text = spec_with(platform, image, "")?;
+        Ok::<_, anyhow::Error>(text.replace("update: {", "update: { on_failure: rollback,"))
+    };
+    platform.apply(&policy(specs::IMAGE)?)?;
+    let writer = writer(platform, "rolls-back")?;
+    let path = platform.write_spec("broken.yaml", &policy(specs::BROKEN)?)?;
+    let begin = Instant::now();
+    let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
+    let said = String::from_utf8_lossy(&out.stdout).into_owned();
+    ensure!(out.status.code() == Some(4), "apply ended with {}: {said}", out.status);
+    let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
+    let updates = operations.iter().filter(|op| op.service.as_str() == service && op.kind == "update");
+    let last = updates.max_by_key(|op| op.id).context("no operation")?;
+    ensure!(last.state == OperationState::RolledBack, "the operation is {:?}: {}", last.state, last.step);
+    platform.wait_healthy(service, WHOLE)?;
+    let took = begin.elapsed().as_secs_f64();
+    sleep(Duration::from_secs(2));
+    let summary = writer.finish()?;
+    judge(&summary)?;
+    platform.apply(&policy(specs::IMAGE)?)?;
+    Ok(json!({ "back_after_s": took, "said": last.step, "exit": out.status.code(), "acked": summary["acked"],
+        "acked_lost": summary["acked_lost_count"], "gaps": summary["gaps"] }))
+}

@@ -1,0 +1,117 @@
+//! Two of five hosts lost for good, and with them the leader of PostgreSQL, most of its copies, and etcd's majority: nothing is
+//! decided by itself, and an operator's words bring it back.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use muster_model::view::{MemberView, OperationState, OperationView};
+use serde_json::{Value, json};
+
+use super::bootstrap::spec_with;
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::hosts::replacement::wait_whole;
+use crate::specs;
+use crate::writer::{Writer, connections};
+
+pub const LOST: Scenario = Scenario {
+    name: "postgres-hosts-lost",
+    what: "two of five hosts lost for good, with the leader and most of its etcd: nothing is replaced and nobody leads before an operator's word, then all is whole on the others (5 hosts)",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: lost,
+};
+
+const HEALTHY: Duration = Duration::from_secs(180);
+const SERVES: Duration = Duration::from_secs(400);
+const WHOLE: Duration = Duration::from_secs(600);
+/// Above this share of them, hosts that go down together are no loss that the platform believes in.
+const HELD: Duration = Duration::from_secs(60);
+
+fn lost(platform: &Platform) -> Result<Value> {
+    let hosts = platform.hosts()?;
+    ensure!(hosts.len() == 5, "this needs MUSTER_SHOW_HOSTS=5");
+    hosts[3..].iter().try_for_each(|host| platform.join_coordinator(host))?;
+    platform.wait_for_voters(5)?;
+    platform.apply(&spec_with(platform, specs::IMAGE, "    replace_after: 40s\n")?)?;
+    let name = platform.settings.service.as_str();
+    platform.wait_healthy(name, HEALTHY)?;
+    let gone = worst_pair(platform)?;
+    let client =
+        hosts.iter().find(|host| !gone.contains(&host.name().to_owned())).context("no other host")?;
+    let writer = Writer::start(client.clone(), "lost", &connections(platform, "write")?, 9_411)?;
+    writer.wait_steady()?;
+    sleep(Duration::from_secs(3));
+    for host in &gone {
+        platform.testbed.host(host)?.kill()?;
+    }
+    let begin = Instant::now();
+    wait("the brake", HELD, || {
+        let notices = platform.status()?.notices;
+        ensure!(notices.iter().any(|line| line.contains("release-brake")), "{notices:?}");
+        Ok(())
+    })?;
+    platform.cli.run(&["--yes", "host", "release-brake"])?;
+    let words = answered(platform)?;
+    let serves_s = begin.elapsed().as_secs_f64();
+    wait_whole(platform, name, None, WHOLE)?;
+    let whole_s = begin.elapsed().as_secs_f64();
+    // They come back to a cluster that went on without them.
+    for host in &gone {
+        platform.testbed.start(host)?;
+    }
+    sleep(Duration::from_secs(20));
+    wait_whole(platform, name, None, HEALTHY)?;
+    let summary = writer.with_endpoints(&connections(platform, "write")?)?.finish()?;
+    let (acked, missing) = (&summary["acked"], summary["acked_lost_count"].as_u64().context("no losses")?);
+    let was_warned = words.iter().any(|word| word.contains("every acknowledged row"));
+    ensure!(missing == 0 || was_warned, "{missing} rows are lost, and nobody was asked: {summary}");
+    // The others of this table want three coordinators.
+    platform.testbed.down(false, false)?;
+    Ok(
+        json!({ "words": words, "serves_after_s": serves_s, "whole_after_s": whole_s, "acked": acked, "acked_lost": missing }),
+    )
+}
+
+/// The leader's host, and the one with which most of the service is lost.
+fn worst_pair(platform: &Platform) -> Result<Vec<String>> {
+    let status = platform.status()?;
+    let name = platform.settings.service.as_str();
+    let members = |wanted: &str| -> Vec<MemberView> {
+        let service = status.services.iter().find(|service| service.name.as_str() == wanted);
+        service.map(|service| service.members.clone()).unwrap_or_default()
+    };
+    let (databases, locks) = (members(name), members(&format!("{name}-etcd")));
+    let leader =
+        databases.iter().find(|m| m.role.as_deref() == Some("leader")).context("nobody leads")?.host.clone();
+    let weight = |host: &str| {
+        let here = |m: &&MemberView| m.host.as_str() == host;
+        let protects = databases.iter().filter(here).any(|m| m.role.as_deref() == Some("sync_standby"));
+        (locks.iter().filter(here).count(), protects)
+    };
+    let others = status.hosts.iter().map(|host| host.name.as_str()).filter(|host| *host != leader.as_str());
+    let second = others.max_by_key(|host| weight(host)).context("no other host")?;
+    Ok(vec![leader.to_string(), second.to_owned()])
+}
+
+/// Gives every word that is asked for until somebody takes writes again; the questions.
+fn answered(platform: &Platform) -> Result<Vec<String>> {
+    let begin = Instant::now();
+    let mut words = Vec::new();
+    while begin.elapsed() < SERVES {
+        let operations: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
+        for op in operations.iter().filter(|op| op.state == OperationState::NeedsOperator) {
+            words.push(op.step.clone());
+            platform.cli.run(&["--yes", "op", "continue", &op.id.to_string()])?;
+        }
+        let service = platform.service(platform.settings.service.as_str())?;
+        if service.members.iter().any(|m| m.ready && m.role.as_deref() == Some("leader")) {
+            return Ok(words);
+        }
+        sleep(Duration::from_secs(1));
+    }
+    bail!("nobody takes writes {SERVES:?} after the loss; asked: {words:?}")
+}

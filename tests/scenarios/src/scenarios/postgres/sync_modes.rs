@@ -1,0 +1,126 @@
+//! What an acknowledged row is worth, as the file says it: on one host, on two, or not acknowledged at all.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::MemberView;
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::bootstrap::spec_with;
+use super::update::writer;
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::network::audiences::container;
+use crate::specs;
+use crate::writer::{LAST_WRITES, connections, judge_losses, judge_losses_within};
+
+pub const STRICT: Scenario = Scenario {
+    name: "postgres-strict",
+    what: "`synchronous_strict`: without a replica nothing is acknowledged, and writes go on with the first that is back",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: strict,
+};
+
+pub const ASYNCHRONOUS: Scenario = Scenario {
+    name: "postgres-asynchronous",
+    what: "`synchronous: false`: the leader is gone, no more is lost than the last two seconds of rows; another major version is refused",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: asynchronous,
+};
+
+const WHOLE: Duration = Duration::from_secs(180);
+const DOCKER: Duration = Duration::from_secs(30);
+const BEFORE: Duration = Duration::from_secs(4);
+/// After this long no answer is on its way any more.
+const SETTLED: Duration = Duration::from_secs(3);
+const WITHOUT: Duration = Duration::from_secs(5);
+
+/// Ends members' servers while nobody starts them again.
+fn kill(members: &[(MemberView, Host)]) -> Result<()> {
+    for (member, host) in members {
+        let id = container(host, member)?;
+        host.unit_stop("muster-agent")?;
+        host.docker(&["kill", &id], DOCKER)?;
+    }
+    Ok(())
+}
+
+fn members(platform: &Platform, leads: bool) -> Result<Vec<(MemberView, Host)>> {
+    let service = platform.wait_healthy(platform.settings.service.as_str(), WHOLE)?;
+    let wanted = service.members.into_iter().filter(|m| (m.role.as_deref() == Some("leader")) == leads);
+    wanted.map(|member| Ok((member.clone(), platform.testbed.host(member.host.as_str())?))).collect()
+}
+
+/// Applies the usual file with one more line for the database.
+fn with(platform: &Platform, line: &str) -> Result<()> {
+    platform.apply(&spec_with(platform, specs::IMAGE, line)?)?;
+    platform.wait_healthy(platform.settings.service.as_str(), WHOLE).map(drop)
+}
+
+fn strict(platform: &Platform) -> Result<Value> {
+    with(platform, "    synchronous_strict: true\n")?;
+    let writer = writer(platform, "strict")?;
+    sleep(BEFORE);
+    let replicas = members(platform, false)?;
+    kill(&replicas)?;
+    sleep(SETTLED);
+    let before = writer.acknowledged()?.len();
+    sleep(WITHOUT);
+    let after = writer.acknowledged()?.len();
+    for (_, host) in &replicas {
+        host.unit_start("muster-agent")?;
+    }
+    ensure!(after == before, "{} rows were acknowledged with one copy", after - before);
+    platform.wait_healthy(platform.settings.service.as_str(), WHOLE)?;
+    sleep(BEFORE);
+    ensure!(writer.acknowledged()?.len() > after, "nothing is written although all are back");
+    let summary = writer.finish()?;
+    judge_losses(&summary, 100)?;
+    with(platform, "")?;
+    Ok(
+        json!({ "acked": summary["acked"], "acked_lost": summary["acked_lost_count"], "max_gap_ms": summary["max_gap_ms"] }),
+    )
+}
+
+fn asynchronous(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    let newer = spec_with(platform, "muster/postgres:16", "")?;
+    let path = platform.write_spec("newer.yaml", &newer)?;
+    let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
+    let refused = String::from_utf8_lossy(&out.stderr).into_owned();
+    ensure!(
+        !out.status.success() && refused.contains("16"),
+        "another major version: {} {refused}",
+        out.status
+    );
+    with(platform, "    synchronous: false\n")?;
+    let writer = writer(platform, "asynchronous")?;
+    sleep(BEFORE);
+    let (old, host) = members(platform, true)?.pop().context("nobody leads")?;
+    kill(&[(old.clone(), host.clone())])?;
+    let other = wait("another leader", WHOLE, || {
+        let (member, _) = platform.leader(service)?;
+        ensure!(member.slot != old.slot, "{} still", member.slot);
+        Ok(member)
+    });
+    sleep(BEFORE);
+    host.unit_start("muster-agent")?;
+    other?;
+    platform.wait_healthy(service, WHOLE)?;
+    let summary = writer.with_endpoints(&connections(platform, "write")?)?.finish()?;
+    // `plan` allows ten times as much, for replicas that lag; these followed when the leader was killed.
+    judge_losses_within(LAST_WRITES, &summary, 100)?;
+    with(platform, "")?;
+    // Under another name: elsewhere a lost row is a failure.
+    Ok(json!({
+        "acked": summary["acked"], "lost_as_said": summary["acked_lost_count"], "max_gap_ms": summary["max_gap_ms"],
+        "refused": refused.lines().next(),
+    }))
+}

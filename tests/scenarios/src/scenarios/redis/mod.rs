@@ -1,0 +1,5 @@
+//! Redis Cluster and replicated Redis.
+
+pub mod cluster;
+pub mod interrupted_reshard;
+pub mod replicated;

@@ -1,0 +1,109 @@
+//! Relays beside the servers of S3: read from the monitoring network and from no other, by nobody through the proxies; what it
+//! takes to turn them on and off.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::cluster::{finish, name, spec, writer};
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::all_engines::metrics::page;
+use crate::specs;
+
+pub const METRICS: Scenario = Scenario {
+    name: "s3-metrics",
+    what: "metrics of S3 turned on under load, read where they may be and nowhere else, and turned off",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: metrics,
+};
+
+const SOON: Duration = Duration::from_secs(30);
+const WHOLE: Duration = Duration::from_secs(180);
+/// Where Prometheus would be, and an application that uses the storage.
+const WATCHER: (&str, &str) = ("watcher", "monnet");
+const CLIENT: (&str, &str) = ("shopfront", "stornet");
+
+fn metrics(platform: &Platform) -> Result<Value> {
+    let service = name(platform);
+    let usual = spec(platform, specs::S3_IMAGE);
+    let apps: String = [WATCHER, CLIENT]
+        .iter()
+        .map(|(app, network)| specs::client(app, &platform.settings, network, 1, false))
+        .collect();
+    platform.apply(&format!("{usual}{apps}"))?;
+    let writing = writer(platform, "metrics", None)?;
+    let told = usual.replacen("    kind: s3\n", "    kind: s3\n    metrics: true\n", 1);
+    platform.apply(&format!("{told}{apps}"))?;
+    let on = finish(platform, writing)?;
+    let series = read(platform, service)?;
+    refused(platform, service)?;
+    platform.apply(&format!("{usual}{apps}"))?;
+    for (app, _) in [WATCHER, CLIENT] {
+        platform.cli.run(&["--yes", "service", "remove", app, "--destroy-data"])?;
+    }
+    platform.wait_healthy(service, WHOLE)?;
+    Ok(json!({ "on": on, "series": series }))
+}
+
+/// What a page has that says that it is of the engine that its label names.
+const OWN: [(&str, &str); 3] = [
+    ("s3", "minio_node_"),
+    ("s3-cluster", "minio_cluster_health_status"),
+    ("haproxy", "haproxy_backend_status{proxy=\"s3\""),
+];
+
+/// The relays give the page of each server and proxy, and one of them all, to the watcher, and nothing to the client. The number
+/// of series, by engine and slot.
+fn read(platform: &Platform, service: &str) -> Result<BTreeMap<String, usize>> {
+    platform.wait_healthy(&format!("{service}-relay"), WHOLE)?;
+    let servers = platform.wait_healthy(service, WHOLE)?.members.len();
+    let proxies = platform.wait_healthy(&format!("{service}-proxy"), WHOLE)?.members.len();
+    let targets: Vec<Value> = platform.cli.json(&["metrics", service])?;
+    ensure!(targets.len() == servers + 1 + proxies, "{} targets", targets.len());
+    let mut series = BTreeMap::new();
+    for target in targets {
+        let label = |name: &str| target["labels"][name].as_str().context("a label is missing");
+        let (engine, slot, path) = (label("engine")?, label("slot")?, label("__metrics_path__")?);
+        let address = target["targets"][0].as_str().context("no target")?;
+        let (_, begins) =
+            OWN.iter().find(|(own, _)| *own == engine).context("an engine that is not known")?;
+        let named = if engine == "s3" { slot.replace('/', "-") } else { String::new() };
+        let text = wait(&format!("{engine} of {slot}"), SOON, || {
+            let text = page(platform, WATCHER.0, address, path)?;
+            let line = |line: &str| line.starts_with(begins) && line.contains(&named);
+            ensure!(text.lines().any(line), "no series of {slot}: {text}");
+            Ok(text)
+        })?;
+        let more = page(platform, WATCHER.0, address, "/minio/admin/v3/info");
+        ensure!(more.is_err(), "more than metrics is relayed: {more:?}");
+        ensure!(page(platform, CLIENT.0, address, path).is_err(), "{} reads {address}", CLIENT.0);
+        let count = text.lines().filter(|line| !line.starts_with('#')).count();
+        series.insert(format!("{engine} {slot}"), count);
+    }
+    Ok(series)
+}
+
+/// A client gets them neither from the proxies, however it writes the path, nor from a server.
+fn refused(platform: &Platform, service: &str) -> Result<()> {
+    let proxies = platform.wait_healthy(&format!("{service}-proxy"), WHOLE)?;
+    let proxy =
+        proxies.members.first().and_then(|member| member.addresses.get(CLIENT.1)).context("no proxy")?;
+    let alive = page(platform, CLIENT.0, &format!("{proxy}:9000"), "/minio/health/live");
+    ensure!(alive.is_ok(), "the client does not reach the proxies: {alive:?}");
+    for path in ["/minio/v2/metrics/node", "/minio/v2/%6detrics/cluster", "/minio/prometheus/metrics"] {
+        let said = page(platform, CLIENT.0, &format!("{proxy}:9000"), path);
+        ensure!(said.is_err(), "{path} through a proxy: {said:?}");
+    }
+    for member in &platform.wait_healthy(service, WHOLE)?.members {
+        let address = member.addresses.values().next().context("no address")?;
+        let said = page(platform, CLIENT.0, &format!("{address}:9000"), "/minio/v2/metrics/node");
+        ensure!(said.is_err(), "{} tells a client: {said:?}", member.slot);
+    }
+    Ok(())
+}

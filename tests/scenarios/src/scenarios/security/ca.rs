@@ -1,0 +1,158 @@
+//! The platform's CA is rotated under load: nobody who is there notices, nobody who was left behind gets in.
+
+use std::fs;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::CaView;
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::{rotate, tls};
+use crate::cli::Cli;
+use crate::clock::wait;
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::all_engines::platform;
+use crate::scenarios::control_plane::recovery::all_starts;
+use crate::writer::{Writer, connections_of, judge_losses};
+
+pub const ALL_ENGINES: Scenario = Scenario {
+    name: "all-engines-ca-rotate",
+    what: "the CA is rotated with every engine written to at once: nothing restarts, no session ends",
+    runs: 3,
+    in_ci: false,
+    medians: &[],
+    act: all_engines,
+};
+
+const WHOLE: Duration = Duration::from_secs(180);
+/// Within which a cluster of this size must have its new CA.
+const ROTATED_MAX: Duration = Duration::from_secs(60);
+/// Longest gap of a client that was connected before.
+const GAP_MAX_MS: u64 = 500;
+
+/// A writer is connected throughout; one begins with the CA of before, one with the new one.
+pub fn rotate(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    let before = platform.wait_healthy(service, WHOLE)?.members;
+    let hosts = platform.hosts()?;
+    let urls = connections_of(platform, service, "write")?;
+    let place = urls[0].split_once('@').and_then(|(_, rest)| rest.split(['/', ',']).next());
+    let door = place.context("no address")?;
+    let host = hosts.last().context("no host")?.clone();
+    let old_context = platform.testbed.config().dir.join("before-rotation.json");
+    fs::copy(platform.testbed.config().dir.join("operator.context.json"), &old_context)?;
+    let token: Value = platform.cli.json(&["token", "host"])?;
+    let token = token["token"].as_str().context("no token")?.to_owned();
+    let sessions = sessions(&hosts)?;
+    let old: CaView = platform.cli.json(&["ca", "show"])?;
+    let serial = tls::serial(&host, "postgres", door)?;
+
+    let writer = Writer::of("postgres", host.clone(), "ca", &urls, 9_371)?;
+    writer.wait_steady()?;
+    let begin = Instant::now();
+    let said = platform.cli.run(&["--yes", "ca", "rotate"])?;
+    let took = begin.elapsed();
+    ensure!(took <= ROTATED_MAX, "it took {took:?}");
+    let new: CaView = platform.cli.json(&["ca", "show"])?;
+    ensure!(new.begun.is_none() && new.cas.len() == 1, "{new:?}");
+    ensure!(new.cas[0].digest != old.cas[0].digest, "the CA is the same");
+    wait("another certificate of the service", Duration::from_secs(30), || {
+        ensure!(tls::serial(&host, "postgres", door)? != serial, "still {serial}");
+        Ok(())
+    })?;
+    sleep(Duration::from_secs(3));
+
+    // Applications elsewhere still have the CA of before.
+    tls::strangers(&host, "postgres", door)?;
+    let late = Writer::of("postgres", host.clone(), "ca-late", &urls, 9_372)?;
+    late.wait_steady()?;
+    judge_losses(&late.finish()?, 20)?;
+    let urls = connections_of(platform, service, "write")?;
+    tls::strangers(&host, "postgres", door)?;
+    let fresh = Writer::of("postgres", host.clone(), "ca-new", &urls, 9_373)?;
+    fresh.wait_steady()?;
+    judge_losses(&fresh.finish()?, 20)?;
+
+    let slept = left_behind(platform, &old_context, &host, &token)?;
+    fs::remove_file(&old_context)?;
+    ensure!(self::sessions(&hosts)? == sessions, "agents dialled again");
+    rotate::untouched(&before, &platform.wait_healthy(service, WHOLE)?.members)?;
+    let summary = writer.finish()?;
+    judge_losses(&summary, 100)?;
+    let longest = summary["max_gap_ms"].as_u64().context("no max_gap_ms")?;
+    ensure!(longest <= GAP_MAX_MS, "the connected client saw a gap of {longest} ms: {summary}");
+    Ok(json!({ "took_ms": took.as_millis(), "said": said.trim(), "max_gap_ms": longest,
+               "acked": summary["acked"], "acked_lost": summary["acked_lost_count"],
+               "sessions": sessions, "slept": slept }))
+}
+
+/// The same with every engine: containers stay, writers go on, and new ones begin with the new CA.
+fn all_engines(platform: &Platform) -> Result<Value> {
+    platform::wait_whole(platform)?;
+    let hosts = platform.hosts()?;
+    let (started, sessions) = (all_starts(&hosts)?, sessions(&hosts)?);
+    let writers = platform::writers(platform, &hosts[0])?;
+    let begin = Instant::now();
+    platform.cli.run(&["--yes", "ca", "rotate"])?;
+    let took = begin.elapsed();
+    ensure!(took <= ROTATED_MAX, "it took {took:?}");
+    sleep(Duration::from_secs(15));
+    platform::wait_whole(platform)?;
+    let writes = platform::end(writers, &[])?;
+    let again = platform::writers(platform, &hosts[0])?;
+    sleep(Duration::from_secs(5));
+    let again = platform::end(again, &[])?;
+    let after = all_starts(&hosts)?;
+    ensure!(after == started, "containers were restarted: {started:?} became {after:?}");
+    ensure!(self::sessions(&hosts)? == sessions, "agents dialled again");
+    Ok(json!({ "took_ms": took.as_millis(), "writes": writes, "writes_afterwards": again }))
+}
+
+/// How many sessions each agent has had.
+pub(crate) fn sessions(hosts: &[Host]) -> Result<Vec<usize>> {
+    let count = |host: &Host| -> Result<usize> {
+        let sessions = said(host, "muster-agent", "session with the leader")?;
+        ensure!(sessions > 0, "the agent of {} tells of no session", host.name());
+        Ok(sessions)
+    };
+    hosts.iter().map(count).collect()
+}
+
+/// How many lines of a unit's log have these words.
+pub(crate) fn said(host: &Host, unit: &str, words: &str) -> Result<usize> {
+    let log = host.log_file(unit);
+    let text = fs::read_to_string(&log).with_context(|| format!("reading {}", log.display()))?;
+    Ok(text.lines().filter(|line| line.contains(words)).count())
+}
+
+/// An operator, and a join token, of the CA before.
+fn left_behind(platform: &Platform, context: &std::path::Path, host: &Host, token: &str) -> Result<String> {
+    let program = platform.testbed.config().bin_dir.join("muster");
+    let out = Cli::new(&program, context).output(&["status"])?;
+    let said = String::from_utf8_lossy(&out.stderr).into_owned();
+    ensure!(!out.status.success(), "an operator of the CA before was let in");
+    ensure!(said.contains("rotated meanwhile"), "refused, but without a reason: {said}");
+    let coordinator = format!("{}:{}", host.address(), platform.settings.port);
+    let words = [
+        "muster-agent",
+        "join",
+        "--state-dir",
+        "/var/lib/muster/try-ca",
+        "--token",
+        token,
+        "--coordinator",
+        &coordinator,
+        "--advertise",
+        "203.0.113.9",
+        "--name",
+        "try-ca",
+    ];
+    let refused = exec(host, &words).err().context("a token from before the rotation was accepted")?;
+    let text = format!("{refused:#}");
+    ensure!(text.contains("before a rotation"), "refused, but without a reason: {text}");
+    host.exec(&["rm", "-rf", "/var/lib/muster/try-ca"])?;
+    Ok(said.lines().next().unwrap_or_default().to_owned())
+}

@@ -1,0 +1,219 @@
+//! Certificates that are renewed while everything runs, and a host whose agent has its key taken back.
+
+use std::slice::from_ref;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::ca::{said, sessions};
+use crate::clock::{now_ms, wait};
+use crate::platform::{Platform, exec};
+use crate::run::Scenario;
+use crate::scenarios::control_plane::membership::all_vote;
+use crate::scenarios::control_plane::recovery::{UNIT, WHOLE, all_starts, end, three, writer};
+use crate::scenarios::hosts::partial_faults::{called_down, databases, wait_well};
+use crate::scenarios::install::uninstall::{join, scale};
+use crate::scenarios::network::dead_host::went_down;
+use crate::writer::{judge_losses, trust};
+
+/// On a platform of their own: a key that had many certificates lately is given no more for a while.
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "certificates-renew",
+        what: "certificates that live for 90 s: every agent and coordinator renews its own again and again under writes, no session ends, no container restarts",
+        runs: 3,
+        in_ci: false,
+        medians: &[],
+        act: renew,
+    },
+    Scenario {
+        name: "host-revoke",
+        what: "the key of a host with a replica is taken back: its agent is cut off within 2 s and for good, its containers run on; wiped, it joins and serves again",
+        runs: 3,
+        in_ci: false,
+        medians: &[],
+        act: revoke,
+    },
+];
+
+const AGENT: &str = "muster-agent";
+const SOON: Duration = Duration::from_secs(30);
+
+/// What coordinators read when they start, and the setting in it.
+pub(crate) const ENVIRONMENT: &str = "/etc/muster/coordinator.env";
+const LIFE: &str = "MUSTER_CERTIFICATE_LIFE_S";
+/// How long certificates live meanwhile. Each is renewed after a third of that.
+const SPAN: Duration = Duration::from_secs(90);
+/// After so many renewals the first certificates have run out.
+const RENEWALS: usize = 4;
+const RENEWED: Duration = Duration::from_secs(240);
+
+/// Longest time from the answer to `host revoke` until the agent has no session any more.
+const CUT_OFF: Duration = Duration::from_secs(2);
+/// Time in which an agent that may would have a session again.
+const WATCHED: Duration = Duration::from_secs(10);
+/// Longest pause of a client while only an agent is away: no election is as short.
+const STEADY_MS: u64 = 2_000;
+
+fn renew(platform: &Platform) -> Result<Value> {
+    wait_well(platform)?;
+    let (hosts, coordinators) = (platform.hosts()?, three(platform)?);
+    let (before, begin) = (all_starts(&hosts)?, now_ms());
+    let writer = writer(platform, &hosts[0])?;
+    let short = format!("echo {LIFE}={} >> {ENVIRONMENT}", SPAN.as_secs());
+    let shown = restarted(platform, &coordinators, &short)
+        .and_then(|()| renewed_by_all(platform, &hosts, &coordinators));
+    let usual = format!("touch {ENVIRONMENT}; sed -i /{LIFE}/d {ENVIRONMENT}");
+    let restored = restarted(platform, &coordinators, &usual);
+    let mut samples = shown?;
+    restored?;
+    // Agents have dialled these coordinators with certificates that still run out soon, and no session outlives its own.
+    sleep(SPAN + WATCHED);
+    wait_well(platform)?;
+    let down = called_down(platform, begin)?;
+    ensure!(down.is_empty(), "called down: {down:?}");
+    let after = all_starts(&hosts)?;
+    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    trust(platform)?;
+    let summary = writer.finish()?;
+    judge_losses(&summary, 500)?;
+    let unanswered = summary["unknown"].as_u64().context("no number of rows without an answer")?;
+    // The last row may wait for its answer when the writer is stopped.
+    ensure!(unanswered <= 1, "a connection of the writer ended: {summary}");
+    for key in ["acked", "acked_lost_count", "max_gap_ms"] {
+        samples[key] = summary[key].clone();
+    }
+    Ok(samples)
+}
+
+/// Changes what coordinators read when they start, and restarts them one by one.
+pub(crate) fn restarted(platform: &Platform, coordinators: &[Host], change: &str) -> Result<()> {
+    coordinators.iter().try_for_each(|host| exec(host, &["sh", "-ec", change]).map(drop))?;
+    for host in coordinators {
+        host.unit_restart(UNIT)?;
+        all_vote(platform, coordinators.len())?;
+    }
+    Ok(())
+}
+
+/// How often each agent and each coordinator renewed its certificate, while every agent kept its session.
+fn renewed_by_all(platform: &Platform, hosts: &[Host], coordinators: &[Host]) -> Result<Value> {
+    // Usual certificates live for 30 days: with a new CA everybody has a short one at once.
+    platform.cli.run(&["--yes", "ca", "rotate"])?;
+    let (dialled, before) = (sessions(hosts)?, renewals(hosts, coordinators)?);
+    let after = wait("renewed certificates", RENEWED, || {
+        let now = renewals(hosts, coordinators)?;
+        let late = now.iter().zip(&before).any(|(now, before)| *now < before + RENEWALS);
+        ensure!(!late, "renewals of agents, then of coordinators: {before:?} became {now:?}");
+        Ok(now)
+    })?;
+    let now = sessions(hosts)?;
+    ensure!(now == dialled, "agents dialled again: {dialled:?} sessions became {now:?}");
+    let times: Vec<usize> = after.iter().zip(&before).map(|(after, before)| after - before).collect();
+    Ok(json!({ "renewals": times, "sessions": now }))
+}
+
+/// So far, of each agent and then of each coordinator.
+fn renewals(hosts: &[Host], coordinators: &[Host]) -> Result<Vec<usize>> {
+    let agents = hosts.iter().map(|host| said(host, AGENT, "certificate renewed"));
+    agents.chain(coordinators.iter().map(|host| said(host, UNIT, "own certificate renewed"))).collect()
+}
+
+/// The host is a guest: one more than the platform has, so that all others can be compared afterwards.
+fn revoke(platform: &Platform) -> Result<Value> {
+    wait_well(platform)?;
+    let members = platform.service(platform.settings.service.as_str())?.members.len();
+    ensure!(
+        platform.settings.hosts == members,
+        "one more member must have no place but the guest: set MUSTER_SHOW_HOSTS={members}"
+    );
+    let before = databases(platform)?;
+    let booted = platform.testbed.up(members + 1)?;
+    let guest = booted.last().context("no host")?;
+    let shown = taken_back(platform, guest, members);
+    guest.kill()?;
+    let forgotten = forget(platform, guest, members);
+    // Other items take every host that there is for one of the platform's.
+    platform.testbed.remove(guest)?;
+    let samples = shown?;
+    forgotten?;
+    wait_well(platform)?;
+    let after = databases(platform)?;
+    ensure!(after == before, "databases of other hosts were started again: {before:?} became {after:?}");
+    Ok(samples)
+}
+
+/// The guest serves, is cut off and wiped, and serves again under the same name.
+fn taken_back(platform: &Platform, guest: &Host, members: usize) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    let serve = || join(platform, guest).and_then(|()| scale(platform, guest, service, members + 1, 1));
+    serve()?;
+    let samples = cut_off(platform, guest)?;
+    wipe(guest)?;
+    forget(platform, guest, members)?;
+    serve()?;
+    Ok(samples)
+}
+
+/// The agent is refused whatever it tries; what runs beside it does not notice.
+fn cut_off(platform: &Platform, guest: &Host) -> Result<Value> {
+    let running = databases(platform)?;
+    let writer = writer(platform, platform.hosts()?.first().context("no host")?)?;
+    let ended = || said(guest, AGENT, "session ended");
+    let (before, dialled, begin) = (ended()?, sessions(from_ref(guest))?, now_ms());
+    platform.cli.run(&["--yes", "host", "revoke", guest.name(), "--why", "taken over"])?;
+    let answered = Instant::now();
+    wait("the end of the agent's session", SOON, || {
+        ensure!(ended()? > before, "it goes on");
+        Ok(())
+    })?;
+    let cut = answered.elapsed();
+    ensure!(cut <= CUT_OFF, "the agent was cut off only after {cut:?}");
+    let down = wait("the host down", SOON, || went_down(platform, guest.name(), begin))?;
+    host_stays_out(platform, guest)?;
+    let now = sessions(from_ref(guest))?;
+    ensure!(now == dialled, "it had another session: {dialled:?} became {now:?}");
+    let after = databases(platform)?;
+    ensure!(after == running, "databases were started again: {running:?} became {after:?}");
+    let (acked, gap) = end(writer)?;
+    ensure!(gap <= STEADY_MS, "nothing was written for {gap} ms");
+    Ok(json!({
+        "cut_off_after_ms": u64::try_from(cut.as_millis())?, "down_after_ms": down - begin, "acked": acked,
+        "max_gap_ms": gap,
+    }))
+}
+
+/// Neither a new start of its agent nor a token helps: the key is what was taken back.
+fn host_stays_out(platform: &Platform, guest: &Host) -> Result<()> {
+    guest.unit_stop(AGENT)?;
+    let joined = platform.adopt(guest);
+    guest.unit_start(AGENT)?;
+    let refused = joined.err().context("it joined again with the key that was taken back")?;
+    let text = format!("{refused:#}");
+    ensure!(text.contains("was revoked"), "refused, but without a reason: {text}");
+    sleep(WATCHED);
+    Ok(())
+}
+
+/// What docs/guides/access.md says of a host that was taken over.
+fn wipe(guest: &Host) -> Result<()> {
+    for unit in [AGENT, "muster-mesh"] {
+        guest.unit_stop(unit)?;
+    }
+    // It asks whether the host still belongs to a platform, and a connection that is cut off meanwhile is no answer.
+    let words = ["muster-agent", "uninstall", "--yes", "--volumes"];
+    wait("nothing of ours on the host", SOON, || exec(guest, &words)).map(drop)
+}
+
+/// The service gives up its member there, and the platform the host, which is down and confirms nothing.
+fn forget(platform: &Platform, guest: &Host, members: usize) -> Result<()> {
+    let (service, members) = (platform.settings.service.as_str(), members.to_string());
+    let scale = ["--yes", "service", "scale", service, &members, "--detach"];
+    // Refused if anything of the platform changed since it was looked at.
+    wait("the member given up", SOON, || platform.cli.run(&scale))?;
+    let remove = ["--yes", "host", "remove", guest.name()];
+    wait("the host removed", WHOLE, || platform.cli.run(&remove)).map(drop)
+}
