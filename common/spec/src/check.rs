@@ -25,8 +25,8 @@ pub(crate) fn check(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
         return found;
     }
     if spec.muster != SPEC_FORMAT {
-        let message = format!("format {} is not known to this version", spec.muster);
-        found.push(places.diagnostic("muster", message, format!("write `muster: {SPEC_FORMAT}`")));
+        let message = format!("spec format {} is not supported by this version", spec.muster);
+        found.push(places.diagnostic("muster", message, format!("use `muster: {SPEC_FORMAT}`")));
     }
     check_mesh(spec, places, &mut found);
     check_networks(spec, places, &mut found);
@@ -42,7 +42,7 @@ fn too_many(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     let counts =
         [("networks", spec.networks.len(), NETWORKS_MAX), ("services", spec.services.len(), SERVICES_MAX)];
     let told = |(what, count, most): (&str, usize, usize)| {
-        places.diagnostic(what, format!("{count} {what}, the limit is {most}"), "split the platform")
+        places.diagnostic(what, format!("too many {what} ({count}); the limit is {most}"), "split the platform")
     };
     counts.into_iter().filter(|(_, count, most)| count > most).map(told).collect()
 }
@@ -52,8 +52,8 @@ pub(crate) fn not_mappings(value: &Value, places: &Places) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     let mut judge = |path: String, value: &Value| {
         if !value.is_object() {
-            let help = "write `field: value` lines below it, indented, or leave it out";
-            found.push(places.diagnostic(&path, "not a mapping", help));
+            let help = "add indented `field: value` lines below it, or remove it";
+            found.push(places.diagnostic(&path, "expected a mapping", help));
         }
     };
     value.get("images").into_iter().for_each(|section| judge("images".to_owned(), section));
@@ -74,8 +74,8 @@ fn check_mesh(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnostic>)
     if spec.mesh.port == 0 {
         found.push(places.diagnostic(
             "mesh.port",
-            "port 0 is not a port",
-            "write 1 to 65535, for example 51820",
+            "0 is not a valid port",
+            "use 1 to 65535, for example 51820",
         ));
     }
     if !(MTU_MIN..=MTU_MAX).contains(&spec.mesh.mtu) {
@@ -83,15 +83,15 @@ fn check_mesh(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnostic>)
         found.push(places.diagnostic(
             "mesh.mtu",
             message,
-            format!("write {MTU_MIN} to {MTU_MAX}; 1370 fits most hosts"),
+            format!("use {MTU_MIN} to {MTU_MAX}; 1370 fits most hosts"),
         ));
     }
     if spec.mesh.subnet.prefix_len() > 26 {
-        let message = format!("{} is too small for the hosts", spec.mesh.subnet);
+        let message = format!("mesh subnet {} is too small", spec.mesh.subnet);
         found.push(places.diagnostic(
             "mesh.subnet",
             message,
-            "write a subnet of /26 or larger, for example 10.210.0.0/16",
+            "use a subnet of /26 or larger, for example 10.210.0.0/16",
         ));
     }
     if spec.mesh.subnet.trunc() != spec.mesh.subnet {
@@ -103,21 +103,22 @@ fn host_bits(path: &str, subnet: Ipv4Net, places: &Places) -> Diagnostic {
     places.diagnostic(
         path,
         format!("{subnet} is an address, not a subnet"),
-        format!("write {}", subnet.trunc()),
+        format!("use {}", subnet.trunc()),
     )
 }
 
 /// All networks that the file writes or uses, and their overlaps.
 fn check_networks(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnostic>) {
-    let mut seen: Vec<(String, Ipv4Net)> = vec![("the mesh".to_owned(), spec.mesh.subnet)];
+    // The mesh has no name.
+    let mut seen: Vec<(Option<&Name>, Ipv4Net)> = vec![(None, spec.mesh.subnet)];
     for (name, network) in &spec.networks {
         let path = format!("networks.{name}.subnet");
         if network.subnet.prefix_len() > 26 || network.subnet.prefix_len() < 12 {
-            let message = format!("{} cannot be divided among hosts", network.subnet);
+            let message = format!("the size of subnet {} is out of range", network.subnet);
             found.push(places.diagnostic(
                 &path,
                 message,
-                "write a subnet of /12 to /26; each host takes blocks of /28",
+                "use a subnet of /12 to /26; hosts are assigned /28 blocks",
             ));
         }
         if network.subnet.trunc() != network.subnet {
@@ -125,18 +126,19 @@ fn check_networks(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnost
         }
         let first = network.subnet.network().octets()[0];
         if matches!(first, 0 | 127 | 224..) || network.subnet.network().octets()[..2] == [169, 254] {
-            let message = format!("{} cannot be a private network", network.subnet);
+            let message = format!("{} is in a reserved address range", network.subnet);
             found.push(places.diagnostic(
                 &path,
                 message,
-                "write a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16",
+                "use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16",
             ));
         }
         if let Some((other, subnet)) = seen.iter().find(|(_, subnet)| overlap(*subnet, network.subnet)) {
+            let other = other.map_or_else(|| "the mesh".to_owned(), |name| format!("network {name}"));
             let message = format!("{} overlaps {other} ({subnet})", network.subnet);
-            found.push(places.diagnostic(&path, message, "give every network a subnet of its own"));
+            found.push(places.diagnostic(&path, message, "use subnets that do not overlap"));
         }
-        seen.push((format!("network {name}"), network.subnet));
+        seen.push((Some(name), network.subnet));
     }
     for (name, ..) in DEFAULT_NETWORKS {
         let Some(name) = Name::new(name).ok().filter(|name| !spec.networks.contains_key(name)) else {
@@ -144,14 +146,12 @@ fn check_networks(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnost
         };
         let Some(network) = spec.network(&name) else { continue };
         if let Some((other, subnet)) = seen.iter().find(|(_, subnet)| overlap(*subnet, network.subnet)) {
-            let path = other
-                .strip_prefix("network ")
-                .map_or_else(|| "mesh.subnet".to_owned(), |n| format!("networks.{n}.subnet"));
+            let path = other.map_or_else(|| "mesh.subnet".to_owned(), |n| format!("networks.{n}.subnet"));
             let message = format!("{subnet} overlaps the default network {name} ({})", network.subnet);
             found.push(places.diagnostic(
                 &path,
                 message,
-                format!("choose another subnet, or write `networks.{name}.subnet` too"),
+                format!("choose another subnet, or set `networks.{name}.subnet` too"),
             ));
         }
     }
@@ -166,38 +166,38 @@ fn check_service(name: &Name, service: &ServiceSpec, places: &Places, found: &mu
     if let Some(cpus) = service.resources.cpus
         && !(cpus.is_finite() && (0.01..=1024.0).contains(&cpus))
     {
-        let message = format!("{cpus} is not a number of cores");
+        let message = format!("a CPU limit of {cpus} is out of range");
         found.push(places.diagnostic(
             &path("resources.cpus"),
             message,
-            "write 0.01 to 1024, for example 0.5",
+            "use 0.01 to 1024, for example 0.5",
         ));
     }
     if let Some(memory) = service.resources.memory
         && memory.0 < 8 << 20
     {
-        let message = format!("{memory} is too little for any container");
-        found.push(places.diagnostic(&path("resources.memory"), message, "write at least 8MiB"));
+        let message = format!("a memory limit of {memory} is too low for a container");
+        found.push(places.diagnostic(&path("resources.memory"), message, "use at least 8MiB"));
     }
     if let Some(pids) = service.resources.pids
         && !(8..=100_000).contains(&pids)
     {
-        let message = format!("{pids} is not a number of processes");
-        found.push(places.diagnostic(&path("resources.pids"), message, "write 8 to 100000"));
+        let message = format!("a process limit of {pids} is out of range");
+        found.push(places.diagnostic(&path("resources.pids"), message, "use 8 to 100000"));
     }
     let mut span = |field: &str, span: Option<Span>, range: std::ops::RangeInclusive<u64>, help: &str| {
         if let Some(span) = span.filter(|span| !range.contains(&span.0.0)) {
             found.push(places.diagnostic(&path(field), format!("{span} is out of range"), help));
         }
     };
-    span("update.deadline", Some(service.update.deadline), 5_000..=DAY, "write 5s to 1d; 5m is usual");
-    span("update.soak", Some(service.update.soak), 0..=DAY / 24, "write 0s to 1h; 2s is usual");
-    span("replace_after", service.replace_after, 0..=30 * DAY, "write 0s to 30d; 15m is usual");
+    span("update.deadline", Some(service.update.deadline), 5_000..=DAY, "use 5s to 1d; 5m is typical");
+    span("update.soak", Some(service.update.soak), 0..=DAY / 24, "use 0s to 1h; 2s is typical");
+    span("replace_after", service.replace_after, 0..=30 * DAY, "use 0s to 30d; 15m is typical");
     if service.renamed_from.as_ref() == Some(name) {
         found.push(places.diagnostic(
             &path("renamed_from"),
             "a service cannot be renamed to its own name",
-            "write the old name",
+            "use its previous name",
         ));
     }
     check_place(name, service, places, found);
@@ -207,18 +207,18 @@ fn check_service(name: &Name, service: &ServiceSpec, places: &Places, found: &mu
 fn check_place(name: &Name, service: &ServiceSpec, places: &Places, found: &mut Vec<Diagnostic>) {
     let hosts = &service.place.hosts;
     if hosts.len() > PLACE_MAX {
-        let message = format!("{} hosts, the limit is {PLACE_MAX}", hosts.len());
-        let help = "give the hosts a label, and write it under `place.labels`";
+        let message = format!("too many hosts ({}); the limit is {PLACE_MAX}", hosts.len());
+        let help = "label the hosts and select them with `place.labels`";
         found.push(places.diagnostic(&format!("services.{name}.place.hosts"), message, help));
         return;
     }
     for (index, host) in hosts.iter().enumerate().filter(|(index, host)| hosts[..*index].contains(host)) {
         let path = format!("services.{name}.place.hosts.{index}");
-        found.push(places.diagnostic(&path, format!("`{host}` is there twice"), "remove one of them"));
+        found.push(places.diagnostic(&path, format!("`{host}` is listed twice"), "remove one of them"));
     }
     if service.place.labels.len() > PLACE_MAX {
-        let message = format!("{} labels, the limit is {PLACE_MAX}", service.place.labels.len());
-        found.push(places.diagnostic(&format!("services.{name}.place.labels"), message, "ask for fewer"));
+        let message = format!("too many labels ({}); the limit is {PLACE_MAX}", service.place.labels.len());
+        found.push(places.diagnostic(&format!("services.{name}.place.labels"), message, "use fewer labels"));
     }
 }
 
@@ -228,8 +228,8 @@ fn check_labels(name: &Name, service: &ServiceSpec, places: &Places, found: &mut
             let path = format!("services.{name}.place.labels.{key}");
             found.push(places.diagnostic(
                 &path,
-                "not a label",
-                "write 1 to 63 visible ASCII characters, for example `disk: ssd`",
+                "invalid label",
+                "use 1 to 63 printable ASCII characters, for example `disk: ssd`",
             ));
         }
     }

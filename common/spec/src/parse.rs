@@ -5,11 +5,11 @@ use muster_model::view::Diagnostic;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_saphyr::Error;
-use serde_saphyr::budget::BudgetBreach;
 
 use crate::check;
+use crate::library_errors::{self, missing_field, plain, unknown_word};
 use crate::limits::{ALIASES_MAX, DEPTH_MAX, MISTAKES_MAX, NODES_MAX, SPEC_LEN_MAX, TEXT_MAX};
-use crate::suggest::{nearest, unknown_word};
+use crate::suggest::nearest;
 use crate::tree::{Places, Tree};
 
 /// Most values of a wrong type that are told at once: the file is read again for each.
@@ -94,7 +94,7 @@ fn leave_out(value: &mut Value, path: &str) -> bool {
 
 /// A missing field may be there under a mistyped name.
 fn mistyped(value: &Value, places: &Places, path: &str, message: &str) -> Option<Diagnostic> {
-    let missing = message.strip_prefix("missing field `")?.split_once('`')?.0;
+    let missing = missing_field(message)?;
     let steps = path.split('.').filter(|step| !step.is_empty());
     let around = steps.into_iter().try_fold(value, |value, step| match value {
         Value::Array(list) => list.get(step.parse::<usize>().ok()?),
@@ -109,7 +109,7 @@ fn mistyped(value: &Value, places: &Places, path: &str, message: &str) -> Option
 fn read(yaml: &str) -> Result<(Value, Places), Vec<Diagnostic>> {
     let nowhere = Places::default();
     if yaml.len() > SPEC_LEN_MAX {
-        let message = format!("the file has {} bytes, the limit is {SPEC_LEN_MAX}", yaml.len());
+        let message = format!("the file has {} bytes; the limit is {SPEC_LEN_MAX}", yaml.len());
         return Err(vec![nowhere.diagnostic(
             "",
             message,
@@ -143,52 +143,14 @@ fn read(yaml: &str) -> Result<(Value, Places), Vec<Diagnostic>> {
     }
     if !value.is_object() {
         let message = "the file is empty or not a mapping";
-        return Err(vec![nowhere.diagnostic("", message, "begin with `muster: 1`")]);
+        return Err(vec![nowhere.diagnostic("", message, "start the file with `muster: 1`")]);
     }
     Ok((value, places))
 }
 
-/// The limit that a file passes. The parser's own words say how much it had counted by then, and not how much may be.
-fn passed_limit(error: &Error) -> Option<String> {
-    let depth = || format!("nested too deep: the limit is {DEPTH_MAX} levels");
-    let repeated = "counting what anchors and aliases repeat";
-    let nodes = || format!("too many keys and values: the limit is {NODES_MAX}, {repeated}");
-    let breach = match error {
-        Error::WithSnippet { error, .. } | Error::AliasError { error, .. } => return passed_limit(error),
-        // The parser has a limit of its own, which brackets reach before they are counted.
-        Error::ExternalMessage { msg, .. } if msg.starts_with("recursion limit") => return Some(depth()),
-        Error::AliasReplayLimitExceeded { .. } => return Some(nodes()),
-        Error::Budget { breach, .. } => breach,
-        _ => return None,
-    };
-    match breach {
-        BudgetBreach::Depth { .. } => Some(depth()),
-        BudgetBreach::Events { .. }
-        | BudgetBreach::Nodes { .. }
-        | BudgetBreach::RecordedAnchorEvents { .. } => Some(nodes()),
-        BudgetBreach::ScalarBytes { .. } | BudgetBreach::RecordedAnchorBytes { .. } => {
-            Some(format!("too much text: the limit is {TEXT_MAX} bytes, {repeated}"))
-        }
-        BudgetBreach::Aliases { .. } | BudgetBreach::Anchors { .. } => {
-            Some(format!("too many anchors or aliases: the limit is {ALIASES_MAX}"))
-        }
-        _ => None,
-    }
-}
-
 fn syntax_error(error: &Error) -> Diagnostic {
     let (line, column) = error.location().map_or((1, 1), |place| (place.line(), place.column()));
-    let message = passed_limit(error).unwrap_or_else(|| {
-        let text = error.without_snippet().to_string();
-        text.lines().next().unwrap_or("not YAML").chars().take(300).collect()
-    });
-    let help = if message.contains("duplicate") {
-        "keep one of the two; a later one never replaces an earlier one silently"
-    } else if ["budget", "recursi", "limit"].iter().any(|word| message.contains(word)) {
-        "write it shorter: a spec needs no deep nesting, no anchors by the hundred, and is never large"
-    } else {
-        "correct the YAML at this place; indent with spaces, quote texts that contain `: ` or begin with a special sign"
-    };
+    let (message, help) = library_errors::syntax(error);
     Diagnostic {
         line: line.max(1),
         column: column.max(1),
@@ -199,26 +161,24 @@ fn syntax_error(error: &Error) -> Diagnostic {
 }
 
 fn type_error(places: &Places, path: &str, message: &str) -> Diagnostic {
-    let message = message.strip_suffix(" at line 0 column 0").unwrap_or(message);
-    if let Some((word, candidates)) = unknown_word(message) {
-        let help = match nearest(word, candidates.iter().copied()) {
+    if let Some(unknown) = unknown_word(message) {
+        let word = unknown.word;
+        let help = match nearest(word, unknown.candidates.iter().copied()) {
             Some(known) => format!("did you mean `{known}`?"),
-            None => format!("known here: {}", candidates.join(", ")),
+            None => format!("use one of: {}", unknown.candidates.join(", ")),
         };
-        let named = path.rsplit('.').next() == Some(word);
-        let path = if named || path.is_empty() || !message.starts_with("unknown field") {
-            if path.is_empty() { word.to_owned() } else { path.to_owned() }
-        } else {
-            format!("{path}.{word}")
+        let path = match path {
+            "" => word.to_owned(),
+            _ if unknown.is_field && path.rsplit('.').next() != Some(word) => format!("{path}.{word}"),
+            _ => path.to_owned(),
         };
-        return places.diagnostic(&path, message.split(", expected").next().unwrap_or(message), help);
+        return places.diagnostic(&path, unknown.message(), help);
     }
-    let help = if message.starts_with("missing field") {
-        "add the field"
-    } else {
-        "correct the value; docs/reference/spec.md lists every field with an example"
+    let help = match missing_field(message) {
+        Some(_) => "add the field",
+        None => "correct the value; see docs/reference/spec.md",
     };
-    places.diagnostic(path, message, help)
+    places.diagnostic(path, plain(message), help)
 }
 
 #[cfg(test)]
@@ -326,13 +286,13 @@ mod tests {
         }
         let many = |line: &str| (0..9_000).map(|n| format!("  a{n}: {line}\n")).collect::<String>();
         let services = |line| format!("muster: 1\nplatform: p\nservices:\n{}", many(line));
-        assert_eq!(one(&services("{kind: app}")).message, "9000 services, the limit is 500");
+        assert_eq!(one(&services("{kind: app}")).message, "too many services (9000); the limit is 500");
         for line in ["", "7"] {
             assert_eq!(parse(&services(line)).unwrap_err().len(), MISTAKES_MAX);
         }
         let subnets = (0..600).map(|n| format!("  a{n}: {{subnet: 10.0.0.0/24}}\n")).collect::<String>();
         let found = one(&format!("muster: 1\nplatform: p\nnetworks:\n{subnets}"));
-        assert_eq!(found.message, "600 networks, the limit is 500");
+        assert_eq!(found.message, "too many networks (600); the limit is 500");
     }
 
     #[test]

@@ -165,8 +165,8 @@ impl Tree {
                 let mut list = Vec::new();
                 for (index, item) in items.into_iter().enumerate() {
                     if matches!(item.node, Node::Scalar(Value::Null)) {
-                        let help = "write it, or remove the `-`";
-                        wrong.push(at(&item.place, "an element without a value".to_owned(), help));
+                        let help = "add a value, or remove the `-`";
+                        wrong.push(at(&item.place, "a list item has no value".to_owned(), help));
                     }
                     list.push(item.step(index.to_string(), None, here, wrong));
                 }
@@ -218,20 +218,20 @@ fn judge_entry(key: &Spanned<String>, item: &Tree) -> Option<Diagnostic> {
     let name = &key.value;
     let found = |message: String, help: &str| Some(at(&key.referenced, message, help));
     if name.len() > KEY_LEN_MAX {
-        let message = format!("a key of {} bytes, the limit is {KEY_LEN_MAX}", name.len());
-        return found(message, "write a shorter key");
+        let message = format!("a key has {} bytes; the limit is {KEY_LEN_MAX}", name.len());
+        return found(message, "use a shorter key");
     }
     if name.is_empty() {
-        return found("an empty key".to_owned(), "write a key before the `:`");
+        return found("a key is empty".to_owned(), "add a key before the `:`");
     }
     if name == "<<" {
-        return found("merge keys are not supported".to_owned(), "write the fields here");
+        return found("merge keys are not supported".to_owned(), "list the fields explicitly");
     }
     if name.chars().any(char::is_control) {
-        return found("a key with a control character".to_owned(), "write the key in plain characters");
+        return found("a key contains a control character".to_owned(), "use only printable characters");
     }
     if matches!(item.node, Node::Scalar(Value::Null)) {
-        return found(format!("`{name}` has no value"), "write a value, or leave the field out");
+        return found(format!("`{name}` has no value"), "add a value, or remove the field");
     }
     None
 }
