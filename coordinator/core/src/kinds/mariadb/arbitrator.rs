@@ -1,4 +1,4 @@
-//! Galera's arbitrator (`garbd`): the third vote of a cluster of two members. Holds no data, gives and takes no copies.
+//! Galera's arbitrator (`garbd`): the third vote of a cluster of two members. It holds no data.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +6,19 @@ use muster_model::ids::{MemberId, Name};
 use muster_model::network::Audience;
 use muster_model::observed::MemberStatus;
 use muster_model::plan::{Ask, Guard, Limits, OnChange, Rendered, StopSpec, UserIds};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::json;
 
 use super::settings::{self, Settings as Owner};
-use super::{guard, render};
+use super::{guard, reason, render};
 use crate::kind::settings::Fields;
 use crate::kind::{
     Child, Kind, Layout, Lifecycle, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts,
 };
 use crate::model::observed::Observed;
 use crate::state::ChildOrder;
-use muster_model::reason::Reason;
 
 /// What it is for its owner.
 pub const ROLE: &str = "arbitrator";
@@ -46,7 +46,7 @@ impl Settings {
         let mut fields = Fields::new(&spec.settings);
         let network = parts::network(&mut fields, "dbnet", platform);
         let image = parts::image(&mut fields, "image", settings::IMAGE);
-        let owner = fields.get("owner", "write the name of a service of kind mariadb");
+        let owner = fields.get("owner", "use the name of a service of kind `mariadb`");
         let owner = owner.unwrap_or_else(|| parts::known_name("mariadb"));
         (Self { network, image, owner }, fields.finish())
     }
@@ -84,7 +84,7 @@ impl Kind for Arbitrator {
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
         problems.extend(parts::judge_resources(spec, 32 * parts::MIB));
-        let instead = "a service of kind `mariadb` with `members: 2` brings it";
+        let instead = "it is created automatically for a service of kind `mariadb` with `members: 2`";
         problems.extend(parts::refuse_alone(name, platform, "garbd", instead));
         problems
     }
@@ -154,10 +154,7 @@ impl Lifecycle for Arbitrator {
     /// While a member of its owner is missing, the other one has a majority only with it.
     fn may_stop(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
         match service.owner_members.iter().find(|member| !parts::is_ready(member)) {
-            Some(missing) => Err(Wait(format!(
-                "slot {} of the members is not in step: the other one needs this vote",
-                missing.slot
-            ))),
+            Some(missing) => Err(reason::arbitrator_needed(missing.slot)),
             None => Ok(()),
         }
     }

@@ -1,16 +1,17 @@
-//! What this kind does by itself: it records the cluster's history, and begins a cluster anew that stopped as a whole.
-//! Reads every volume first, and never begins from a position that another volume is ahead of.
+//! The procedures of `mariadb`: recording the cluster UUID and the synced members, and the cold start after a full outage.
+//! A cold start reads every volume first, and never bootstraps from a position that another volume is ahead of.
 
 use std::collections::BTreeSet;
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::TaskKind;
+use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use serde::Deserialize;
 
-use super::observe::{JOINING, NO_HISTORY, WAITS};
-use super::{HISTORY, HOLDERS, decide, render};
+use super::observe::{JOINING, NO_HISTORY};
+use super::{HISTORY, HOLDERS, decide, reason, render};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
@@ -39,14 +40,14 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
         arguments: Default::default(),
     };
     if let Some(history) = unrecorded(service) {
-        return Some(make(RECORD, true, format!("the cluster is {history}")));
+        return Some(make(RECORD, true, format!("recording cluster UUID {history}")));
     }
     if let Some(holders) = other_holders(service) {
-        return Some(make(RECORD, true, format!("the members {holders} have everything")));
+        return Some(make(RECORD, true, format!("recording members {holders} as having all data")));
     }
     let concerned = concerned(service);
     // Otherwise the first one may still be making the database.
-    let made = |seen: &Observed| seen.system_id.is_some() || seen.detail == WAITS;
+    let made = |seen: &Observed| seen.system_id.is_some() || seen.has(MemberFlag::AwaitsBootstrap);
     let told = |m: &MemberFacts| m.seen.as_ref().is_some_and(made);
     // One whose volume is damaged ends again and again, and the others wait for it.
     let stands = |m: &&MemberFacts| {
@@ -60,7 +61,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let placed = service.members.len() == service.slots as usize
         || (service.formed && !unread_holders(service).is_empty());
     let nobody = stands && !here.is_empty() && placed && (service.formed || lost.is_empty());
-    let why = "no member is in a cluster, and none is on its way into one";
+    let why = "no member is in a primary component or joining one";
     nobody.then(|| make(COLD_START, false, why.to_owned()))
 }
 
@@ -136,10 +137,10 @@ pub fn proceed(
                 ProcedureStep::Record { key: HISTORY.to_owned(), value: history.to_owned() }
             }
             (None, Some(value)) => ProcedureStep::Record { key: HOLDERS.to_owned(), value },
-            (None, None) => ProcedureStep::Done("what is known of the cluster is recorded".to_owned()),
+            (None, None) => ProcedureStep::Done(reason::cluster_recorded()),
         },
         COLD_START => cold_start(service, answers),
-        other => ProcedureStep::Done(format!("this version does not know the procedure {other}")),
+        other => ProcedureStep::Done(reason::unknown_procedure(other)),
     }
 }
 
@@ -179,7 +180,7 @@ fn cold_start(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> 
         return start(service, first);
     }
     if decide::with_outgoing(service).any(parts::is_ready) {
-        return ProcedureStep::Done("the members found each other by themselves".to_owned());
+        return ProcedureStep::Done(reason::cluster_recovered());
     }
     // Nothing is read, and nothing begun, before every agent confirmed that its member's container is gone.
     // What was stopped may be of an older revision than what a new spec gave the member meanwhile.
@@ -195,24 +196,24 @@ fn cold_start(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> 
             continue;
         }
         let place = format!("slot {} on {}", member.slot, member.host_name);
-        let remedy = format!("bring {} back, and it goes on by itself", member.host_name);
-        unread.note(format!("{place}, which does not answer"), Some(remedy));
+        let remedy = format!("bring {} back online, and the cold start resumes automatically", member.host_name);
+        unread.note(format!("{place} (unreachable)"), Some(remedy));
     }
     for member in unread_holders(service) {
         // Another one has its slot: what it had does not come back into this cluster.
-        unread.note(format!("member {member}, which was given up"), None);
+        unread.note(format!("member {member} (retired)"), None);
     }
     let mut volumes = Vec::new();
     for member in here {
-        match read(member, answers) {
+        match read(service, member, answers) {
             Read::Told(position) if member.had_data && !position.data => unread.note_gone(member),
             Read::Told(position) => volumes.push(Volume { member, position }),
             Read::Asks(step) => return *step,
             Read::Failed(why) => {
                 let place = format!("slot {} on {}", member.slot, member.host_name);
                 let remedy =
-                    format!("repair {place} ({why}) and cancel this: the next one reads every volume again");
-                unread.note(format!("{place}, which cannot be read"), Some(remedy));
+                    format!("repair {place} ({why}) and cancel this operation, so that the next cold start reads every volume again");
+                unread.note(format!("{place} (unreadable)"), Some(remedy));
             }
         }
     }
@@ -237,8 +238,8 @@ impl Unread {
     /// It had data, and its directory is empty.
     fn note_gone(&mut self, member: &MemberFacts) {
         let place = format!("slot {} on {}", member.slot, member.host_name);
-        let remedy = format!("bring the data of {place} back (is its disk mounted?) and cancel this");
-        self.note(format!("{place}, whose data is gone"), Some(remedy));
+        let remedy = format!("restore the data of {place} (is its disk mounted?) and cancel this operation");
+        self.note(format!("{place} (data lost)"), Some(remedy));
     }
 }
 
@@ -250,7 +251,7 @@ enum Read {
 }
 
 /// What the member's volume says, or the step that asks it.
-fn read(member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Read {
+fn read(service: &ServiceFacts<'_>, member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Read {
     let label = format!("read {}", member.member);
     let own: Vec<&TaskOutcome> =
         answers.iter().filter(|(l, _)| *l == label).map(|(_, outcome)| outcome).collect();
@@ -262,18 +263,20 @@ fn read(member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Read {
         }
     }
     if own.len() < READS_MAX {
-        return Read::Asks(Box::new(one_shot(label, member.member, &["position"])));
+        let status = reason::reading_position(&parts::title(service, member));
+        return Read::Asks(Box::new(one_shot(label, status, member.member, &["position"])));
     }
     Read::Failed(match own.last() {
         Some(TaskOutcome::Failed { why } | TaskOutcome::Refused { why }) => why.clone(),
-        _ => "no position in its answer".to_owned(),
+        _ => "no position was reported".to_owned(),
     })
 }
 
-fn one_shot(label: String, member: MemberId, words: &[&str]) -> ProcedureStep {
+fn one_shot(label: String, status: Reason, member: MemberId, words: &[&str]) -> ProcedureStep {
     let what = TaskKind::OneShot { image: None, command: render::program(words), apart: false };
     ProcedureStep::Task {
         label,
+        status,
         task: Box::new(TaskDraft { member, guard: None, what, timeout_ms: READ_TIMEOUT_MS }),
     }
 }
@@ -292,11 +295,11 @@ fn leave_out_strangers(service: &ServiceFacts<'_>, volumes: &mut Vec<Volume<'_>>
         if strange {
             let place = format!("slot {} on {}", member.slot, member.host_name);
             let which = format!(
-                "{place}, which has data of another cluster, {} up to {}",
+                "{place} (data of another cluster, {} at seqno {})",
                 position.uuid, position.seqno
             );
             let remedy = format!(
-                "put its own data back at {place} and cancel this, or go on and replace it afterwards"
+                "restore the original data of {place} and cancel this operation (otherwise replace that member afterwards)"
             );
             unread.note(which, Some(remedy));
         }
@@ -316,21 +319,18 @@ fn choose(
     let recorded = service.records.get(HISTORY).map(String::as_str);
     if histories.len() > 1 {
         return ProcedureStep::NeedsOperator {
-            reason: format!("the volumes do not belong to one cluster: {}", table(volumes, recorded)),
-            remedy: "nothing was changed; find out which is the true one, and set the volumes of the other aside on their hosts: \
-                     docs/troubleshooting/full-outage.md"
+            reason: reason::mixed_volumes(&table(volumes, recorded)),
+            remedy: "nothing was changed; determine which cluster is the correct one, and quarantine the volumes of the \
+                     other on their hosts; see docs/troubleshooting/full-outage.md"
                 .to_owned(),
             confirms: false,
         };
     }
     if let Some(only) = histories.first().filter(|only| recorded.is_some_and(|ours| ours != **only)) {
         let question = ProcedureStep::NeedsOperator {
-            reason: format!(
-                "the volumes belong to another cluster than before: {}",
-                table(volumes, recorded)
-            ),
+            reason: reason::foreign_volumes(&table(volumes, recorded)),
             remedy: format!(
-                "put the right volumes back; to continue is your word that {only} is the true one"
+                "restore the correct volumes; or resume this operation to confirm that {only} is the correct cluster"
             ),
             confirms: true,
         };
@@ -343,10 +343,10 @@ fn choose(
         known().max_by_key(|v| (v.position.seqno, v.position.last_to_stop, std::cmp::Reverse(v.member.slot)));
     let Some(best) = ahead else {
         return ProcedureStep::NeedsOperator {
-            reason: format!("no volume has a position to begin from: {}", table(volumes, recorded)),
+            reason: reason::no_position(&table(volumes, recorded)),
             remedy: format!(
-                "look whether their disks are mounted; if the data is gone: `muster service remove {} --keep-data`, apply your \
-                 file again, and load your own dump: docs/guides/dump-restore.md",
+                "check that their disks are mounted; if the data is lost, run `muster service remove {} --keep-data`, \
+                 apply the spec again and restore a dump; see docs/guides/dump-restore.md",
                 service.name
             ),
             confirms: false,
@@ -357,12 +357,16 @@ fn choose(
     }
     let label = format!("mark {}", best.member.member);
     let tries = answers.iter().filter(|(l, _)| *l == label).count();
+    let member = parts::title(service, best.member);
     if tries >= READS_MAX {
-        let reason = format!("slot {} cannot be told to begin: {:?}", best.member.slot, answers.last());
-        return ProcedureStep::stuck(service.name.as_str(), best.member.slot, reason);
+        let error = match answers.iter().rfind(|(l, _)| *l == label) {
+            Some((_, TaskOutcome::Failed { why } | TaskOutcome::Refused { why })) => why.as_str(),
+            _ => "the agent was interrupted",
+        };
+        return ProcedureStep::stuck(service.name.as_str(), best.member.slot, reason::mark_failed(&member, error));
     }
     let at = format!("{}:{}", best.position.uuid, best.position.seqno);
-    one_shot(label, best.member.member, &["mark", &at])
+    one_shot(label, reason::marking_bootstrap(&member, &at), best.member.member, &["mark", &at])
 }
 
 /// Whether to begin without volumes that may be ahead: time proves nothing about them, only an operator can say it.
@@ -372,17 +376,16 @@ fn ask_operator(volumes: &[Volume<'_>], best: &Volume<'_>, unread: &Unread) -> O
     }
     let table = table(volumes, None);
     Some(ProcedureStep::NeedsOperator {
-        reason: format!(
-            "left out: {}; of the others slot {} on {} has the most, up to {} ({table}): what only one of those left out has \
-             would be lost",
-            unread.which.join(", "),
+        reason: reason::volumes_excluded(
+            &unread.which.join(", "),
             best.member.slot,
-            best.member.host_name,
-            best.position.seqno
+            &best.member.host_name,
+            best.position.seqno,
+            &table,
         ),
         remedy: format!(
-            "{}make sure that those which are left out are off and stay so: to continue is your word for that, and the cluster \
-             begins from slot {}",
+            "{}make sure that the excluded members are powered off and stay off, then resume this operation to \
+             confirm that and bootstrap the cluster from slot {}",
             unread.remedies.iter().map(|remedy| format!("{remedy}; or ")).collect::<String>(),
             best.member.slot
         ),
@@ -395,13 +398,13 @@ fn table(volumes: &[Volume<'_>], recorded: Option<&str>) -> String {
     let row = |v: &Volume<'_>| {
         let place = format!("slot {} on {}", v.member.slot, v.member.host_name);
         if v.position.data {
-            format!("{place} has {} up to {}", v.position.uuid, v.position.seqno)
+            format!("{place} has {} at seqno {}", v.position.uuid, v.position.seqno)
         } else {
             format!("{place} has no data")
         }
     };
     let mut rows: Vec<String> = volumes.iter().map(row).collect();
-    rows.extend(recorded.map(|uuid| format!("recorded is {uuid}")));
+    rows.extend(recorded.map(|uuid| format!("the recorded cluster is {uuid}")));
     rows.join("; ")
 }
 
@@ -419,7 +422,7 @@ fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
             if stands_still(service, member) && member.seen.as_ref().is_some_and(|s| s.role.is_some()) =>
         {
             let why = parts::why_not_ready(service, member);
-            return ProcedureStep::Failed(format!("the cluster did not begin: {why}"));
+            return ProcedureStep::Failed(reason::bootstrap_failed(&why));
         }
         Some(member) => return ProcedureStep::Wait(parts::why_not_ready(service, member)),
         None => {}
@@ -427,9 +430,9 @@ fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
     match decide::with_outgoing(service).find(|member| !member.started) {
         Some(next) if service.formed => match decide::may_start(service, next.slot) {
             Ok(()) => ProcedureStep::Start(vec![next.member]),
-            Err(why) => ProcedureStep::Wait(why.0),
+            Err(why) => ProcedureStep::Wait(why),
         },
-        _ => ProcedureStep::Done("the members are in step again, or on their way".to_owned()),
+        _ => ProcedureStep::Done(reason::bootstrapped()),
     }
 }
 

@@ -1,12 +1,11 @@
-//! How a cluster that stopped as a whole begins again, and when an operator is asked.
+//! Tests of the cold start, and of when it asks an operator.
 
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::TaskKind;
+use muster_model::reason::MemberFlag;
 use muster_model::spec::ServiceSpec;
 use muster_model::time::Timestamp;
 use muster_model::view::Scheduling;
@@ -14,7 +13,7 @@ use serde_json::json;
 
 use super::tests::{HA, UUID, cluster};
 use super::{HISTORY, HOLDERS, Mariadb};
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
+use crate::kind::{Lifecycle, Procedures, MemberFacts, ProcedureStep, ServiceFacts};
 use crate::kinds::golden::{facts, member, name, spec};
 use crate::model::procedure::{OPERATORS_WORD, Procedure};
 
@@ -34,7 +33,7 @@ fn told(uuid: &str, seqno: i64) -> TaskOutcome {
 }
 
 fn begin_of(step: &ProcedureStep) -> (String, Vec<String>) {
-    let ProcedureStep::Task { label, task } = step else { panic!("{step:?}") };
+    let ProcedureStep::Task { label, task, .. } = step else { panic!("{step:?}") };
     let TaskKind::OneShot { command, .. } = &task.what else { panic!("{task:?}") };
     (label.clone(), command.clone())
 }
@@ -93,7 +92,7 @@ fn the_first_member_of_a_cluster_that_was_never_formed_begins_it_again_alone() {
     facts.members[0].seen.as_mut().unwrap().system_id = Some(UUID.to_owned());
     assert!(Mariadb.due(&facts).is_some());
     facts.members[0].seen.as_mut().unwrap().system_id = None;
-    facts.members[0].seen.as_mut().unwrap().detail = "waits for the others".to_owned();
+    facts.members[0].seen.as_mut().unwrap().flag(MemberFlag::AwaitsBootstrap);
     let procedure = Mariadb.due(&facts).unwrap();
     let next = |facts: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]| {
         Mariadb.proceed(facts, &procedure, answers)
@@ -157,7 +156,7 @@ fn a_marked_member_whose_host_is_lost_is_left_out_on_an_operators_word_only() {
     assert_eq!(begin_of(&Mariadb.proceed(&facts, &cold_start(), &answers)).0, "read 2", "it may have served");
     answers.extend([read(2, 41), read(3, 52)]);
     let (reason, next) = asked(&facts, &answers);
-    assert!(reason.contains("slot 1 on host-1, which does not answer"), "{reason}");
+    assert!(reason.contains("slot 1 on host-1 (unreachable)"), "{reason}");
     assert_eq!(begin_of(&next).0, "mark 3");
     // It is back just when the other one is about to begin.
     answers.push(done("mark 3"));
@@ -180,7 +179,7 @@ fn another_history_than_the_recorded_one_is_taken_on_an_operators_word_only() {
     let answers: Vec<_> = (1..=3).map(|slot| (format!("read {slot}"), told(UUID, slot))).collect();
     let (reason, next) = asked(&facts, &answers);
     assert!(
-        reason.contains("another cluster than before") && reason.contains("the-history-before"),
+        reason.contains("do not belong to the recorded cluster") && reason.contains("the-history-before"),
         "{reason}"
     );
     assert_eq!(next, ProcedureStep::Record { key: HISTORY.to_owned(), value: UUID.to_owned() });
@@ -198,7 +197,8 @@ fn volumes_of_different_clusters_are_refused_with_the_table() {
     answers[1].1 = told("another-history", 9_000);
     let step = Mariadb.proceed(&facts, &procedure, &answers);
     let ProcedureStep::NeedsOperator { reason, .. } = step else { panic!("{step:?}") };
-    assert!(reason.contains("slot 2 on host-2 has another-history up to 9000"), "{reason}");
+    assert_eq!(reason.code(), "mariadb-mixed-volumes");
+    assert!(reason.text().contains("slot 2 on host-2 has another-history at seqno 9000"), "{reason}");
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn a_volume_of_another_cluster_is_left_out_on_an_operators_word_only() {
     answers[2].1 = told("another-history", 9_000);
     let (reason, next) = asked(&facts, &answers);
     assert!(
-        reason.contains("slot 3 on host-3, which has data of another cluster, another-history up to 9000"),
+        reason.contains("slot 3 on host-3 (data of another cluster, another-history at seqno 9000)"),
         "{reason}"
     );
     assert_eq!(begin_of(&next).0, "mark 2");
@@ -261,8 +261,8 @@ fn asked(facts: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> (String
     answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: other }));
     let again = Mariadb.proceed(facts, &procedure, &answers);
     assert!(matches!(again, ProcedureStep::NeedsOperator { .. }), "a word for something else: {again:?}");
-    answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.clone() }));
-    (reason, Mariadb.proceed(facts, &procedure, &answers))
+    answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
+    (reason.to_string(), Mariadb.proceed(facts, &procedure, &answers))
 }
 
 #[test]
@@ -275,8 +275,8 @@ fn a_volume_that_cannot_be_read_is_left_out_on_an_operators_word_only() {
     let mut answers: Vec<_> = (1..=3).map(|_| ("read 1".to_owned(), failed.clone())).collect();
     answers.extend([(2, 40), (3, 52)].map(|(slot, seqno)| (format!("read {slot}"), told(UUID, seqno))));
     let (reason, next) = asked(&facts, &answers);
-    assert!(reason.contains("slot 1 on host-1, which cannot be read"), "{reason}");
-    assert!(reason.contains("slot 3 on host-3 has the most, up to 52"), "{reason}");
+    assert!(reason.contains("slot 1 on host-1 (unreadable)"), "{reason}");
+    assert!(reason.contains("slot 3 on host-3 is the most advanced, at seqno 52"), "{reason}");
     assert_eq!(begin_of(&next).0, "mark 3");
 }
 
@@ -298,7 +298,7 @@ fn a_cluster_whose_third_host_is_gone_begins_on_an_operators_word_only() {
     let mut answers: Vec<_> =
         [(1, 40), (2, 52)].map(|(slot, n)| (format!("read {slot}"), told(UUID, n))).into();
     let (reason, next) = asked(&facts, &answers);
-    assert!(reason.contains("slot 3 on host-3, which does not answer"), "{reason}");
+    assert!(reason.contains("slot 3 on host-3 (unreachable)"), "{reason}");
     assert_eq!(begin_of(&next).0, "mark 2");
     // It is back before anybody said anything: its volume counts again.
     facts.members[2] = member(3, "", false);
@@ -324,7 +324,7 @@ fn the_last_member_begins_on_an_operators_word_a_minute_after_two_hosts_were_los
     stand(false)(&mut facts.members[2]);
     let answers = [("read 3".to_owned(), told(UUID, 52))];
     let (reason, next) = asked(&facts, &answers);
-    let both = "slot 1 on host-1, which does not answer, slot 2 on host-2, which does not answer";
+    let both = "slot 1 on host-1 (unreachable), slot 2 on host-2 (unreachable)";
     assert!(reason.contains(both), "{reason}");
     assert_eq!(begin_of(&next).0, "mark 3");
     // One is back before anybody said anything, and a moment later the other one, too.
@@ -347,7 +347,7 @@ fn a_cluster_that_stopped_as_a_whole_begins_without_a_lost_volume_on_an_operator
     facts.members[..2].iter_mut().for_each(stand(false));
     let answers: Vec<_> = [(1, 40), (2, 52)].map(|(slot, n)| (format!("read {slot}"), told(UUID, n))).into();
     let (reason, next) = asked(&facts, &answers);
-    assert!(reason.contains("slot 3 on host-3, whose data is gone"), "{reason}");
+    assert!(reason.contains("slot 3 on host-3 (data lost)"), "{reason}");
     assert_eq!(begin_of(&next).0, "mark 2");
     // It was away when its data went: only its volume says so, and a new member's says the same.
     facts.members[2] = member(3, "", false);
@@ -359,7 +359,7 @@ fn a_cluster_that_stopped_as_a_whole_begins_without_a_lost_volume_on_an_operator
     let next = Mariadb.proceed(&facts, &cold_start(), &answers);
     assert_eq!(begin_of(&next).0, "mark 2", "it never had any");
     facts.members[2].had_data = true;
-    assert!(asked(&facts, &answers).0.contains("slot 3 on host-3, whose data is gone"));
+    assert!(asked(&facts, &answers).0.contains("slot 3 on host-3 (data lost)"));
     assert!(Mariadb.may_start(&facts, 1).is_ok(), "nobody waits until it joins");
 }
 
@@ -393,7 +393,7 @@ fn a_member_that_was_given_up_is_asked_for_although_another_fills_its_slot() {
         ("read 4".to_owned(), TaskOutcome::Done { answer: nothing.to_string() }),
     ];
     let (reason, next) = asked(&facts, &answers);
-    assert!(reason.contains("member 3, which was given up"), "{reason}");
+    assert!(reason.contains("member 3 (retired)"), "{reason}");
     assert_eq!(begin_of(&next).0, "mark 2");
     // The cluster went on without it: it had everything that is left.
     let mut on = cluster_of_ready(&service, &spec);

@@ -1,17 +1,17 @@
-//! Health, gates and order of a `mariadb` service, from what its members say of their view. Pure; renders nothing.
+//! Health, safety gates and update order of a `mariadb` service, from the Galera view that its members report.
 
 use std::collections::BTreeSet;
 
 use muster_model::ids::{HostId, MemberId};
+use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::arbitrator;
 use super::observe::{JOINING, LEADER, SEES, gives_a_copy, takes_a_copy};
 use super::settings::Settings;
+use super::{arbitrator, reason};
 use crate::kind::parts::slots;
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
-use muster_model::reason::Reason;
 
 /// What was seen unchanged for so long is no view that is just changing.
 const STEADY: Millis = Millis::seconds(10);
@@ -49,29 +49,25 @@ fn histories<'a>(service: &'a ServiceFacts<'_>) -> BTreeSet<&'a str> {
     ready.filter_map(|member| member.seen.as_ref()?.system_id.as_deref()).collect()
 }
 
+fn different_clusters(histories: BTreeSet<&str>) -> Reason {
+    reason::different_clusters(&Vec::from_iter(histories).join(", "))
+}
+
 /// Members that serve and do not know of each other, as after a `pc.bootstrap` by hand beside a cluster that serves. Views change
 /// at all members at once, what is told of them within a heartbeat or two.
-fn apart(service: &ServiceFacts<'_>) -> Option<String> {
+fn apart(service: &ServiceFacts<'_>) -> Option<Reason> {
     let serves = |m: &&MemberFacts| parts::is_ready(m) && service.now.since(m.seen_since) >= STEADY;
     let there: Vec<&MemberFacts> = service.members.iter().filter(serves).collect();
     let sees = |m: &MemberFacts| m.seen.as_ref()?.facts.get(SEES)?.parse::<usize>().ok();
     let alone = there.iter().find(|m| sees(m).is_some_and(|size| size < there.len()))?;
-    Some(format!(
-        "{} members serve, and {}/{} does not see them all: they take writes apart from each other. Keep the part that clients write \
-         to, save what only the other one has, then set its volumes aside on their hosts: docs/troubleshooting/full-outage.md",
-        there.len(),
-        service.name,
-        alone.slot
-    ))
+    Some(reason::split_brain(&parts::title(service, alone), there.len()))
 }
 
 /// The member in the lowest slot begins alone; then one at a time, so that one copy is under way at once.
 pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
     if !service.formed {
         return match service.members.iter().map(|member| member.slot).min() {
-            Some(first) if first != slot => {
-                Err(Wait(format!("{}/{first} makes the database first", service.name)))
-            }
+            Some(first) if first != slot => Err(reason::awaits_creation(service.name, first)),
             _ => Ok(()),
         };
     }
@@ -83,7 +79,7 @@ pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
             && m.seen.as_ref().is_none_or(|seen| seen.running && parts::has_role(m, JOINING))
     };
     match service.members.iter().find(joins) {
-        Some(other) => Err(Wait(format!("{}/{} joins first", service.name, other.slot))),
+        Some(other) => Err(reason::awaits_join(&parts::title(service, other))),
         None => Ok(()),
     }
 }
@@ -108,10 +104,10 @@ pub fn detail(service: &ServiceFacts<'_>) -> Vec<String> {
     );
     let mut lines = vec![format!("quorum: {there} of {votes} votes, {} needed", parts::majority(votes))];
     if !ready.is_empty() {
-        lines.push(format!("synchronous: every acknowledged row is in slot {ready}"));
+        lines.push(format!("synchronous: every acknowledged write is in slot {ready}"));
     }
     if !late.is_empty() {
-        lines.push(format!("behind: slot {late}"));
+        lines.push(format!("lagging: slot {late}"));
     }
     lines
 }
@@ -119,23 +115,23 @@ pub fn detail(service: &ServiceFacts<'_>) -> Vec<String> {
 pub fn health(service: &ServiceFacts<'_>) -> Health {
     let slots = service.slots as usize;
     let missing = service.members.iter().filter(|member| !parts::is_ready(member));
-    let mut reasons: Vec<String> = missing.map(|member| parts::why_not_ready(service, member)).collect();
+    let mut reasons: Vec<Reason> = missing.map(|member| parts::why_not_ready(service, member)).collect();
     let silent = arbitrators(service).find(|member| !parts::is_ready(member));
     if let Some((child, member)) = service.children.get(&parts::known_name(arbitrator::ROLE)).zip(silent) {
         reasons.push(parts::why_not_ready(child, member));
     }
     if service.members.len() < slots {
-        reasons.push(format!("{} of {slots} members are placed", service.members.len()));
+        reasons.push(crate::kind::reason::slots_unfilled(service.members.len(), service.slots));
     }
     if !service.formed {
-        reasons.insert(0, "the database is being made".to_owned());
+        reasons.insert(0, reason::creating());
         return parts::health(HealthWord::Down, reasons);
     }
     let seen = service.members.iter().chain(arbitrators(service)).filter(|m| m.seen.is_some()).count();
     let word = match leader(service) {
         _ if seen < parts::majority(votes(service)) => HealthWord::Unknown,
         None => {
-            reasons.insert(0, "no member takes writes".to_owned());
+            reasons.insert(0, reason::no_writer());
             HealthWord::Down
         }
         Some(leader) if leader.seen.as_ref().is_some_and(|seen| seen.writes == Some(false)) => {
@@ -147,47 +143,46 @@ pub fn health(service: &ServiceFacts<'_>) -> Health {
 }
 
 /// The word while somebody takes writes: the worst that any of its conditions asks for.
-fn serving(service: &ServiceFacts<'_>, reasons: &mut Vec<String>) -> HealthWord {
+fn serving(service: &ServiceFacts<'_>, reasons: &mut Vec<Reason>) -> HealthWord {
     let slots = service.slots as usize;
     let ready = service.members.iter().filter(|member| parts::is_ready(member)).count();
     let voting = ready + arbitrators(service).filter(|member| parts::is_ready(member)).count();
     let votes = votes(service);
     let there = voting + service.outgoing.iter().filter(|member| parts::is_ready(member)).count();
     let mut word = if voting < votes { HealthWord::Degraded } else { HealthWord::Healthy };
-    let mut at_least = |worse: HealthWord, reason: String| {
+    let mut at_least = |worse: HealthWord, reason: Reason| {
         word = word.max(worse);
         reasons.push(reason);
     };
     if slots > 1 && there <= parts::majority(votes) && there < votes {
-        let what = if votes > slots { "votes are there" } else { "members are in step" };
-        at_least(HealthWord::Critical, format!("{there} of {votes} {what}: one more loss stops writes"));
+        let at_quorum = if votes > slots { reason::votes_at_quorum } else { reason::members_at_quorum };
+        at_least(HealthWord::Critical, at_quorum(there, votes));
     }
     let histories = histories(service);
     if histories.len() > 1 {
-        let all: Vec<&str> = histories.into_iter().collect();
-        at_least(HealthWord::Critical, format!("members belong to different clusters: {}", all.join(", ")));
+        at_least(HealthWord::Critical, different_clusters(histories));
     } else if let (Some(recorded), Some(own)) = (service.records.get(super::HISTORY), histories.first())
         && recorded != own
     {
-        at_least(HealthWord::Critical, format!("the cluster is {own}, recorded was {recorded}"));
+        at_least(HealthWord::Critical, reason::unexpected_cluster(own, recorded));
     }
     if let Some(why) = apart(service) {
         at_least(HealthWord::Critical, why);
     }
     let leaders = service.members.iter().filter(|member| parts::has_role(member, LEADER)).count();
     if leaders > 1 {
-        at_least(HealthWord::Degraded, "more than one member says that clients write to it".to_owned());
+        at_least(HealthWord::Degraded, reason::several_writers());
     }
     let behind = |m: &&MemberFacts| parts::is_ready(m) && m.seen.as_ref().is_some_and(|seen| !seen.caught_up);
     if let Some(member) = service.members.iter().find(behind) {
-        at_least(HealthWord::Degraded, format!("{}/{} is behind", service.name, member.slot));
+        at_least(HealthWord::Degraded, reason::lagging(&parts::title(service, member)));
     }
     if let Some(proxy) = proxy(service) {
         let ready = proxy.members.iter().filter(|member| parts::is_ready(member)).count();
         let all = proxy.slots as usize;
         if ready < all {
             let worse = if ready == 0 { HealthWord::Down } else { HealthWord::Degraded };
-            at_least(worse, format!("{ready} of {all} members of {} serve", proxy.name));
+            at_least(worse, reason::proxies_not_ready(proxy.name, ready, all));
         }
     }
     word
@@ -199,11 +194,11 @@ pub fn may_stop(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reas
     parts::others_ready(service, member)?;
     let others = || service.members.iter().filter(|other| other.member != member);
     if let Some(busy) = service.members.iter().find(|m| gives_a_copy(m) || parts::has_role(m, JOINING)) {
-        return Err(Wait(format!("a copy is under way at {}/{}", service.name, busy.slot)));
+        return Err(reason::state_transfer(&parts::title(service, busy)));
     }
     let fits = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.caught_up);
     if let Some(behind) = others().find(|m| !fits(m)) {
-        return Err(Wait(format!("{}/{} has writes waiting", service.name, behind.slot)));
+        return Err(reason::lagging(&parts::title(service, behind)));
     }
     // A member too many is the third vote until it leaves, and may keep the arbitrator away.
     let all = votes(service);
@@ -211,14 +206,14 @@ pub fn may_stop(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reas
         && service.members.len() < all
         && !arbitrators(service).any(parts::is_ready)
     {
-        return Err(Wait(format!("{} has no third vote: its arbitrator is not there", service.name)));
+        return Err(reason::arbitrator_not_ready(service.name));
     }
-    let apart = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.detail.contains("sees "));
+    let apart = |m: &&MemberFacts| parts::has_flag(m, MemberFlag::PartialView);
     match others().find(apart) {
         Some(other) if service.slots > 1 && is_in_view(service, member) => {
-            Err(Wait(format!("{}/{} does not see all members", service.name, other.slot)))
+            Err(reason::partial_view(&parts::title(service, other)))
         }
-        _ if histories(service).len() > 1 => Err(Wait("members belong to different clusters".to_owned())),
+        _ if histories(service).len() > 1 => Err(different_clusters(histories(service))),
         _ => Ok(()),
     }
 }
@@ -235,10 +230,7 @@ pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), R
         // Nothing was written yet, and whoever is to make the database cannot.
         None if !service.formed && lost() => Ok(()),
         Some(leader) if leader.member != member && parts::is_ready(leader) => Ok(()),
-        _ => Err(Wait(format!(
-            "no other member of {} takes writes: `muster op ls` says what that waits for",
-            service.name
-        ))),
+        _ => Err(reason::no_other_writer(service.name)),
     }
 }
 
@@ -249,8 +241,8 @@ pub fn candidate<'a>(service: &'a ServiceFacts<'_>, to: Option<u32>) -> Result<&
     };
     let asked = |m: &&MemberFacts| to.is_none_or(|slot| m.slot == slot);
     service.members.iter().filter(asked).find(fits).ok_or_else(|| match to {
-        Some(slot) => Wait(format!("{}/{slot} is not a member in step that others write past", service.name)),
-        None => Wait(format!("{} has no other member in step", service.name)),
+        Some(slot) => reason::not_a_candidate(service.name, slot),
+        None => reason::no_candidate(service.name),
     })
 }
 
@@ -260,7 +252,7 @@ pub fn next_update(service: &ServiceFacts<'_>) -> UpdateStep {
     // leaves afterwards.
     let copies = |member: &&MemberFacts| gives_a_copy(member) || takes_a_copy(member);
     if let Some(busy) = with_outgoing(service).find(copies) {
-        return UpdateStep::Wait(format!("a copy is under way at {}/{}", service.name, busy.slot));
+        return UpdateStep::Wait(reason::state_transfer(&parts::title(service, busy)));
     }
     parts::one_at_a_time(service, |member| may_stop(service, member))
 }
@@ -275,7 +267,7 @@ pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
     };
     for (host, left) in parts::left_without_host(with_outgoing(service).chain(arbitrators(service))) {
         if left < need {
-            stop(&host, format!("{} loses its majority: {left} of {votes} left", service.name));
+            stop(&host, format!("{} loses quorum: {left} of {votes} votes remain", service.name));
         }
     }
     if let Some(proxy) = proxy(service) {
@@ -286,7 +278,7 @@ pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
         }
     }
     if service.slots == 1 {
-        "everything, with the disk of its one host".clone_into(&mut result.may_lose);
+        "all data if the disk of its only host fails".clone_into(&mut result.may_lose);
     }
     result
 }

@@ -1,4 +1,4 @@
-//! What an agent must see immediately before it stops a member or the arbitrator: the others, as they say themselves.
+//! The guards that an agent checks immediately before it stops a member or the arbitrator.
 
 use muster_model::ids::Name;
 use muster_model::plan::{Guard, Predicate};
@@ -34,10 +34,10 @@ pub fn of_member(context: &RenderContext<'_>) -> Option<Guard> {
     let me = name(context.service, context.me);
     let lacks = Predicate::AtMost { pointer: format!("/{me}/size"), value: missing };
     accept.push(Predicate::Not(Box::new(Predicate::All(vec![is(&me, "synced", true), lacks]))));
-    let network = Settings::of(context.spec).network.clone();
+    let network = &Settings::of(context.spec).network;
     Some(Guard {
         name: "all others are in step, and no vote is missing".to_owned(),
-        probe: parts::ask_each(context.service, &network, context.peers.iter(), CHECK_PORT, "/status"),
+        probe: parts::ask_each(context.service, network, context.peers.iter(), CHECK_PORT, "/status"),
         accept: Predicate::All(accept),
     })
 }

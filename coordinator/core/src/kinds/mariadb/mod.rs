@@ -1,4 +1,4 @@
-//! MariaDB with Galera: the trait's answers, each given by a file of its own. Decides nothing itself.
+//! The `mariadb` kind: MariaDB with Galera. Implements the kind traits by delegating to its submodules.
 
 pub mod arbitrator;
 mod cold_start;
@@ -8,6 +8,7 @@ mod decide;
 mod guard;
 mod metrics;
 mod observe;
+mod reason;
 mod render;
 pub mod router;
 mod settings;
@@ -19,6 +20,7 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name, TaskId};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Ask, Guard, Predicate, Probe, Rendered, Task, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::Value;
@@ -29,7 +31,7 @@ use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, 
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::rotate::{self, Rotation};
 use crate::kind::settings_schema::describe;
-use crate::kind::tls::{self, Tls};
+use crate::kind::tls;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
     Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
@@ -39,7 +41,6 @@ use crate::kind::{
 use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
-use muster_model::reason::Reason;
 
 /// Clients of a member itself; of the proxies, the way to the one that takes writes.
 pub const PORT: u16 = 3306;
@@ -50,13 +51,15 @@ const MONITOR: &str = "muster_monitor";
 /// Where a member says how it is, to the proxies and to its agent.
 const CHECK_PORT: u16 = 9200;
 const PROXIES: u32 = 2;
+/// The hint for a setting that cannot be changed.
+const NEW_SERVICE: &str = "restore the previous value, or create a new service and copy the data";
 /// A series (10.11) is what other engines call a major version: its tables are upgraded once, and members of two series
 /// replicate only by luck.
 const LINE: ReleaseLine = ReleaseLine {
     engine: "MariaDB",
     fixed: 2,
     back: true,
-    instead: "write it as it was, or make another service beside it and copy the data",
+    instead: NEW_SERVICE,
 };
 /// Record: the history that all members of the cluster belong to.
 const HISTORY: &str = "history";
@@ -207,12 +210,10 @@ impl Configurable for Mariadb {
 
     fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
         if Settings::of(present).mode != Settings::of(written).mode {
-            let help = "write it as it was, or make another service beside it and copy the data";
-            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), help));
+            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), NEW_SERVICE));
         }
         if Settings::of(present).router != Settings::of(written).router {
-            let help = "write it as it was, or make another service beside it and copy the data";
-            return Err(Problem::new("router", format!("the router of `{name}` cannot be changed"), help));
+            return Err(Problem::new("router", format!("the router of `{name}` cannot be changed"), NEW_SERVICE));
         }
         LINE.judge("image", &Settings::of(present).image, &Settings::of(written).image)
     }
@@ -220,17 +221,15 @@ impl Configurable for Mariadb {
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
         match Settings::of(spec).mode {
             Mode::Ha => Ok(("members", Value::from(count))),
-            Mode::Single => {
-                Err(Wait("it is `single`: make another service beside it and copy the data".to_owned()))
-            }
+            Mode::Single => Err(reason::single_not_scalable()),
         }
     }
 
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
         let settings = Settings::of(spec);
         let votes = (settings.arbitrators() > 0).then(|| {
-            "two members have the data, an arbitrator on a third host only votes: a lost host keeps writes; a member that needs \
-             a whole copy is given it by the one that takes the writes"
+            "two members hold the data and an arbitrator on a third host only votes: writes survive the loss of one \
+             host, but the writer is also the donor of any full state transfer (SST)"
                 .to_owned()
         });
         let remarks = settings.router.remark().into_iter().chain(votes);
@@ -250,14 +249,11 @@ impl Failover for Mariadb {
     fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
         let router = Settings::of(service.spec).router;
         if router != Router::Haproxy {
-            return Err(Wait(format!(
-                "router {} chooses the member that takes writes itself",
-                router.name()
-            )));
+            return Err(reason::router_selects_writer(router.name()));
         }
-        let from = decide::leader(service).ok_or_else(|| Wait("no writer is known".to_owned()))?;
+        let from = decide::leader(service).ok_or_else(reason::no_writer)?;
         if to == Some(from.slot) {
-            return Err(Wait(format!("clients write to {}/{} already", service.name, from.slot)));
+            return Err(reason::already_writer(&parts::title(service, from)));
         }
         let to = decide::candidate(service, to)?;
         let guard = Guard {
@@ -302,10 +298,10 @@ impl SecretRotation for Mariadb {
     fn rotation(&self, spec: &ServiceSpec, _what: &str) -> Result<Rotation, Reason> {
         let router = Settings::of(spec).router;
         if router != Router::Haproxy {
-            return Err(Wait(format!("router {} reads its passwords only when it is made", router.name())));
+            return Err(reason::router_cannot_rotate(router.name()));
         }
         Ok(Rotation::smooth(
-            "open sessions stay; a user has one password, so a new login with the old one is refused within a second",
+            "open sessions stay connected; a user has one password, so new logins with the old one fail within a second",
         ))
     }
 
@@ -326,7 +322,7 @@ impl Drillable for Mariadb {
 
     /// It makes a table: only who owns a database surely may.
     fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
-        Ok(Settings::of(spec).databases.clone().into_iter().next().map(|database| database.owner))
+        Ok(Settings::of(spec).databases.first().map(|database| database.owner.clone()))
     }
 }
 
@@ -374,7 +370,7 @@ impl Provider for Mariadb {
         let Settings { network, metrics, .. } = Settings::of(spec);
         let server = |peer: &Peer| Server {
             name: parts::member_name(name, peer.slot, peer.member),
-            address: parts::address(peer, &network),
+            address: parts::address(peer, network),
             port: PORT,
             check_port: Some(CHECK_PORT),
             options: "",

@@ -1,6 +1,7 @@
-//! What a member says of itself means: role, readiness, detail. Quantised: the same condition gives the same value.
+//! Interprets a member's status probe: role, readiness, flags and detail. The same condition gives the same value.
 
 use muster_model::observed::MemberStatus;
+use muster_model::reason::MemberFlag;
 use muster_model::spec::ServiceSpec;
 use serde_json::Value;
 
@@ -23,8 +24,31 @@ pub const APART: &str = "apart";
 pub const SEES: &str = "sees";
 /// The history of a member that has none, or has lost track of it.
 pub const NO_HISTORY: &str = "00000000-0000-0000-0000-000000000000";
-/// Says a member whose server runs and finds nobody.
-pub const WAITS: &str = "waits for the others";
+/// The `why` of `muster-mariadb` while its server runs and finds no cluster.
+const WHY_AWAITS_BOOTSTRAP: &str = "waits for the others";
+/// The detail of a member whose status probe, or whose server, gives no response.
+const NOT_RESPONDING: &str = "not responding";
+/// Fixed phrases in the `why` of `muster-mariadb`, which released images report, and how each is displayed.
+const WHY_PHRASES: [(&str, &str); 10] = [
+    (WHY_AWAITS_BOOTSTRAP, "waiting for the other members"),
+    ("waits until the others have noticed that it was gone", "waiting to be evicted from the old view before rejoining"),
+    (
+        "its data is ahead of the others: waits until they have applied what they received",
+        "ahead of the other members: waiting for them to apply their queued writes",
+    ),
+    ("does not answer", NOT_RESPONDING),
+    (
+        "not overwritten; replace this member if nothing of it is needed",
+        "not overwritten; replace this member if its data is not needed",
+    ),
+    ("without the history of any cluster", "without a cluster UUID"),
+    ("copies of the data failed: look at its log", "state transfers failed: check its log"),
+    ("a copy needs", "a state transfer needs"),
+    ("and some, there is room for", "plus a reserve, but the available space is"),
+    ("its own was", "but previously belonged to"),
+];
+/// Tokens in Galera's `wsrep_local_state_comment` while a member receives a state transfer.
+const TRANSFER_STATES: [&str; 3] = ["Joining", "SST", "IST"];
 /// Longest of a member's own words that are shown.
 const WHY_MAX: usize = 240;
 /// A longer queue of foreign writes is not caught up.
@@ -42,7 +66,7 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         return seen;
     }
     let Some(said) = parts::answer_json(status, "status") else {
-        seen.detail = "does not answer".to_owned();
+        NOT_RESPONDING.clone_into(&mut seen.detail);
         return seen;
     };
     let settings = Settings::of(spec);
@@ -57,7 +81,13 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
     seen.ready = synced && has_history && said["leaving"] != true && seen.writes != Some(false);
     seen.caught_up = seen.ready && said["queue"].as_u64().unwrap_or(0) <= QUEUE_MAX;
     seen.facts.extend(said["version"].as_str().map(|version| (VERSION.to_owned(), version.to_owned())));
-    seen.facts.extend(size(&said, settings, synced).map(|size| (SEES.to_owned(), size.to_string())));
+    if let Some(size) = size(&said, settings, synced) {
+        seen.facts.insert(SEES.to_owned(), size.to_string());
+        seen.flag(MemberFlag::PartialView);
+    }
+    if !synced && said["why"] == WHY_AWAITS_BOOTSTRAP && said["leaving"] != true {
+        seen.flag(MemberFlag::AwaitsBootstrap);
+    }
     for (what, fact) in [("donor", GIVES), ("copying", TAKES)] {
         if said[what] == true {
             seen.facts.insert(fact.to_owned(), "yes".to_owned());
@@ -84,7 +114,7 @@ fn role(said: &Value, synced: bool, writer: bool) -> &'static str {
         _ if synced => REPLICA,
         "Donor/Desynced" => DONOR,
         "Joining" | "Joined" => JOINING,
-        state if state.contains("Joining") || state.contains("SST") || state.contains("IST") => JOINING,
+        state if TRANSFER_STATES.iter().any(|token| state.contains(token)) => JOINING,
         _ => APART,
     }
 }
@@ -95,20 +125,26 @@ fn size(said: &Value, settings: &Settings, synced: bool) -> Option<u64> {
     size.filter(|size| *size < u64::from(settings.votes()))
 }
 
+/// A member's `why`, shortened and in standard terms.
+fn displayed(why: &str) -> String {
+    let short: String = why.chars().take(WHY_MAX).collect();
+    WHY_PHRASES.iter().fold(short, |text, (reported, shown)| text.replace(reported, shown))
+}
+
 fn detail(said: &Value, settings: &Settings, synced: bool, has_history: bool) -> Vec<String> {
     let mut detail = Vec::new();
     let why = said["why"].as_str().unwrap_or_default();
     if !synced && !why.is_empty() {
-        detail.push(why.chars().take(WHY_MAX).collect());
+        detail.push(displayed(why));
     }
     if synced && !has_history {
-        detail.push("has lost track of its history (uuid all zero)".to_owned());
+        detail.push("has lost its cluster UUID (all zeros)".to_owned());
     }
     if synced && said["writer"] == true && said["writes"] != true {
-        detail.push("writes do not get through".to_owned());
+        detail.push("write check is failing".to_owned());
     }
     if said["leaving"] == true {
-        detail.push("stops".to_owned());
+        detail.push("stopping".to_owned());
     }
     if settings.mode == Mode::Single || !synced {
         return detail;
@@ -118,13 +154,13 @@ fn detail(said: &Value, settings: &Settings, synced: bool, has_history: bool) ->
         detail.push(format!("sees {size} of {} {what}", settings.votes()));
     }
     if said["queue"].as_u64().is_some_and(|queue| queue > QUEUE_MAX) {
-        detail.push("behind".to_owned());
+        detail.push("lagging".to_owned());
     }
     if let Some(hours) = said["reach_hours"].as_f64() {
         let class = REACHES.into_iter().find(|class| hours >= f64::from(*class));
         detail.push(class.map_or_else(
-            || "write cache reaches less than 1 h".to_owned(),
-            |class| format!("write cache reaches {class} h or more"),
+            || "gcache covers less than 1 h".to_owned(),
+            |class| format!("gcache covers {class} h or more"),
         ));
     }
     detail

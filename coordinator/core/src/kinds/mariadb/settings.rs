@@ -1,4 +1,4 @@
-//! The settings of a `mariadb` service: reading, judging, defaults. Renders nothing.
+//! Parses and validates the settings of a `mariadb` service.
 
 use std::collections::BTreeMap;
 
@@ -135,14 +135,14 @@ impl Settings {
 
     /// Asks for every setting that there is.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
-        let mode: Mode = fields.get("mode", "write `ha` or `single`").unwrap_or_default();
+        let mode: Mode = fields.get("mode", "use `ha` or `single`").unwrap_or_default();
         let members = match mode {
             Mode::Ha => fields.number("members", 2, 7).unwrap_or(3) as u32,
             Mode::Single => fields.number("members", 1, 1).unwrap_or(1) as u32,
         };
         if members % 2 == 0 && members != WITH_ARBITRATOR {
-            let help = "write 3, 5 or 7, or 2 (an arbitrator on a third host has the third vote)";
-            fields.problem("members", "an even number of members cannot be halved safely", help);
+            let help = "use 3, 5 or 7, or 2 (an arbitrator on a third host then provides the third vote)";
+            fields.problem("members", "an even number of members can split into halves without quorum", help);
         }
         let network = parts::network(fields, "dbnet", platform);
         let image = parts::image(fields, "image", IMAGE);
@@ -175,22 +175,22 @@ impl Settings {
 pub fn judge_name(name: &Name) -> Option<Problem> {
     (name.as_str().len() > SERVICE_NAME_MAX).then(|| Problem {
         path: String::new(),
-        message: format!("the name of a mariadb service has at most {SERVICE_NAME_MAX} characters"),
-        help: "take a shorter name".to_owned(),
+        message: format!("the name of a mariadb service cannot exceed {SERVICE_NAME_MAX} characters"),
+        help: "use a shorter name".to_owned(),
     })
 }
 
 fn read_router(fields: &mut Fields<'_>, mode: Mode) -> Router {
-    let help = "write `haproxy`, `proxysql` or `maxscale`";
+    let help = "use `haproxy`, `proxysql` or `maxscale`";
     let router: Router = fields.get("router", help).unwrap_or_default();
     if router == Router::Haproxy {
         return router;
     }
     if mode == Mode::Single {
-        fields.problem("router", "a single member has no proxies", "leave it out");
+        fields.problem("router", "a service with `mode: single` has no proxies", "remove `router`");
     } else if !fields.has("proxy_image") {
-        let message = format!("there is no image of ours for `router: {}`", router.name());
-        let help = "write `proxy_image:` with an image of your own, for example registry.example/router:1";
+        let message = format!("Muster provides no image for `router: {}`", router.name());
+        let help = "set `proxy_image:` to your own image, for example registry.example/router:1";
         fields.problem("router", message, help);
     }
     router
@@ -203,14 +203,14 @@ fn read_tls(fields: &mut Fields<'_>, router: Router) -> Tls {
         return tls;
     }
     if fields.has("tls") && tls != Tls::None {
-        let message = format!("`router: {}` serves no TLS", router.name());
-        fields.problem("tls", message, "leave it out, or leave `router` out");
+        let message = format!("`router: {}` does not support TLS", router.name());
+        fields.problem("tls", message, "remove `tls` or `router`");
     }
     Tls::None
 }
 
 fn read_gcache(fields: &mut Fields<'_>) -> u64 {
-    let help = "write a size from 32MiB to 64GiB, for example 512MiB";
+    let help = "use a size from 32MiB to 64GiB, for example 512MiB";
     let Some(size) = fields.get::<Size>("gcache", help) else { return GCACHE_DEFAULT };
     if !(GCACHE_MIN..=GCACHE_MAX).contains(&size.0) {
         fields.problem("gcache", format!("{size} is out of range"), help);
@@ -219,7 +219,7 @@ fn read_gcache(fields: &mut Fields<'_>) -> u64 {
 }
 
 fn read_parameters(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
-    let help = "write a mapping of the server's variables, for example max_connections: 400";
+    let help = "use a mapping of server variables, for example max_connections: 400";
     let Some(parameters) = fields.get::<BTreeMap<String, Value>>("parameters", help) else {
         return BTreeMap::new();
     };
@@ -232,13 +232,13 @@ fn read_parameters(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
         let path = format!("parameters.{short}");
         let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
         if name.is_empty() || name.len() > 63 || !name.chars().all(good) {
-            fields.problem(&path, "not the name of a variable", "use a-z, 0-9 and `_`");
+            fields.problem(&path, "invalid variable name", "use a-z, 0-9 and `_`");
         } else if FORBIDDEN.contains(&name.as_str()) || name.starts_with("wsrep") {
-            fields.problem(&path, "is set by the platform", "leave it out");
+            fields.problem(&path, "is managed by Muster", "remove it");
         } else if name.starts_with("ssl") {
-            fields.problem(&path, "is set by the platform", "leave it out, and write `tls:` of the service");
+            fields.problem(&path, "is managed by Muster", "remove it and use the service's `tls:` setting");
         } else if !is_value(value) {
-            fields.problem(&path, "not a value", "write a number, a word, true or false");
+            fields.problem(&path, "invalid value", "use a number, true, false, or one line of text without `#` or `${`");
         }
     }
     parameters

@@ -1,11 +1,7 @@
 //! Golden files and decisions of this kind.
 
-use crate::kind::Configurable;
-use crate::kind::Failover;
-use crate::kind::Lifecycle;
-use crate::kind::Provider;
-use crate::kind::rotate::SecretRotation;
 use muster_model::ids::{MemberId, Name};
+use muster_model::reason::MemberFlag;
 use muster_model::spec::ServiceSpec;
 use muster_model::time::Millis;
 use muster_model::view::HealthWord;
@@ -16,7 +12,7 @@ use super::arbitrator::Arbitrator;
 use super::observe::QUEUE_MAX;
 use super::router::PROXYSQL;
 use crate::kind::tls::Tls;
-use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep};
+use crate::kind::{Configurable, Failover, Lifecycle, Provider, SecretRotation, Kind, MemberFacts, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{
     arbitrated, arbitrator_of, child_of, compare, facts, member, name, owner_of, peer, platform, problems,
     refused, running, spec,
@@ -67,7 +63,7 @@ fn a_router_of_the_operators_says_what_it_costs_and_takes_over_what_it_decides()
     for (router, licence) in [("proxysql", "GPL 3"), ("maxscale", "Business Source License 1.1")] {
         let (service, spec) = (name("orders"), spec(&with_router(router)));
         let remarks = Mariadb.remarks(&service, &spec).join("\n");
-        assert!(remarks.contains(licence) && remarks.contains("nobody has run it"), "{remarks}");
+        assert!(remarks.contains(licence) && remarks.contains("untested with Muster"), "{remarks}");
         let all = cluster(&service, &spec, ["leader", "replica", "replica"]);
         assert!(Mariadb.switchover(&all, None).is_err() && Mariadb.rotation(&spec, "user-shop").is_err());
         assert_eq!(Mariadb.policy(&spec).tls, Tls::None);
@@ -179,14 +175,14 @@ fn a_member_is_ready_only_in_step_and_with_a_history() {
     let row = |role: &str, ready, caught_up, writes, detail: &str| {
         (role.to_owned(), ready, caught_up, writes, detail.to_owned())
     };
-    let reach = "write cache reaches 24 h or more";
+    let reach = "gcache covers 24 h or more";
     assert_eq!(read(json!({})), row("replica", true, true, None, reach));
     assert_eq!(read(json!({ "writer": true, "writes": true })), row("leader", true, true, Some(true), reach));
     let (role, ready, _, writes, detail) = read(json!({ "writer": true }));
     assert_eq!((role.as_str(), ready, writes), ("leader", false, Some(false)));
-    assert!(detail.contains("writes do not get through"), "{detail}");
+    assert!(detail.contains("write check is failing"), "{detail}");
     let lost = read(json!({ "uuid": super::observe::NO_HISTORY }));
-    assert!(!lost.1 && lost.4.contains("uuid all zero"), "{lost:?}");
+    assert!(!lost.1 && lost.4.contains("lost its cluster UUID"), "{lost:?}");
     let donor = read(json!({ "synced": false, "state": "Donor/Desynced", "why": "Donor/Desynced" }));
     assert_eq!((donor.0.as_str(), donor.1), ("donor", false));
     let joining =
@@ -198,6 +194,20 @@ fn a_member_is_ready_only_in_step_and_with_a_history() {
     assert_eq!(apart, row("apart", false, false, None, "no primary component"));
     assert!(read(json!({ "size": 2 })).4.starts_with("sees 2 of 3 members"));
     assert!(!read(json!({ "queue": 500 })).2);
+}
+
+#[test]
+fn flags_follow_the_status_that_the_image_reports() {
+    let seen = |change| Mariadb.interpret(&spec(HA), &running("orders", 1, 4, &[("status", true, said(change))]));
+    let flags = |change| Vec::from_iter(seen(change).flags.unwrap());
+    let waits = |leaving: bool| json!({ "synced": false, "why": "waits for the others", "leaving": leaving });
+    assert_eq!(flags(json!({})), []);
+    assert_eq!(flags(json!({ "size": 2 })), [MemberFlag::PartialView]);
+    assert_eq!(flags(json!({ "size": 2, "synced": false })), []);
+    assert_eq!(flags(waits(false)), [MemberFlag::AwaitsBootstrap]);
+    assert_eq!(flags(waits(true)), []);
+    assert_eq!(seen(waits(false)).detail, "waiting for the other members");
+    assert_eq!(seen(json!({ "synced": false, "why": "does not answer: 2002" })).detail, "not responding: 2002");
 }
 
 /// A formed cluster whose members have these roles; those with an empty role are not ready.
@@ -242,7 +252,7 @@ fn health_has_five_words() {
     let (service, spec) = (name("orders"), spec(HA));
     let word = |roles| Mariadb.health(&cluster(&service, &spec, roles)).word;
     assert_eq!(word(["leader", "replica", "replica"]), HealthWord::Healthy);
-    assert_eq!(Mariadb.health(&cluster(&service, &spec, ["leader", "replica", "replica"])).reasons, [""; 0]);
+    assert_eq!(Mariadb.health(&cluster(&service, &spec, ["leader", "replica", "replica"])).reasons, []);
     assert_eq!(word(["leader", "replica", ""]), HealthWord::Critical);
     assert_eq!(word(["leader", "", ""]), HealthWord::Critical);
     assert_eq!(word(["", "", ""]), HealthWord::Down);
@@ -258,7 +268,7 @@ fn health_has_five_words() {
     two.members[2].seen.as_mut().unwrap().system_id = Some("another".to_owned());
     let health = Mariadb.health(&two);
     assert_eq!(health.word, HealthWord::Critical);
-    assert!(health.reasons.iter().any(|why| why.contains("different clusters")), "{health:?}");
+    assert!(health.reasons.iter().any(|why| why.code() == "mariadb-different-clusters"), "{health:?}");
 }
 
 #[test]
@@ -273,7 +283,7 @@ fn members_that_serve_apart_from_each_other_are_told() {
         let health = Mariadb.health(&two);
         (
             health.word == HealthWord::Critical,
-            health.reasons.iter().any(|why| why.contains("apart from each")),
+            health.reasons.iter().any(|why| why.code() == "mariadb-split-brain"),
         )
     };
     assert_eq!(told(["2", "2", "1"], 10), (true, true));
@@ -292,8 +302,8 @@ fn nothing_is_stopped_while_a_copy_is_under_way_or_somebody_is_missing() {
     queue.members[2].seen.as_mut().unwrap().caught_up = false;
     assert!(Mariadb.may_stop(&queue, MemberId(2)).is_err());
     let mut view = cluster(&service, &spec, ["leader", "replica", "replica"]);
-    view.members[2].seen.as_mut().unwrap().detail = "sees 2 of 3 members".to_owned();
-    assert!(Mariadb.may_stop(&view, MemberId(2)).is_err());
+    view.members[2].seen.as_mut().unwrap().flag(MemberFlag::PartialView);
+    assert_eq!(Mariadb.may_stop(&view, MemberId(2)).unwrap_err().code(), "mariadb-partial-view");
     view.members[1] = member(2, "", false);
     assert_eq!(Mariadb.may_stop(&view, MemberId(2)), Ok(()), "it is the one that is not seen");
 }
@@ -419,14 +429,14 @@ fn two_members_and_an_arbitrator_lose_any_one_host_and_no_second() {
     judge_two([true, false, true], |lost| {
         let health = Mariadb.health(lost);
         assert_eq!(health.word, HealthWord::Critical, "{health:?}");
-        assert!(health.reasons.iter().any(|why| why.contains("2 of 3 votes")), "{health:?}");
+        assert!(health.reasons.contains(&super::reason::votes_at_quorum(2, 3)), "{health:?}");
         assert_eq!(Mariadb.survivability(lost).stops_writes.len(), 2, "each of the two that are left");
         assert!(Mariadb.may_stop(lost, MemberId(1)).is_err() && arbitrator(lost).is_err());
     });
     judge_two([true, true, false], |lost| {
         let health = Mariadb.health(lost);
         assert_eq!(health.word, HealthWord::Critical, "{health:?}");
-        assert!(health.reasons.iter().any(|why| why.contains("orders-arbitrator/1")), "{health:?}");
+        assert!(health.reasons.iter().any(|why| why.text().contains("orders-arbitrator/1")), "{health:?}");
         assert!(Mariadb.may_stop(lost, MemberId(1)).is_err(), "the other one alone is no majority");
     });
     judge_two([true, false, false], |alone| assert_eq!(Mariadb.health(alone).word, HealthWord::Unknown));
@@ -453,7 +463,7 @@ fn an_arbitrator_never_shares_a_host_with_a_member_and_comes_only_with_two() {
 
 #[test]
 fn a_member_with_a_long_queue_says_that_it_is_behind() {
-    let behind = |queue: u64| read(json!({ "queue": queue })).4.contains("behind");
+    let behind = |queue: u64| read(json!({ "queue": queue })).4.contains("lagging");
     assert!(!behind(QUEUE_MAX) && behind(QUEUE_MAX + 1));
 }
 
@@ -462,7 +472,7 @@ fn its_page_tells_the_votes_who_has_every_row_and_who_is_behind() {
     let (service, spec) = (name("orders"), spec(HA));
     let told = Mariadb.detail(&cluster(&service, &spec, ["leader", "replica", "joining"]));
     assert_eq!(told[0], "quorum: 2 of 3 votes, 2 needed");
-    assert_eq!(told[1..], ["synchronous: every acknowledged row is in slot 1, 2", "behind: slot 3"]);
+    assert_eq!(told[1..], ["synchronous: every acknowledged write is in slot 1, 2", "lagging: slot 3"]);
 }
 
 #[test]
@@ -514,7 +524,7 @@ fn a_single_member_has_nobody_to_take_its_role_and_no_other_copy() {
     let all = cluster(&service, &ha, ["leader", "replica", "replica"]);
     assert_eq!(Mariadb.survivability(&all).may_lose, "");
     let one = facts(&service, &single, vec![member(1, "leader", true)]);
-    assert_eq!(Mariadb.survivability(&one).may_lose, "everything, with the disk of its one host");
+    assert_eq!(Mariadb.survivability(&one).may_lose, "all data if the disk of its only host fails");
 }
 
 #[test]

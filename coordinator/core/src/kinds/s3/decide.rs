@@ -1,15 +1,15 @@
-//! Health, gates and order of an `s3` service, from canaries and drives. Pure; renders nothing.
+//! Health, safety gates and update order of an `s3` service, from its members' write checks and drives.
 
 use muster_model::ids::MemberId;
+use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::heal;
-use super::observe::{HEALS, KNOWN_LOGIN, NEEDED, WAITING};
+use super::observe::{NEEDED, WAITING};
 use super::settings::Settings;
-use super::trial;
+use super::{heal, reason, trial};
+use crate::kind::reason::{bootstrap_awaits_placement, slots_unfilled};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
-use muster_model::reason::Reason;
 
 /// A server looks again, after this time, for drives that did not answer at its start.
 const SETTLES: Millis = Millis::seconds(20);
@@ -22,11 +22,13 @@ fn detail(member: &MemberFacts) -> &str {
     member.seen.as_ref().map_or("", |seen| seen.detail.as_str())
 }
 
-/// What keeps a member that serves from being whole.
-fn lacks(member: &MemberFacts) -> &str {
+/// Why a ready member is not fully healthy.
+fn lacks(service: &ServiceFacts<'_>, member: &MemberFacts) -> Reason {
+    let title = parts::title(service, member);
     match detail(member) {
-        "" => "has not said yet whether its drives are whole; it is asked every few seconds, try again then",
-        said => said,
+        "" => reason::drive_status_unknown(&title),
+        detail if parts::has_flag(member, MemberFlag::Healing) => reason::member_healing(&title, detail),
+        detail => reason::member_degraded(&title, detail),
     }
 }
 
@@ -41,7 +43,7 @@ pub fn may_start(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     if service.formed || placed >= service.slots as usize {
         return Ok(());
     }
-    Err(Wait(format!("{placed} of {} members of {} are placed", service.slots, service.name)))
+    Err(bootstrap_awaits_placement(service.name, placed, service.slots))
 }
 
 /// Every member serves, and all say the same deployment. One that lost its data since is replaced in what the others are.
@@ -58,17 +60,17 @@ pub fn is_formed(service: &ServiceFacts<'_>) -> bool {
 pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     let slots = service.slots as usize;
     let seen = service.members.iter().filter(|member| member.seen.is_some()).count();
-    let mut reasons: Vec<String> = service
+    let mut reasons: Vec<Reason> = service
         .members
         .iter()
         .filter(|member| !parts::is_ready(member))
         .map(|member| parts::why_not_ready(service, member))
         .collect();
     if service.members.len() < slots {
-        reasons.push(format!("{} of {slots} members are placed", service.members.len()));
+        reasons.push(slots_unfilled(service.members.len(), service.slots));
     }
     if !service.formed {
-        reasons.insert(0, "its drives are being formatted".to_owned());
+        reasons.insert(0, reason::formatting());
         return parts::health(HealthWord::Down, reasons);
     }
     let erasure = settings.erasure;
@@ -77,32 +79,29 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     let mut word = match drives {
         _ if seen < parts::majority(slots) => HealthWord::Unknown,
         _ if drives < erasure.write_quorum() => {
-            let need = erasure.write_quorum();
-            reasons.insert(0, format!("{drives} drives serve, writes need {need}"));
+            reasons.insert(0, reason::no_write_quorum(drives, erasure.write_quorum()));
             HealthWord::Down
         }
         _ if ready == slots => HealthWord::Healthy,
         _ if drives - erasure.drives < erasure.write_quorum() => HealthWord::Critical,
         _ => HealthWord::Degraded,
     };
-    let mut at_least = |worse: HealthWord, reason: String| {
+    let mut at_least = |worse: HealthWord, reason: Reason| {
         word = word.max(worse);
         reasons.push(reason);
     };
     for member in service.members.iter().filter(|member| parts::is_ready(member)) {
-        let said = detail(member);
-        let who = format!("{}/{} on {}", service.name, member.slot, member.host_name);
-        if said.contains(KNOWN_LOGIN) {
-            at_least(HealthWord::Critical, format!("{who}: {KNOWN_LOGIN}"));
-        } else if !said.is_empty() {
-            at_least(HealthWord::Degraded, format!("{who}: {said}"));
+        if parts::has_flag(member, MemberFlag::DefaultLogin) {
+            at_least(HealthWord::Critical, reason::default_login(&parts::title(service, member)));
+        } else if !detail(member).is_empty() {
+            at_least(HealthWord::Degraded, lacks(service, member));
         }
     }
     if let Some(proxy) = service.children.get(&parts::known_name("proxy")) {
         let (ready, all) = (ready_of(proxy), proxy.slots as usize);
         if ready < all {
             let worse = if ready == 0 { HealthWord::Down } else { HealthWord::Degraded };
-            at_least(worse, format!("{ready} of {all} members of {} serve", proxy.name));
+            at_least(worse, reason::proxies_not_ready(proxy.name, ready, all));
         }
     }
     parts::health(word, reasons)
@@ -257,7 +256,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
         let follows = follower(service, settings, &group).is_some_and(|m| m.member == member);
         return match follows || me.is_some_and(|me| lacks_company(service, settings, me)) {
             true => Ok(()),
-            false => Err(Wait(parts::why_not_ready(service, unready))),
+            false => Err(parts::why_not_ready(service, unready)),
         };
     }
     if joins {
@@ -266,16 +265,14 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
     for other in service.members.iter().filter(|other| other.member != member) {
         let Some(seen) = &other.seen else { continue };
         if !seen.caught_up {
-            let who = format!("{}/{}", service.name, other.slot);
-            return Err(Wait(format!("{who}: {}", lacks(other))));
+            return Err(lacks(service, other));
         }
         if just_started(service, other) {
-            let seconds = SETTLES.0 / 1000;
-            return Err(Wait(format!("{}/{} started less than {seconds} s ago", service.name, other.slot)));
+            return Err(reason::just_started(&parts::title(service, other), SETTLES.0 / 1000));
         }
     }
-    if me.is_some_and(|me| parts::is_ready(me) && is(me, NEEDED)) {
-        return Err(Wait("the server itself says that the others could not do without it".to_owned()));
+    if let Some(me) = me.filter(|me| parts::is_ready(me) && is(me, NEEDED)) {
+        return Err(reason::member_needed(&parts::title(service, me)));
     }
     Ok(())
 }
@@ -289,14 +286,12 @@ pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: Memb
     };
     let others = service.members.iter().filter(|m| m.member != member && !has(&waiting, m.member));
     if let Some(unready) = others.clone().find(|other| !parts::is_ready(other)) {
-        return Err(Wait(parts::why_not_ready(service, unready)));
+        return Err(parts::why_not_ready(service, unready));
     }
     let whole = |other: &&MemberFacts| other.seen.as_ref().is_some_and(|seen| seen.caught_up);
-    match others.clone().find(|other| detail(other).contains(HEALS) || !whole(other)) {
-        Some(other) => return Err(Wait(format!("{}/{} {}", service.name, other.slot, lacks(other)))),
-        None if others.count() == 0 => {
-            return Err(Wait(format!("{} has its data in one place only", service.name)));
-        }
+    match others.clone().find(|other| parts::has_flag(other, MemberFlag::Healing) || !whole(other)) {
+        Some(other) => return Err(lacks(service, other)),
+        None if others.count() == 0 => return Err(reason::only_copy(service.name)),
         None => {}
     }
     let me = service.members.iter().find(|m| m.member == member);
@@ -326,7 +321,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
     let mut result = Survivability::default();
     for (host, left) in parts::left_without_host(service.members.iter()) {
         let drives = left as u32 * erasure.drives;
-        let why = |need| format!("{drives} of {} drives are left, {need} are needed", erasure.total());
+        let why = |need| format!("{drives} of {} drives remain, but {need} are required", erasure.total());
         if drives < erasure.write_quorum() {
             result.stops_writes.insert(host.clone(), why(erasure.write_quorum()));
         }
@@ -337,7 +332,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
     if let Some(proxy) = service.children.get(&parts::known_name("proxy")) {
         for (host, left) in parts::left_without_host(proxy.members.iter()) {
             if left == 0 {
-                let why = format!("no other member of {} is left", proxy.name);
+                let why = format!("{} loses its last member", proxy.name);
                 result.stops_writes.insert(host.clone(), why.clone());
                 result.stops_reads.insert(host, why);
             }
@@ -346,8 +341,8 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
     let costs = |m: &MemberFacts| Some((m.host.clone(), heal::unfinished(service, Some(m.member))?));
     result.may_lose_with = service.members.iter().filter_map(costs).collect();
     result.may_lose = format!(
-        "the last seconds of acknowledged objects when more than {} drives lose power at once: the server syncs \
-         objects, not the names that it gives them",
+        "objects acknowledged in the last few seconds if more than {} drives lose power at once: the server syncs \
+         object data to disk, but not directory entries",
         erasure.parity
     );
     result

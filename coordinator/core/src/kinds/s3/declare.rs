@@ -1,12 +1,14 @@
-//! Buckets, policies and users of the spec, brought about by signed calls, one after the other. Absence takes a user's
-//! login away; buckets and their objects it never deletes.
+//! The procedure `declare`: applies the spec's buckets, policies and users with signed requests, one at a time. A user that
+//! is removed from the spec is deleted; buckets and their objects never are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, S3User, S3What, TaskKind, hash_of, next_secret};
+use muster_model::reason::Reason;
 use serde_json::Value;
 
+use super::reason;
 use super::render::{secret, signed};
 use super::settings::Settings;
 use crate::kind::rotate::Rotation;
@@ -33,24 +35,28 @@ const WANTED: &str = "wanted";
 const GONE: &str = "no user ";
 /// The same for one that is in the way of others in the record. After it everything is still to be done.
 const GONE_FIRST: &str = "first no user ";
+/// Error codes of S3 and MinIO which mean that a request has nothing left to do.
+const ALREADY_DONE: [&str; 2] = ["BucketAlreadyOwnedByYou", "XMinioAdminNoSuchUser"];
 /// Tries of one call.
 const TRIES_MAX: usize = 10;
 /// For one call.
 const TIMEOUT_MS: u64 = 10_000;
 
-/// One call, and what it is called.
+/// One request, with its stored label and the status that is shown while it runs.
 struct Call {
     label: String,
+    status: Reason,
     what: S3What,
 }
 
-fn put(label: String, path: String, body: String) -> Call {
-    Call { label, what: S3What::Request { method: "PUT".to_owned(), path, body } }
+fn put(label: String, status: Reason, path: String, body: String) -> Call {
+    Call { label, status, what: S3What::Request { method: "PUT".to_owned(), path, body } }
 }
 
 fn remove_user(label: String, user: &str) -> Call {
     let path = format!("/minio/admin/v3/remove-user?accessKey={user}");
-    Call { label, what: S3What::Request { method: "DELETE".to_owned(), path, body: String::new() } }
+    let status = reason::removing_user(user);
+    Call { label, status, what: S3What::Request { method: "DELETE".to_owned(), path, body: String::new() } }
 }
 
 /// What the service must have.
@@ -64,7 +70,7 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
     let serves = service.members.iter().any(parts::is_ready);
     (service.formed && serves && !declared).then(|| Procedure {
         name: NAME.to_owned(),
-        why: "buckets, policies and users of the spec".to_owned(),
+        why: "applying the buckets, policies and users of the spec".to_owned(),
         arguments: BTreeMap::from([(WANTED.to_owned(), wanted(settings))]),
         can_wait: true,
     })
@@ -91,18 +97,18 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
     let versioned = versioned(service);
     for bucket in &settings.buckets {
         let name = &bucket.name;
-        calls.push(put(format!("bucket {name}"), format!("/{name}"), String::new()));
+        calls.push(put(format!("bucket {name}"), reason::creating_bucket(name), format!("/{name}"), String::new()));
         let state = match (bucket.versioning, versioned.contains(&mark(name))) {
             (true, _) => "Enabled",
             (false, true) => "Suspended",
             (false, false) => continue,
         };
         let body = format!("<VersioningConfiguration><Status>{state}</Status></VersioningConfiguration>");
-        calls.push(put(format!("versioning of {name}"), format!("/{name}?versioning="), body));
+        calls.push(put(format!("versioning of {name}"), reason::setting_versioning(name), format!("/{name}?versioning="), body));
     }
     for (name, document) in &settings.policies {
         let path = format!("/minio/admin/v3/add-canned-policy?name={name}");
-        calls.push(put(format!("policy {name}"), path, Value::to_string(document)));
+        calls.push(put(format!("policy {name}"), reason::applying_policy(name), path, Value::to_string(document)));
     }
     let user = |user: &super::settings::User| S3User {
         name: user.name.clone(),
@@ -110,7 +116,7 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
         policy: user.policy.clone(),
     };
     let users = settings.users.iter().map(user).collect();
-    calls.push(Call { label: "users".to_owned(), what: S3What::ImportUsers(users) });
+    calls.push(Call { label: "users".to_owned(), status: reason::applying_users(), what: S3What::ImportUsers(users) });
     let (known, named) = (before(service, USERS), user_names(settings));
     calls.extend(known.difference(&named).map(|gone| remove_user(format!("{GONE}{gone}"), gone)));
     calls
@@ -120,11 +126,9 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
 fn failure(outcome: &TaskOutcome) -> Option<String> {
     match outcome {
         TaskOutcome::Done { .. } => None,
-        // What is there already is what was wanted.
-        TaskOutcome::Failed { why } if why.contains("BucketAlreadyOwnedByYou") => None,
-        TaskOutcome::Failed { why } if why.contains("XMinioAdminNoSuchUser") => None,
+        TaskOutcome::Failed { why } if ALREADY_DONE.iter().any(|code| why.contains(code)) => None,
         TaskOutcome::Failed { why } | TaskOutcome::Refused { why } => Some(why.clone()),
-        TaskOutcome::Interrupted => Some("the agent went away".to_owned()),
+        TaskOutcome::Interrupted => Some("the agent was interrupted".to_owned()),
     }
 }
 
@@ -172,7 +176,7 @@ pub fn proceed(
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
     if procedure.arguments.get(WANTED).is_some_and(|begun| *begun != wanted(settings)) {
-        return ProcedureStep::Done("the spec changed: what is due now begins anew".to_owned());
+        return ProcedureStep::Done(reason::spec_changed());
     }
     // Before the first call: if the spec before comes back, it is brought about anew, however this ends.
     let is_other = |declared: &String| !declared.is_empty() && *declared != wanted(settings);
@@ -192,7 +196,7 @@ pub fn proceed(
             // The last of the calls; who was taken away is no longer recorded.
             None if label.starts_with(GONE) => calls.len(),
             // The spec changed meanwhile; what is due now begins anew.
-            None => return ProcedureStep::Done("the spec changed".to_owned()),
+            None => return ProcedureStep::Done(reason::spec_changed()),
         };
         at = if failure(outcome).is_none() { last + 1 } else { last };
     }
@@ -207,12 +211,12 @@ fn attempt(service: &ServiceFacts<'_>, call: Call, answers: &[(String, TaskOutco
     let tries = answers.iter().rev().take_while(|(label, _)| *label == call.label).count();
     let why = answers.last().and_then(|(_, outcome)| failure(outcome));
     if let Some(why) = why.filter(|_| tries >= TRIES_MAX) {
-        return ProcedureStep::stuck(service.name.as_str(), 1, format!("{}: {why}", call.label));
+        return ProcedureStep::stuck(service.name.as_str(), 1, reason::request_failed(&call.status, &why));
     }
     let ready: Vec<_> = service.members.iter().filter(|member| parts::is_ready(member)).collect();
     // Another member at each try: one of them may not answer.
     let Some(through) = ready.get(tries % ready.len().max(1)) else {
-        return ProcedureStep::Wait("no member serves".to_owned());
+        return ProcedureStep::Wait(reason::no_ready_member());
     };
     let task = TaskDraft {
         member: through.member,
@@ -220,17 +224,17 @@ fn attempt(service: &ServiceFacts<'_>, call: Call, answers: &[(String, TaskOutco
         what: TaskKind::Act { act: Act::S3(signed(service.name, call.what)) },
         timeout_ms: TIMEOUT_MS,
     };
-    ProcedureStep::Task { label: call.label, task: Box::new(task) }
+    ProcedureStep::Task { label: call.label, status: call.status, task: Box::new(task) }
 }
 
 /// The login of the deployment is read at a start, and must be the same in all members at any time.
 pub fn rotation(what: &str) -> Rotation {
     if what == ROOT {
-        let clients = "all members are stopped and started, together: no reads and no writes for about 10 s";
+        let clients = "all members are restarted together: reads and writes stop for about 10 s";
         return Rotation { clients: clients.to_owned(), stops: true };
     }
     Rotation::smooth(
-        "a user has one key: a request that is signed with the old one is refused within a second",
+        "a user has one key: requests signed with the old one are rejected within a second",
     )
 }
 
@@ -279,6 +283,6 @@ fn record(service: &ServiceFacts<'_>, settings: &Settings) -> ProcedureStep {
     let missing = facts.into_iter().find(|(key, value)| differs(key, value));
     match missing {
         Some((key, value)) => ProcedureStep::Record { key: key.to_owned(), value },
-        None => ProcedureStep::Done("buckets, policies and users are as the spec says".to_owned()),
+        None => ProcedureStep::Done(reason::declared()),
     }
 }

@@ -1,6 +1,5 @@
 //! What is declared, in which order, and who loses the login however a declaration ends.
 
-use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
@@ -10,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::tests::{RICH, THREE, trio};
 use super::{S3, Settings, declare};
-use crate::kind::{Kind, ProcedureStep, ServiceFacts};
+use crate::kind::{Procedures, ProcedureStep, ServiceFacts};
 use crate::kinds::golden::{facts, name, problems, spec};
 use crate::kinds::injection::payloads;
 use crate::model::procedure::OPERATORS_WORD;
@@ -73,10 +72,11 @@ fn what_is_declared_is_brought_about_step_by_step() {
     assert!(declare::due(&facts, settings).is_some());
     let failed = ("users".to_owned(), TaskOutcome::Failed { why: "503".to_owned() });
     let step = declare::proceed(&facts, settings, &procedure, &vec![failed; 10]);
-    assert!(matches!(step, ProcedureStep::NeedsOperator { reason, .. } if reason.starts_with("users")));
+    let failed = super::reason::request_failed(&super::reason::applying_users(), "503");
+    assert!(matches!(step, ProcedureStep::NeedsOperator { reason, .. } if reason == failed));
     // Another spec meanwhile: everything is looked at anew.
     let other = &Settings::of(&crate::kinds::golden::spec(r#"{"kind":"s3"}"#)).clone();
-    assert!(matches!(declare::proceed(&facts, &other, &procedure, &[]), ProcedureStep::Done(_)));
+    assert!(matches!(declare::proceed(&facts, other, &procedure, &[]), ProcedureStep::Done(_)));
 }
 
 #[test]
@@ -104,14 +104,14 @@ fn the_longest_names_of_all_buckets_are_remembered() {
     }
     assert_eq!(records.len(), 3);
     let without = &Settings::of(&crate::kinds::golden::spec(&buckets(false))).clone();
-    let procedure = declare::due(&facts(&service, &spec, trio()), &without).unwrap();
+    let procedure = declare::due(&facts(&service, &spec, trio()), without).unwrap();
     let made = [(format!("bucket {}", without.buckets[0].name), TaskOutcome::Done { answer: String::new() })];
     // A record of before has the whole name.
     for versioned in [records["versioned"].clone(), without.buckets[0].name.clone()] {
         let users = ("users".to_owned(), "app".to_owned());
         let records = BTreeMap::from([users, ("versioned".to_owned(), versioned)]);
         let facts = ServiceFacts { records: &records, ..facts(&service, &spec, trio()) };
-        let ProcedureStep::Task { task, .. } = declare::proceed(&facts, &without, &procedure, &made) else {
+        let ProcedureStep::Task { task, .. } = declare::proceed(&facts, without, &procedure, &made) else {
             panic!()
         };
         assert!(format!("{:?}", task.what).contains("Suspended"));
@@ -125,11 +125,11 @@ fn declares(
     until: Option<&str>,
 ) -> Vec<String> {
     let (service, settings) = (name("files"), Settings::of(written));
-    let begun = declare::due(&facts(&service, written, trio()), &settings).expect("nothing is declared yet");
+    let begun = declare::due(&facts(&service, written, trio()), settings).expect("nothing is declared yet");
     let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
     loop {
         let facts = ServiceFacts { records, ..facts(&service, written, trio()) };
-        match declare::proceed(&facts, &settings, &begun, &answers) {
+        match declare::proceed(&facts, settings, &begun, &answers) {
             ProcedureStep::Task { label, .. } => {
                 let is_last = until == Some(label.as_str());
                 answers.push((label, TaskOutcome::Done { answer: String::new() }));
@@ -172,7 +172,7 @@ fn users_whom_no_record_has_room_for_lose_their_login_before_others_are_made() {
         spec(&json!({ "kind": "s3", "users": (0..20).map(user).collect::<Vec<_>>() }).to_string())
     };
     let names = |list: char| -> Vec<String> {
-        Settings::of(&written(list)).users.clone().into_iter().map(|user| user.name).collect()
+        Settings::of(&written(list)).users.iter().map(|user| user.name.clone()).collect()
     };
     let (mut records, mut calls) = (BTreeMap::new(), Vec::new());
     // Each is cancelled as soon as its users were made.

@@ -1,4 +1,4 @@
-//! What a layout of drives keeps when hosts are lost: parity and quorums, as measured of the server. Pure arithmetic.
+//! Parity, read quorum and write quorum of a drive layout, as measured with MinIO.
 
 /// Most drives of one service: one set, so that every object has the same quorums.
 pub const DRIVES_MAX: u32 = 16;

@@ -1,5 +1,4 @@
-//! What the proxies serve: objects to programs, and the web console to people, whom they let in from a second network too.
-//! Decides nothing.
+//! The proxies' listeners: the S3 API, and the web console, which is also reachable from a second network.
 
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;

@@ -1,20 +1,21 @@
-//! After a member was away, every object is made whole on every drive before any drive may be given up; and once more without
-//! the drive that goes, which shows what only that one has. The servers do so by themselves for what they remember; they
-//! forget it when they restart. Pure.
+//! The procedure `heal`: repairs every object on every drive after a member was offline, before any drive may be retired.
+//! It runs again without a fenced drive, to find objects that only that drive has. MinIO heals missed writes itself, but
+//! forgets them when it restarts.
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, S3What, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use serde_json::Value;
 
 use super::observe::WAITING;
+use super::reason;
 use super::render::{BUCKET, signed};
 use super::settings::Settings;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, ShutOut, parts};
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
-use muster_model::reason::Reason;
 
 /// The procedure's name.
 pub const NAME: &str = "heal";
@@ -83,7 +84,7 @@ fn lacking<'a>(service: &'a ServiceFacts<'_>) -> impl Iterator<Item = &'a Member
 pub fn unfinished(service: &ServiceFacts<'_>, lost: Option<MemberId>) -> Option<String> {
     healed_at(service)?;
     let member = lacking(service).find(|other| Some(other.member) != lost)?;
-    Some(format!("what was written while {}/{} was away is not whole on it yet", service.name, member.slot))
+    Some(format!("{}/{} may still lack objects that were written while it was offline", service.name, member.slot))
 }
 
 /// Members that were shut out since the last heal, which may have taken objects until then together with too few others.
@@ -129,9 +130,9 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
         && ready * settings.erasure.drives >= settings.erasure.write_quorum()
         && service.members.iter().all(is_calm)
         && halfway(service).is_none();
-    let away = lacking(service).map(|m| (m, "was away: what was written meanwhile is completed on it"));
+    let away = lacking(service).map(|m| (m, "was offline: healing the objects that it missed"));
     let out =
-        untried(service).map(|m| (m, "is shut out: the others are looked through for what only it has"));
+        untried(service).map(|m| (m, "is fenced off: checking for objects that only it has"));
     let (member, why) = away.chain(out).next().filter(|_| can)?;
     Some(Procedure {
         name: NAME.to_owned(),
@@ -144,16 +145,14 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
 
 /// What was written while another member was away may need the one that would be given up; so may what that one took last.
 pub fn may_give_up(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
-    let wait =
-        |slot, why| Err(Wait(format!("{}/{slot} {why}: the operation `{NAME}` comes first", service.name)));
     if let Some(out) = halfway(service) {
-        return Err(Wait(format!("{}/{} is not refused by every other host yet", service.name, out.slot)));
+        return Err(reason::fence_incomplete(&parts::title(service, out)));
     }
     if let Some(other) = lacking(service).find(|other| other.member != member) {
-        return wait(other.slot, "was away, and what was written meanwhile may not be whole on it");
+        return Err(reason::awaits_heal(&parts::title(service, other)));
     }
     match untried(service).find(|out| out.member == member) {
-        Some(me) => wait(me.slot, "may have taken objects that the others lack"),
+        Some(me) => Err(reason::awaits_heal_after_fence(&parts::title(service, me))),
         None => Ok(()),
     }
 }
@@ -161,18 +160,18 @@ pub fn may_give_up(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), R
 /// Begins it, follows it, and records when it began.
 pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     if lacking(service).next().or_else(|| untried(service).next()).is_none() {
-        return ProcedureStep::Done("every object is whole on every drive that is there".to_owned());
+        return ProcedureStep::Done(reason::healed());
     }
     let Some((label, outcome)) = answers.last() else { return begin(service, answers) };
     let answer = match outcome {
         TaskOutcome::Done { answer } => answer,
         TaskOutcome::Failed { why } | TaskOutcome::Refused { why } => return again(service, answers, why),
-        TaskOutcome::Interrupted => return again(service, answers, "the agent went away"),
+        TaskOutcome::Interrupted => return again(service, answers, "the agent was interrupted"),
     };
     let said: Value = serde_json::from_str(answer).unwrap_or_default();
     if let Some(at) = label.strip_prefix(START).and_then(|at| at.parse().ok()) {
         let Some(token) = said["token"].as_str() else {
-            return again(service, answers, "the server gave no token");
+            return again(service, answers, "the server returned no heal token");
         };
         return follow(service, &Begun { at: Timestamp(at), token, failed: 0, first: "" });
     }
@@ -183,11 +182,11 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
         Some("running") => follow(service, &begun),
         // Another one was away meanwhile: that is the next one's work.
         Some("finished") if healed_at(service) == Some(begun.at) => {
-            ProcedureStep::Done("every object is whole as of its beginning".to_owned())
+            ProcedureStep::Done(reason::healed_until_start())
         }
         Some("finished") if begun.failed == 0 => recorded(begun.at),
         Some("finished") => incomplete(service, &begun, answers),
-        _ => again(service, answers, "the server that healed was restarted"),
+        _ => again(service, answers, "the server that ran it was restarted"),
     }
 }
 
@@ -209,31 +208,28 @@ fn through<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
     serving(service).next()
 }
 
-fn task(service: &ServiceFacts<'_>, label: String, token: Option<&str>, timeout_ms: u64) -> ProcedureStep {
-    let Some(through) = through(service) else { return ProcedureStep::Wait("no member serves".to_owned()) };
+fn task(service: &ServiceFacts<'_>, label: String, status: Reason, token: Option<&str>, timeout_ms: u64) -> ProcedureStep {
+    let Some(through) = through(service) else { return ProcedureStep::Wait(reason::no_ready_member()) };
     let what = S3What::Heal { token: token.map(str::to_owned), except: BUCKET.to_owned() };
     let what = TaskKind::Act { act: Act::S3(signed(service.name, what)) };
     let task = TaskDraft { member: through.member, guard: None, what, timeout_ms };
-    ProcedureStep::Task { label, task: Box::new(task) }
+    ProcedureStep::Task { label, status, task: Box::new(task) }
 }
 
 fn begin(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     if let Some(last) = starts(answers).last()
         && service.now.since(last) < RETRY_AFTER
     {
-        return ProcedureStep::Wait("is begun again soon".to_owned());
+        return ProcedureStep::Wait(reason::heal_retry());
     }
     if let Some(out) = halfway(service) {
-        return ProcedureStep::Wait(format!(
-            "{}/{} is not refused by every other host yet",
-            service.name, out.slot
-        ));
+        return ProcedureStep::Wait(reason::fence_incomplete(&parts::title(service, out)));
     }
-    task(service, format!("{START}{}", service.now.0), None, START_MS)
+    task(service, format!("{START}{}", service.now.0), reason::heal_starting(), None, START_MS)
 }
 
 fn follow(service: &ServiceFacts<'_>, begun: &Begun<'_>) -> ProcedureStep {
-    task(service, begun.label(), Some(begun.token), FOLLOW_MS)
+    task(service, begun.label(), reason::heal_running(), Some(begun.token), FOLLOW_MS)
 }
 
 fn again(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)], why: &str) -> ProcedureStep {
@@ -241,7 +237,7 @@ fn again(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)], why: &st
         return begin(service, answers);
     }
     let slot = through(service).map_or(1, |member| member.slot);
-    ProcedureStep::stuck(service.name.as_str(), slot, format!("the objects are not completed: {why}"))
+    ProcedureStep::stuck(service.name.as_str(), slot, reason::heal_failed(why))
 }
 
 /// Some objects need a drive that is not there: whoever gives that one up gives them up.
@@ -253,21 +249,18 @@ fn incomplete(
     let away: Vec<&MemberFacts> = service.members.iter().filter(|m| !parts::is_ready(m)).collect();
     // It runs, and was shut out by us while an object was on its way to it.
     let kept_out = away.iter().any(|member| member.host_up && member.shut_out.is_some() && !member.lost);
-    let names = away.iter().map(|m| format!("{}/{} on {}", service.name, m.slot, m.host_name));
+    let names = away.iter().map(|m| parts::title(service, m));
     let names = names.collect::<Vec<_>>().join(" and ");
-    let reason = format!(
-        "{} objects cannot be completed on the drives that are there, {} among them",
-        begun.failed, begun.first
-    );
+    let reason = reason::heal_incomplete(begun.failed, begun.first);
     let bring = match (away.is_empty(), kept_out) {
-        (true, _) => "look at the servers' logs".to_owned(),
+        (true, _) => "check the server logs".to_owned(),
         (_, true) => {
-            format!("cancel: {names} is let in again, which completes them, and can be replaced after that")
+            format!("cancel this operation to unfence {names}, which heals the objects, and retry the replacement afterwards")
         }
-        (_, false) => format!("bring {names} back, and it goes on by itself"),
+        (_, false) => format!("bring {names} back online, and the heal resumes automatically"),
     };
     let remedy = format!(
-        "{bring}; or to continue is your word that these objects may be given up with the drives that have them"
+        "{bring}; or resume this operation to confirm that these objects may be lost with the drives that hold them"
     );
     let question = ProcedureStep::NeedsOperator { reason, remedy, confirms: true };
     match question.is_answered(answers) {

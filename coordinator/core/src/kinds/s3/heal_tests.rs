@@ -1,7 +1,5 @@
 //! When everything is healed, how that is followed, and what waits for it.
 
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
@@ -10,9 +8,9 @@ use muster_model::time::{Millis, Timestamp};
 use serde_json::json;
 
 use super::tests::{THREE, trio};
-use super::{S3, heal};
+use super::{S3, heal, reason};
 use crate::facts::service_facts;
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, ShutOut};
+use crate::kind::{Lifecycle, Procedures, Kind, MemberFacts, ProcedureStep, ServiceFacts, ShutOut};
 use crate::kinds::golden::{facts, name, spec};
 use crate::model::procedure::OPERATORS_WORD;
 use crate::observe::liveness::seen_since;
@@ -73,7 +71,7 @@ fn a_server_that_was_away_after_a_heal_needs_another_one_although_its_hosts_cloc
     let mut members = back_at(150_000);
     members[1].seen.as_mut().unwrap().started_at = Some(Timestamp(1_000));
     let why = judge(members, Some(100_000), 200_000, |facts| S3.due(facts).map(|procedure| procedure.why));
-    assert!(why.as_ref().is_some_and(|why| why.starts_with("files/2 was away")), "{why:?}");
+    assert!(why.as_ref().is_some_and(|why| why.starts_with("files/2 was offline")), "{why:?}");
 }
 
 /// After each change of the leader all objects were compared anew, which takes hours where there are many.
@@ -99,8 +97,7 @@ fn no_drive_is_given_up_before_the_others_are_complete() {
     let may = |healed, slot: usize| {
         judge(back_at(50_000), healed, 80_000, |facts| S3.may_replace(facts, facts.members[slot].member))
     };
-    let why = may(Some(10_000), 2).unwrap_err().0;
-    assert!(why.contains("files/2 was away") && why.contains("`heal` comes first"), "{why}");
+    assert_eq!(may(Some(10_000), 2), Err(reason::awaits_heal("files/2 on host-2")));
     assert!(may(None, 2).is_err(), "never healed");
     assert_eq!(may(Some(60_000), 2), Ok(()));
     assert_eq!(may(Some(10_000), 1), Ok(()), "what it lacks itself is no reason to keep it");
@@ -113,7 +110,7 @@ fn no_drive_is_given_up_before_the_others_are_complete() {
 #[test]
 fn until_then_the_loss_of_another_host_is_said_to_cost_objects() {
     judge(back_at(50_000), Some(10_000), 60_000, |facts| {
-        assert!(S3.detail(facts)[0].contains("while files/2 was away"), "{:?}", S3.detail(facts));
+        assert!(S3.detail(facts)[0].contains("files/2 may still lack objects"), "{:?}", S3.detail(facts));
         let costs = S3.survivability(facts).may_lose_with;
         let hosts: Vec<_> = [0, 2].map(|at: usize| &facts.members[at].host).into();
         assert_eq!(costs.keys().collect::<Vec<_>>(), hosts, "what the second one lacks is not on it");
@@ -151,7 +148,7 @@ fn step(answers: &[(String, TaskOutcome)], now: u64) -> ProcedureStep {
 
 /// The task that comes next: its label and the token.
 fn asked(answers: &[(String, TaskOutcome)], now: u64) -> (String, Option<String>) {
-    let ProcedureStep::Task { label, task } = step(answers, now) else { panic!("{:?}", step(answers, now)) };
+    let ProcedureStep::Task { label, task, .. } = step(answers, now) else { panic!("{:?}", step(answers, now)) };
     let TaskKind::Act { act: Act::S3(ask) } = task.what else { panic!("{label}") };
     let S3What::Heal { token, .. } = ask.what else { panic!("{label}") };
     (label, token)
@@ -196,7 +193,7 @@ fn a_heal_that_was_forgotten_is_begun_again_and_then_asks_why() {
     let ProcedureStep::NeedsOperator { reason, confirms: false, .. } = step(&answers, 400_000) else {
         panic!()
     };
-    assert!(reason.contains("restarted"), "{reason}");
+    assert!(reason.code() == "s3-heal-failed" && reason.text().contains("restarted"), "{reason}");
 }
 
 #[test]
@@ -214,9 +211,9 @@ fn objects_that_need_a_missing_drive_are_given_up_on_an_operators_word_only() {
     let ProcedureStep::NeedsOperator { reason, confirms: true, .. } = step(&answers, 400_000) else {
         panic!()
     };
-    assert!(reason.contains("3 objects") && reason.contains("photos/a b"), "{reason}");
+    assert_eq!(reason, reason::heal_incomplete(3, "photos/a b"));
     // Only the word is kept; what it was given for must show again.
-    let word = (OPERATORS_WORD.to_owned(), done(&reason));
+    let word = (OPERATORS_WORD.to_owned(), done(&reason.identity()));
     let (start, _) = asked(std::slice::from_ref(&word), 500_000);
     let last = (
         format!("{}500000 t 2 photos/a b", heal::LOOK),
@@ -238,16 +235,13 @@ fn shut_out(by_all: bool) -> Vec<MemberFacts> {
 #[test]
 fn a_lost_member_is_given_up_once_it_can_take_nothing_and_the_others_lack_nothing() {
     let may = |members: Vec<MemberFacts>, healed| {
-        let judged = judge(members, Some(healed), 100_000, |it| S3.may_replace(it, it.members[2].member));
-        judged.map_err(|wait| wait.0)
+        judge(members, Some(healed), 100_000, |it| S3.may_replace(it, it.members[2].member))
     };
     let mut lost = shut_out(false);
     lost[2].shut_out = None;
     assert_eq!(may(lost, 10_000), Ok(()), "it may be shut out");
-    let why = may(shut_out(false), 60_000).unwrap_err();
-    assert!(why.contains("files/3 is not refused by every other host yet"), "{why}");
-    let why = may(shut_out(true), 10_000).unwrap_err();
-    assert!(why.contains("files/3 may have taken objects that the others lack"), "{why}");
+    assert_eq!(may(shut_out(false), 60_000), Err(reason::fence_incomplete("files/3 on host-3")));
+    assert_eq!(may(shut_out(true), 10_000), Err(reason::awaits_heal_after_fence("files/3 on host-3")));
     assert_eq!(may(shut_out(true), 60_000), Ok(()));
 }
 
@@ -261,8 +255,8 @@ fn a_member_that_is_shut_out_and_has_its_data_can_be_let_in_again_to_complete_th
             other => panic!("{other:?}"),
         }
     };
-    assert!(remedy(false).starts_with("cancel: files/3 on host-3 is let in again"), "{}", remedy(false));
-    assert!(!remedy(true).contains("let in again"), "{}", remedy(true));
+    assert!(remedy(false).starts_with("cancel this operation to unfence files/3 on host-3"), "{}", remedy(false));
+    assert!(!remedy(true).contains("unfence"), "{}", remedy(true));
 }
 
 #[test]
@@ -270,7 +264,7 @@ fn the_others_are_looked_through_once_all_of_them_refuse_it() {
     let due = |by_all, healed| {
         judge(shut_out(by_all), Some(healed), 100_000, |facts| S3.due(facts).map(|procedure| procedure.why))
     };
-    assert!(due(true, 10_000).unwrap().starts_with("files/3 is shut out"));
+    assert!(due(true, 10_000).unwrap().starts_with("files/3 is fenced off"));
     assert_eq!(due(true, 60_000), None);
     assert_eq!(due(false, 10_000), None, "it may still take an object with one of them");
     let step = |by_all| judge(shut_out(by_all), Some(10_000), 100_000, |facts| heal::proceed(facts, &[]));

@@ -1,4 +1,4 @@
-//! Where the servers tell their metrics, and who is kept from them. Decides nothing.
+//! Relays the servers' metrics, and blocks clients' access to them.
 
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;

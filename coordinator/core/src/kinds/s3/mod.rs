@@ -1,5 +1,5 @@
-//! S3 storage: servers that spread objects over the drives of several hosts. The trait's answers, each given by a file
-//! of its own. Decides nothing itself.
+//! The `s3` kind: MinIO servers that spread objects over the drives of several hosts. Implements the kind traits by
+//! delegating to its submodules.
 
 mod decide;
 mod declare;
@@ -12,6 +12,7 @@ mod heal;
 mod heal_tests;
 mod metrics;
 mod observe;
+mod reason;
 mod render;
 mod settings;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Guard, Rendered, hash_of};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::Value;
@@ -36,7 +38,7 @@ use self::settings::{Mode, Settings};
 use crate::kind::front::Front;
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
-use crate::kind::tls::{self, Tls};
+use crate::kind::tls;
 use crate::kind::{
     CONSOLE, Child, Configurable, Drillable, Endpoint, Kind, Layout, Lifecycle, Peer, Policy, Problem,
     ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
@@ -45,7 +47,6 @@ use crate::kind::{
 use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
-use muster_model::reason::Reason;
 
 /// Clients and members; also the proxies'.
 const PORT: u16 = 9000;
@@ -68,8 +69,8 @@ fn proxies(children: &BTreeMap<Name, Vec<Peer>>) -> Option<&[Peer]> {
 fn new_image(erasure: &Erasure) -> String {
     let alike = erasure.alike();
     if alike == 2 {
-        return "a new image stops writes for some seconds: a changed server serves only together with a second one, so the \
-                first two are changed back to back"
+        return "a new image stops writes for a few seconds: an updated server needs a second updated one to become \
+                ready, so the first two are updated back to back"
             .to_owned();
     }
     let left = (erasure.hosts - alike) * erasure.drives;
@@ -79,8 +80,8 @@ fn new_image(erasure: &Erasure) -> String {
         count => format!("{count} servers take, one after the other,"),
     };
     format!(
-        "a new image stops {what} for as long as {span} to start: a changed server serves only together with {} others like \
-         it, so the first {alike} are changed back to back",
+        "a new image stops {what} for as long as {span} to start: an updated server needs {} other updated ones \
+         to become ready, so the first {alike} are updated back to back",
         alike - 1
     )
 }
@@ -98,8 +99,8 @@ impl Kind for S3 {
         problems.extend(parts::judge_resources(spec, 512 * parts::MIB));
         problems.extend((name.as_str().len() > SERVICE_NAME_MAX).then(|| Problem {
             path: String::new(),
-            message: format!("the name of an s3 service has at most {SERVICE_NAME_MAX} characters"),
-            help: "take a shorter name".to_owned(),
+            message: format!("the name of an s3 service cannot exceed {SERVICE_NAME_MAX} characters"),
+            help: "use a shorter name".to_owned(),
         }));
         problems
     }
@@ -136,8 +137,7 @@ impl Kind for S3 {
     }
 
     fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
-        let users = Settings::of(spec).users.clone();
-        let users = users.iter().map(|user| format!("user-{}", user.name));
+        let users = Settings::of(spec).users.iter().map(|user| format!("user-{}", user.name));
         let all = std::iter::once("root".to_owned()).chain(users);
         all.map(|what| SecretNeed { name: render::secret(name, &what) }).collect()
     }
@@ -155,7 +155,7 @@ impl Kind for S3 {
     }
 
     fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
-        let line = |why| format!("{why}: until then the loss of another host may cost objects");
+        let line = |why| format!("{why}: until it is healed, the loss of another host may lose objects");
         heal::unfinished(service, None).map(line).into_iter().collect()
     }
 
@@ -239,9 +239,9 @@ impl Configurable for S3 {
         let (old, new) = (Settings::of(old), Settings::of(new));
         if old.mode == new.mode && old.console_network != new.console_network {
             let message = format!(
-                "the proxies of `{name}` have their addresses for life and cannot join other networks"
+                "the proxies of `{name}` have permanent addresses and cannot join other networks"
             );
-            return Err(Problem::new("console_network", message, "write it as it was"));
+            return Err(Problem::new("console_network", message, "restore the previous value"));
         }
         let changed = [
             ("mode", old.mode != new.mode),
@@ -250,17 +250,16 @@ impl Configurable for S3 {
         ];
         let Some((path, _)) = changed.into_iter().find(|(_, changed)| *changed) else { return Ok(()) };
         let message = format!(
-            "service `{name}` was formatted for {} hosts with {} drives each, and its servers can neither grow nor shrink \
-             by single members",
+            "service `{name}` was formatted for {} hosts with {} drives each, and cannot be resized",
             old.erasure.hosts, old.erasure.drives
         );
-        let help = "make a second s3 service and copy, or write `mode`, `hosts` and `drives` as they were";
+        let help = "restore `mode`, `hosts` and `drives`, or create a new s3 service and copy the objects";
         Err(Problem::new(path, message, help))
     }
 
-    /// Drives are for life.
+    /// The number of drives is fixed when they are formatted.
     fn scaled(&self, _spec: &ServiceSpec, _count: u32) -> Result<(&'static str, Value), Reason> {
-        Err(Wait("its objects are spread over all drives, which can neither be more nor fewer; make another service beside it and copy the objects".to_owned()))
+        Err(reason::not_scalable())
     }
 
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
@@ -269,8 +268,8 @@ impl Configurable for S3 {
         let mut remarks = Vec::new();
         if settings.mode == Mode::Distributed {
             remarks.push(format!(
-                "{name}: {} hosts x {} drives, parity {}: {} % of them usable; reads need {} drives, writes {}; a lost host \
-                 keeps reads and writes",
+                "{name}: {} hosts x {} drives, parity {}: {}% of the capacity is usable; reads need {} drives and \
+                 writes {}; both survive the loss of one host",
                 erasure.hosts,
                 erasure.drives,
                 erasure.parity,
@@ -280,22 +279,22 @@ impl Configurable for S3 {
             ));
             remarks.push(format!("{name}: {}", new_image(&erasure)));
         } else {
-            remarks.push(format!("{name}: one drive on one host, no redundancy, clients without TLS"));
+            remarks.push(format!("{name}: one drive on one host, no redundancy, no TLS for clients"));
         }
         if erasure.drives > 1 {
             remarks.push(format!(
-                "{name}: the {} drives of a host are directories of one disk unless something is mounted there; the loss \
-                 of that disk is the loss of the host",
+                "{name}: the {} drives of a host are directories on one disk unless separate disks are mounted \
+                 there; losing that disk is equivalent to losing the host",
                 erasure.drives
             ));
         }
         remarks.push(format!(
-            "{name}: new passwords for users stop nothing; one for the login of the servers themselves stops them all together, \
-             for some 10 s"
+            "{name}: rotating user passwords causes no downtime; rotating the root password restarts all servers \
+             together, with about 10 s of downtime"
         ));
         if settings.image == settings::IMAGE {
             remarks.push(format!(
-                "{name}: the upstream of {} is archived, nobody mends it any more; the image is a setting",
+                "{name}: the upstream project of {} is archived and gets no fixes; set `image:` to use another",
                 settings.image
             ));
         }
@@ -353,8 +352,7 @@ impl Drillable for S3 {
 
     fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
         let settings = Settings::of(spec);
-        let nobody = "no user may read and write, as a drill's writer does: add one with `access: readwrite`";
-        let user = settings.writer().ok_or_else(|| Wait(nobody.to_owned()))?;
+        let user = settings.writer().ok_or_else(reason::no_drill_user)?;
         Ok(Some(user.name.clone()))
     }
 }

@@ -1,6 +1,7 @@
-//! What a member's probes mean. Quantised: the same condition gives the same value.
+//! Interprets a member's probes: readiness, flags and detail. The same condition gives the same value.
 
 use muster_model::observed::MemberStatus;
+use muster_model::reason::MemberFlag;
 use serde_json::Value;
 
 use crate::kind::parts;
@@ -13,10 +14,6 @@ pub const NEEDED: &str = "needed";
 ///
 /// One that is only cut off from too many drives says something else: it is needed as soon as those are back.
 pub const WAITING: &str = "waiting";
-/// Begins the detail of a member whose drive is being filled.
-pub const HEALS: &str = "heals";
-/// The detail of a member that lets everybody in.
-pub const KNOWN_LOGIN: &str = "lets in the login that everybody knows";
 
 /// Longest reason in a detail, in characters.
 const REASON_MAX: usize = 120;
@@ -30,7 +27,8 @@ pub fn interpret(status: &MemberStatus) -> Observed {
     let canary = ok("canary");
     let mut detail = Vec::new();
     if ok("known") == Some(true) {
-        detail.push(KNOWN_LOGIN.to_owned());
+        seen.flag(MemberFlag::DefaultLogin);
+        detail.push("accepts MinIO's default credentials".to_owned());
     }
     let drives = drives(status);
     let known = drives.is_some();
@@ -48,17 +46,18 @@ pub fn interpret(status: &MemberStatus) -> Observed {
     }
     seen.facts.extend(version(status).map(|version| (VERSION.to_owned(), version)));
     if let Some(healing) = healing {
+        seen.flag(MemberFlag::Healing);
         detail.push(healing);
     } else if offline {
-        detail.push("a drive of its own is offline".to_owned());
+        detail.push("a local drive is offline".to_owned());
     }
     match parts::answer(status, "canary") {
-        Some(answer) if answer.ok && !seen.ready => detail.push("not given requests yet".to_owned()),
+        Some(answer) if answer.ok && !seen.ready => detail.push("not accepting requests yet".to_owned()),
         Some(answer) if answer.ok => {}
-        None => detail.push("no canary yet".to_owned()),
+        None => detail.push("waiting for the first write check".to_owned()),
         Some(answer) => {
             let why: String = answer.body.chars().take(REASON_MAX).collect();
-            detail.push(format!("canary failed: {why}"));
+            detail.push(format!("write check failed: {why}"));
         }
     }
     seen.detail = detail.join(", ");
@@ -90,8 +89,8 @@ fn drives(status: &MemberStatus) -> Option<(Option<String>, bool)> {
     let progress = healing.map(|drive| {
         let number = |key: &str| drive[key].as_u64().unwrap_or(0);
         match number("total") {
-            0 => HEALS.to_owned(),
-            total => format!("{HEALS}, {} %", (number("healed") * 10 / total).min(9) * 10),
+            0 => "healing".to_owned(),
+            total => format!("healing ({}%)", (number("healed") * 10 / total).min(9) * 10),
         }
     });
     Some((progress, offline))

@@ -1,4 +1,4 @@
-//! The settings of an `s3` service: reading, judging, defaults. Renders nothing.
+//! Parses and validates the settings of an `s3` service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,7 +123,7 @@ impl Settings {
 
     /// Asks for every setting that there is.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
-        let mode: Mode = fields.get("mode", "write `distributed` or `single`").unwrap_or_default();
+        let mode: Mode = fields.get("mode", "use `distributed` or `single`").unwrap_or_default();
         let (erasure, own_parity) = read_layout(fields, mode);
         let network = parts::network(fields, "stornet", platform);
         let image = parts::image(fields, "image", IMAGE);
@@ -157,8 +157,8 @@ impl Settings {
 fn read_console_network(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>, mode: Mode) -> Name {
     let key = "console_network";
     if fields.has(key) && mode == Mode::Single {
-        let help = "leave it out, or write `mode: distributed`";
-        fields.problem(key, "a single server has no proxy through which its console could be reached", help);
+        let help = "remove it, or set `mode: distributed`";
+        fields.problem(key, "a service with `mode: single` has no proxy to expose the console", help);
     }
     parts::network_at(fields, key, "proxy", platform)
 }
@@ -171,8 +171,8 @@ fn read_tls(fields: &mut Fields<'_>, mode: Mode) -> Tls {
         return wanted;
     }
     if written && wanted != Tls::None {
-        let help = "leave it out, or write `mode: distributed`";
-        fields.problem("tls", "a single server has no proxy where TLS could end", help);
+        let help = "remove it, or set `mode: distributed`";
+        fields.problem("tls", "a service with `mode: single` has no proxy to terminate TLS", help);
     }
     Tls::None
 }
@@ -190,7 +190,7 @@ fn read_layout(fields: &mut Fields<'_>, mode: Mode) -> (Erasure, bool) {
         fields.problem(
             "drives",
             format!("{total} drives are too many for one service"),
-            format!("hosts times drives is at most {DRIVES_MAX}: take fewer, or a second service"),
+            format!("`hosts` times `drives` cannot exceed {DRIVES_MAX}; use fewer, or add a second service"),
         );
     }
     let parity = fields.number("parity", 1, u64::from(total / 2)).map(|parity| parity as u32);
@@ -200,7 +200,7 @@ fn read_layout(fields: &mut Fields<'_>, mode: Mode) -> (Erasure, bool) {
         fields.problem(
             "parity",
             format!("with parity {} the loss of one host stops writes", erasure.parity),
-            format!("write more, or leave it out: then it is {default}"),
+            format!("increase it, or remove it to use the default of {default}"),
         );
     }
     (erasure, parity.is_some_and(|parity| parity != default))
@@ -226,18 +226,18 @@ fn is_ours(text: &str) -> bool {
 
 fn read_buckets(fields: &mut Fields<'_>) -> Vec<Bucket> {
     let mut seen = BTreeSet::new();
-    let buckets = fields.list("buckets", DECLARED_MAX, "write a list of `- name: NAME`", |bucket| {
-        let name: String = bucket.required("name", "write the bucket's name")?;
+    let buckets = fields.list("buckets", DECLARED_MAX, "use a list of `- name: NAME`", |bucket| {
+        let name: String = bucket.required("name", "specify the bucket name")?;
         if !is_bucket(&name) || is_ours(&name) {
             bucket.problem(
                 "name",
-                "not a bucket's name",
-                "use a-z, 0-9 and `-`, 3 to 63, not beginning with `muster`",
+                "invalid bucket name",
+                "use 3 to 63 characters from a-z, 0-9 and `-`, not starting with `muster`",
             );
         } else if !seen.insert(name.clone()) {
-            bucket.problem("name", format!("`{name}` is there twice"), "remove one of them");
+            bucket.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
-        let versioning = bucket.get("versioning", "write true or false").unwrap_or(false);
+        let versioning = bucket.get("versioning", "use true or false").unwrap_or(false);
         Some(Bucket { name, versioning })
     });
     if buckets.is_empty() { vec![Bucket { name: DEFAULT.to_owned(), versioning: false }] } else { buckets }
@@ -245,25 +245,25 @@ fn read_buckets(fields: &mut Fields<'_>) -> Vec<Bucket> {
 
 fn read_policies(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
     let mut policies = BTreeMap::new();
-    let help = "write a list of `- {name: NAME, document: {Version: ..., Statement: [...]}}`";
+    let help = "use a list of `- {name: NAME, document: {Version: ..., Statement: [...]}}`";
     let read = fields.list("policies", DECLARED_MAX, help, |policy| {
-        let name: String = policy.required("name", "write the policy's name")?;
-        let document: Map<String, Value> = policy.required("document", "write the policy as a mapping")?;
+        let name: String = policy.required("name", "specify the policy name")?;
+        let document: Map<String, Value> = policy.required("document", "specify the policy document as a mapping")?;
         if !is_key(&name) || is_ours(&name) {
             policy.problem(
                 "name",
-                "not a policy's name",
-                "use a-z, 0-9 and `-`, 3 to 20, not beginning with `muster`",
+                "invalid policy name",
+                "use 3 to 20 characters from a-z, 0-9 and `-`, not starting with `muster`",
             );
         }
         if !document.get("Statement").is_some_and(Value::is_array) {
-            policy.problem("document", "has no list `Statement`", help);
+            policy.problem("document", "has no `Statement` list", help);
         }
         Some((name, Value::Object(document)))
     });
     for (name, document) in read {
         if policies.insert(name.clone(), document).is_some() {
-            fields.problem("policies", format!("`{name}` is there twice"), "remove one of them");
+            fields.problem("policies", format!("`{name}` is listed twice"), "remove one of them");
         }
     }
     policies
@@ -277,38 +277,38 @@ fn read_users(
     let mut seen = BTreeSet::new();
     let mut made = BTreeMap::new();
     let all: Vec<String> = buckets.iter().map(|bucket| bucket.name.clone()).collect();
-    let help = "write a list of `- {name: NAME, buckets: [BUCKET], access: readwrite}`";
+    let help = "use a list of `- {name: NAME, buckets: [BUCKET], access: readwrite}`";
     let mut users = fields.list("users", DECLARED_MAX, help, |user| {
-        let name: String = user.required("name", "write the user's name, its access key")?;
+        let name: String = user.required("name", "specify the user name, which is also the access key")?;
         if !is_key(&name) || is_ours(&name) {
             user.problem(
                 "name",
-                "not a user's name",
-                "use a-z, 0-9 and `-`, 3 to 20, not beginning with `muster`",
+                "invalid user name",
+                "use 3 to 20 characters from a-z, 0-9 and `-`, not starting with `muster`",
             );
         } else if !seen.insert(name.clone()) {
-            user.problem("name", format!("`{name}` is there twice"), "remove one of them");
+            user.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
-        let own: Option<Vec<String>> = user.get("buckets", "write a list of names of `buckets:`");
-        let access: Option<Access> = user.get("access", "write readwrite, readonly or writeonly");
-        let policy: Option<String> = user.get("policy", "write the name of one of `policies:`");
+        let own: Option<Vec<String>> = user.get("buckets", "use a list of bucket names from `buckets:`");
+        let access: Option<Access> = user.get("access", "use `readwrite`, `readonly` or `writeonly`");
+        let policy: Option<String> = user.get("policy", "use a policy name from `policies:`");
         let mut named = BTreeSet::new();
         for (index, bucket) in own.iter().flatten().enumerate() {
             let place = format!("buckets.{index}");
             if !all.contains(bucket) {
                 user.problem(
                     &place,
-                    format!("no bucket `{bucket}` in this service"),
+                    format!("bucket `{bucket}` is not defined in this service"),
                     "add it to `buckets:` first",
                 );
             } else if !named.insert(bucket) {
-                user.problem(&place, format!("`{bucket}` is there twice"), "remove one of them");
+                user.problem(&place, format!("`{bucket}` is listed twice"), "remove one of them");
             }
         }
         if let Some(policy) = policy.as_ref().filter(|policy| !policies.contains_key(*policy)) {
-            user.problem("policy", format!("no policy `{policy}`"), "add it to `policies:` first");
+            user.problem("policy", format!("policy `{policy}` is not defined"), "add it to `policies:` first");
         } else if policy.is_some() && access.is_some() {
-            user.problem("policy", "beside `access`", "write one of them");
+            user.problem("policy", "cannot be combined with `access`", "remove one of them");
         }
         let own = own.unwrap_or_else(|| all.clone());
         let bucket = own.first().cloned();

@@ -1,9 +1,5 @@
 //! Golden files and decisions of this kind.
 
-use crate::kind::Configurable;
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
-use crate::kind::Provider;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
@@ -11,13 +7,14 @@ use muster_model::ids::MemberId;
 use muster_model::network::Audience;
 use muster_model::observed::{Answer, TaskOutcome};
 use muster_model::plan::TaskKind;
+use muster_model::reason::MemberFlag;
 use muster_model::time::Timestamp;
 use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::observe::{NEEDED, WAITING};
 use super::{PORT, S3, Settings, declare, metrics};
-use crate::kind::{CONSOLE, Kind, MemberFacts, Peer, ProcedureStep, ServiceFacts, UpdateStep, rotate};
+use crate::kind::{Configurable, Lifecycle, Procedures, Provider, CONSOLE, Kind, MemberFacts, Peer, ProcedureStep, ServiceFacts, UpdateStep, rotate};
 use crate::kinds::golden::{
     Scene, child_of, compare, facts, member, name, owner_of, platform, problems, refused, relays_of, running,
     spec,
@@ -173,21 +170,21 @@ fn a_plan_tells_whether_a_new_image_stops_writes() {
         let remarks = S3.remarks(&name("files"), &spec(&format!(r#"{{"kind":"s3","hosts":{hosts}}}"#)));
         remarks.into_iter().find(|line| line.contains("a new image stops")).unwrap()
     };
-    assert!([3, 4].map(told).iter().all(|line| line.contains("stops writes for some seconds")));
+    assert!([3, 4].map(told).iter().all(|line| line.contains("stops writes for a few seconds")));
     let says = |hosts, what: &str, alike: &str| {
         let line = told(hosts);
         assert!(line.contains(what) && line.ends_with(alike), "{line}");
     };
-    says(5, "stops reads and writes for as long as one server takes", "the first 3 are changed back to back");
-    says(6, "stops writes for as long as one server takes", "the first 3 are changed back to back");
-    says(11, "reads and writes for as long as 2 servers take", "the first 6 are changed back to back");
+    says(5, "stops reads and writes for as long as one server takes", "the first 3 are updated back to back");
+    says(6, "stops writes for as long as one server takes", "the first 3 are updated back to back");
+    says(11, "reads and writes for as long as 2 servers take", "the first 6 are updated back to back");
 }
 
 #[test]
 fn its_size_is_for_life_and_there_is_nothing_to_switch() {
     let may = |new: &str| S3.may_become(&name("files"), &spec(THREE), &spec(new));
     assert!(may(r#"{"kind":"s3","image":"muster/minio:other"}"#).is_ok());
-    assert!(may(r#"{"kind":"s3","hosts":4}"#).unwrap_err().message.contains("neither grow nor shrink"));
+    assert!(may(r#"{"kind":"s3","hosts":4}"#).unwrap_err().message.contains("cannot be resized"));
     let (service, spec) = (name("files"), spec(THREE));
     assert!(S3.failover().is_none());
     let remarks = S3.remarks(&service, &spec).join("\n");
@@ -225,11 +222,14 @@ fn probes_say_who_serves_who_waits_and_who_heals() {
     assert_eq!(good.facts, [("version".to_owned(), "new".to_owned())].into());
     let blind = seen(false, true, true, false, false);
     assert!(!blind.ready && blind.writes == Some(false));
-    assert!(!seen(true, false, true, false, false).ready, "not given requests yet");
+    assert!(!seen(true, false, true, false, false).ready, "not accepting requests yet");
     let healing = seen(true, true, false, false, true);
     assert!(healing.ready && !healing.caught_up && healing.facts.contains_key(NEEDED));
-    assert_eq!(healing.detail, "heals, 40 %");
-    assert!(seen(true, true, true, true, false).detail.contains("the login that everybody knows"));
+    assert_eq!(healing.detail, "healing (40%)");
+    let open = seen(true, true, true, true, false);
+    assert!(open.detail.contains("default credentials"), "{open:?}");
+    let flags = [good, healing, open].map(|seen| Vec::from_iter(seen.flags.unwrap()));
+    assert_eq!(flags, [vec![], vec![MemberFlag::Healing], vec![MemberFlag::DefaultLogin]]);
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn only_a_server_that_says_that_it_serves_nothing_waits_for_others_like_it() {
 fn a_member_that_is_given_no_requests_yet_says_so() {
     let answers = [("canary", true, json!("x")), ("gate", false, json!(""))];
     let seen = S3.interpret(&spec(THREE), &running("files", 2, 2, &answers));
-    assert_eq!(seen.detail, "not given requests yet");
+    assert_eq!(seen.detail, "not accepting requests yet");
 }
 
 #[test]
@@ -300,7 +300,7 @@ fn health_follows_the_quorums() {
     assert_eq!(word(lose(1)), HealthWord::Critical);
     assert_eq!(word(lose(2)), HealthWord::Down);
     let mut open = trio();
-    open[0].seen.as_mut().unwrap().detail = super::observe::KNOWN_LOGIN.to_owned();
+    open[0].seen.as_mut().unwrap().flag(MemberFlag::DefaultLogin);
     assert_eq!(word(open), HealthWord::Critical);
 }
 
@@ -312,13 +312,13 @@ fn the_next_stop_waits_for_twenty_seconds_healing_and_the_servers_own_word() {
         S3.may_stop(&crate::kind::ServiceFacts { now: Timestamp(now), ..facts }, MemberId(1))
     };
     let mut members = trio();
-    assert!(may(&members, 19_000).unwrap_err().0.contains("less than 20 s"));
+    assert_eq!(may(&members, 19_000), Err(super::reason::just_started("files/2 on host-2", 20)));
     assert!(may(&members, 21_000).is_ok());
     members[2].seen.as_mut().unwrap().caught_up = false;
     assert!(may(&members, 21_000).is_err());
     members[2].seen.as_mut().unwrap().caught_up = true;
     members[0].seen.as_mut().unwrap().facts.insert(NEEDED.to_owned(), "yes".to_owned());
-    assert!(may(&members, 21_000).unwrap_err().0.contains("could not do without"));
+    assert_eq!(may(&members, 21_000).unwrap_err().code(), "s3-member-needed");
 }
 
 #[test]
@@ -365,7 +365,7 @@ fn a_new_image_is_tried_on_two_hosts_before_any_member_is_touched() {
         at(&members, &old, 100_000, &|facts| {
             assert!(matches!(S3.next_update(facts), UpdateStep::Wait(_)), "no member is touched");
             let step = S3.proceed(facts, &S3.due(facts).unwrap(), &answers);
-            let ProcedureStep::Task { label, task } = step else { panic!("{step:?}") };
+            let ProcedureStep::Task { label, task, .. } = step else { panic!("{step:?}") };
             let what = TaskKind::OneShot {
                 image: Some("muster/minio:other".to_owned()),
                 command: vec!["minio".to_owned(), "--version".to_owned()],
@@ -395,7 +395,7 @@ fn a_new_image_is_tried_on_two_hosts_before_any_member_is_touched() {
     at(&members, &failed, 159_999, &|facts| {
         assert_eq!(S3.due(facts).filter(|due| due.name == "try-image"), None, "not again at once");
         let UpdateStep::Fail(said) = S3.next_update(facts) else { panic!("{:?}", S3.next_update(facts)) };
-        assert!(said.contains("no member is touched") && said.contains("usage"), "{said}");
+        assert!(said.code() == "s3-image-rejected" && said.text().contains("usage"), "{said}");
     });
     at(&members, &failed, 160_000, &|facts| assert_eq!(S3.due(facts).unwrap().name, "try-image"));
 }
@@ -583,7 +583,7 @@ fn a_lost_host_holds_up_neither_a_trial_nor_what_is_declared() {
     for outcome in
         [TaskOutcome::Interrupted, TaskOutcome::Done { answer: String::new() }, TaskOutcome::Interrupted]
     {
-        let ProcedureStep::Task { label, task } = S3.proceed(&facts, &due, &answers) else { panic!() };
+        let ProcedureStep::Task { label, task, .. } = S3.proceed(&facts, &due, &answers) else { panic!() };
         asked.push(task.member.0);
         answers.push((label, outcome));
     }

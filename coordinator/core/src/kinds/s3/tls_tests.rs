@@ -1,6 +1,5 @@
 //! TLS of an S3 service's clients: it ends at the proxies, and no server is started again for it.
 
-use crate::kind::Provider;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
@@ -10,7 +9,7 @@ use muster_model::plan::Rendered;
 
 use super::{CONSOLE_PORT, PORT, S3, TLS_PORT};
 use crate::kind::tls::{self, Tls};
-use crate::kind::{Kind, Peer};
+use crate::kind::{Provider, Kind, Peer};
 use crate::kinds::golden::{Scene, compare, name, platform, problems, refused, spec};
 
 fn written(tls: &str) -> String {

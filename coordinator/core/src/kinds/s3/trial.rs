@@ -1,10 +1,11 @@
-//! A new image first serves a throw-away drive on the hosts of the first members, which are changed back to back: one that
-//! cannot write, read and delete an object there is never given a member's drives. Pure.
+//! The procedure `try-image`: tests a new image on a temporary drive, on the hosts of the members that are updated first.
+//! An image that cannot write, read and delete an object there never gets a member's drives.
 
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::TaskKind;
 use muster_model::time::{Millis, Timestamp};
 
+use super::reason;
 use super::settings::Settings;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
 use crate::model::procedure::Procedure;
@@ -16,6 +17,8 @@ pub const NAME: &str = "try-image";
 const PASSED: &str = "image";
 /// Record: when which image failed, and why.
 const FAILED: &str = "image-failed";
+/// The error in that record when the agent reported no result. It is stored and compared, so it must not change.
+const INTERRUPTED: &str = "the agent went away";
 /// Tries on one host whose agent does not tell how they ended: it may have been started anew.
 const UNTOLD_MAX: usize = 3;
 /// One that failed is tried again after this: what it lacked may have been brought.
@@ -45,7 +48,7 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
     let ready = service.members.iter().all(|m| m.seen.as_ref().is_some_and(|seen| seen.ready));
     (wanted && (ready || !can_wait)).then(|| Procedure {
         name: NAME.to_owned(),
-        why: format!("{} is tried on a throw-away drive", settings.image),
+        why: format!("testing image {} on a temporary drive", settings.image),
         can_wait,
         arguments: Default::default(),
     })
@@ -57,10 +60,8 @@ pub fn gate(service: &ServiceFacts<'_>, settings: &Settings) -> Option<UpdateSte
         return None;
     }
     Some(match failure(service, settings) {
-        Some(why) => {
-            UpdateStep::Fail(format!("{} was tried first, no member is touched: {why}", settings.image))
-        }
-        None => UpdateStep::Wait(format!("{} is tried on a throw-away drive first", settings.image)),
+        Some(why) => UpdateStep::Fail(reason::image_rejected(&settings.image, why)),
+        None => UpdateStep::Wait(reason::awaits_image_test(&settings.image)),
     })
 }
 
@@ -71,7 +72,7 @@ pub fn proceed(
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
     if has_passed(service, settings) {
-        return ProcedureStep::Done(format!("{} serves", settings.image));
+        return ProcedureStep::Done(reason::image_works(&settings.image));
     }
     let passed = || ProcedureStep::Record { key: PASSED.to_owned(), value: settings.image.clone() };
     if service.members.iter().all(|member| member.current) {
@@ -81,7 +82,7 @@ pub fn proceed(
     let there = service.members.iter().filter(|member| member.host_up);
     let mut there = there.take(settings.erasure.alike() as usize).peekable();
     if there.peek().is_none() {
-        return ProcedureStep::Wait("no host of a member is there".to_owned());
+        return ProcedureStep::Wait(reason::no_host_for_image_test());
     }
     for member in there {
         let asked = format!("{} at {} @", settings.image, member.slot);
@@ -95,14 +96,14 @@ pub fn proceed(
             Some((_, TaskOutcome::Interrupted)) if told.len() < UNTOLD_MAX => {
                 return attempt(service, settings, member, &asked);
             }
-            Some((_, TaskOutcome::Interrupted)) => "the agent went away".to_owned(),
+            Some((_, TaskOutcome::Interrupted)) => INTERRUPTED.to_owned(),
         };
         let at = answer.map_or("0", |(at, _)| *at);
         let value = format!("{at} {} on {}: {why}", settings.image, member.host_name);
         if service.records.get(FAILED) != Some(&value) {
             return ProcedureStep::Record { key: FAILED.to_owned(), value };
         }
-        return ProcedureStep::Failed(format!("{} on {}: {why}", settings.image, member.host_name));
+        return ProcedureStep::Failed(reason::image_test_failed(&settings.image, &member.host_name, &why));
     }
     passed()
 }
@@ -117,7 +118,8 @@ fn attempt(
     let command = ["minio", "--version"].map(str::to_owned).to_vec();
     let what = TaskKind::OneShot { image: Some(settings.image.clone()), command, apart: true };
     let task = TaskDraft { member: member.member, guard: None, what, timeout_ms: TIMEOUT_MS };
-    ProcedureStep::Task { label: format!("{label}{}", service.now.0), task: Box::new(task) }
+    let status = reason::testing_image(&settings.image, &member.host_name);
+    ProcedureStep::Task { label: format!("{label}{}", service.now.0), status, task: Box::new(task) }
 }
 
 /// The end of what was said, in one line: reasons stand there.

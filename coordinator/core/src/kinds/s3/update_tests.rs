@@ -1,7 +1,5 @@
 //! Whole updates, against servers that compare themselves at their start as the real ones do.
 
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::MemberId;
@@ -11,7 +9,7 @@ use muster_model::time::Timestamp;
 
 use super::observe::WAITING;
 use super::{S3, Settings, heal};
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, ShutOut, UpdateStep};
+use crate::kind::{Lifecycle, Procedures, MemberFacts, ProcedureStep, ServiceFacts, ShutOut, UpdateStep};
 use crate::kinds::golden::{facts, member, name, spec};
 
 /// A service that serves in the variant `old`.

@@ -1,4 +1,4 @@
-//! Which program stands in front of a `mariadb` service, as the spec says. Renders nothing.
+//! The `router` setting: the proxy in front of a `mariadb` service.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -28,15 +28,15 @@ impl Router {
 
     /// What an operator must know before it is used.
     pub fn remark(self) -> Option<String> {
-        let own = "it chooses the member that takes writes itself (`service switchover` is refused), clients get no TLS, and \
-                   nobody has run it with this platform yet";
+        let own = "it selects the writer itself (`muster service switchover` is rejected), clients cannot use TLS, and it \
+                   is untested with Muster";
         match self {
             Self::Haproxy => None,
             Self::Proxysql => Some(format!("router `proxysql` (GPL 3, your own image): {own}")),
             Self::Maxscale => Some(format!(
-                "router `maxscale` (your own image): its licence is the Business Source License 1.1 of MariaDB; by the text \
-                 for 24.08, production use is free only with fewer than three server instances, so three members need a paid \
-                 one; read the licence of your image; {own}"
+                "router `maxscale` (your own image): licensed under MariaDB's Business Source License 1.1; under \
+                 the terms of 24.08, production use is free only with fewer than three server instances, so three \
+                 members need a paid licence; check the licence of your image; {own}"
             )),
         }
     }

@@ -7,6 +7,7 @@ mod render;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
 use muster_model::plan::Rendered;
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
@@ -17,7 +18,6 @@ use crate::kind::{
     parts,
 };
 use crate::model::observed::Observed;
-use muster_model::reason::Reason;
 
 /// The kinds `proxysql` and `maxscale`.
 pub struct SqlRouter(Router);
@@ -61,7 +61,7 @@ impl Kind for SqlRouter {
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
         problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
-        let instead = "a service of kind `mariadb` brings it by `router:`";
+        let instead = "set `router:` in a service of kind `mariadb` instead";
         problems.extend(parts::refuse_alone(name, platform, self.0.name(), instead));
         problems
     }

@@ -27,7 +27,7 @@ pub const LIMITS: Limits =
 /// The owner's service as the router is told of it.
 struct Target<'a> {
     service: &'a Name,
-    settings: Owner,
+    settings: &'a Owner,
     members: &'a [Peer],
 }
 
@@ -65,7 +65,7 @@ pub fn render(context: &RenderContext<'_>, router: Router, settings: &Settings) 
 /// Nothing without an owner. It has no command of its own by which it reads the file anew: a change is a new container.
 fn file(context: &RenderContext<'_>, router: Router) -> Option<FileSpec> {
     let (service, spec, members) = context.owner?;
-    let target = Target { service, settings: Owner::of(spec).clone(), members };
+    let target = Target { service, settings: Owner::of(spec), members };
     let (path, content) = match router {
         Router::Maxscale => ("/muster/maxscale.cnf", maxscale(&target)),
         Router::Proxysql | Router::Haproxy => (
