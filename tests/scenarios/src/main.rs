@@ -13,6 +13,7 @@ mod peers;
 mod platform;
 mod run;
 mod scenarios;
+mod selection;
 mod settings;
 mod shape;
 mod specs;
@@ -45,13 +46,10 @@ enum Command {
     Up,
     /// Remove the hosts and everything of theirs.
     Down,
-    /// Every scenario of the test run once, on a platform of its own; ends with the plain closing line.
+    /// Run scenarios once each, and print the number that passed and failed.
     Run {
-        /// Only these.
-        names: Vec<String>,
-        /// Without names: also the scenarios whose turn it is at this commit.
-        #[arg(long, value_name = "HASH")]
-        turn: Option<String>,
+        #[command(flatten)]
+        selection: selection::Selection,
         /// Keep the hosts for a look afterwards.
         #[arg(long)]
         keep: bool,
@@ -125,7 +123,7 @@ fn execute(command: Command) -> Result<bool> {
     match command {
         Command::Up => Platform::from_env()?.up().map(|()| true),
         Command::Down => Platform::from_env()?.testbed.down(false, false).map(|()| true),
-        Command::Run { names, turn, keep } => run::run(&names, turn.as_deref(), keep),
+        Command::Run { selection, keep } => run::run(&selection, keep),
         Command::Items => {
             run::items();
             Ok(true)

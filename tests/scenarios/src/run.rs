@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::platform::Platform;
 use crate::scenarios as s;
+use crate::selection::{Selection, TURNS};
 use crate::shape::{ends_the_platform, judged};
 use crate::tally;
 
@@ -19,7 +20,7 @@ pub struct Scenario {
     pub what: &'static str,
     /// Runs by which `tests/show` shows it, unless told otherwise.
     pub runs: u32,
-    /// Part of the test run.
+    /// Part of the test run whenever its table is selected.
     pub in_ci: bool,
     /// Largest median over the runs of `tests/show`, by key of the samples. Never judged in the test run: machines
     /// there are shared.
@@ -73,6 +74,7 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::all_engines::platform::SCENARIOS, prepare: s::all_engines::platform::prepare },
     Table { scenarios: s::install::upgrade::SCENARIOS, prepare: s::install::upgrade::prepare },
     Table { scenarios: s::install::upgrade::OVER_SSH, prepare: s::install::upgrade::prepare_for_ssh },
+    Table { scenarios: s::install::upgrade_paused::SCENARIOS, prepare: s::install::upgrade::prepare_for_ssh },
     Table { scenarios: s::install::provision::SCENARIOS, prepare: s::install::provision::prepare },
     Table { scenarios: s::hosts::replacement::SCENARIOS, prepare: s::postgres::bootstrap::prepare },
     Table { scenarios: s::apps::platform::SCENARIOS, prepare: s::apps::platform::prepare },
@@ -81,52 +83,8 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::hosts::disk::SCENARIOS, prepare: s::hosts::disk::prepare },
 ];
 
-/// Of these a test run makes one, chosen by the commit: over many commits each has its turn.
-const TURNS: &[&str] = &[
-    "partition",
-    "switchover",
-    "redis-switchover",
-    "headless",
-    "mariadb-switchover",
-    "broken-image",
-    "s3-rolling-restart",
-    "engine-frozen",
-    "redis-broken-image",
-    "mariadb-broken-image",
-    "kill-primary-held",
-    "s3-kill-host",
-    "dead-host",
-    "redis-replicas",
-    "mariadb-kill-host",
-    "kill-replica",
-    "s3-full-stop",
-    "packet-loss",
-    "redis-kill-all",
-    "mariadb-two-kill-host",
-    "s3-heal",
-    "nats",
-    "mariadb-cold-start",
-    "singles",
-    "redis-secret-rotate",
-    "mariadb-secret-rotate",
-    "redis-replace",
-    "s3-broken-image",
-    "s3-wide",
-    "kill-host",
-    "s3-console",
-];
-
-/// The scenario whose turn it is.
-///
-/// # Errors
-/// The commit is no hexadecimal number.
-fn turn(commit: &str) -> Result<&'static str> {
-    let digits = commit.get(..8).unwrap_or(commit);
-    let number = usize::from_str_radix(digits, 16).with_context(|| format!("{commit} is no commit"))?;
-    Ok(TURNS[number % TURNS.len()])
-}
-
-fn all() -> impl Iterator<Item = &'static Scenario> {
+/// Every scenario.
+pub fn all() -> impl Iterator<Item = &'static Scenario> {
     TABLES.iter().flat_map(|table| table.scenarios)
 }
 
@@ -359,20 +317,15 @@ pub fn items() {
     }
 }
 
-/// Every scenario of the test run once, and the one whose turn it is at this commit. True = none failed.
+/// Runs the selected scenarios once, with one platform per table. True = none failed.
 ///
 /// # Errors
 /// The environment is unusable.
-pub fn run(names: &[String], commit: Option<&str>, keep: bool) -> Result<bool> {
+pub fn run(selection: &Selection, keep: bool) -> Result<bool> {
     let platform = Platform::from_env()?;
-    let turn = commit.map(turn).transpose()?;
-    if let Some(name) = turn {
-        println!("the turn of this commit: {name}");
-    }
-    let wanted = |scenario: &&Scenario| match names {
-        [] => scenario.in_ci || turn == Some(scenario.name),
-        names => names.iter().any(|name| name == scenario.name),
-    };
+    let names = selection.names()?;
+    println!("selected: {}", names.join(" "));
+    let wanted = |scenario: &&Scenario| names.contains(&scenario.name);
     let (mut passed, mut failed) = (0, Vec::new());
     for table in TABLES.iter().filter(|table| table.scenarios.iter().any(|scenario| wanted(&scenario))) {
         platform.testbed.down(false, false).context("clearing an earlier platform")?;
@@ -505,20 +458,4 @@ fn median_holds(all: &[Value], key: &str, most: f64) -> bool {
     let verdict = if *median <= most { "ok" } else { "MISSED" };
     println!("{key}: median {median} of {numbers:?}, at most {most}: {verdict}");
     *median <= most
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_turn_is_a_scenario_that_is_not_always_run() {
-        for name in TURNS {
-            assert!(all().any(|scenario| scenario.name == *name && !scenario.in_ci), "{name}");
-        }
-        let of = |commit: &str| turn(commit).ok();
-        assert_eq!(of("00000001ffffffff"), Some(TURNS[1]));
-        assert_ne!(of("00000002"), of("00000003"));
-        assert_eq!(of("main"), None);
-    }
 }

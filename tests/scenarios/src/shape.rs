@@ -21,6 +21,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("postgres-hosts-lost", "it is taken down"),
     ("mariadb-hosts-lost", "it is taken down"),
     ("upgrade-ssh", "it runs this version"),
+    ("upgrade-paused", "it runs this version"),
     ("rebuild-without", "a host is lost for good, and one coordinator is left"),
     ("host-remove", "the keys of a host are revoked"),
     ("snapshot-restore", "the time of its log is a day ahead of every clock"),

@@ -1,6 +1,7 @@
 //! House rules that a machine can check: crate directions, file and function length, first lines, unfinished marks.
 
 pub mod advisories;
+pub mod design;
 pub mod licences;
 pub mod manual;
 
@@ -25,6 +26,7 @@ pub const DIRECTIONS: &[(&str, &[&str])] = &[
         &["muster-model", "muster-spec", "muster-core", "muster-consensus", "muster-proto", "muster-runtime"],
     ),
     ("muster-agent", &["muster-model", "muster-proto", "muster-runtime"]),
+    ("muster-writer", &[]),
     ("muster-cli", &["muster-model", "muster-proto", "muster-runtime", "muster-spec"]),
     ("muster-sim", &["muster-model", "muster-core", "muster-agent", "muster-spec"]),
 ];

@@ -4,3 +4,4 @@ pub mod bring_up;
 pub mod provision;
 pub mod uninstall;
 pub mod upgrade;
+pub mod upgrade_paused;

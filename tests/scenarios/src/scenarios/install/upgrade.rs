@@ -65,23 +65,23 @@ pub const MIDWAY: Scenario = Scenario {
 
 const SOON: Duration = Duration::from_secs(60);
 /// Time in which a newer program would have started a container again.
-const WATCHED: Duration = Duration::from_secs(15);
+pub const WATCHED: Duration = Duration::from_secs(15);
 /// Exit code of `muster upgrade`.
 const STEPS_LEFT: i32 = 2;
 const REFUSED: i32 = 3;
 const PROGRAMS: &str = "/usr/local/lib/muster";
-const COORDINATOR: &str = "muster-coordinator";
-const AGENT: &str = "muster-agent";
+pub const COORDINATOR: &str = "muster-coordinator";
+pub const AGENT: &str = "muster-agent";
 
 /// Programs of the earlier version; `tests/show` builds them.
-fn earlier() -> Result<PathBuf> {
+pub fn earlier() -> Result<PathBuf> {
     env::var_os("MUSTER_EARLIER_BIN_DIR")
         .map(PathBuf::from)
         .context("MUSTER_EARLIER_BIN_DIR names no folder with earlier programs")
 }
 
 /// As an operator would copy it there: a program that runs goes on with its old file.
-fn install(host: &Host, from: &Path, program: &str) -> Result<()> {
+pub fn install(host: &Host, from: &Path, program: &str) -> Result<()> {
     let source = from.join(program);
     let file = File::open(&source).with_context(|| format!("reading {}", source.display()))?;
     let put = "cat > \"$0.new\" && chmod 755 \"$0.new\" && mv \"$0.new\" \"$0\"";
@@ -127,7 +127,7 @@ pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
         }
         exec(host, &["systemctl", "daemon-reload"])?;
     }
-    load(&testbed, &["etcd", "haproxy", "mariadb", "minio", "postgres", "redis"])?;
+    load(&testbed, &["busybox", "etcd", "haproxy", "mariadb", "minio", "postgres", "redis"])?;
     let context = testbed.config().dir.join("operator.context.json");
     let cli = Some(earlier.join("muster")).filter(|path| path.exists());
     let cli = cli.map_or_else(|| platform.cli.clone(), |path| Cli::new(&path, &context));
@@ -180,7 +180,7 @@ fn upgrade_over_ssh(platform: &Platform) -> Result<Value> {
     Ok(json!({ "all_s": all_s, "writes": writes, "restarted_after": change(platform)? }))
 }
 
-fn all_answer(platform: &Platform) -> Result<()> {
+pub fn all_answer(platform: &Platform) -> Result<()> {
     let group: GroupView = platform.cli.json(&["coordinator", "ls"])?;
     let away = group.coordinators.iter().find(|one| !one.reachable || one.lag != Some(0));
     ensure!(away.is_none(), "{away:?} does not answer or is behind");

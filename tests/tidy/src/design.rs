@@ -1,0 +1,94 @@
+//! Design rules: the direction of imports in the core, and unique reason codes.
+
+use std::collections::BTreeMap;
+
+/// The modules of `muster-core`. Each may import only those before it.
+pub const CORE_LAYERS: &[&str] = &[
+    "model", "state", "apply", "kind", "kinds", "facts", "observe", "placement", "images", "plan", "reconcile", "recovery",
+    "query",
+];
+
+/// The code of a file before its test module, without comments. Empty for a file of tests.
+#[must_use]
+pub fn product_code(path: &str, text: &str) -> String {
+    let helpers = ["golden.rs", "examples.rs", "injection.rs", "properties.rs"];
+    if path.contains("tests/") || path.ends_with("tests.rs") || helpers.iter().any(|name| path.ends_with(name)) {
+        return String::new();
+    }
+    let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+    lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
+}
+
+/// Imports against [`CORE_LAYERS`] in a file whose path is relative to the core's `src`.
+#[must_use]
+pub fn upward_imports(path: &str, code: &str) -> Vec<String> {
+    let layer = |name: &str| CORE_LAYERS.iter().position(|layer| *layer == name);
+    let Some((module, below)) = path.split_once('/') else { return Vec::new() };
+    let Some(own) = layer(module) else { return vec![format!("{path}: `{module}` is not in CORE_LAYERS")] };
+    let depth = 1 + below.matches('/').count() + usize::from(!below.ends_with("mod.rs"));
+    let roots = ["crate::".to_owned(), "super::".repeat(depth)];
+    let paths = roots.iter().flat_map(|root| code.split(root.as_str()).skip(1));
+    let is_boundary = |c: char| !c.is_alphanumeric() && c != '_';
+    let imported = paths.flat_map(|rest| match rest.strip_prefix('{') {
+        Some(group) => group.split(';').next().unwrap_or(group).split(',').collect(),
+        None => vec![rest],
+    });
+    let names = imported.filter_map(|item| item.trim_start().split(is_boundary).next());
+    names.filter(|name| layer(name) > Some(own)).map(|name| format!("{path} imports `{name}`")).collect()
+}
+
+/// The codes that `reasons!` declares in this code.
+pub fn reason_codes(code: &str) -> impl Iterator<Item = &str> {
+    code.lines().filter_map(|line| Some(line.trim_start().strip_prefix('"')?.split_once("\" fn ")?.0))
+}
+
+/// Codes that are declared more than once, or are not in kebab case.
+#[must_use]
+pub fn bad_codes<'a>(codes: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut counts = BTreeMap::new();
+    codes.for_each(|code| *counts.entry(code).or_insert(0) += 1);
+    let is_kebab = |code: &str| code.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
+    counts.into_iter().filter(|(code, count)| *count > 1 || !is_kebab(code)).map(|(code, _)| code).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::root;
+
+    /// Path relative to `folder`, and product code, of each file below it.
+    fn product(folder: &str) -> Vec<(String, String)> {
+        let folder = root().join(folder);
+        let read = |file: std::path::PathBuf| {
+            let path = file.strip_prefix(&folder).unwrap().display().to_string();
+            let code = product_code(&path, &std::fs::read_to_string(&file).unwrap());
+            (path, code)
+        };
+        crate::sources(&folder).unwrap().into_iter().map(read).filter(|(_, code)| !code.is_empty()).collect()
+    }
+
+    #[test]
+    fn the_core_imports_only_downwards() {
+        let files = product("coordinator/core/src");
+        assert!(files.len() > 100);
+        let wrong: Vec<String> = files.iter().flat_map(|(path, code)| upward_imports(path, code)).collect();
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
+    #[test]
+    fn reason_codes_are_unique() {
+        let files = product("");
+        let codes: Vec<&str> = files.iter().flat_map(|(_, code)| reason_codes(code)).collect();
+        assert!(codes.contains(&"host-down"));
+        assert_eq!(bad_codes(codes.into_iter()), [""; 0]);
+    }
+
+    #[test]
+    fn the_rules_catch_violations() {
+        for import in ["use crate::kinds::kind;", "use crate::{model, query};", "super::super::plan::of()"] {
+            assert_eq!(upward_imports("state/member.rs", import).len(), 1, "{import}");
+        }
+        assert_eq!(upward_imports("query/view.rs", "use crate::{kinds, state};"), [""; 0]);
+        assert_eq!(bad_codes(["a-b", "c", "c", "D_e"].into_iter()), ["D_e", "c"]);
+    }
+}
