@@ -1,5 +1,5 @@
-//! A server that was replaced is taken off the list that the others keep. Until then they count its vote, and streams that it
-//! had get no new copy: after the second replacement a stream with three of them has one, and stops. Pure.
+//! Removes a replaced server from the JetStream cluster. Until then it counts towards the quorum and its streams get no new
+//! replica, so a second replacement would leave a three-replica stream with one, and stop it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +7,7 @@ use muster_model::observed::TaskOutcome;
 use muster_model::plan::TaskKind;
 use serde_json::Value;
 
+use super::reason;
 use super::render::{CLIENT_PORT, CONFIG};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::procedure::Procedure;
@@ -25,8 +26,10 @@ const ID: &str = "id";
 const SCRIPT: &str = include_str!("forget.sh");
 /// Tries before it is left to an operator. An image may have no shell.
 const TRIES_MAX: usize = 5;
-/// What is said of one that is off the list already.
-const OFF: &str = "not a member";
+/// Part of NATS' error for a peer that was already removed, which the script prints.
+const ERROR_NOT_A_MEMBER: &str = "not a member";
+/// The stored label of the task. Its wording must not change.
+const LABEL: &str = "a server that was replaced is taken off the list";
 
 /// Whom the server counts, if it leads. One that was away since then has no name there, but a sentence.
 pub fn counted(streams: &Value) -> Option<String> {
@@ -70,9 +73,9 @@ pub fn left(service: &ServiceFacts<'_>) -> Option<String> {
     let who = if name.is_empty() { id } else { name };
     let slot = service.members.first()?.slot;
     Some(format!(
-        "its servers still count {who}, which was replaced, and streams that it had lack a copy: take it off with NATS' own \
-         program and the login `system`, `nats server raft peer-remove {who}`; the password is in what `muster exec \
-         {}/{slot} -- cat {CONFIG}` prints",
+        "replaced server {who} is still a JetStream peer, so its streams lack a replica; remove it with the NATS CLI as user \
+         `system`: `nats server raft peer-remove {who}`; the password is in the output of `muster exec {}/{slot} -- cat \
+         {CONFIG}`",
         service.name
     ))
 }
@@ -82,7 +85,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     Some(Procedure {
         name: NAME.to_owned(),
         why: format!(
-            "{} was replaced: streams that it had get a new copy",
+            "server {} was replaced, and its streams need new replicas",
             if name.is_empty() { id } else { name }
         ),
         can_wait: true,
@@ -96,34 +99,33 @@ pub fn proceed(
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
     let Some(id) = procedure.arguments.get(ID) else {
-        return ProcedureStep::Failed("no server is named".to_owned());
+        return ProcedureStep::Failed(reason::peer_not_specified());
     };
-    let why = match answers.last().map(|(_, outcome)| outcome) {
-        Some(TaskOutcome::Done { .. }) => OFF,
-        Some(TaskOutcome::Failed { why } | TaskOutcome::Refused { why }) => why.trim(),
-        Some(TaskOutcome::Interrupted) => "the agent went away",
+    let error = match answers.last().map(|(_, outcome)| outcome) {
+        Some(TaskOutcome::Done { .. }) => return ProcedureStep::Done(reason::peer_removed(id)),
+        Some(TaskOutcome::Failed { why } | TaskOutcome::Refused { why }) => {
+            if why.contains(ERROR_NOT_A_MEMBER) {
+                return ProcedureStep::Done(reason::peer_removed(id));
+            }
+            why.trim()
+        }
+        Some(TaskOutcome::Interrupted) => "the task was interrupted",
         None => "",
     };
-    if why.contains(OFF) {
-        return ProcedureStep::Done("the others count it no more".to_owned());
-    }
     if answers.len() >= TRIES_MAX {
         if is_left(service, id) {
-            return ProcedureStep::Failed(format!("it has to be taken off by hand: {why}"));
+            return ProcedureStep::Failed(reason::peer_removal_failed(id, error));
         }
         let before = service.records.get(LEFT).map(|left| format!("{left},")).unwrap_or_default();
         return ProcedureStep::Record { key: LEFT.to_owned(), value: format!("{before}{id}") };
     }
     let ready: Vec<_> = service.members.iter().filter(|member| parts::is_ready(member)).collect();
     let Some(through) = ready.get(answers.len() % ready.len().max(1)) else {
-        return ProcedureStep::Wait("no member serves".to_owned());
+        return ProcedureStep::Wait(reason::no_ready_member());
     };
     let port = CLIENT_PORT.to_string();
     let argv = ["/bin/bash", "-c", SCRIPT, NAME, id, CONFIG, &port].map(str::to_owned).to_vec();
     let task =
         TaskDraft { member: through.member, guard: None, what: TaskKind::Exec { argv }, timeout_ms: 10_000 };
-    ProcedureStep::Task {
-        label: "a server that was replaced is taken off the list".to_owned(),
-        task: Box::new(task),
-    }
+    ProcedureStep::Task { label: LABEL.to_owned(), status: reason::removing_peer(id), task: Box::new(task) }
 }

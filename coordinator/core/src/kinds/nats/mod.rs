@@ -1,7 +1,8 @@
-//! NATS with JetStream: servers that replicate streams among themselves by votes; one is touched at a time.
+//! The `nats` kind: NATS with JetStream. Servers replicate streams with Raft, and are changed one at a time.
 
 mod forget;
 mod metrics;
+mod reason;
 mod render;
 mod settings;
 #[cfg(test)]
@@ -12,6 +13,7 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Guard, Rendered};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::Value;
@@ -26,7 +28,6 @@ use crate::kind::{
 };
 use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
-use muster_model::reason::Reason;
 
 /// Longest part of a server's own words that is passed on, in characters.
 const WHY_MAX: usize = 120;
@@ -75,7 +76,7 @@ impl Kind for Nats {
     }
 
     fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
-        let users = Settings::of(spec).users.clone();
+        let users = &Settings::of(spec).users;
         let own = ["route", "system"].map(str::to_owned);
         own.into_iter()
             .chain(users.iter().map(|user| format!("user-{user}")))
@@ -107,14 +108,14 @@ impl Kind for Nats {
         seen.detail = match health {
             Some(answer) if answer.ok => String::new(),
             _ if off => format!(
-                "its streams are off, as after a full disk: once there is room, `muster service restart {}`",
+                "JetStream is disabled, usually because the disk was full; free disk space, then run `muster service restart {}`",
                 status.slot
             ),
             Some(answer) => match complaint(&answer.body) {
-                Some(why) => format!("its streams are not whole yet: {why}"),
-                None => "its streams are not whole yet".to_owned(),
+                Some(why) => format!("JetStream is not ready: {why}"),
+                None => "JetStream is not ready".to_owned(),
             },
-            None => "does not answer".to_owned(),
+            None => "not responding".to_owned(),
         };
         seen
     }
@@ -129,7 +130,7 @@ impl Kind for Nats {
 
     fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
         let may_lose =
-            "messages outside of streams, and streams with one replica when their server's disk is lost";
+            "messages that are not stored in a stream, and single-replica streams if their server's disk fails";
         Survivability { may_lose: may_lose.to_owned(), ..quorum::survivability(service) }
     }
 
@@ -170,8 +171,8 @@ impl Lifecycle for Nats {
     }
 
     fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        let network = Settings::of(context.spec).network.clone();
-        quorum::stop_guard(context, &network, render::MONITOR_PORT, render::HEALTH)
+        let network = &Settings::of(context.spec).network;
+        quorum::stop_guard(context, network, render::MONITOR_PORT, render::HEALTH)
     }
 
     /// Of several that lost their data none before those are there that have it: empty servers would agree that there are no streams. While a
@@ -182,7 +183,7 @@ impl Lifecycle for Nats {
         }
         let runs = |other: &MemberFacts| other.seen.as_ref().is_some_and(|seen| seen.running);
         let away = service.members.iter().find(|m| m.member != member && !m.lost && !runs(m));
-        away.map_or(Ok(()), |away| Err(Wait(parts::why_not_ready(service, away))))
+        away.map_or(Ok(()), |away| Err(parts::why_not_ready(service, away)))
     }
 }
 
@@ -197,8 +198,8 @@ impl Configurable for Nats {
         if old == new || (old > 1 && new > old) {
             return Ok(());
         }
-        let message = format!("streams of `{name}` would be lost: {old} servers cannot become {new}");
-        Err(Problem::new("members", message, "make another service beside it and copy the streams"))
+        let message = format!("`{name}` cannot be scaled from {old} to {new} members: streams would be lost");
+        Err(Problem::new("members", message, "create a new service and copy the streams to it"))
     }
 
     fn scaled(&self, _spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {

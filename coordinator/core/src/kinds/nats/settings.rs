@@ -1,4 +1,4 @@
-//! Settings of a `nats` service, read and judged. Renders nothing.
+//! Parses and validates the settings of a `nats` service.
 
 use std::collections::BTreeSet;
 
@@ -48,13 +48,13 @@ impl Settings {
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let members = fields.number("members", 1, 5).unwrap_or(3) as u32;
         if members.is_multiple_of(2) {
-            fields.problem("members", "an even number of servers", "write 1, 3 or 5");
+            fields.problem("members", "the number of members must be odd", "use 1, 3 or 5");
         }
         let network = parts::network(fields, "dbnet", platform);
         let image = parts::image(fields, "image", IMAGE);
-        let storage: Size = fields.get("storage", "write a size, for example 2GiB").unwrap_or(STORAGE);
+        let storage: Size = fields.get("storage", "use a size such as 2GiB").unwrap_or(STORAGE);
         if storage.0 < parts::MIB {
-            fields.problem("storage", "too little for any stream", "write 1MiB or more");
+            fields.problem("storage", "too small to hold a stream", "use at least 1MiB");
         }
         let metrics = metrics::settings(fields, platform, EXPORTER);
         let users = read_users(fields);
@@ -64,12 +64,12 @@ impl Settings {
 
 fn read_users(fields: &mut Fields<'_>) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    let users = fields.list("users", USERS_MAX, "write a list of `- name: NAME`", |user| {
-        let name: Name = user.required("name", "write the user's name")?;
+    let users = fields.list("users", USERS_MAX, "use a list of `- name: NAME`", |user| {
+        let name: Name = user.required("name", "specify the user name")?;
         if name.as_str() == "system" {
-            user.problem("name", "`system` belongs to the platform", "take another name");
+            user.problem("name", "`system` is reserved for Muster", "choose another name");
         } else if !seen.insert(name.clone()) {
-            user.problem("name", format!("`{name}` is there twice"), "remove one of them");
+            user.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
         Some(name.to_string())
     });

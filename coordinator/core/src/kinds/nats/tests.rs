@@ -1,9 +1,5 @@
 //! Golden files and decisions of this kind.
 
-use crate::kind::Configurable;
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
-use crate::kind::Provider;
 use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
@@ -13,8 +9,9 @@ use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::{Nats, WHY_MAX};
-use crate::kind::{Kind, ProcedureStep, UpdateStep};
+use crate::kind::{Configurable, Kind, Lifecycle, ProcedureStep, Procedures, Provider, UpdateStep};
 use crate::kinds::golden::{alone, compare, facts, member, name, peer, refused, running, spec};
+use crate::model::procedure::Procedure;
 
 const NATS: &str = r#"{"kind":"nats","users":[{"name":"shop"},{"name":"mail"}],"storage":"2GiB"}"#;
 
@@ -93,10 +90,10 @@ fn roles_and_readiness_are_read() {
 fn a_server_says_which_stream_it_lacks() {
     let why = json!({"status": "unavailable", "error": "JetStream stream 'shop > orders' is not current"});
     let seen = Nats.interpret(&spec(NATS), &running("bus", 1, 4, &[("health", false, why)]));
-    assert_eq!(seen.detail, "its streams are not whole yet: JetStream stream 'shop > orders' is not current");
+    assert_eq!(seen.detail, "JetStream is not ready: JetStream stream 'shop > orders' is not current");
     let long = json!({"error": "ö".repeat(1_000)});
     let seen = Nats.interpret(&spec(NATS), &running("bus", 1, 4, &[("health", false, long)]));
-    assert_eq!(seen.detail.chars().count(), 31 + WHY_MAX);
+    assert_eq!(seen.detail.chars().count(), "JetStream is not ready: ".len() + WHY_MAX);
 }
 
 #[test]
@@ -208,6 +205,19 @@ fn a_server_that_was_replaced_is_taken_off_the_list_of_the_others() {
     let records = BTreeMap::from([("left".to_owned(), both)]);
     it.records = &records;
     assert!(Nats.due(&it).is_none(), "neither is tried for ever");
+}
+
+#[test]
+fn a_peer_that_is_already_removed_ends_the_procedure() {
+    let (bus, spec) = (name("bus"), spec(NATS));
+    let it = facts(&bus, &spec, vec![member(1, "leader", true)]);
+    let arguments = BTreeMap::from([("id".to_owned(), "2FlO0da7".to_owned())]);
+    let removal = Procedure { name: "forget-server".to_owned(), why: String::new(), can_wait: true, arguments };
+    let after = |outcome| Nats.proceed(&it, &removal, &[("x".to_owned(), outcome)]);
+    let removed = ProcedureStep::Done(super::reason::peer_removed("2FlO0da7"));
+    assert_eq!(after(TaskOutcome::Done { answer: String::new() }), removed);
+    assert_eq!(after(TaskOutcome::Failed { why: "server is not a member of the cluster".to_owned() }), removed);
+    assert!(matches!(after(TaskOutcome::Interrupted), ProcedureStep::Task { .. }));
 }
 
 /// Two empty servers would agree that there are no streams, and the third one would delete its own.

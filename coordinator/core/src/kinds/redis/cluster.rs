@@ -1,4 +1,4 @@
-//! A cluster as its members see it: which of them lead, who follows whom, who should lead where. Pure.
+//! A cluster as its members report it: primaries, their replicas, and where the primaries should run.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;

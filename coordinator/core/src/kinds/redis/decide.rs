@@ -1,19 +1,20 @@
-//! Health, gates and order of a `redis` service, from roles, links and the cluster's own state. Pure; renders nothing.
+//! Health, safety checks and update order of a `redis` service, derived from roles, replication links and cluster state.
 
 use std::collections::BTreeMap;
 
-use muster_model::ids::MemberId;
+use muster_model::ids::{MemberId, Name};
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, Task, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
 use super::cluster::{self, Node, master_of, masters_by_host, nodes};
 use super::observe::{FULL, GROWS, LACKS};
+use super::reason::{self, slot_name};
 use super::settings::{Mode, Settings};
 use super::{master, render, replicated, term};
-use crate::kind::parts::slots;
+use crate::kind::reason::{single_member, slots_unfilled};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
-use muster_model::reason::Reason;
 
 /// The cluster's own votes take this long at most once they have begun.
 const FAILOVER_TIMEOUT_MS: u64 = 8_000;
@@ -32,27 +33,22 @@ pub fn is_formed(service: &ServiceFacts<'_>, settings: &Settings) -> bool {
 
 pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     let mut health = serving_health(service, settings);
-    let mut tell = |fact: &str, word: HealthWord, what: &str| {
+    let mut tell = |fact: &str, word: HealthWord, why: fn(&str, &Name) -> Reason| {
         for member in &service.members {
             if member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(fact)) {
-                let title = format!("{}/{}", service.name, member.slot);
-                let what = what.replace("@", &title);
                 health.word = health.word.max(word);
-                health.reasons.push(format!("{title} on {} {what}", member.host_name));
+                health.reasons.push(why(&slot_name(service, member.slot), &member.host_name));
             }
         }
     };
-    let grows = "cannot make its log smaller, which grows until the disk is full: `muster logs @` says why";
-    tell(GROWS, HealthWord::Degraded, grows);
-    let full = "has no memory left and refuses writes: give the service more `resources.memory`, or an `eviction` that drops keys";
-    tell(FULL, HealthWord::Critical, full);
-    let lacks = "refuses writes: fewer replicas follow it than `min_replicas` asks for";
-    tell(LACKS, HealthWord::Down, lacks);
+    tell(GROWS, HealthWord::Degraded, reason::aof_rewrite_failed);
+    tell(FULL, HealthWord::Critical, reason::out_of_memory);
+    tell(LACKS, HealthWord::Down, reason::too_few_replicas);
     health
 }
 
 fn serving_health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
-    let mut reasons: Vec<String> = service
+    let mut reasons: Vec<Reason> = service
         .members
         .iter()
         .filter(|member| !parts::is_ready(member))
@@ -60,7 +56,7 @@ fn serving_health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
         .collect();
     let slots = service.slots as usize;
     if service.members.len() < slots {
-        reasons.push(format!("{} of {slots} members are placed", service.members.len()));
+        reasons.push(slots_unfilled(service.members.len(), service.slots));
     }
     let seen = service.members.iter().filter(|member| member.seen.is_some()).count();
     if settings.mode == Mode::Single {
@@ -72,7 +68,7 @@ fn serving_health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
         return parts::health(word, reasons);
     }
     if !service.formed {
-        reasons.insert(0, format!("{} is being made", service.name));
+        reasons.insert(0, reason::creating(service.name));
         return parts::health(HealthWord::Down, reasons);
     }
     if settings.mode == Mode::Replicated {
@@ -88,10 +84,10 @@ fn serving_health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
 /// Who would elect a new master, and which members have what their master has.
 pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     let copies = |m: &&MemberFacts| parts::is_ready(m) && !leads(service, settings, m.slot);
-    let copies = slots(service.members.iter().filter(copies));
+    let copies = reason::slot_names(service, service.members.iter().filter(copies).map(|m| m.slot));
     let asynchronous = match copies.as_str() {
-        "" => "no replica is linked to its master".to_owned(),
-        copies => format!("asynchronous: slot {copies} follows within moments"),
+        "" => "no replica is connected to its primary".to_owned(),
+        copies => format!("asynchronous replicas: {copies}"),
     };
     match settings.mode {
         Mode::Single => Vec::new(),
@@ -99,42 +95,37 @@ pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
         Mode::Cluster => {
             let masters = nodes(service).iter().filter(|n| n.leads() && parts::is_ready(n.fact)).count();
             let all = settings.shards as usize;
-            vec![format!("quorum: {masters} of {all} masters, {} needed", parts::majority(all)), asynchronous]
+            vec![format!("quorum: {masters} of {all} primaries, {} needed", parts::majority(all)), asynchronous]
         }
     }
 }
 
 /// The word of a cluster that exists: the worst that any of its conditions asks for.
-fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<String>) -> HealthWord {
+fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Reason>) -> HealthWord {
     let nodes = nodes(service);
     let missing = service.members.iter().any(|member| !parts::is_ready(member));
     let unplaced = service.members.len() < service.slots as usize;
     let mut word = if missing || unplaced { HealthWord::Degraded } else { HealthWord::Healthy };
-    let mut at_least = |worse: HealthWord, reason: String| {
+    let mut at_least = |worse: HealthWord, why: Reason| {
         word = word.max(worse);
-        reasons.push(reason);
+        reasons.push(why);
     };
     let failed = nodes.iter().filter(|node| !node.ok).count() * 2 > nodes.len();
     if failed {
-        at_least(HealthWord::Down, "the members see the cluster as failed".to_owned());
+        at_least(HealthWord::Down, reason::cluster_failed());
     }
     for shard in 1..=settings.shards {
         let replicas = nodes.iter().filter(|node| node.shard() == shard && node.in_sync()).count();
         match master_of(&nodes, shard) {
             // In a failed cluster its hash slots may be nobody's: all who had them are gone, and it gets none by itself.
             None if !failed && cluster::empty_master(&nodes, shard).is_some() => {
-                at_least(HealthWord::Degraded, format!("shard {shard} has no hash slots yet"));
+                at_least(HealthWord::Degraded, reason::shard_empty(shard));
             }
-            None => at_least(HealthWord::Down, format!("shard {shard} has no master")),
+            None => at_least(HealthWord::Down, reason::shard_no_primary(shard)),
             Some(master) if !parts::is_ready(master.fact) => {
-                at_least(HealthWord::Down, format!("shard {shard} takes no writes"));
+                at_least(HealthWord::Down, reason::shard_not_writable(shard));
             }
-            Some(_) if replicas == 0 => {
-                at_least(
-                    HealthWord::Critical,
-                    format!("shard {shard} is on one host only: no replica is in sync"),
-                );
-            }
+            Some(_) if replicas == 0 => at_least(HealthWord::Critical, reason::shard_single_copy(shard)),
             Some(_) => {}
         }
     }
@@ -142,13 +133,9 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<St
         let name = service.members.iter().find(|m| m.host == *host).map_or("?", |m| m.host_name.as_str());
         let count = masters.len();
         if count > 1 && count * 2 >= settings.shards as usize {
-            let why = format!(
-                "host {name} has {count} of {} masters: without it nobody is elected",
-                settings.shards
-            );
-            at_least(HealthWord::Critical, why);
+            at_least(HealthWord::Critical, reason::quorum_on_one_host(name, count, settings.shards));
         } else if count > 1 {
-            at_least(HealthWord::Degraded, format!("host {name} has {count} masters"));
+            at_least(HealthWord::Degraded, reason::primaries_share_host(name, count));
         }
     }
     word
@@ -192,11 +179,11 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
     }
     let row = service.members.iter().find(|m| m.member == member);
     if let Some(row) = row.filter(|row| leads(service, settings, row.slot)) {
-        let heir = heir(service, settings, row.slot).map_or_else(String::new, |slot| format!(" --to {slot}"));
-        return Err(Wait(format!(
-            "it is a master: `muster service switchover {}{heir}` first",
-            service.name
-        )));
+        let primary = slot_name(service, row.slot);
+        return Err(match heir(service, settings, row.slot) {
+            Some(to) => reason::switchover_to_required(&primary, service.name, to),
+            None => reason::switchover_required(&primary, service.name),
+        });
     }
     others_ready(service, settings, member)
 }
@@ -204,7 +191,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
 /// Whether everybody else serves who has a part in it.
 fn others_ready(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     match missing(service, settings).into_iter().find(|other| other.member != member) {
-        Some(other) => Err(Wait(parts::why_not_ready(service, other))),
+        Some(other) => Err(parts::why_not_ready(service, other)),
         None => Ok(()),
     }
 }
@@ -238,24 +225,26 @@ pub fn may_retire(service: &ServiceFacts<'_>, settings: &Settings, member: Membe
         let owned: u32 =
             nodes.iter().filter(|n| n.leads() && stays.contains(&n.fact.slot)).map(|n| n.slots).sum();
         if owned < cluster::HASH_SLOTS {
-            let lacking = cluster::HASH_SLOTS - owned;
-            return Err(Wait(format!("{lacking} hash slots are not at the members that stay")));
+            return Err(reason::hash_slots_not_moved(service.name, cluster::HASH_SLOTS - owned));
         }
     }
     match service.members.iter().find(|m| m.member == member) {
         Some(row) if leads(service, settings, row.slot) => {
-            let what = if settings.mode == Mode::Cluster { "has hash slots" } else { "leads" };
-            Err(Wait(format!("{}/{} {what}", service.name, row.slot)))
+            let primary = slot_name(service, row.slot);
+            Err(match settings.mode {
+                Mode::Cluster => reason::member_has_hash_slots(&primary),
+                Mode::Single | Mode::Replicated => reason::is_primary(&primary),
+            })
         }
         // Nobody ever led, so nothing is lost with it, and an update would wait for it.
         _ if settings.mode == Mode::Replicated && master::is_new(service) => Ok(()),
         // Safety: it may be the master, which takes writes and is not seen. Once it is no member, nobody is asked about it.
         _ if settings.mode == Mode::Replicated && term::leader(service).is_none() => {
-            Err(Wait(format!("no member of {} leads", service.name)))
+            Err(reason::no_primary(service.name))
         }
         // The whole shard goes: until its hash slots have moved, its replica is their only other copy.
         Some(row) if settings.mode == Mode::Cluster && leaves_with_slots(service, settings, row.slot) => {
-            Err(Wait(format!("shard {} has hash slots", cluster::shard_of(row.slot))))
+            Err(reason::shard_has_hash_slots(cluster::shard_of(row.slot)))
         }
         // Others that leave with it keep nobody waiting.
         _ => match service.members.iter().find(|other| {
@@ -265,7 +254,7 @@ pub fn may_retire(service: &ServiceFacts<'_>, settings: &Settings, member: Membe
             };
             other.member != member && stays && !parts::is_ready(other)
         }) {
-            Some(other) => Err(Wait(parts::why_not_ready(service, other))),
+            Some(other) => Err(parts::why_not_ready(service, other)),
             None => Ok(()),
         },
     }
@@ -278,15 +267,14 @@ fn leaves_with_slots(service: &ServiceFacts<'_>, settings: &Settings, slot: u32)
 
 /// A new member copies the master of its shard; the others forget the old one.
 pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
-    let refused = |why: &str| Err(Wait(why.to_owned()));
     if settings.mode == Mode::Single {
-        return refused("it is the only copy of its data");
+        return Err(reason::only_copy());
     }
     if settings.mode == Mode::Replicated {
         return replicated::may_replace(service, member);
     }
     let Some(slot) = service.members.iter().find(|m| m.member == member).map(|m| m.slot) else {
-        return refused("it is not known");
+        return Err(reason::unknown_member(member));
     };
     let nodes = nodes(service);
     let lost = service.members.iter().any(|m| m.member == member && m.lost);
@@ -299,7 +287,7 @@ pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: Memb
         None if lost && (unmade || cluster::is_idle(&nodes, shard)) => Ok(()),
         Some(master) if lost && !service.formed && master.fact.member != member => Ok(()),
         Some(master) if master.fact.member != member && parts::is_ready(master.fact) => Ok(()),
-        _ => refused("its shard has no other member that takes writes"),
+        _ => Err(reason::no_other_shard_primary(shard)),
     }
 }
 
@@ -325,9 +313,7 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
         let to = heir.and_then(|slot| service.members.iter().find(|member| member.slot == slot));
         return match to {
             Some(to) => UpdateStep::Switch { from: next.member, to: to.member },
-            None => {
-                UpdateStep::Wait(format!("{}/{} has no replica that is in sync", service.name, next.slot))
-            }
+            None => UpdateStep::Wait(reason::no_synced_replica(&slot_name(service, next.slot))),
         };
     }
     match may_stop(service, settings, next.member) {
@@ -339,7 +325,7 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
 /// The task that makes the member in slot `to` the master of its shard, with the old master's help: nothing is lost.
 pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u32>) -> Result<Task, Reason> {
     if settings.mode == Mode::Single {
-        return Err(Wait("a single member has nobody to give its role to".to_owned()));
+        return Err(single_member());
     }
     if settings.mode == Mode::Replicated {
         return replicated::switchover(service, settings, to);
@@ -351,19 +337,16 @@ pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u3
             .filter(|n| n.in_sync())
             .map(|n| format!("--to {} (shard {})", n.fact.slot, n.shard()))
             .collect();
-        let replicas = replicas.join(", ");
-        return Err(Wait(format!(
-            "every shard has a master of its own: say which replica takes over: {replicas}"
-        )));
+        return Err(reason::switchover_needs_target(service.name, &replicas.join(", ")));
     };
     let Some(node) = nodes.iter().find(|node| node.fact.slot == slot) else {
-        return Err(Wait(format!("{}/{slot} is not seen", service.name)));
+        return Err(reason::member_not_reporting(&slot_name(service, slot)));
     };
     if node.leads() {
-        return Err(Wait(format!("{}/{slot} is the master of its shard already", service.name)));
+        return Err(reason::already_shard_primary(&slot_name(service, slot)));
     }
     if !node.in_sync() {
-        return Err(Wait(format!("{}/{slot} is not in sync with its master", service.name)));
+        return Err(reason::not_in_sync(&slot_name(service, slot)));
     }
     Ok(promote(service, node))
 }
@@ -404,10 +387,8 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
         for (host, _) in parts::left_without_host(service.members.iter()) {
             stop(&host, format!("no other member of {} is left", service.name));
         }
-        result.may_lose =
-            "everything, with the disk of its one host; with that host's power what was written in the \
-                           last second"
-                .to_owned();
+        "all data if the disk of its only host fails, and the last second of writes if that host loses power"
+            .clone_into(&mut result.may_lose);
         return result;
     }
     if settings.mode == Mode::Replicated {
@@ -429,14 +410,14 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
         }
         let voters = left.iter().filter(|member| masters.contains_key(&member.slot)).count();
         if voters < parts::majority(settings.shards as usize) {
-            stop(host, format!("{voters} of {} masters are left, too few to elect another", settings.shards));
+            stop(host, format!("{voters} of {} primaries are left, too few for a failover", settings.shards));
         }
     }
     // Its timeout runs from its first unanswered question, and it asks each of the others only every half of one.
     let timeout = Millis(settings.node_timeout.0 * 3 / 2);
     result.may_lose = format!(
-        "acknowledged writes when a master is lost: those that its replicas had not received yet (usually the last \
-         milliseconds), and those that a master took while it was cut off from the others (up to {timeout})"
+        "acknowledged writes when a primary fails: those that its replicas had not received yet (usually the last few \
+         milliseconds), and those that it accepted while partitioned from the other members (up to {timeout})"
     );
     result
 }

@@ -1,4 +1,4 @@
-//! What an agent must see immediately before it stops a member: another one that takes the writes, of its shard in a cluster.
+//! The guard for stopping a member: another member, of the same shard in a cluster, must be the primary.
 
 use std::net::Ipv4Addr;
 

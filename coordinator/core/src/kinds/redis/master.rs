@@ -1,11 +1,12 @@
-//! What a replicated service needs by itself, one thing at a time: a first master, replicas that follow it, its term in the
-//! data, an end for one whose term is over. Judged afresh from what the members say before each step. Pure.
+//! Chooses the next repair of a replicated service: pick the first primary, attach replicas, write the term to the data, or
+//! demote a former primary. It is evaluated again from the members' reports before each step.
 //!
-//! Safety: nobody takes writes unless told so here for the newest term, or the agent's own start script finds every
-//! other member agreeing that its term goes on. A new term begins only as `succession` says.
+//! Safety: a member accepts writes only if it is promoted here for the newest term, or if its start script finds that every
+//! other member agrees that its term continues. A new term starts only as `succession` allows.
 
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, RespCall, RespKeep, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::time::Millis;
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ use super::observe::{FULL, REPLICA};
 use super::settings::Settings;
 use super::succession::{Loss, forgetful, has_keys, heirs};
 use super::term::{self, KEY, NOBODY, Term};
-use super::{PORT, render};
+use super::{PORT, reason, render};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 use crate::model::observed::Observed;
 use crate::state::command::TaskDraft;
@@ -24,7 +25,7 @@ const GUARD_TIMEOUT_MS: u64 = 3_000;
 const SETTLED: Millis = Millis::seconds(10);
 /// A member whose host answers is usually back by then, if need be with another image.
 const BACK: Millis = Millis::seconds(60);
-/// In what a server answers to `REPLICAOF` while it gives its role away.
+/// Part of Redis' error for `REPLICAOF` during a `FAILOVER`.
 const FAILS_OVER: &str = "while failing over";
 /// Databases of one server, unless it is told otherwise.
 const DATABASES: u32 = 16;
@@ -49,7 +50,7 @@ pub fn need(
 }
 
 fn title(service: &ServiceFacts<'_>, member: &MemberFacts) -> String {
-    format!("{}/{}", service.name, member.slot)
+    reason::slot_name(service, member.slot)
 }
 
 /// Every slot has its member.
@@ -72,7 +73,7 @@ fn make(service: &ServiceFacts<'_>) -> Option<Need> {
     let leads = service.members.iter().find(|m| term::is_master(m));
     let first = leads.or_else(|| service.members.first()).filter(|_| is_new(service))?;
     let term = Term { epoch: 1, member: first.member };
-    Some(record("create", format!("{} is to lead first", title(service, first)), term.to_string()))
+    Some(record("create", reason::choosing_first_primary(&title(service, first)), term.to_string()))
 }
 
 /// It is about to say what data it has: it reads that, which may take minutes, or came back lately.
@@ -84,15 +85,15 @@ pub fn comes(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
 
 /// The data knows of a newer term than State: that one goes on, once everybody has said what they have.
 fn take_up(service: &ServiceFacts<'_>, newest: Term) -> Need {
-    let (what, step) = match service.members.iter().find(|m| comes(service, m)) {
-        Some(member) => (format!("{} is to say what data it has", title(service, member)), Step::Wait),
-        None => (format!("term {} goes on", newest.epoch), Step::TakeUp(newest)),
+    let (status, step) = match service.members.iter().find(|m| comes(service, m)) {
+        Some(member) => (reason::awaiting_term(&title(service, member)), Step::Wait),
+        None => (reason::adopting_term(newest.epoch), Step::TakeUp(newest)),
     };
-    Need { procedure: "term", what, step }
+    Need { procedure: "term", status, step }
 }
 
-fn record(procedure: &'static str, what: String, value: String) -> Need {
-    Need { procedure, what, step: Step::Record { key: term::RECORD.to_owned(), value } }
+fn record(procedure: &'static str, status: Reason, value: String) -> Need {
+    Need { procedure, status, step: Step::Record { key: term::RECORD.to_owned(), value } }
 }
 
 /// The leader gave its role to another member, with the engine's own hand-over: that one's term begins.
@@ -129,14 +130,14 @@ fn went_on(service: &ServiceFacts<'_>, settings: &Settings, recorded: Term) -> O
         return None;
     }
     if service.now.since(master.seen_since) < SETTLED {
-        let what = format!("{} leads: recorded once nobody else is seen to", title(service, master));
-        return Some(Need { procedure: "term", what, step: Step::Wait });
+        let status = reason::confirming_sole_primary(&title(service, master));
+        return Some(Need { procedure: "term", status, step: Step::Wait });
     }
     Some(took_over(service, recorded, master))
 }
 
 fn took_over(service: &ServiceFacts<'_>, recorded: Term, heir: &MemberFacts) -> Need {
-    record("term", format!("{} has taken over", title(service, heir)), recorded.next(heir))
+    record("term", reason::recording_primary(&title(service, heir)), recorded.next(heir))
 }
 
 /// One that takes writes and should not: it was away when the next term began.
@@ -153,8 +154,9 @@ fn depose(service: &ServiceFacts<'_>, settings: &Settings, leader: Option<&Membe
         vec![role(None), said(None)],
         vec![is_role("master", None), is_said(stale)],
     );
-    let step = commands(service, stale.member, Some(guard), vec![replica_of(master, None)]);
-    Some(Need { procedure: "depose", what: format!("{} no longer leads", title(service, stale)), step })
+    let task = commands(service, stale.member, Some(guard), vec![replica_of(master, None)]);
+    let stale = title(service, stale);
+    Some(Need::task("depose", format!("{stale} no longer leads"), reason::demoting(&stale), task))
 }
 
 /// Nobody leads: the recorded member does so again if it has its data, otherwise another one must.
@@ -176,8 +178,8 @@ fn lead(
         Ok(()) => resume(service, settings, recorded, member, answers),
         // Nobody else can: an update with an image that starts is what helps.
         Err(Some(Loss::Ended | Loss::Hung)) if heirs(service, recorded).is_empty() => {
-            let what = format!("{} is to run: no other member can lead", title(service, member));
-            Some(Need { procedure: "lead", what, step: Step::Leave })
+            let status = reason::primary_must_restart(&title(service, member));
+            Some(Need { procedure: "lead", status, step: Step::Leave })
         }
         Err(Some(Loss::Emptied)) if leads_without() => resume(service, settings, recorded, member, answers),
         Err(Some(loss)) => Some(succeed(service, recorded, loss)),
@@ -186,8 +188,8 @@ fn lead(
 }
 
 fn succeed(service: &ServiceFacts<'_>, last: Term, loss: Loss) -> Need {
-    let what = format!("another member of {} is to lead", service.name);
-    Need { procedure: "promote", what, step: Step::Succeed(last, loss) }
+    let status = reason::failing_over(service.name);
+    Need { procedure: "promote", status, step: Step::Succeed(last, loss) }
 }
 
 /// Whom the recorded member gave its role to, where nobody leads now.
@@ -198,7 +200,7 @@ enum Successor<'a> {
     /// It took writes, or may still do so, and was lost in this way.
     Lost(&'a MemberFacts, Loss),
     /// It is about to take writes or to refuse, or to answer again.
-    Unsettled(String),
+    Unsettled(Reason),
 }
 
 fn successor<'a>(
@@ -232,10 +234,10 @@ fn successor<'a>(
             Successor::Lost(heir, Loss::Silent)
         }
         (from, to) if !anew && !answers => {
-            Successor::Unsettled(format!("{from} follows {to}, which does not answer"))
+            Successor::Unsettled(reason::switchover_target_unresponsive(&from, &to))
         }
         (from, to) if !settled || follows(heir, member) => {
-            Successor::Unsettled(format!("{from} gives its role to {to}"))
+            Successor::Unsettled(reason::awaiting_switchover(&from, &to))
         }
         _ => Successor::Member(heir),
     }
@@ -249,16 +251,16 @@ fn resume(
     member: &MemberFacts,
     answers: &[(String, TaskOutcome)],
 ) -> Option<Need> {
-    let what = format!("{} leads", title(service, member));
-    let wait = |what: String| Some(Need { procedure: "lead", what, step: Step::Wait });
+    let primary = title(service, member);
+    let wait = |status: Reason| Some(Need { procedure: "lead", status, step: Step::Wait });
     if term::loads(member) {
-        return wait(format!("{} reads its data", title(service, member)));
+        return wait(reason::awaiting_load(&primary));
     }
     let first = recorded.epoch == 1 && term::has_none(member) && !term::is_written(service);
     let without = !first && term::has_none(member);
     // Of a term before: it was chosen for its data, and has not been told yet.
     if !first && !without && !term::is_recent(service, member) {
-        return wait(format!("{} has no data of the last term", title(service, member)));
+        return wait(reason::data_outdated(&primary));
     }
     match successor(service, settings, recorded, member, answers) {
         Successor::Nobody => {}
@@ -290,8 +292,9 @@ fn resume(
     // Safety: a client's write may be the next thing that it acknowledges. Started anew without a word of this term in its data, it
     // would let the master of the term before lead again, which lacks that write.
     let lead = render::call("lead", "REPLICAOF NO ONE");
-    let step = commands(service, member.member, Some(guard), written(settings, recorded, Some(lead)));
-    Some(Need { procedure: if first { "create" } else { "lead" }, what, step })
+    let task = commands(service, member.member, Some(guard), written(settings, recorded, Some(lead)));
+    let procedure = if first { "create" } else { "lead" };
+    Some(Need::task(procedure, format!("{primary} leads"), reason::promoting(&primary), task))
 }
 
 /// Everybody else follows the leader.
@@ -315,13 +318,10 @@ fn follow(service: &ServiceFacts<'_>, settings: &Settings, leader: &MemberFacts)
         vec![role(None)],
         vec![is_role("master", None)],
     );
-    let step = commands(service, leader.member, Some(guard), calls.collect());
-    let slots: Vec<String> = astray.iter().map(|m| m.slot.to_string()).collect();
-    Some(Need {
-        procedure: "follow",
-        what: format!("slots {} follow slot {}", slots.join(", "), leader.slot),
-        step,
-    })
+    let task = commands(service, leader.member, Some(guard), calls.collect());
+    let label = format!("slots {} follow slot {}", parts::slots(astray.iter().copied()), leader.slot);
+    let replicas = reason::slot_names(service, astray.iter().map(|m| m.slot));
+    Some(Need::task("follow", label, reason::attaching_replicas(&replicas, &title(service, leader)), task))
 }
 
 /// The term into the data of one that leads without it: the master before it gave it the role, or it could not write when it was
@@ -339,7 +339,7 @@ fn write(
     let gives = term::said(leader).is_some_and(|said| said.epoch == recorded.epoch)
         && service.now.since(leader.seen_since) < SETTLED;
     if term::said(leader) == Some(recorded) {
-        let seen = || record("term", format!("term {} is written", recorded.epoch), recorded.to_string());
+        let seen = || record("term", reason::term_written(recorded.epoch), recorded.to_string());
         return term::begins_without(service).then(seen);
     }
     if gives || !writes || leader.member != recorded.member {
@@ -348,8 +348,8 @@ fn write(
     // Safety: a replica that was away when somebody deleted the key still has it. In the same term it would seem to be ahead of all
     // others, by the heartbeats that were deleted with the key.
     if service.formed && term::has_none(leader) && !term::begins_without(service) {
-        let what = format!("{} leads on in a new term: somebody deleted `{KEY}`", title(service, leader));
-        return Some(record("term", what, recorded.next(leader)));
+        let status = reason::term_key_deleted(&title(service, leader), KEY);
+        return Some(record("term", status, recorded.next(leader)));
     }
     let guard = guard(
         service,
@@ -357,8 +357,9 @@ fn write(
         vec![role(None)],
         vec![is_role("master", None)],
     );
-    let step = commands(service, leader.member, Some(guard), written(settings, recorded, None));
-    Some(Need { procedure: "term", what: format!("term {} is written", recorded.epoch), step })
+    let task = commands(service, leader.member, Some(guard), written(settings, recorded, None));
+    let label = format!("term {} is written", recorded.epoch);
+    Some(Need::task("term", label, reason::writing_term(recorded.epoch), task))
 }
 
 /// The term into the data: replicas carry it, so that their age is known later. It is on the disk before it counts, since power
@@ -387,8 +388,8 @@ fn release(service: &ServiceFacts<'_>, recorded: Term) -> Option<Need> {
     let parked = |m: &&MemberFacts| m.member != recorded.member && !m.started && m.stopped;
     let parked: Vec<&MemberFacts> = service.members.iter().filter(parked).collect();
     let first = parked.first()?;
-    let what = format!("{} runs again", title(service, first));
-    Some(Need { procedure: "promote", what, step: Step::Start(parked.iter().map(|m| m.member).collect()) })
+    let status = reason::starting_former_primary(&title(service, first));
+    Some(Need { procedure: "promote", status, step: Step::Start(parked.iter().map(|m| m.member).collect()) })
 }
 
 /// A question to the member itself, or to the one in a slot.

@@ -1,5 +1,5 @@
-//! A hash slot that stayed on its way from one master to another: the engine's own tool was cut off in the middle, and one of the
-//! two may have been lost since. Pure.
+//! Repairs an interrupted hash slot migration: `redis-cli --cluster` was stopped midway, and one of the two primaries may have
+//! failed since.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,7 @@ use muster_model::time::Millis;
 
 use super::cluster::{self, Node, OpenSlot, master_of, shard_of};
 use super::need::{Need, commands};
+use super::reason::{self, slot_name};
 use super::repair::{at, by_tool, recorded};
 use super::settings::Settings;
 use crate::kind::ServiceFacts;
@@ -37,22 +38,25 @@ pub fn need(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>])
     let ways = ends.iter().flat_map(|end| end.open.iter().filter_map(|open| way(service, nodes, end, open)));
     let ways: Vec<Way<'_, '_>> = ways.collect();
     if let Some(Way { slot, from, to, .. }) = ways.iter().find(|way| way.is_new) {
-        let what = format!(
+        let label = format!(
             "slots {} and {} are told that hash slot {slot} is on its way between them",
             from.fact.slot, to.fact.slot
         );
         let told = ways.iter().filter(|way| way.is_new).flat_map(told).collect();
-        return Some(Need { procedure: NAME, what, step: commands(service, first.fact.member, None, told) });
+        let (from, to) = (slot_name(service, from.fact.slot), slot_name(service, to.fact.slot));
+        let status = reason::resuming_migration(*slot, &from, &to);
+        return Some(Need::task(NAME, label, status, commands(service, first.fact.member, None, told)));
     }
     let stays = ends.iter().all(|node| service.now.since(node.fact.seen_since) >= STAYS);
     let by = nodes.iter().filter(|node| node.leads()).min_by_key(|node| node.fact.slot)?;
-    let what = format!("a hash slot that stayed between two shards is mended at slot {}", first.fact.slot);
+    let status = reason::repairing_migration(&slot_name(service, first.fact.slot));
+    let label = format!("a hash slot that stayed between two shards is mended at slot {}", first.fact.slot);
     // Both ends tell of the same way.
     let twice: BTreeSet<String> = ways.iter().map(|way| keep_once(way, nodes)).collect();
     let twice: String = twice.into_iter().collect();
     let script = format!("{TWICE}{twice}$tool fix $at >/dev/null\n$tool check $at");
     let all = nodes.len() == service.members.len();
-    (all && stays).then(|| Need { procedure: NAME, what, step: by_tool(settings, by, &script) })
+    (all && stays).then(|| Need::task(NAME, label, status, by_tool(settings, by, &script)))
 }
 
 /// The lines that leave each key of the hash slot at one master only.

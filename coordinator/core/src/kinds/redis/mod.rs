@@ -1,4 +1,4 @@
-//! Redis and Valkey: the trait's answers, each given by a file of its own. Decides nothing itself.
+//! The `redis` kind, for Redis and Valkey. Implements the traits by delegating to the modules below.
 
 mod cluster;
 mod decide;
@@ -11,6 +11,7 @@ mod metrics;
 mod modes_tests;
 mod need;
 mod observe;
+mod reason;
 mod release;
 mod render;
 mod repair;
@@ -36,6 +37,7 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Guard, Rendered, Task};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::{Value, json};
@@ -45,7 +47,7 @@ use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
-use crate::kind::tls::{self, Tls};
+use crate::kind::tls;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
     Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
@@ -55,7 +57,6 @@ use crate::kind::{
 use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
-use muster_model::reason::Reason;
 
 /// Clients.
 pub const PORT: u16 = 6379;
@@ -67,11 +68,13 @@ const BUS_PORT: u16 = 16_379;
 const MAXMEMORY_MIN: u64 = 4 * parts::MIB;
 /// A replica may be newer than its master, never older: it could not read what it is sent.
 const LINE: ReleaseLine = ReleaseLine {
-    engine: "the server",
+    engine: "Redis/Valkey",
     fixed: 1,
     back: false,
-    instead: "write it as it was, or make another service beside it and copy the keys",
+    instead: MIGRATE_INSTEAD,
 };
+/// The hint for a setting that cannot be changed in place.
+const MIGRATE_INSTEAD: &str = "restore the previous value, or create a new service and copy the keys to it";
 
 /// The kind `redis`.
 pub struct Redis;
@@ -85,16 +88,16 @@ impl Kind for Redis {
         let (settings, mut problems) = Settings::read(spec, Some(platform));
         problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
         if let Some(size) = settings.maxmemory.filter(|size| size.0 < MAXMEMORY_MIN) {
-            let message = format!("{size} is too little for any data, and 0 would be no limit at all");
-            let help = "write a size such as 256MiB: a number without a unit is a number of bytes";
+            let message = format!("{size} is too small to hold any data, and 0 would disable the limit");
+            let help = "use a size such as 256MiB; a number without a unit means bytes";
             problems.push(Problem::new("maxmemory", message, help));
         }
         let limit = parts::limits(spec, &render::LIMITS).memory_bytes;
         if problems.is_empty() && render::memory(spec, &settings) > limit / 10 * 9 {
             problems.push(Problem {
                 path: "maxmemory".to_owned(),
-                message: "leaves no room for the server itself".to_owned(),
-                help: "raise `resources.memory`, or write at most 9/10 of it".to_owned(),
+                message: "leaves too little memory for the server process".to_owned(),
+                help: "raise `resources.memory`, or set `maxmemory` to at most 90% of it".to_owned(),
             });
         }
         problems
@@ -223,15 +226,14 @@ impl Configurable for Redis {
 
     fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
         let (present, written) = (Settings::of(present), Settings::of(written));
-        let help = "write it as it was, or make another service beside it and copy the keys";
         if present.mode != written.mode {
-            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), help));
+            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), MIGRATE_INSTEAD));
         }
         if present.flavour != written.flavour {
             let message = format!(
-                "the flavour of `{name}` cannot be changed: the files of one may be unreadable for the other"
+                "the flavour of `{name}` cannot be changed: Redis and Valkey may be unable to read each other's files"
             );
-            return Err(Problem::new("flavour", message, help));
+            return Err(Problem::new("flavour", message, MIGRATE_INSTEAD));
         }
         LINE.judge("image", &present.image, &written.image)
     }
@@ -239,23 +241,21 @@ impl Configurable for Redis {
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
         match Settings::of(spec).mode {
             Mode::Replicated if count >= 2 => Ok(("replicas", json!(count - 1))),
-            Mode::Replicated => Err(Wait("a master needs a replica: at least two members".to_owned())),
-            _ => {
-                Err(Wait("say `shards` or `replicas` in the file instead of a number of members".to_owned()))
-            }
+            Mode::Replicated => Err(reason::replica_required()),
+            Mode::Single | Mode::Cluster => Err(reason::not_scalable_by_count()),
         }
     }
 
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
         let settings = Settings::of(spec);
         let said = format!(
-            "{name}: one master, {} replicas; another master leads once the old one's agent confirms its stop, or an operator \
-             says that it is off: a host that does not answer proves nothing",
+            "{name}: one primary, {} replicas; failover waits until the old primary's agent confirms that it has stopped, or you \
+             confirm that it is powered off, because an unreachable host may still accept writes",
             settings.replicas
         );
         let plain = format!(
-            "{name}: clients have no TLS of their own, between hosts the mesh encrypts: a cluster of Redis before 7.2 would send \
-             them on to ports without it; `flavour: valkey` has it"
+            "{name}: client connections do not use TLS (the mesh encrypts traffic between hosts), because Redis Cluster before 7.2 \
+             redirects TLS clients to plaintext ports; use `flavour: valkey` for TLS"
         );
         let replicated = (settings.mode == Mode::Replicated).then_some(said);
         replicated.into_iter().chain(settings.lacks_tls().then_some(plain)).collect()

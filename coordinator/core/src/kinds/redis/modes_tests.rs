@@ -1,7 +1,5 @@
 //! What a service says of itself and what can be done to it, in each mode.
 
-use crate::kind::Configurable;
-use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::view::HealthWord;
@@ -9,7 +7,7 @@ use serde_json::json;
 
 use super::Redis;
 use super::tests::{CLUSTER, judge, quietly, whole};
-use crate::kind::{Kind, MemberFacts};
+use crate::kind::{Configurable, Kind, MemberFacts, Procedures};
 use crate::kinds::golden::{facts, member, name, owner_of, problems, refused, spec};
 use crate::model::procedure::Procedure;
 
@@ -28,8 +26,8 @@ fn a_single_member_is_healthy_while_it_serves() {
 #[test]
 fn the_page_of_a_cluster_tells_who_votes_and_who_follows() {
     let page = judge(whole(), quietly, |facts| Redis.detail(facts));
-    let follow = "asynchronous: slot 12, 22, 32 follows within moments";
-    assert_eq!(page, ["quorum: 3 of 3 masters, 2 needed", follow]);
+    let follow = "asynchronous replicas: cache/12, cache/22, cache/32";
+    assert_eq!(page, ["quorum: 3 of 3 primaries, 2 needed", follow]);
 }
 
 #[test]

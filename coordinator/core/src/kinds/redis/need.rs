@@ -1,7 +1,8 @@
-//! One thing that a service needs, whatever its mode: what it is, and the step towards it. Plain data.
+//! The next piece of work that a Redis service needs, in any mode, and the step that performs it.
 
 use muster_model::ids::MemberId;
 use muster_model::plan::{Act, Guard, RespCall, TaskKind};
+use muster_model::reason::Reason;
 
 use super::render;
 use super::succession::Loss;
@@ -15,14 +16,25 @@ const TASK_TIMEOUT_MS: u64 = 10_000;
 pub struct Need {
     /// What it belongs to, for operators.
     pub procedure: &'static str,
-    /// What it is, the same as long as it is needed.
-    pub what: String,
+    /// Describes it to people.
+    pub status: Reason,
     pub step: Step,
+}
+
+impl Need {
+    /// Work that one task performs. See [`Step::Task`] for the label.
+    pub fn task(procedure: &'static str, label: impl Into<String>, status: Reason, task: Box<TaskDraft>) -> Self {
+        Self { procedure, status, step: Step::Task { label: label.into(), task } }
+    }
 }
 
 /// The step towards it.
 pub enum Step {
-    Task(Box<TaskDraft>),
+    /// Attempts are counted by their label. Labels are stored and never shown, so their wording must not change.
+    Task {
+        label: String,
+        task: Box<TaskDraft>,
+    },
     Record {
         key: String,
         value: String,
@@ -33,11 +45,12 @@ pub enum Step {
     Succeed(Term, Loss),
     /// This term goes on, which the data is of and State knows nothing of.
     TakeUp(Term),
-    /// A task that takes an operator's word for exactly this.
+    /// A task that runs only after an operator has confirmed exactly this question.
     Ask {
-        reason: String,
+        reason: Reason,
         remedy: String,
-        then: Box<TaskDraft>,
+        label: String,
+        task: Box<TaskDraft>,
     },
     Wait,
     /// What helps is done elsewhere, and may wait for the end of this.
@@ -50,11 +63,11 @@ pub fn commands(
     member: MemberId,
     guard: Option<Guard>,
     calls: Vec<RespCall>,
-) -> Step {
-    Step::Task(Box::new(TaskDraft {
+) -> Box<TaskDraft> {
+    Box::new(TaskDraft {
         member,
         guard,
         what: TaskKind::Act { act: Act::Resp(render::admin(service.name, calls)) },
         timeout_ms: TASK_TIMEOUT_MS,
-    }))
+    })
 }

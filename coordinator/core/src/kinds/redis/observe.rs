@@ -1,5 +1,5 @@
-//! What a Redis member's probes mean: role, readiness, its own view of the cluster. Quantised: the same condition gives
-//! the same value.
+//! Interprets a Redis member's probes: its role, readiness and view of the cluster. The same condition always gives the same
+//! value, so that an unchanged member causes no write to the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,6 +51,12 @@ const RANGES_LEN_MAX: usize = 400;
 const TERM_LEN_MAX: usize = 48;
 /// Seconds of silence from its master after which a replica counts as behind.
 const SILENCE_MAX: u64 = 5;
+/// Redis' error prefixes for a write that belongs on another node.
+const ERRORS_WRONG_NODE: [&str; 3] = ["MOVED", "ASK", "READONLY"];
+/// Redis' error prefix for a write above `maxmemory`.
+const ERROR_OOM: &str = "OOM";
+/// Redis' error prefix for a write with fewer replicas than `min-replicas-to-write`.
+const ERROR_NO_REPLICAS: &str = "NOREPLICAS";
 
 /// How long a server that won an election goes on counting its votes, in milliseconds: if it loses its next master in that
 /// time it makes itself master again, under a claim that the others do not accept, and is no candidate for long after.
@@ -68,7 +74,7 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
     let body: Option<Value> =
         parts::answer(status, "redis").and_then(|answer| serde_json::from_str(&answer.body).ok());
     let Some(body) = body.filter(|body| body["info"]["role"].is_string()) else {
-        seen.detail = format!("Redis does not answer: `muster logs {}` says why", status.slot);
+        seen.detail = format!("Redis is not responding; see `muster logs {}`", status.slot);
         return seen;
     };
     let info = |field: &str| body["info"][field].as_str().unwrap_or_default();
@@ -93,9 +99,9 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
         if mode == Mode::Replicated {
             seen.facts.insert(LOADING.to_owned(), "yes".to_owned());
         }
-        seen.detail = "loads its data".to_owned();
+        seen.detail = "loading data".to_owned();
     } else if info("aof_last_write_status") == "err" {
-        seen.detail = "cannot write its log to the disk".to_owned();
+        seen.detail = "cannot write to its append-only file".to_owned();
     } else if master {
         seen.writes = if slots > 0 { writes(&mut seen.facts, status) } else { None };
         let state = mode != Mode::Cluster || seen.facts.get(STATE).is_some_and(|state| state == "ok");
@@ -104,11 +110,11 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
         seen.ready = slots > 0 && state && (lacks || seen.writes != Some(false));
         seen.caught_up = seen.ready;
         seen.detail = match (slots, state, seen.writes) {
-            (0, ..) => "has no hash slots".to_owned(),
-            (_, false, _) => "sees the cluster as failed".to_owned(),
-            (_, _, Some(false)) if lacks => "refuses writes: too few replicas follow it".to_owned(),
-            (_, _, Some(false)) => "writes do not get through".to_owned(),
-            (_, _, None) => "no write was tried yet".to_owned(),
+            (0, ..) => "no hash slots assigned".to_owned(),
+            (_, false, _) => "reports the cluster state as `fail`".to_owned(),
+            (_, _, Some(false)) if lacks => "rejecting writes: too few replicas are connected".to_owned(),
+            (_, _, Some(false)) => "test writes are failing".to_owned(),
+            (_, _, None) => "no test write yet".to_owned(),
             _ => seen.facts.get(SLOTS).map(|slots| format!("hash slots {slots}")).unwrap_or_default(),
         };
     } else {
@@ -117,11 +123,11 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
         seen.caught_up = seen.ready && !silent;
         seen.detail = match (seen.ready, info("master_sync_in_progress")) {
             (true, _) => String::new(),
-            (false, "1") => "copies its master's data".to_owned(),
+            (false, "1") => "running a full sync from its primary".to_owned(),
             (false, _) if [NOBODY, NOBODY_YET].iter().any(|at| info("master_host") == at.to_string()) => {
-                "waits to be told whom to follow".to_owned()
+                "waiting to be assigned a primary".to_owned()
             }
-            (false, _) => "has no link to its master".to_owned(),
+            (false, _) => "not connected to its primary".to_owned(),
         };
     }
     seen
@@ -208,12 +214,12 @@ fn writes(facts: &mut BTreeMap<String, String>, status: &MemberStatus) -> Option
     };
     // A key of another shard, or of a replica: no answer about writes.
     let own: Vec<&Value> =
-        beats.values().filter(|beat| !fails(beat, &["MOVED", "ASK", "READONLY"])).collect();
-    for (word, fact) in [("OOM", FULL), ("NOREPLICAS", LACKS)] {
+        beats.values().filter(|beat| !fails(beat, &ERRORS_WRONG_NODE)).collect();
+    for (word, fact) in [(ERROR_OOM, FULL), (ERROR_NO_REPLICAS, LACKS)] {
         if own.iter().any(|beat| fails(beat, &[word])) {
             facts.insert(fact.to_owned(), "yes".to_owned());
         }
     }
-    let good = |beat: &&Value| **beat == "OK" || beat.is_u64() || fails(beat, &["OOM"]);
+    let good = |beat: &&Value| **beat == "OK" || beat.is_u64() || fails(beat, &[ERROR_OOM]);
     (!own.is_empty()).then(|| own.iter().all(good))
 }

@@ -1,4 +1,4 @@
-//! What lets a replica lead at once when its master's process has ended: the others would find out by its silence, and wait for that.
+//! Starts a failover as soon as a primary's process exits, without waiting for the cluster's node timeout.
 
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, ReleaseSpec, RespCall, RespKeep};
 

@@ -1,16 +1,18 @@
-//! What a cluster needs by itself, one thing at a time: to be made, to know a new member, to forget an old one, to have
-//! its masters on hosts of their own. Level-triggered: judged afresh from what the members say before each step. Pure.
+//! Runs the procedures of a Redis service, and chooses the next repair of a cluster: create it, add a new member, forget a former
+//! one, move hash slots, or spread the primaries across hosts. It is evaluated again from the members' reports before each step.
 
 use std::collections::BTreeSet;
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Ask, Guard, Predicate, Probe, RespCall, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use serde_json::json;
 
 use super::cluster::{self, HASH_SLOTS, Node, empty_master, home, master_of, nodes};
 use super::need::{Need, Step, commands};
+use super::reason::{self, slot_name, slot_names};
 use super::settings::{Mode, Settings};
 use super::{PORT, decide, master, mend, render, succession, takeover};
 use crate::kind::{ProcedureStep, ServiceFacts, parts};
@@ -40,7 +42,7 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
     }
     Some(Procedure {
         name: need.procedure.to_owned(),
-        why: need.what,
+        why: need.status.to_string(),
         // A drill is not over before the masters are spread; an update has members that are not current until its end.
         can_wait: need.procedure == RESHARD,
         arguments: Default::default(),
@@ -54,44 +56,47 @@ pub fn proceed(
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
     let Some(need) = need(service, settings, answers) else {
-        return ProcedureStep::Done("the members are as they should be".to_owned());
+        return ProcedureStep::Done(reason::converged());
     };
-    let mut task = match need.step {
+    let (label, mut task) = match need.step {
         Step::Record { key, value } => return ProcedureStep::Record { key, value },
-        Step::Wait => return ProcedureStep::Wait(need.what),
-        Step::Leave => return ProcedureStep::Done(need.what),
+        Step::Wait => return ProcedureStep::Wait(need.status),
+        Step::Leave => return ProcedureStep::Done(need.status),
         Step::Start(members) => return ProcedureStep::Start(members),
         Step::Succeed(last, loss) => return succession::succeed(service, settings, last, loss, answers),
         Step::TakeUp(newest) => return succession::take_up(service, newest, answers),
-        Step::Task(task) => task,
-        Step::Ask { reason, remedy, then } => match takeover::unanswered(&reason, &remedy, answers) {
-            Some(question) => return question,
-            None => then,
-        },
+        Step::Task { label, task } => (label, task),
+        Step::Ask { reason, remedy, label, task } => {
+            let question = ProcedureStep::NeedsOperator { reason, remedy, confirms: true };
+            if !question.is_answered(answers) {
+                return question;
+            }
+            (label, task)
+        }
     };
     let tries: Vec<(Timestamp, &TaskOutcome)> =
-        answers.iter().filter_map(|(label, outcome)| Some((began(label, &need.what)?, outcome))).collect();
+        answers.iter().filter_map(|(given, outcome)| Some((began(given, &label)?, outcome))).collect();
     if let Some((at, outcome)) = tries.last() {
         let since = service.now.since(*at);
-        let why = match outcome {
+        let error = match outcome {
             TaskOutcome::Done { .. } if since < SEEN_WITHIN => {
-                return ProcedureStep::Wait(format!("{}: waits until it is seen", need.what));
+                return ProcedureStep::Wait(reason::awaiting_effect(&need.status));
             }
-            TaskOutcome::Done { .. } => "done, and not seen afterwards",
-            TaskOutcome::Refused { why } | TaskOutcome::Failed { why } => why,
-            TaskOutcome::Interrupted => "interrupted, whether it took effect is not known",
+            TaskOutcome::Done { .. } => reason::no_effect().to_string(),
+            TaskOutcome::Refused { why } | TaskOutcome::Failed { why } => why.clone(),
+            TaskOutcome::Interrupted => reason::interrupted().to_string(),
         };
         if tries.len() >= TRIES_MAX {
-            let reason = format!("{}: {why} ({} tries)", need.what, tries.len());
+            let why = reason::attempts_exhausted(&need.status, &error, tries.len());
             let slot = service.members.iter().find(|m| m.member == task.member).map_or(1, |m| m.slot);
-            return ProcedureStep::stuck(service.name.as_str(), slot, reason);
+            return ProcedureStep::stuck(service.name.as_str(), slot, why);
         }
         if since < RETRY_AFTER {
-            return ProcedureStep::Wait(format!("{}: {why}", need.what));
+            return ProcedureStep::Wait(reason::retrying(&need.status, &error));
         }
         master::end_hand_overs(&mut task, outcome);
     }
-    ProcedureStep::Task { label: format!("{} @{}", need.what, service.now.0), task }
+    ProcedureStep::Task { label: format!("{label} @{}", service.now.0), status: need.status, task }
 }
 
 /// When the task of this label began, if it was this one.
@@ -138,7 +143,7 @@ fn making(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -
         // A try that was cut off: the rest is handed out, what is taken stays.
         return Some(hand_out(service, settings, nodes));
     }
-    let wait = || Need { procedure: NAME, what: "members agree".to_owned(), step: Step::Wait };
+    let wait = || Need { procedure: NAME, status: reason::awaiting_agreement(), step: Step::Wait };
     meet(service, nodes, NAME)
         .or_else(|| follow(service, nodes, NAME))
         .or_else(|| if decide::is_formed(service, settings) { None } else { Some(wait()) })
@@ -170,11 +175,8 @@ fn hand_out(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>])
         accept: Predicate::All(accept),
     };
     let member = nodes.first().map_or(MemberId(0), |node| node.fact.member);
-    Need {
-        procedure: "create",
-        what: "hash slots are handed out".to_owned(),
-        step: commands(service, member, Some(guard), calls),
-    }
+    let task = commands(service, member, Some(guard), calls);
+    Need::task("create", "hash slots are handed out", reason::assigning_hash_slots(), task)
 }
 
 /// Members that the others do not know, or that do not know them, are introduced by one that has hash slots.
@@ -194,16 +196,17 @@ fn meet(service: &ServiceFacts<'_>, nodes: &[Node<'_>], procedure: &'static str)
         // Introduced, and the news is still on its way to somebody.
         let missing = nodes.iter().find(|node| !ids.iter().all(|id| node.knows.contains(id)))?;
         let strange = missing.knows.iter().any(|id| !known.contains(*id));
-        let what = format!("{}/{} gets to know the others", service.name, missing.fact.slot);
-        return (!strange).then_some(Need { procedure, what, step: Step::Wait });
+        let status = reason::awaiting_discovery(&slot_name(service, missing.fact.slot));
+        return (!strange).then_some(Need { procedure, status, step: Step::Wait });
     }
-    let titles: Vec<String> = lonely.iter().map(|node| node.fact.slot.to_string()).collect();
     let calls = lonely.iter().map(|node| {
         let words = format!("CLUSTER MEET {} {PORT}", node.at);
         render::call(&format!("meet-{}", node.fact.slot), &words)
     });
-    let step = commands(service, hub.fact.member, None, calls.collect());
-    Some(Need { procedure, what: format!("slots {} are introduced", titles.join(", ")), step })
+    let task = commands(service, hub.fact.member, None, calls.collect());
+    let label = format!("slots {} are introduced", parts::slots(lonely.iter().map(|node| node.fact)));
+    let members = slot_names(service, lonely.iter().map(|node| node.fact.slot));
+    Some(Need::task(procedure, label, reason::joining_cluster(&members), task))
 }
 
 /// Members without hash slots, and replicas of a foreign master, follow the master of their shard.
@@ -228,9 +231,10 @@ fn follow(service: &ServiceFacts<'_>, nodes: &[Node<'_>], procedure: &'static st
         Some(at(node, "follow", &format!("CLUSTER REPLICATE {}", master.id)))
     });
     // The server itself refuses for a master with keys or hash slots.
-    let step = commands(service, first.fact.member, None, calls.collect());
-    let titles: Vec<String> = lost.iter().map(|node| node.fact.slot.to_string()).collect();
-    Some(Need { procedure, what: format!("slots {} follow their masters", titles.join(", ")), step })
+    let task = commands(service, first.fact.member, None, calls.collect());
+    let label = format!("slots {} follow their masters", parts::slots(lost.iter().map(|node| node.fact)));
+    let members = slot_names(service, lost.iter().map(|node| node.fact.slot));
+    Some(Need::task(procedure, label, reason::attaching_shard_replicas(&members), task))
 }
 
 fn record_key(slot: u32) -> String {
@@ -241,9 +245,10 @@ fn record_key(slot: u32) -> String {
 fn note(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Option<Need> {
     nodes.iter().find_map(|node| {
         let (key, value) = (record_key(node.fact.slot), format!("{} {}", node.fact.member, node.id));
-        let what = format!("the node of slot {} is recorded", node.fact.slot);
-        let recorded = service.records.get(&key) == Some(&value);
-        (!recorded).then_some(Need { procedure: "join", what, step: Step::Record { key, value } })
+        (service.records.get(&key) != Some(&value)).then(|| {
+            let status = reason::recording_node_id(&slot_name(service, node.fact.slot));
+            Need { procedure: "join", status, step: Step::Record { key, value } }
+        })
     })
 }
 
@@ -281,10 +286,9 @@ fn forget(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Option<Need> {
         );
     }
     let member = nodes.iter().find(|node| node.leads())?.fact.member;
-    (!calls.is_empty()).then(|| Need {
-        procedure: "forget",
-        what: "nodes that left are forgotten".to_owned(),
-        step: commands(service, member, Some(all_agree(service, nodes)), calls),
+    (!calls.is_empty()).then(|| {
+        let task = commands(service, member, Some(all_agree(service, nodes)), calls);
+        Need::task("forget", "nodes that left are forgotten", reason::forgetting_nodes(), task)
     })
 }
 
@@ -332,16 +336,17 @@ fn reshard(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) 
     if !nodes.iter().all(|node| node.ok && node.open.is_empty()) {
         return None;
     }
-    let move_them = |what: String, arguments: &str| {
+    let move_them = |label: String, status: Reason, arguments: &str| {
         let rebalance = format!("$tool rebalance $at --cluster-threshold 1 {arguments} --cluster-yes");
-        Some(Need { procedure: RESHARD, what, step: by_tool(settings, by, &rebalance) })
+        Some(Need::task(RESHARD, label, status, by_tool(settings, by, &rebalance)))
     };
     let leaving: Vec<&Node<'_>> =
         nodes.iter().filter(|node| node.leads() && !wanted.contains(&node.fact.slot)).collect();
     if let Some(first) = leaving.first() {
         let weights: Vec<String> = leaving.iter().map(|node| format!("{}=0", node.id)).collect();
-        let what = format!("hash slots leave shard {}", first.shard());
-        return move_them(what, &format!("--cluster-weight {}", weights.join(" ")));
+        let label = format!("hash slots leave shard {}", first.shard());
+        let arguments = format!("--cluster-weight {}", weights.join(" "));
+        return move_them(label, reason::draining_shard(first.shard()), &arguments);
     }
     // The tool takes every master without hash slots for a new shard, also one that is to be a replica and that no agent tells of.
     let is_home = |node: &Node<'_>| node.leads() || node.fact.slot == home(node.shard());
@@ -349,20 +354,22 @@ fn reshard(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) 
         return None;
     }
     let lacking = lacking(service, settings, nodes);
-    let what = match lacking.first().map(|shard| (shard, master_of(nodes, *shard))) {
-        // Another text after each try that brought some: only those in vain are counted.
-        Some((shard, Some(master))) => {
-            format!("hash slots move to shard {shard}, which has {}", master.slots)
-        }
-        Some((shard, None)) => format!("hash slots move to shard {shard}"),
-        None => "every shard has its hash slots".to_owned(),
-    };
+    let next = lacking.first().map(|&shard| match master_of(nodes, shard) {
+        // The label changes whenever an attempt moved some, so only attempts without progress are counted.
+        Some(master) => (
+            format!("hash slots move to shard {shard}, which has {}", master.slots),
+            reason::filling_shard_further(shard, master.slots),
+        ),
+        None => (format!("hash slots move to shard {shard}"), reason::filling_shard(shard)),
+    });
     let value = lacking.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     if value != filling(service) {
         let step = Step::Record { key: FILLING.to_owned(), value };
-        return Some(Need { procedure: RESHARD, what, step });
+        let status = next.map_or_else(reason::shards_filled, |(_, status)| status);
+        return Some(Need { procedure: RESHARD, status, step });
     }
-    if lacking.is_empty() { None } else { move_them(what, "--cluster-use-empty-masters") }
+    let (label, status) = next?;
+    move_them(label, status, "--cluster-use-empty-masters")
 }
 
 /// Before a shard gets hash slots its master is alone on its host, where that can be had.
@@ -376,7 +383,7 @@ fn make_room(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]
 }
 
 /// A script in the container of a member: `$client` asks servers, `$tool` is the engine's own for whole clusters, `$at` where it asks.
-pub fn by_tool(settings: &Settings, by: &Node<'_>, script: &str) -> Step {
+pub fn by_tool(settings: &Settings, by: &Node<'_>, script: &str) -> Box<TaskDraft> {
     let client = settings.flavour.client();
     // Where all know it: the tool tells the sources to send to this address, and 127.0.0.1 is themselves there.
     let at = by.at;
@@ -386,12 +393,12 @@ pub fn by_tool(settings: &Settings, by: &Node<'_>, script: &str) -> Step {
          export REDISCLI_AUTH=$(cat /muster/secrets/admin)\nclient='{client} --user muster-admin --no-auth-warning'\n\
          tool=\"$client --cluster\" at={at}:{PORT}\n{script} >/tmp/reshard 2>&1; code=$?; tail -n 3 /tmp/reshard; exit $code"
     );
-    Step::Task(Box::new(TaskDraft {
+    Box::new(TaskDraft {
         member: by.fact.member,
         guard: None,
         what: TaskKind::Exec { argv: ["/bin/sh", "-c", &script].map(str::to_owned).to_vec() },
         timeout_ms: RESHARD_TIMEOUT_MS,
-    }))
+    })
 }
 
 /// Masters that piled up on a host after a failover go back to hosts of their own, once everybody is in sync.
@@ -411,11 +418,12 @@ fn lead_elsewhere(service: &ServiceFacts<'_>, nodes: &[Node<'_>], procedure: &'s
     let (from, to) = cluster::move_for_spread(service, nodes)?;
     let heir = nodes.iter().find(|node| node.fact.slot == to && !node.young())?;
     let task = decide::promote(service, heir);
-    let step = Step::Task(Box::new(TaskDraft {
+    let task = Box::new(TaskDraft {
         member: task.member,
         guard: task.guard,
         what: task.what,
         timeout_ms: task.timeout_ms,
-    }));
-    Some(Need { procedure, what: format!("slot {to} leads its shard instead of slot {from}"), step })
+    });
+    let status = reason::spreading_primaries(&slot_name(service, from), &slot_name(service, to));
+    Some(Need::task(procedure, format!("slot {to} leads its shard instead of slot {from}"), status, task))
 }

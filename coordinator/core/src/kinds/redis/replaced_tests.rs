@@ -1,7 +1,5 @@
 //! What a cluster does for a new member, and with the node of the one that left.
 
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
@@ -9,9 +7,9 @@ use muster_model::observed::Answer;
 use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
-use super::Redis;
 use super::tests::{id, judge, node, quietly, whole, words};
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
+use super::{Redis, reason};
+use crate::kind::{Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts};
 
 #[test]
 fn a_replaced_member_joins_and_the_old_one_is_forgotten_by_all() {
@@ -98,9 +96,9 @@ fn a_shard_whose_copies_are_all_lost_is_told_as_one_without_a_master() {
         seen.facts.insert("state".to_owned(), "fail".to_owned());
     }
     let health = judge(members, quietly, |facts| Redis.health(facts));
-    let told = |what: &str| health.reasons.iter().any(|reason| reason == what);
+    let told = |why| health.reasons.contains(&why);
     assert_eq!(health.word, HealthWord::Down);
-    assert!(told("shard 1 has no master") && !told("shard 1 has no hash slots yet"), "{health:?}");
+    assert!(told(reason::shard_no_primary(1)) && !told(reason::shard_empty(1)), "{health:?}");
 }
 
 /// It could neither be completed without that member, nor have it replaced.
@@ -195,7 +193,7 @@ fn a_new_shard_gets_hash_slots_only_once_its_replicas_follow() {
     for member in &mut members {
         member.seen.as_mut().unwrap().facts.insert("knows".to_owned(), all.join(","));
     }
-    assert_eq!(moves(&members), "hash slots move to shard 4");
+    assert_eq!(moves(&members), reason::filling_shard(4).text());
     members[7].seen = None;
     assert_eq!(moves(&members), "");
 }

@@ -1,14 +1,15 @@
-//! Health, gates and hand-over of a replicated service: one master, its replicas and the proxies. Pure; renders nothing.
+//! Health, safety checks and switchover of a replicated service: one primary, its replicas and the proxies.
 
 use muster_model::ids::{HostId, MemberId};
 use muster_model::plan::{Act, Predicate, RespCall, Task, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::view::{Health, HealthWord};
 
+use super::reason::{self, slot_name};
 use super::settings::Settings;
 use super::term::{self, Term, in_sync, leader};
 use super::{PORT, master, render};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, parts};
-use muster_model::reason::Reason;
 
 /// The master waits this long at most for the replica to have everything; then it goes on as before.
 const HAND_OVER_MS: u32 = 3_000;
@@ -29,39 +30,35 @@ pub fn is_formed(service: &ServiceFacts<'_>) -> bool {
 }
 
 /// The word of a service that exists; `reasons` tells of members that are not ready already.
-pub fn health(service: &ServiceFacts<'_>, settings: &Settings, reasons: Vec<String>) -> Health {
-    let mut reasons = reasons;
+pub fn health(service: &ServiceFacts<'_>, settings: &Settings, mut reasons: Vec<Reason>) -> Health {
     let seen = service.members.iter().filter(|member| member.seen.is_some()).count();
     if seen == 0 {
         return parts::health(HealthWord::Unknown, reasons);
     }
     let Some(leader) = leader(service).filter(|leader| parts::is_ready(leader)) else {
-        reasons.insert(0, "no member takes writes".to_owned());
+        reasons.insert(0, reason::not_writable());
         return parts::health(HealthWord::Down, reasons);
     };
     let behind = service.members.iter().any(|m| !parts::is_ready(m));
     let unplaced = service.members.len() < service.slots as usize;
     let mut word = if behind || unplaced { HealthWord::Degraded } else { HealthWord::Healthy };
-    let mut at_least = |worse: HealthWord, reason: String| {
+    let mut at_least = |worse: HealthWord, why: Reason| {
         word = word.max(worse);
-        reasons.push(reason);
+        reasons.push(why);
     };
     let copies = service.members.iter().filter(|m| in_sync(m, leader, settings)).count();
     if copies == 0 {
-        at_least(HealthWord::Critical, "its data is on one host only: no replica is in sync".to_owned());
+        at_least(HealthWord::Critical, reason::single_copy());
     }
     for stale in service.members.iter().filter(|m| term::is_master(m) && m.member != leader.member) {
-        at_least(
-            HealthWord::Degraded,
-            format!("{}/{} does not know that it no longer leads", service.name, stale.slot),
-        );
+        at_least(HealthWord::Degraded, reason::stale_primary(&slot_name(service, stale.slot)));
     }
     if let Some(proxy) = proxy(service) {
         let ready = proxy.members.iter().filter(|member| parts::is_ready(member)).count();
         let all = proxy.slots as usize;
         if ready < all {
             let worse = if ready == 0 { HealthWord::Down } else { HealthWord::Degraded };
-            at_least(worse, format!("{ready} of {all} members of {} serve", proxy.name));
+            at_least(worse, reason::proxies_not_ready(proxy.name, ready, all));
         }
     }
     parts::health(word, reasons)
@@ -87,33 +84,30 @@ pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), R
     let lost = service.members.iter().any(|m| m.member == member && m.lost);
     match leader(service) {
         Some(leader) if leader.member != member && (lost || parts::is_ready(leader)) => Ok(()),
-        _ => Err(Wait(format!(
-            "no other member of {} leads: `muster op ls` says what that waits for",
-            service.name
-        ))),
+        _ => Err(reason::no_other_primary(service.name)),
     }
 }
 
 /// The task by which the master gives its role to a replica, and waits until that one has everything.
 pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u32>) -> Result<Task, Reason> {
     let Some(leader) = leader(service) else {
-        return Err(Wait(format!("{} has no master now", service.name)));
+        return Err(reason::no_primary(service.name));
     };
     let Some(slot) = to.or_else(|| heir(service, settings)) else {
-        return Err(Wait(format!("{} has no replica that is in sync", service.name)));
+        return Err(reason::no_synced_replica(service.name.as_str()));
     };
     let Some(heir) = service.members.iter().find(|m| m.slot == slot) else {
-        return Err(Wait(format!("{}/{slot} is not placed", service.name)));
+        return Err(reason::member_not_placed(&slot_name(service, slot)));
     };
     if heir.member == leader.member {
-        return Err(Wait(format!("{}/{slot} is the master already", service.name)));
+        return Err(reason::already_primary(&slot_name(service, slot)));
     }
     if !in_sync(heir, leader, settings) {
-        return Err(Wait(format!("{}/{slot} is not in sync with its master", service.name)));
+        return Err(reason::not_in_sync(&slot_name(service, slot)));
     }
     let term = term::recorded(service).filter(|term| term::said(leader) == Some(*term));
     let Some(term) = term else {
-        return Err(Wait(format!("the present term is not written at {}/{} yet", service.name, leader.slot)));
+        return Err(reason::term_not_written(&slot_name(service, leader.slot)));
     };
     Ok(hand_over(service, settings, leader, heir, term))
 }
@@ -178,7 +172,7 @@ pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
     };
     if let Some(master) = master {
         let why = format!(
-            "the master {}/{} is there: another one leads once its stop is confirmed, or an operator says that it is off",
+            "it runs the primary {}/{}: failover waits until its agent confirms the stop, or you confirm that it is powered off",
             service.name, master.slot
         );
         stop(&master.host, &why, false);
@@ -196,9 +190,9 @@ pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
             }
         }
     }
-    "acknowledged writes when a master is lost and another one takes over: those that it had not received yet, usually the \
-     last milliseconds, at most what was written since its link was last up (min_replicas bounds that to 5 s); and what a master \
-     took in the last second before its host lost power, if it leads again"
+    "acknowledged writes in a failover: those that the new primary had not received yet, usually the last few milliseconds, at \
+     most those since its replication link was last up (`min_replicas` limits that to 5 s); and the last second of writes if the \
+     primary's host loses power and the same member becomes the primary again"
         .clone_into(&mut result.may_lose);
     result
 }

@@ -1,15 +1,11 @@
 //! Golden files and decisions of the mode `replicated`: one term, one master, and nobody else without a confirmed stop.
 
-use crate::kind::Configurable;
-use crate::kind::Failover;
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
-use crate::kind::Provider;
 use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, Ask, RespKeep, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::HealthWord;
 use serde_json::{Value, json};
@@ -17,8 +13,8 @@ use serde_json::{Value, json};
 use super::observe::{FULL, interpret};
 use super::settings::Settings;
 use super::succession::Loss;
-use super::{Redis, term};
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
+use super::{Redis, reason, term};
+use crate::kind::{Configurable, Failover, Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, Provider, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{
     child_of, compare, facts, member, name, owner_of, peer, problems, refused, running, spec,
 };
@@ -66,14 +62,14 @@ fn settings_and_ways_in_are_judged() {
     let urls = Redis.endpoints(&scene.service, &scene.spec, &scene.peers, &scene.children, None);
     assert!(urls[0].url.ends_with("@172.31.10.19:6381,172.31.10.35:6381/0?ssl_ca_certs=${ca}"), "{urls:?}");
     assert!(urls[1].url.ends_with("@172.31.10.19:6382,172.31.10.35:6382/0?ssl_ca_certs=${ca}"), "{urls:?}");
-    assert!(Redis.remarks(&scene.service, &scene.spec)[0].contains("proves nothing"));
+    assert!(Redis.remarks(&scene.service, &scene.spec)[0].contains("may still accept writes"));
 }
 
 fn seen(info: &[(&str, &str)], term: &Value, beat: &Value) -> Observed {
     let info: BTreeMap<&str, &str> = info.iter().copied().collect();
     let redis = json!({"info": info, "term": term});
     interpret(
-        &Settings::of(&spec(SPEC)),
+        Settings::of(&spec(SPEC)),
         &running("cache", 1, 1, &[("redis", true, redis), ("write", false, json!({"beat": beat}))]),
     )
 }
@@ -87,7 +83,7 @@ fn a_term_is_read_and_an_error_is_not_taken_for_lost_data() {
         &Value::Null,
         &json!({"error": "READONLY"}),
     );
-    assert!(!alone.ready && alone.facts["term"].is_empty() && alone.detail.contains("told"), "{alone:?}");
+    assert!(!alone.ready && alone.facts["term"].is_empty() && alone.detail.contains("assigned"), "{alone:?}");
     let loads = seen(
         &[("role", "slave"), ("loading", "1"), ("master_host", "127.0.0.1")],
         &json!({"error": "LOADING Redis is loading the dataset in memory"}),
@@ -227,7 +223,7 @@ fn word(facts: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> (String,
     let ProcedureStep::NeedsOperator { reason, .. } = step(facts, answers) else {
         panic!("{:?}", step(facts, answers))
     };
-    (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason })
+    (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() })
 }
 
 #[test]
@@ -418,7 +414,7 @@ fn a_host_that_is_silent_proves_nothing_and_an_operators_word_does() {
             panic!("{:?}", step(facts, &[]))
         };
         assert!(
-            reason.contains("cache/1 on host-1 does not answer") && remedy.contains("is off"),
+            reason == reason::possible_primary_unresponsive("cache/1 on host-1") && remedy.contains("is powered off"),
             "{reason}: {remedy}"
         );
         let much_later = ServiceFacts { now: Timestamp(facts.now.0 + 86_400_000), ..facts.clone() };
@@ -517,10 +513,18 @@ fn a_word_about_one_member_is_none_about_another() {
         let ProcedureStep::NeedsOperator { reason, .. } = step(facts, &answers) else {
             panic!("{:?}", step(facts, &answers))
         };
-        assert!(reason.contains("cache/3 on host-3"), "{reason}");
+        assert_eq!(reason, reason::replica_unresponsive("cache/3 on host-3"));
         let second = word(facts, &answers);
         assert_eq!(step(facts, &[first, second, told]), recorded("5 2"));
     });
+}
+
+fn questions_before_old_data_is_promoted() -> [Reason; 3] {
+    [
+        reason::possible_primary_unresponsive("cache/1 on host-1"),
+        reason::replica_unresponsive("cache/2 on host-2"),
+        reason::only_old_data_left("cache/3 on host-3", &name("cache"), 4, 6),
+    ]
 }
 
 /// It was away while two others led, and both were lost for good when it was back. It waited for ever for somebody who could lead.
@@ -530,10 +534,9 @@ fn the_last_replica_leads_with_old_data_on_an_operators_word() {
     let members = vec![dark(node(1, 1, "6 1")), dark(node(2, 1, "6 1")), old()];
     judge(members.clone(), "6 1", |facts| {
         let mut answers = vec![positions(facts.now.0, &[(3, "4 1", 70)])];
-        let questions = ["cache/1 on host-1", "cache/2 on host-2", "term 4, and the last one was 6"];
-        for question in questions {
+        for question in questions_before_old_data_is_promoted() {
             let answer = word(facts, &answers);
-            assert!(format!("{answer:?}").contains(question), "{answer:?}");
+            assert_eq!(answer.1, TaskOutcome::Done { answer: question.identity() });
             answers.push(answer);
         }
         assert_eq!(step(facts, &answers), recorded("7 3 4"));
@@ -559,11 +562,11 @@ fn nobody_leads_with_old_data_while_a_member_is_about_to_say_what_it_has() {
         })
     };
     let mut answers = vec![positions(400_000, &[(3, "4 1", 70)])];
-    for question in ["cache/1 on host-1", "cache/2 on host-2", "term 4, and the last one was 6"] {
+    for question in questions_before_old_data_is_promoted() {
         let asked = next(dark(node(2, 1, "6 1")), &answers);
         let ProcedureStep::NeedsOperator { reason, .. } = asked else { panic!("{asked:?}") };
-        assert!(reason.contains(question), "{reason}");
-        answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason }));
+        assert_eq!(reason, question);
+        answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
     }
     let mut loads = node(2, 0, "6 1");
     let said = &mut loads.seen.as_mut().expect("it runs").facts;
@@ -586,7 +589,7 @@ fn an_old_master_that_returns_with_its_old_term_is_made_a_replica() {
     judge(members, "5 2", |facts| {
         assert_eq!(term::leader(facts).map(|leader| leader.slot), Some(2));
         let due = due(facts);
-        assert_eq!((due.name.as_str(), due.why.as_str()), ("depose", "cache/1 no longer leads"));
+        assert_eq!((due.name.as_str(), due.why.as_str()), ("depose", reason::demoting("cache/1").text()));
         assert_eq!(task(&step(facts, &[])), (MemberId(1), vec!["REPLICAOF 172.31.10.2 6379".to_owned()]));
         assert_eq!(Redis.health(facts).word, HealthWord::Degraded);
     });
@@ -644,14 +647,14 @@ fn a_replica_without_a_link_says_whether_it_was_told_whom_to_follow() {
         let info = [("role", "slave"), ("master_host", master), ("master_link_status", "down")];
         seen(&info, &json!("4 1"), &json!({"error": "READONLY"})).detail
     };
-    assert_eq!(detail("172.31.10.1"), "has no link to its master");
-    assert_eq!(detail("127.0.0.2"), "waits to be told whom to follow");
+    assert_eq!(detail("172.31.10.1"), "not connected to its primary");
+    assert_eq!(detail("127.0.0.2"), "waiting to be assigned a primary");
 }
 
 #[test]
 fn a_replica_of_another_replica_cannot_take_the_masters_place() {
     judge(vec![node(1, 1, "4 1"), node(2, 3, "4 1"), node(3, 1, "4 1")], "4 1", |facts| {
-        assert!(Redis.switchover(facts, Some(2)).unwrap_err().0.contains("is not in sync"));
+        assert_eq!(Redis.switchover(facts, Some(2)).unwrap_err(), reason::not_in_sync("cache/2"));
         assert!(Redis.switchover(facts, Some(3)).is_ok());
     });
 }

@@ -1,16 +1,15 @@
 //! Hash slots that go to new shards, and away from those that leave.
 
-use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::ids::HostId;
 use muster_model::plan::TaskKind;
 use muster_model::view::HealthWord;
 
-use super::Redis;
 use super::settings::Settings;
 use super::tests::{CLUSTER, id, node, records, whole, with};
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
+use super::{Redis, reason};
+use crate::kind::{Kind, MemberFacts, ProcedureStep, Procedures, ServiceFacts};
 use crate::kinds::golden::{name, spec};
 
 /// All know each other, and are recorded.
@@ -37,9 +36,9 @@ fn no_hash_slot_is_on_its_way_between_two_masters_of_one_host() {
         let facts = ServiceFacts { slots: 8, ..with(&service, &spec, members, &records) };
         Redis.due(&facts).unwrap().why
     };
-    assert_eq!(why(members.clone()), "slot 11 leads its shard instead of slot 12");
+    assert_eq!(why(members.clone()), reason::spreading_primaries("cache/12", "cache/11").text());
     members[1].host = HostId::new(format!("{:016x}", 5)).unwrap();
-    assert_eq!(why(members), "hash slots move to shard 4");
+    assert_eq!(why(members), reason::filling_shard(4).text());
 }
 
 #[test]
@@ -100,7 +99,9 @@ fn a_new_shard_gets_the_rest_after_a_move_that_was_cut_off_and_an_operators_own_
     let record = |value: &str| ProcedureStep::Record { key: "filling".to_owned(), value: value.to_owned() };
     assert_eq!(next(0, "").unwrap().0, record("4"));
     let (step, why) = next(320, "4").unwrap();
-    assert_eq!(why, "hash slots move to shard 4, which has 320");
+    assert_eq!(why, reason::filling_shard_further(4, 320).text());
+    let ProcedureStep::Task { label, .. } = &step else { panic!("{step:?}") };
+    assert!(label.starts_with("hash slots move to shard 4, which has 320 @"), "{label}");
     assert!(format!("{step:?}").contains("$tool rebalance"), "{step:?}");
     assert_eq!(next(4_090, "4").unwrap().0, record(""));
     assert_eq!(next(3_681, "4").unwrap().0, record(""), "nine tenths of its share are enough");

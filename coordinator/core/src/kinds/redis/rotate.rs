@@ -1,6 +1,7 @@
 //! How a Redis service takes new passwords: a user may have two, so every member accepts both until all accept the new one.
 
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, RespAsk, RespCall, TaskKind, next_secret};
+use muster_model::reason::Reason;
 
 use super::render::{self, ADMIN, REPLICA, USERS_MS};
 use super::{PORT, metrics};
@@ -8,15 +9,14 @@ use crate::kind::metrics::WHAT;
 use crate::kind::rotate::{CONFIRMED_MAX, Rotation, action, check, what};
 use crate::kind::{ServiceFacts, tls};
 use crate::state::command::TaskDraft;
-use muster_model::reason::Reason;
 
 const TIMEOUT_MS: u64 = 5_000;
 
 pub fn rotation(what: &str) -> Result<Rotation, Reason> {
     Ok(Rotation::smooth(match what {
-        "admin" | "replica" | WHAT => "clients see nothing: only the platform and the members use it",
+        "admin" | "replica" | WHAT => "clients are not affected: only Muster and the members use this password",
         _ => {
-            "open connections stay; both passwords are good until every member takes the new one, then only that"
+            "existing connections stay open; the old password also works until every member accepts the new one"
         }
     }))
 }

@@ -1,4 +1,4 @@
-//! What an operator may write under a `redis` service. Reads and judges; renders nothing.
+//! Parses and validates the settings of a `redis` service.
 
 use std::collections::BTreeSet;
 
@@ -23,19 +23,19 @@ const NODE_TIMEOUT: Millis = Millis::seconds(5);
 /// Older ones send a client of a cluster that came over TLS to the other members' plain ports.
 const REDIRECTS_TLS: [u32; 2] = [7, 2];
 
-/// How members belong together.
+/// How the members are organized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     /// One member.
     Single,
-    /// One master and its replicas; who leads is the platform's word.
+    /// One primary and its replicas. Muster chooses the primary.
     Replicated,
-    /// Shards, each with a master and its replicas, that elect among themselves.
+    /// Redis Cluster: shards, each with a primary and its replicas. The cluster elects its primaries.
     Cluster,
 }
 
-/// Which program the image has.
+/// The server that the image contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Flavour {
@@ -70,19 +70,19 @@ impl Flavour {
     }
 }
 
-/// What is done when the memory is full.
+/// The eviction policy when memory is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Eviction {
-    /// Writes are refused.
+    /// Reject writes.
     Noeviction,
-    /// Keys used least recently go.
+    /// Evict the least recently used keys.
     AllkeysLru,
-    /// Keys used least often go.
+    /// Evict the least frequently used keys.
     AllkeysLfu,
-    /// The same among keys that expire.
+    /// Evict the least recently used keys that have an expiry.
     VolatileLru,
-    /// Those that expire first go.
+    /// Evict the keys that expire soonest.
     VolatileTtl,
 }
 
@@ -140,8 +140,8 @@ impl Settings {
 
     /// Asks for every setting that there is.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
-        let mode = fields.get("mode", "write single, replicated or cluster").unwrap_or(Mode::Cluster);
-        let flavour = fields.get("flavour", "write redis or valkey").unwrap_or(Flavour::Redis);
+        let mode = fields.get("mode", "use single, replicated or cluster").unwrap_or(Mode::Cluster);
+        let flavour = fields.get("flavour", "use redis or valkey").unwrap_or(Flavour::Redis);
         let mut shards = fields.number("shards", 3, 12).unwrap_or(3) as u32;
         let mut replicas = fields.number("replicas", 1, 5).unwrap_or(1) as u32;
         let network = parts::network(fields, "cachenet", platform);
@@ -149,8 +149,8 @@ impl Settings {
         let proxy_image = parts::image(fields, "proxy_image", haproxy::IMAGE);
         let node_timeout = node_timeout(fields);
         let min_replicas = fields.number("min_replicas", 0, 5).unwrap_or(0) as u32;
-        let maxmemory = fields.get("maxmemory", "write a size such as 256MiB");
-        let help = "write noeviction, allkeys-lru, allkeys-lfu, volatile-lru or volatile-ttl";
+        let maxmemory = fields.get("maxmemory", "use a size such as 256MiB");
+        let help = "use noeviction, allkeys-lru, allkeys-lfu, volatile-lru or volatile-ttl";
         let eviction = fields.get("eviction", help).unwrap_or(Eviction::Noeviction);
         let tls = read_tls(fields, mode, flavour, &image);
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
@@ -162,7 +162,7 @@ impl Settings {
         };
         for key in none {
             if fields.has(key) {
-                fields.problem(key, "this mode has none", "leave it out, or write another mode");
+                fields.problem(key, "not supported in this mode", "remove it, or change `mode`");
             }
         }
         if mode != Mode::Cluster {
@@ -174,14 +174,14 @@ impl Settings {
             let members = shards * (1 + replicas);
             fields.problem(
                 "shards",
-                format!("{members} members"),
-                format!("write at most {MEMBERS_MAX} in all"),
+                format!("the cluster would have {members} members"),
+                format!("reduce `shards` or `replicas` to get at most {MEMBERS_MAX} members"),
             );
         } else if min_replicas > replicas {
             fields.problem(
                 "min_replicas",
-                "more than there are replicas",
-                format!("write at most {replicas}"),
+                "exceeds the number of replicas",
+                format!("use at most {replicas}"),
             );
         }
         Self {
@@ -228,15 +228,15 @@ fn read_tls(fields: &mut Fields<'_>, mode: Mode, flavour: Flavour, image: &str) 
     if written && wanted != Tls::None {
         fields.problem(
             "tls",
-            "a cluster of Redis before 7.2 sends clients that came over TLS to ports without it",
-            "write `flavour: valkey`, an image whose tag is 7.2 or newer, or `none`",
+            "Redis Cluster before 7.2 redirects TLS clients to plaintext ports",
+            "use `flavour: valkey`, an image tagged 7.2 or newer, or `tls: none`",
         );
     }
     Tls::None
 }
 
 fn node_timeout(fields: &mut Fields<'_>) -> Millis {
-    let help = "write a duration from 1s to 60s";
+    let help = "use a duration from 1s to 60s";
     let span = fields.get::<Span>("node_timeout", help).map_or(NODE_TIMEOUT, |span| span.0);
     if !(1_000..=60_000).contains(&span.0) {
         fields.problem("node_timeout", format!("{} is out of range", Span(span)), help);
@@ -247,18 +247,18 @@ fn node_timeout(fields: &mut Fields<'_>) -> Millis {
 fn read_users(fields: &mut Fields<'_>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let inner = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
-    let users = fields.list("users", USERS_MAX, "write a list of `- name: NAME`", |user| {
-        let name: String = user.required("name", "write the user's name")?;
+    let users = fields.list("users", USERS_MAX, "use a list of `- name: NAME`", |user| {
+        let name: String = user.required("name", "specify the user name")?;
         if name.is_empty() || name.len() > 63 || !name.chars().all(inner) {
-            user.problem("name", "not a user's name", "use a-z, 0-9, `_` and `-`, at most 63");
+            user.problem("name", "invalid user name", "use a-z, 0-9, `_` and `-`, at most 63 characters");
         } else if name == "default" || name.starts_with("muster-") {
             user.problem(
                 "name",
-                format!("`{name}` belongs to the server or the platform"),
-                "take another name",
+                format!("`{name}` is reserved for Redis or Muster"),
+                "choose another name",
             );
         } else if !seen.insert(name.clone()) {
-            user.problem("name", format!("`{name}` is there twice"), "remove one of them");
+            user.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
         Some(name)
     });

@@ -1,6 +1,5 @@
-//! How another member comes to lead a replicated service: only once the master is known to take no writes any more, by its
-//! agent or by an operator's word, and from the data that is ahead of all that can be read. And how a term
-//! goes on that only the data knows of. Pure.
+//! Failover of a replicated service. The most advanced replica is promoted, and only after the old primary's agent or an operator
+//! has confirmed that it accepts no writes. Also adopts a term that is in the data but not in the platform state.
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
@@ -11,8 +10,8 @@ use serde_json::Value;
 use super::repair::began;
 use super::settings::Settings;
 use super::term::{self, KEY, NOBODY_YET, RECORD, Term};
-use super::{master, render};
-use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts};
+use super::{master, reason, render};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::state::command::TaskDraft;
 
 /// A container that ended is usually running again by then.
@@ -25,9 +24,8 @@ const FRESH: Millis = Millis::seconds(30);
 const RETRY_AFTER: Millis = Millis::seconds(3);
 const ASKS_MAX: usize = 8;
 const TASK_TIMEOUT_MS: u64 = 5_000;
+/// The stored label of the task that reads the replication offsets.
 const POSITIONS: &str = "positions";
-/// Why nobody leads before an operator has said that a member is off.
-const MAY_LEAD: &str = "it may still take writes";
 
 /// How a master was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +81,7 @@ pub fn succeed(
 ) -> ProcedureStep {
     let old = service.members.iter().find(|m| m.member == last.member);
     if let Some(old) = old.filter(|_| loss == Loss::Silent) {
-        let question = ask_operator(service, old, MAY_LEAD, "is off");
+        let question = ask_about_primary(service, old);
         if !question.is_answered(answers) {
             return question;
         }
@@ -100,14 +98,13 @@ pub fn succeed(
     let all: Vec<&MemberFacts> = named.iter().chain(&nameless).copied().collect();
     let heirs = if forgetful.is_empty() { &named } else { &forgetful };
     let Some(first) = all.first().filter(|_| !known || !heirs.is_empty()) else {
-        return ProcedureStep::Wait(format!("no other member of {} can lead now", service.name));
+        return ProcedureStep::Wait(reason::no_candidate(service.name));
     };
     // Operators are not asked before it is known whether that is of any use.
     let early = !known && (loss == Loss::Emptied || heirs.is_empty());
     let others = service.members.iter().filter(|m| m.member != last.member);
     for unread in others.filter(|m| !early && term::is_unread(m)) {
-        let risk = "it may have writes that no other replica has";
-        let question = ask_operator(service, unread, risk, "does not matter");
+        let question = ask_about_replica(service, unread);
         if !question.is_answered(answers) {
             return question;
         }
@@ -124,7 +121,7 @@ pub fn succeed(
     }
     if let (Some(old), Some(patience)) = (old, patience(loss)) {
         if service.now.since(*begun) < patience {
-            return ProcedureStep::Wait(format!("{}/{} may come back", service.name, old.slot));
+            return ProcedureStep::Wait(reason::awaiting_primary(&reason::slot_name(service, old.slot)));
         }
         return ProcedureStep::Stop(vec![old.member]);
     }
@@ -140,11 +137,10 @@ pub fn succeed(
     }
     match asked.last() {
         Some((at, _)) if service.now.since(*at) < RETRY_AFTER => {
-            ProcedureStep::Wait("the replicas are asked again soon".to_owned())
+            ProcedureStep::Wait(reason::retrying_offsets())
         }
         _ if asked.len() >= ASKS_MAX => {
-            let reason = format!("the replicas of {} do not tell their positions", service.name);
-            ProcedureStep::stuck(service.name.as_str(), first.slot, reason)
+            ProcedureStep::stuck(service.name.as_str(), first.slot, reason::offsets_unavailable(service.name))
         }
         _ => ask(),
     }
@@ -188,7 +184,7 @@ pub fn forgetful<'a>(
 /// Safety: who cannot be read may lead in a newer one, and a master that is no member here may run on.
 pub fn take_up(service: &ServiceFacts<'_>, last: Term, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     let unread = service.members.iter().filter(|m| term::is_unread(m));
-    let unread = unread.map(|member| ask_operator(service, member, MAY_LEAD, "is off"));
+    let unread = unread.map(|member| ask_about_primary(service, member));
     let is_known = service.members.iter().any(|m| m.member == last.member);
     let stranger = (!is_known).then(|| ask_about_stranger(service, last.member));
     match unread.chain(stranger).find(|question| !question.is_answered(answers)) {
@@ -226,14 +222,27 @@ fn could_lead(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     !term::loads(member) && term::is_recent(service, member)
 }
 
-fn ask_operator(service: &ServiceFacts<'_>, member: &MemberFacts, risk: &str, is: &str) -> ProcedureStep {
-    let who = format!("{}/{} on {}", service.name, member.slot, member.host_name);
+/// An unresponsive member may be a primary that still accepts writes.
+fn ask_about_primary(service: &ServiceFacts<'_>, member: &MemberFacts) -> ProcedureStep {
+    let (who, host) = (parts::title(service, member), &member.host_name);
     ProcedureStep::NeedsOperator {
-        reason: format!("{who} does not answer: {risk}, so nobody else is made master"),
+        reason: reason::possible_primary_unresponsive(&who),
         remedy: format!(
-            "bring {} back and it goes on by itself; or make sure that {who} {is}: to continue is your word for that, and \
-             the best replica leads",
-            member.host_name
+            "bring {host} back, and the operation resumes automatically; or make sure that {who} is powered off, then confirm \
+             to promote the most advanced replica"
+        ),
+        confirms: true,
+    }
+}
+
+/// An unresponsive replica may be ahead of the others.
+fn ask_about_replica(service: &ServiceFacts<'_>, member: &MemberFacts) -> ProcedureStep {
+    let (who, host) = (parts::title(service, member), &member.host_name);
+    ProcedureStep::NeedsOperator {
+        reason: reason::replica_unresponsive(&who),
+        remedy: format!(
+            "bring {host} back, and the operation resumes automatically; or, if you accept losing the writes that only {who} \
+             has, confirm to promote the most advanced remaining replica"
         ),
         confirms: true,
     }
@@ -241,14 +250,10 @@ fn ask_operator(service: &ServiceFacts<'_>, member: &MemberFacts, risk: &str, is
 
 fn ask_about_stranger(service: &ServiceFacts<'_>, member: MemberId) -> ProcedureStep {
     ProcedureStep::NeedsOperator {
-        reason: format!(
-            "member {member} led {} last, and is not known here: {MAY_LEAD}, so nobody else is made master",
-            service.name
-        ),
-        remedy:
-            "`muster status` names the host on which it was found; make sure that it is off: to continue \
-                 is your word for that, and the best replica leads"
-                .to_owned(),
+        reason: reason::last_primary_unknown(member, service.name),
+        remedy: "`muster status` shows the host where it was found; make sure that it is powered off, then confirm to promote \
+                 the most advanced replica"
+            .to_owned(),
         confirms: true,
     }
 }
@@ -263,17 +268,12 @@ fn doubt(service: &ServiceFacts<'_>, last: Term, heir: &MemberFacts) -> Option<P
 
 /// It was away while others led, and nobody is left who has what they wrote.
 fn ask_about_age(service: &ServiceFacts<'_>, last: Term, own: Term, member: &MemberFacts) -> ProcedureStep {
-    let name = service.name;
-    let who = format!("{name}/{} on {}", member.slot, member.host_name);
+    let who = parts::title(service, member);
     ProcedureStep::NeedsOperator {
-        reason: format!(
-            "nobody leads {name}, and {who} has the newest data that is left: of term {}, and the last one was {}; all that was \
-             written since would be lost",
-            own.epoch, last.epoch
-        ),
+        reason: reason::only_old_data_left(&who, service.name, own.epoch, last.epoch),
         remedy: format!(
-            "bring another member back with its data and it goes on by itself; only if none ever comes back: to continue is \
-             your word for that, {who} leads, and the others copy it"
+            "bring another member back with its data, and the operation resumes automatically; only if all of them are \
+             permanently lost, confirm to promote {who}, whose data then replaces that of the other members"
         ),
         confirms: true,
     }
@@ -281,16 +281,12 @@ fn ask_about_age(service: &ServiceFacts<'_>, last: Term, own: Term, member: &Mem
 
 /// Nothing tells how old its data is. Only who uses the keys can say whether they are the newest.
 fn ask_about_keys(service: &ServiceFacts<'_>, member: &MemberFacts) -> ProcedureStep {
-    let (name, host) = (service.name, &member.host_name);
-    let who = format!("{name}/{} on {host}", member.slot);
+    let (who, host) = (parts::title(service, member), &member.host_name);
     ProcedureStep::NeedsOperator {
-        reason: format!(
-            "nobody leads {name}, and {who} has no key `{KEY}`, which tells how old its data is: somebody deleted it, \
-             or the data is lost"
-        ),
+        reason: reason::data_age_unknown(&who, service.name, KEY),
         remedy: format!(
-            "look whether {who} has your newest keys: to continue is your word for that, it leads, and the others copy it; if \
-             another member has them, switch {host} off first"
+            "if another member has your newest keys, power off {host} first; if {who} has them, confirm to promote it, and its \
+             data replaces that of the other members"
         ),
         confirms: true,
     }
@@ -324,7 +320,8 @@ fn ask_positions(
     if let Some(last) = last {
         master::end_hand_overs(&mut task, last);
     }
-    ProcedureStep::Task { label: format!("{POSITIONS} @{}", service.now.0), task: Box::new(task) }
+    let label = format!("{POSITIONS} @{}", service.now.0);
+    ProcedureStep::Task { label, status: reason::reading_offsets(), task: Box::new(task) }
 }
 
 /// The one whose data is of the newest term and, in it, has read most of the old master's writes: by the heartbeats among

@@ -1,16 +1,17 @@
-//! A shard of a cluster whose master is gone for good and for which no replica is elected: a replica that was started again
-//! does not know how old its data is, and too few masters elect nobody. Asks an operator, and makes master whom they named.
+//! Promotes a replica, after an operator's confirmation, in a shard that has permanently lost its primary and cannot elect one: a
+//! restarted replica does not know the age of its data, and a minority of primaries cannot hold an election.
 
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::time::Millis;
 use serde_json::Value;
 
 use super::cluster::{HASH_SLOTS, Node, master_of, shard_of};
 use super::need::{Need, Step, commands};
 use super::settings::Settings;
-use super::{render, repair};
-use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+use super::{reason, render, repair};
+use crate::kind::{MemberFacts, ServiceFacts, parts};
 use crate::state::command::TaskDraft;
 
 const NAME: &str = "takeover";
@@ -41,13 +42,10 @@ pub fn need(
             None => return Some(ask_offsets(service, shard, several)),
         },
     };
+    let status = reason::taking_over_shard(&reason::slot_name(service, heir.fact.slot));
+    let label = format!("slot {} leads its shard without a vote", heir.fact.slot);
     let (reason, remedy) = question(service, settings, heir, orphans.len());
-    let step = Step::Ask { reason, remedy, then: take_over(service, heir) };
-    Some(Need {
-        procedure: NAME,
-        what: format!("slot {} leads its shard without a vote", heir.fact.slot),
-        step,
-    })
+    Some(Need { procedure: NAME, status, step: Step::Ask { reason, remedy, label, task: take_over(service, heir) } })
 }
 
 /// A replica whose master cannot come back by itself, in a shard that nobody leads.
@@ -95,11 +93,11 @@ fn ask_offsets(service: &ServiceFacts<'_>, shard: u32, orphans: &[&Node<'_>]) ->
         }
     });
     let by = orphans.first().map_or(muster_model::ids::MemberId(0), |node| node.fact.member);
-    let step = commands(service, by, None, calls.collect());
-    Need { procedure: NAME, what: offsets(shard), step }
+    let task = commands(service, by, None, calls.collect());
+    Need::task(NAME, offsets_label(shard), reason::reading_shard_offsets(shard), task)
 }
 
-fn offsets(shard: u32) -> String {
+fn offsets_label(shard: u32) -> String {
     format!("the replicas of shard {shard} tell how far they are")
 }
 
@@ -109,7 +107,7 @@ fn furthest<'n, 'a>(
     shard: u32,
     answers: &[(String, TaskOutcome)],
 ) -> Option<&'n Node<'a>> {
-    let what = offsets(shard);
+    let what = offsets_label(shard);
     let told = answers.iter().rev().find_map(|(label, outcome)| match outcome {
         TaskOutcome::Done { answer } if repair::began(label, &what).is_some() => {
             serde_json::from_str::<Value>(answer).ok()
@@ -128,27 +126,30 @@ fn question(
     settings: &Settings,
     heir: &Node<'_>,
     replicas: usize,
-) -> (String, String) {
+) -> (Reason, String) {
     let (shard, name) = (heir.shard(), service.name);
-    let who = format!("{name}/{} on {}", heir.fact.slot, heir.fact.host_name);
+    let who = parts::title(service, heir.fact);
     let others: Vec<String> = service
         .members
         .iter()
         .filter(|m| shard_of(m.slot) == shard && m.member != heir.fact.member && !parts::is_ready(m))
         .filter(|m| is_gone(service, settings, m))
-        .map(|m| format!("{name}/{} on {}", m.slot, m.host_name))
+        .map(|m| parts::title(service, m))
         .collect();
-    let old = if others.is_empty() { "its old master".to_owned() } else { others.join(", ") };
-    let best = if replicas > 1 { ", the furthest of its replicas," } else { "" };
-    let reason = format!(
-        "nobody takes writes for shard {shard} of {name}: {old} is gone, and no replica is elected; {who}{best} does not know \
-         how old its data is: made master, all that the old one took and did not pass on is lost"
-    );
+    let risk = match replicas {
+        0 | 1 => reason::takeover_by_only_replica(&who),
+        _ => reason::takeover_by_best_replica(&who),
+    };
+    let lost = others.join(", ");
+    let (why, old) = match others.is_empty() {
+        true => (reason::shard_primary_lost(shard, name, &risk), "the old primary"),
+        false => (reason::shard_members_lost(shard, name, &lost, &risk), lost.as_str()),
+    };
     let remedy = format!(
-        "bring {old} back with its data and it goes on by itself; or make sure that it is off: to continue is your word for \
-         that, and {who} becomes master without a vote (CLUSTER FAILOVER TAKEOVER)"
+        "bring {old} back with its data, and the operation resumes automatically; or make sure that it is powered off, then \
+         confirm to promote {who} without an election (CLUSTER FAILOVER TAKEOVER)"
     );
-    (reason, remedy)
+    (why, remedy)
 }
 
 fn take_over(service: &ServiceFacts<'_>, heir: &Node<'_>) -> Box<TaskDraft> {
@@ -165,11 +166,4 @@ fn take_over(service: &ServiceFacts<'_>, heir: &Node<'_>) -> Box<TaskDraft> {
         what: TaskKind::Act { act: Act::Resp(render::admin(service.name, vec![call])) },
         timeout_ms: 5_000,
     })
-}
-
-/// The question, until an operator has answered exactly this one.
-pub fn unanswered(reason: &str, remedy: &str, answers: &[(String, TaskOutcome)]) -> Option<ProcedureStep> {
-    let (reason, remedy) = (reason.to_owned(), remedy.to_owned());
-    let question = ProcedureStep::NeedsOperator { reason, remedy, confirms: true };
-    (!question.is_answered(answers)).then_some(question)
 }

@@ -1,5 +1,5 @@
-//! Who leads a replicated service: one master in one term, recorded in State and written into the data itself. A member
-//! starts as nobody's replica; what it says of the term tells what its data is of. Pure.
+//! Terms of a replicated service. Each term has one primary, and is recorded in the platform state and in the data itself. A member
+//! starts as a replica without a primary; the term that it reports tells how old its data is.
 
 use std::fmt;
 use std::net::Ipv4Addr;

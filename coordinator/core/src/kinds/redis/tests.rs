@@ -1,9 +1,5 @@
 //! Golden files and decisions of this kind.
 
-use crate::kind::Configurable;
-use crate::kind::Failover;
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::{HostId, MemberId, Name};
@@ -15,8 +11,8 @@ use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
 use super::settings::Settings;
-use super::{Redis, observe, render};
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
+use super::{Redis, observe, reason, render};
+use crate::kind::{Configurable, Failover, Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{Scene, compare, facts, name, peer, platform, refused, running, spec};
 use crate::model::observed::Observed;
 use crate::model::procedure::OPERATORS_WORD;
@@ -135,7 +131,7 @@ fn report(slot: u32, flags: &str, follows: &str, slots: &[&str], beats: &Value) 
     });
     let status =
         running("cache", slot, slot.into(), &[("redis", true, redis), ("write", false, beats.clone())]);
-    observe::interpret(&Settings::of(&spec(CLUSTER)), &status)
+    observe::interpret(Settings::of(&spec(CLUSTER)), &status)
 }
 
 #[test]
@@ -149,7 +145,7 @@ fn roles_slots_and_acquaintances_are_read() {
     assert_eq!(master.facts["open"], "300->-abc");
     let refused = json!({"a": {"error": "MISCONF Errors writing to the AOF file"}});
     let stuck = report(11, "master", "-", &["0-99"], &refused);
-    assert!(!stuck.ready && stuck.detail.contains("writes"), "{stuck:?}");
+    assert!(!stuck.ready && stuck.detail == "test writes are failing", "{stuck:?}");
     let replica = report(12, "slave", &id(11), &[], &json!({"a": {"error": "MOVED 1 x"}}));
     assert_eq!((replica.role.as_deref(), replica.ready, replica.writes), (Some("replica"), true, None));
     assert_eq!((master.facts.get("follows"), replica.facts.get("follows")), (None, Some(&id(11))));
@@ -266,7 +262,7 @@ fn health_tells_of_piled_up_masters_and_of_shards_on_one_host() {
     assert_eq!(word(whole()).word, HealthWord::Healthy);
     let piled = word(skewed());
     assert_eq!(piled.word, HealthWord::Critical);
-    assert!(piled.reasons.iter().any(|why| why.contains("2 of 3 masters")), "{piled:?}");
+    assert!(piled.reasons.contains(&reason::quorum_on_one_host("host-2", 2, 3)), "{piled:?}");
     let mut alone = whole();
     alone[1].seen.as_mut().unwrap().ready = false;
     assert_eq!(word(alone).word, HealthWord::Critical);
@@ -280,7 +276,7 @@ fn health_tells_of_piled_up_masters_and_of_shards_on_one_host() {
 fn a_log_that_only_grows_is_told() {
     let redis = json!({ "info": { "role": "master", "aof_last_bgrewrite_status": "err" } });
     let status = running("cache", 1, 1, &[("redis", true, redis)]);
-    let seen = observe::interpret(&Settings::of(&spec(CLUSTER)), &status);
+    let seen = observe::interpret(Settings::of(&spec(CLUSTER)), &status);
     let mut members = whole();
     members[0]
         .seen
@@ -290,7 +286,7 @@ fn a_log_that_only_grows_is_told() {
         .extend(seen.facts.into_iter().filter(|(key, _)| key == observe::GROWS));
     let health = judge(members, quietly, |facts| Redis.health(facts));
     assert_eq!(health.word, HealthWord::Degraded);
-    assert!(health.reasons[0].contains("make its log smaller"), "{health:?}");
+    assert!(health.reasons[0].code() == "redis-aof-rewrite-failed", "{health:?}");
 }
 
 #[test]
@@ -300,7 +296,8 @@ fn a_full_master_is_told_and_can_be_given_more() {
     let status = |beat: Value| {
         running("cache", 1, 1, &[("redis", true, redis.clone()), ("write", true, json!({ "a": beat }))])
     };
-    let settings = Settings::of(&spec(r#"{"kind":"redis","mode":"single"}"#)).clone();
+    let single = spec(r#"{"kind":"redis","mode":"single"}"#);
+    let settings = Settings::of(&single);
     let full = observe::interpret(settings, &status(error));
     assert!(
         full.ready && full.writes == Some(true),
@@ -312,7 +309,7 @@ fn a_full_master_is_told_and_can_be_given_more() {
     members[0].seen.as_mut().unwrap().facts.extend(full.facts);
     let health = judge(members, quietly, |facts| Redis.health(facts));
     assert!(
-        health.word == HealthWord::Critical && health.reasons[0].contains("more `resources.memory`"),
+        health.word == HealthWord::Critical && health.reasons[0].code() == "redis-out-of-memory",
         "{health:?}"
     );
 }
@@ -332,7 +329,7 @@ fn a_master_that_lacks_replicas_is_told_and_given_new_ones() {
     judge(members, quietly, |facts| {
         let health = Redis.health(facts);
         assert_eq!(health.word, HealthWord::Down);
-        assert!(health.reasons.iter().any(|why| why.contains("`min_replicas`")), "{health:?}");
+        assert!(health.reasons.iter().any(|why| why.code() == "redis-too-few-replicas"), "{health:?}");
         assert!(Redis.may_replace(facts, MemberId(12)).is_ok());
     });
 }
@@ -489,9 +486,9 @@ fn an_update_takes_replicas_first_and_moves_each_master_before() {
     members[5].current = true;
     assert_eq!(step(&members), UpdateStep::Switch { from: MemberId(11), to: MemberId(12) });
     judge(whole(), quietly, |facts| {
-        assert!(Redis.may_stop(facts, MemberId(11)).unwrap_err().0.contains("--to 12"));
+        assert!(Redis.may_stop(facts, MemberId(11)).unwrap_err().text().contains("--to 12"));
         assert!(Redis.may_stop(facts, MemberId(12)).is_ok());
-        assert!(Redis.switchover(facts, None).unwrap_err().0.contains("--to 12 (shard 1)"));
+        assert!(Redis.switchover(facts, None).unwrap_err().text().contains("--to 12 (shard 1)"));
         assert!(Redis.switchover(facts, Some(11)).is_err());
         assert_eq!(Redis.switchover(facts, Some(12)).unwrap().member, MemberId(12));
     });
@@ -590,7 +587,7 @@ fn a_replica_of_a_shard_that_goes_stays_until_the_hash_slots_are_gone() {
     let may = |members: &[MemberFacts], member: u64| {
         judge(members.to_vec(), quietly, |facts| Redis.may_retire(facts, MemberId(member)))
     };
-    assert!(may(&members, 42).unwrap_err().0.contains("shard 4 has hash slots"));
+    assert_eq!(may(&members, 42), Err(reason::shard_has_hash_slots(4)));
     assert!(may(&members, 41).is_err());
     members[6].seen.as_mut().unwrap().facts.insert("slot_count".to_owned(), "0".to_owned());
     assert!(may(&members, 42).is_ok() && may(&members, 41).is_ok());
@@ -624,14 +621,14 @@ fn a_shard_without_a_master_that_elects_nobody_is_taken_over_on_an_operators_wor
         panic!()
     };
     assert!(
-        reason.contains("cache/11 on host-1 is gone") && reason.contains("cache/12 on host-2"),
+        reason.text().contains("has lost cache/11 on host-1") && reason.text().contains("cache/12 on host-2"),
         "{reason}"
     );
     assert!(remedy.contains("TAKEOVER"), "{remedy}");
     let said = |what: &str| vec![(OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: what.to_owned() })];
     let other = repaired(orphaned(0), &said("something else"));
     assert!(matches!(other, ProcedureStep::NeedsOperator { .. }), "{other:?}");
-    let step = repaired(orphaned(0), &said(&reason));
+    let step = repaired(orphaned(0), &said(&reason.identity()));
     assert_eq!(words(&step), ["CLUSTER FAILOVER TAKEOVER"]);
     let ProcedureStep::Task { task, .. } = step else { panic!() };
     assert_eq!(task.member, MemberId(12));
@@ -683,7 +680,7 @@ fn a_master_that_was_never_recorded_is_no_stranger() {
     let step = unrecorded(brief);
     assert!(matches!(step, ProcedureStep::NeedsOperator { .. }), "it never was the master: {step:?}");
     let ProcedureStep::NeedsOperator { reason, .. } = unrecorded(orphaned(0)) else { panic!() };
-    assert!(reason.contains("cache/11 on host-1 is gone"), "{reason}");
+    assert!(reason.text().contains("has lost cache/11 on host-1"), "{reason}");
 }
 
 #[test]
@@ -694,7 +691,7 @@ fn of_several_replicas_the_furthest_is_asked_about() {
     third.seen.as_mut().unwrap().system_id = Some(id(13));
     members.push(third);
     let step = repaired(members.clone(), &[]);
-    let ProcedureStep::Task { label, task } = step else { panic!("{step:?}") };
+    let ProcedureStep::Task { label, task, .. } = step else { panic!("{step:?}") };
     assert!(label.starts_with("the replicas of shard 1 tell how far they are @"), "{label}");
     let TaskKind::Act { act: Act::Resp(asked) } = &task.what else { panic!("{task:?}") };
     // An answer is found by the name of its call.
@@ -703,7 +700,7 @@ fn of_several_replicas_the_furthest_is_asked_about() {
         asked.calls.iter().map(|call| call.name.as_str()).zip(offsets).collect();
     let step = repaired(members, &[(label, TaskOutcome::Done { answer: json!(told).to_string() })]);
     let ProcedureStep::NeedsOperator { reason, .. } = step else { panic!("{step:?}") };
-    assert!(reason.contains("cache/13 on host-3, the furthest"), "{reason}");
+    assert!(reason.text().contains("cache/13 on host-3, the most advanced"), "{reason}");
 }
 
 #[test]
@@ -719,7 +716,7 @@ fn the_last_copy_of_a_shard_never_follows_an_empty_master() {
     }
     let step = repaired(members, &[]);
     let ProcedureStep::NeedsOperator { reason, .. } = step else { panic!("{step:?}") };
-    assert!(reason.contains("cache/12"), "{reason}");
+    assert!(reason.text().contains("cache/12"), "{reason}");
 }
 
 /// [`whole`], and a fourth shard that has no hash slots.

@@ -1,12 +1,10 @@
 //! TLS of a Redis service's clients: who offers it, on which ports, and that a change restarts nothing.
 
-use crate::kind::Provider;
-use crate::kind::rotate::SecretRotation;
 use muster_model::network::Audience;
 
 use super::{PORT, Redis, TLS_PORT, front};
 use crate::kind::tls::Tls;
-use crate::kind::{Kind, Peer};
+use crate::kind::{Kind, Peer, Provider, SecretRotation};
 use crate::kinds::golden::{Scene, child_of, compare, facts, name, owner_of, peer, problems, refused, spec};
 
 const REPLICATED: &str = r#"{"kind":"redis","network":"dbnet","mode":"replicated"}"#;

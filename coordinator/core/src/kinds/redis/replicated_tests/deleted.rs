@@ -1,7 +1,6 @@
 //! Applications that delete all keys, and with them the one that tells of the term.
 
 use super::*;
-use crate::kind::Procedures;
 
 /// A replica that was away since then seemed to be ahead of all others, by its old count of heartbeats.
 #[test]
@@ -35,8 +34,8 @@ fn a_master_that_starts_anew_without_the_key_is_asked_for_the_others() {
         let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = &asks else {
             panic!("{asks:?}")
         };
-        assert!(reason.contains("cache/1 on host-1 has no key `muster:master`"), "it led last: {reason}");
-        assert!(remedy.contains("switch host-1 off first"), "{remedy}");
+        assert!(reason.text().contains("cache/1 on host-1 has no key `muster:master`"), "it led last: {reason}");
+        assert!(remedy.contains("power off host-1 first"), "{remedy}");
         let much_later = ServiceFacts { now: facts.now.after(Millis::seconds(86_400)), ..facts.clone() };
         let still = step(&much_later, std::slice::from_ref(&told));
         assert!(matches!(still, ProcedureStep::NeedsOperator { .. }), "{still:?}");

@@ -1,8 +1,6 @@
 //! How the leading role, and the term that belongs to it, go from one member to another.
 
 use super::*;
-use crate::kind::Failover;
-use crate::kind::Procedures;
 
 #[test]
 fn an_old_master_that_leads_again_before_the_next_one_ever_did_keeps_its_writes() {
@@ -73,9 +71,9 @@ fn who_was_given_the_role_and_is_silent_is_followed_only_on_the_word_that_it_is_
         let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = step(facts, &[]) else {
             panic!("{:?}", step(facts, &[]))
         };
-        assert!(reason.contains("cache/3 on host-3 does not answer"), "{reason}");
-        assert!(remedy.contains("is off"), "{remedy}");
-        let again = "cache/1 follows cache/3, which does not answer".to_owned();
+        assert_eq!(reason, reason::possible_primary_unresponsive("cache/3 on host-3"));
+        assert!(remedy.contains("is powered off"), "{remedy}");
+        let again = reason::switchover_target_unresponsive("cache/1", "cache/3").identity();
         let again = (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: again });
         assert!(matches!(step(facts, &[again]), ProcedureStep::NeedsOperator { .. }), "that says nothing");
         let (_, words) = task(&step(facts, &[word(facts, &[])]));
@@ -128,7 +126,8 @@ fn a_term_that_only_the_data_knows_of_goes_on() {
     members[2] = dark(node(3, 1, "4 1"));
     restored(members.clone(), &|facts| {
         let asked = word(facts, &[]);
-        assert!(format!("{asked:?}").contains("cache/3 on host-3 does not answer"), "{asked:?}");
+        let answer = reason::possible_primary_unresponsive("cache/3 on host-3").identity();
+        assert_eq!(asked.1, TaskOutcome::Done { answer });
         assert_eq!(step(facts, &[asked]), recorded("4 1"));
     });
     members[2].host_up = true;
@@ -136,7 +135,8 @@ fn a_term_that_only_the_data_knows_of_goes_on() {
     // Who leads was placed after that time.
     restored(vec![node(1, 0, "9 5"), node(2, 0, "9 5"), node(3, 0, "")], &|facts| {
         let asked = word(facts, &[]);
-        assert!(format!("{asked:?}").contains("member 5"), "{asked:?}");
+        let answer = reason::last_primary_unknown(MemberId(5), facts.name).identity();
+        assert_eq!(asked.1, TaskOutcome::Done { answer });
         assert_eq!(step(facts, &[asked]), recorded("9 5"));
     });
 }
