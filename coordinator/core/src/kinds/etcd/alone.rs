@@ -1,15 +1,15 @@
-//! Replaces the one member of an etcd that has no other: it keeps the lock of a database of one member. With its keys nothing is
-//! lost, since nobody else could lead; but without them the database does not start any more.
+//! Replaces the only member of an etcd that serves a single-member database. Losing its keys loses no data, because no
+//! other member could become the primary, but the database does not start without an etcd.
 //!
-//! The new one begins empty. Patroni looks for etcd only where that was when it started, so the database starts anew, too.
+//! The new member starts empty. Patroni only uses the etcd addresses that it started with, so the database is restarted.
 
 use muster_model::ids::MemberId;
-
-use super::join;
-use super::observe::is_in_step;
-use crate::kind::{HOST_DOWN, MemberFacts, ProcedureStep, ServiceFacts, parts};
-use crate::model::procedure::Procedure;
 use muster_model::reason::Reason;
+
+use super::observe::is_in_step;
+use super::{join, reason};
+use crate::kind::{ MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::model::procedure::Procedure;
 
 /// The procedure's name.
 pub const NAME: &str = "etcd-made-anew";
@@ -29,17 +29,15 @@ pub fn is_alone(service: &ServiceFacts<'_>) -> bool {
 /// Whether another one may take its place: it serves nobody, and the database is there to start anew.
 pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
     if service.members.iter().any(|m| m.member == member && is_in_step(m)) {
-        let way = if service.slots == 1 { "`mode: ha` gives it some" } else { "those are not placed yet" };
-        return Err(Wait(format!("{} has no other member: {way}", service.name)));
+        let why = if service.slots == 1 { reason::single_member } else { reason::others_not_placed };
+        return Err(why(service.name));
     }
     owner_is_there(service)
 }
 
 fn owner_is_there(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     let away = service.owner_members.iter().find(|owner| !owner.host_up);
-    away.map_or(Ok(()), |owner| {
-        Err(Wait(format!("the database that needs it is on {}: {HOST_DOWN}", owner.host_name)))
-    })
+    away.map_or(Ok(()), |owner| Err(reason::database_host_down(&owner.host_name)))
 }
 
 /// The new one is there, and the database does not know it yet.
@@ -49,7 +47,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     Some(Procedure {
         name: NAME.to_owned(),
         why: format!(
-            "{}/{} on {} is new and empty: the database starts anew with it",
+            "{}/{} on {} is a new, empty member; restarting the database to use it",
             service.name, new.slot, new.host_name
         ),
         can_wait: false,
@@ -68,7 +66,7 @@ pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
     };
     let Some(new) = successor(service) else {
         return match ids(|owner| !owner.started) {
-            stopped if stopped.is_empty() => ProcedureStep::Done("the database starts anew".to_owned()),
+            stopped if stopped.is_empty() => ProcedureStep::Done(reason::database_restarted()),
             stopped => ProcedureStep::Start(stopped),
         };
     };
@@ -86,12 +84,11 @@ pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
 
 #[cfg(test)]
 mod tests {
-    use crate::kind::Lifecycle;
     use muster_model::time::Millis;
 
     use super::super::Etcd;
     use super::*;
-    use crate::kind::Kind;
+    use crate::kind::Lifecycle;
     use crate::kinds::golden;
     use crate::state::State;
     use crate::tests::{World, all_ready, host_id, name, spec};
@@ -179,7 +176,7 @@ mod tests {
         let refusal = |world: &World| {
             crate::reconcile::replace_refusal(&world.state, &name("pg-main-etcd"), 1, false, world.now)
         };
-        assert!(refusal(&world).unwrap().contains("no other member"));
+        assert!(refusal(&world).unwrap().to_string().contains("no other member"));
         let lost = world.state.members_of(&name("pg-main-etcd"))[&1].0;
         world.emptied.insert(lost);
         world.run_for(Millis::seconds(2));
@@ -191,9 +188,9 @@ mod tests {
         let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));
         let why = |slots| {
             let known = golden::facts(&service, &spec, vec![golden::member(1, "leader", true)]);
-            Etcd.may_replace(&ServiceFacts { slots, ..known }, MemberId(1)).expect_err("it serves").0
+            Etcd.may_replace(&ServiceFacts { slots, ..known }, MemberId(1)).expect_err("it serves")
         };
-        assert_eq!(why(1), "locks has no other member: `mode: ha` gives it some");
-        assert_eq!(why(3), "locks has no other member: those are not placed yet");
+        assert_eq!(why(1).code(), "etcd-single-member");
+        assert_eq!(why(3).code(), "etcd-others-not-placed");
     }
 }

@@ -1,6 +1,6 @@
-//! Begins etcd anew from the member that is left, once the hosts of the others are gone for good. Without a majority nobody can
-//! change its list of members any more, so this takes an operator's word. The keys stay: who leads, and who has every
-//! acknowledged row.
+//! Recovers etcd from permanent quorum loss by re-creating the cluster from the remaining member. The member list cannot
+//! be changed without a quorum, so an operator must confirm it. The keys are kept, including those that name the primary
+//! and the synchronous standby.
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
@@ -8,7 +8,7 @@ use muster_model::plan::TaskKind;
 use muster_model::time::Millis;
 
 use super::observe::is_in_step;
-use super::{join, render};
+use super::{join, reason, render};
 use crate::kind::lost_members::Rest;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::procedure::Procedure;
@@ -50,7 +50,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     };
     chosen(service).or_else(lonely).filter(|_| service.formed).map(|_| Procedure {
         name: NAME.to_owned(),
-        why: format!("{} has lost its majority", service.name),
+        why: format!("{} has lost its quorum", service.name),
         can_wait: false,
         arguments: Default::default(),
     })
@@ -63,7 +63,7 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
     }
     let rest = rest(service);
     let Some((rest, left)) = rest.as_ref().and_then(|rest| Some((rest, *rest.left.first()?))) else {
-        return ProcedureStep::Done(format!("{} has a majority", service.name));
+        return ProcedureStep::Done(reason::has_quorum(service.name));
     };
     let question = question(service, left, rest);
     if !question.is_answered(answers) {
@@ -100,9 +100,10 @@ fn go_through(
     }
     if tries.len() >= TRIES_MAX {
         return ProcedureStep::NeedsOperator {
-            reason: format!("{}/{} cannot begin anew: {}", service.name, first.slot, said(&tries)),
+            reason: reason::recovery_failed(&format!("{}/{}", service.name, first.slot), &said(&tries)),
             remedy: format!(
-                "if its image does not know `begin-anew`, build the etcd image anew and `muster image push` it to {}",
+                "if its image lacks the `begin-anew` command, rebuild the etcd image and copy it to {} with `muster \
+                 image push`",
                 first.host_name
             ),
             confirms: false,
@@ -111,20 +112,17 @@ fn go_through(
     let command = [render::SERVER, "begin-anew", render::CONFIG].map(str::to_owned).to_vec();
     let what = TaskKind::OneShot { image: None, command, apart: false };
     let task = TaskDraft { member: first.member, guard: None, what, timeout_ms: TIMEOUT_MS };
-    ProcedureStep::Task { label, task: Box::new(task) }
+    let status = reason::forcing_new_cluster(service.name, first.slot);
+    ProcedureStep::Task { label, status, task: Box::new(task) }
 }
 
 fn question(service: &ServiceFacts<'_>, left: &MemberFacts, rest: &Rest<'_>) -> ProcedureStep {
     ProcedureStep::NeedsOperator {
-        reason: format!(
-            "{}, and without a majority of {} nobody leads",
-            rest.fate(service.name),
-            service.name
-        ),
+        reason: reason::confirm_recovery(&rest.fate(service.name), service.name),
         remedy: format!(
-            "{}: with a majority it goes on by itself; only if they are gone for good: to continue is your word for that, and \
-             {} begins anew from slot {} on {}, with the keys that it has; what was written while {} was cut off from the \
-             others is lost",
+            "{}, and the service recovers automatically once it has a quorum; confirm only if those members are \
+             permanently lost: {} is then re-created from the keys of slot {} on {}, and anything written while {} was \
+             partitioned from the others is lost",
             rest.way_back(),
             service.name,
             left.slot,
@@ -156,14 +154,13 @@ fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
 
 #[cfg(test)]
 mod tests {
-    use crate::kind::Procedures;
     use std::collections::BTreeMap;
 
     use muster_model::time::Timestamp;
     use muster_model::view::Scheduling;
 
     use super::*;
-    use crate::kind::Kind;
+    use crate::kind::Procedures;
     use crate::kinds::golden::{facts, member, name, spec};
     use crate::model::procedure::OPERATORS_WORD;
 
@@ -240,19 +237,21 @@ mod tests {
         else {
             panic!("nobody was asked")
         };
-        assert!(reason.starts_with("locks/2 on host-2 cannot be reached and locks/3 on"), "{reason}");
+        assert_eq!(reason.code(), "etcd-confirm-recovery");
+        let lost = &reason.data()["lost"];
+        assert!(lost.starts_with("locks/2 on host-2 ") && lost.contains(" and locks/3 on"), "{reason}");
         assert!(
             remedy.contains("start host-2 and start host-3") && remedy.contains("slot 1 on host-1"),
             "{remedy}"
         );
         let done = |answer: &str| TaskOutcome::Done { answer: answer.to_owned() };
-        answers.push((OPERATORS_WORD.to_owned(), done(&reason)));
+        answers.push((OPERATORS_WORD.to_owned(), done(&reason.identity())));
         assert_eq!(step(&members, &answers, &records), ProcedureStep::Stop(vec![MemberId(1)]));
         (members[0].started, members[0].stopped, members[0].seen) = (false, true, None);
         let chosen = ProcedureStep::Record { key: CHOSEN.to_owned(), value: "1".to_owned() };
         assert_eq!(step(&members, &answers, &records), chosen);
         records.insert(CHOSEN.to_owned(), "1".to_owned());
-        let ProcedureStep::Task { label, task } = step(&members, &answers, &records) else {
+        let ProcedureStep::Task { label, task, .. } = step(&members, &answers, &records) else {
             panic!("not changed")
         };
         assert!(
@@ -288,7 +287,7 @@ mod tests {
         (stopped[0].started, stopped[0].stopped) = (false, true);
         let end = step(stopped, &answers, "1");
         assert!(
-            matches!(&end, ProcedureStep::NeedsOperator { reason, confirms: false, .. } if reason.contains("damaged")),
+            matches!(&end, ProcedureStep::NeedsOperator { reason, confirms: false, .. } if reason.text().contains("damaged")),
             "{end:?}"
         );
         let mut both = alone([0, 0]);

@@ -1,14 +1,15 @@
-//! Gives back the space that etcd's file keeps when its keys are gone: one member after the other, the leader last and only once another
-//! one leads. When a file has reached its quota and etcd takes no writes, old versions of keys go first, and the alarm is lifted at the end.
+//! Defragments etcd one member at a time, the leader last and only after a leadership transfer. If the database has
+//! reached its quota, the key history is compacted first and the NOSPACE alarm is disarmed at the end.
 
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Ask, Guard, Predicate, Probe, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use serde::Deserialize;
 
 use super::observe::{NOSPACE, is_full, is_in_step, size_of};
 use super::render::QUOTA;
-use super::{LEADER, hand_over};
+use super::{LEADER, hand_over, reason};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
@@ -25,6 +26,10 @@ const FULL: u64 = QUOTA / 8 * 7;
 const LOOK: &str = "every member tells its size @";
 /// Begins the label of the removal of old versions of keys; the time follows.
 const COMPACT: &str = "old versions of keys are removed @";
+/// The label of the task that disarms the alarm.
+const DISARM: &str = "the alarm is lifted";
+/// In etcd's error for a revision that is already compacted.
+const ALREADY_COMPACTED: &str = "has been compacted";
 /// An answer to [`LOOK`] counts for so long.
 const FRESH: Millis = Millis::seconds(5);
 /// By then a member that was blocked is in step again, and old versions of keys are gone at every member.
@@ -92,10 +97,10 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let large =
         sizes().find(|(_, (on_disk, in_use))| on_disk - in_use >= WORTH).filter(|_| has_rested(service));
     let why = match large {
-        _ if full => format!("the file of {} is full, and nothing can be written", service.name),
+        _ if full => format!("{} has exceeded its database quota, and writes are rejected", service.name),
         Some((slot, (on_disk, in_use))) => {
             let (on_disk, in_use) = (on_disk / parts::MIB, in_use / parts::MIB);
-            format!("of {on_disk} MiB in the file of {}/{slot} only {in_use} are in use", service.name)
+            format!("{}/{slot} uses only {in_use} MiB of its {on_disk} MiB database file", service.name)
         }
         None => return None,
     };
@@ -117,7 +122,7 @@ fn has_rested(service: &ServiceFacts<'_>) -> bool {
 fn missing(service: &ServiceFacts<'_>) -> Option<ProcedureStep> {
     let Some(member) = service.members.iter().find(|member| !is_in_step(member)) else {
         let (placed, all) = (service.members.len(), service.slots);
-        let why = format!("{placed} of {all} members of {} are placed", service.name);
+        let why = reason::members_not_placed(service.name, placed, all);
         return (placed < all as usize).then_some(ProcedureStep::Failed(why));
     };
     let why = parts::why_not_ready(service, member);
@@ -136,13 +141,14 @@ pub fn proceed(
     }
     let Some(rows) = looked(service, answers) else {
         let label = format!("{LOOK}{}", service.now.0);
-        return run(&service.members[0], label, &LOOK_AT_ALL, LOOK_MS);
+        return run(&service.members[0], label, reason::reading_sizes(service.name), &LOOK_AT_ALL, LOOK_MS);
     };
     let full = rows.iter().any(|row| row.told.errors.iter().any(|error| error.contains(NOSPACE)));
     if full && compacted(answers).is_none() {
         let revision = rows[0].told.header.revision.to_string();
         let words = ["etcdctl", "compaction", "--physical", "--command-timeout=110s", &revision];
-        return run(rows[0].member, format!("{COMPACT}{}", service.now.0), &words, COPY_MS);
+        let label = format!("{COMPACT}{}", service.now.0);
+        return run(rows[0].member, label, reason::compacting(service.name), &words, COPY_MS);
     }
     let worth_it = rows.iter().filter(|row| row.is_worth_it());
     match worth_it.min_by_key(|row| (row.leads(), row.member.slot)) {
@@ -153,9 +159,9 @@ pub fn proceed(
         None if full => lift(service, &rows, answers),
         // Seen a moment ago; another operation would begin for it.
         None if service.members.iter().any(is_full) => {
-            ProcedureStep::Wait("the alarm is lifted, and its members do not say so yet".to_owned())
+            ProcedureStep::Wait(reason::awaiting_alarm_cleared())
         }
-        None => ProcedureStep::Done("no file is much larger than its keys".to_owned()),
+        None => ProcedureStep::Done(reason::defragmented()),
     }
 }
 
@@ -182,7 +188,7 @@ fn compacted(answers: &[(String, TaskOutcome)]) -> Option<Timestamp> {
         let at = label.strip_prefix(COMPACT)?.parse().ok()?;
         let gone = match outcome {
             TaskOutcome::Done { .. } => true,
-            TaskOutcome::Failed { why } => why.contains("has been compacted"),
+            TaskOutcome::Failed { why } => why.contains(ALREADY_COMPACTED),
             TaskOutcome::Refused { .. } | TaskOutcome::Interrupted => false,
         };
         gone.then_some(Timestamp(at))
@@ -199,7 +205,8 @@ fn heir<'r, 'a>(service: &ServiceFacts<'_>, rows: &'r [Row<'a>]) -> Option<&'r R
 fn lead_instead(service: &ServiceFacts<'_>, leader: &Row<'_>, heir: &Row<'_>) -> ProcedureStep {
     let label = format!("{}/{} leads instead of slot {}", service.name, heir.member.slot, leader.member.slot);
     let task = hand_over(leader.member.member, &heir.told.header.member_id.to_string());
-    ProcedureStep::Task { label, task: Box::new(task) }
+    let status = reason::moving_leader(service.name, leader.member.slot, heir.member.slot);
+    ProcedureStep::Task { label, status, task: Box::new(task) }
 }
 
 /// The member copies its keys into a new file, and answers nobody meanwhile.
@@ -218,35 +225,32 @@ fn shrink(service: &ServiceFacts<'_>, row: &Row<'_>) -> ProcedureStep {
         },
         accept: Predicate::All(vec![Predicate::Ok, all]),
     };
-    let label = format!("{}/{} is defragmented", service.name, row.member.slot);
+    let label = shrink_label(service, row.member);
     let mut task = draft(row.member, &["etcdctl", "defrag", "--command-timeout=110s"], COPY_MS);
     task.guard = Some(guard);
-    ProcedureStep::Task { label, task: Box::new(task) }
+    let status = reason::defragmenting(service.name, row.member.slot);
+    ProcedureStep::Task { label, status, task: Box::new(task) }
+}
+
+fn shrink_label(service: &ServiceFacts<'_>, member: &MemberFacts) -> String {
+    format!("{}/{} is defragmented", service.name, member.slot)
 }
 
 /// Nothing is left to give back: etcd may write again, unless the keys themselves are too large.
 fn lift(service: &ServiceFacts<'_>, rows: &[Row<'_>], answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     let Some(row) = rows.iter().find(|row| row.told.on_disk >= FULL) else {
-        return run(
-            rows[0].member,
-            "the alarm is lifted".to_owned(),
-            &["etcdctl", "alarm", "disarm"],
-            LOOK_MS,
-        );
+        let status = reason::disarming_alarm(service.name);
+        return run(rows[0].member, DISARM.to_owned(), status, &["etcdctl", "alarm", "disarm"], LOOK_MS);
     };
     if compacted(answers).is_some_and(|at| service.now.since(at) < PATIENCE) {
-        return ProcedureStep::Wait("old versions of keys are being removed".to_owned());
+        return ProcedureStep::Wait(reason::awaiting_compaction());
     }
     let (name, slot) = (service.name, row.member.slot);
     ProcedureStep::NeedsOperator {
-        reason: format!(
-            "the keys in {name} take {} of the {} MiB that they may, and nothing can be written",
-            row.told.in_use / parts::MIB,
-            QUOTA / parts::MIB
-        ),
+        reason: reason::quota_exhausted(name, row.told.in_use / parts::MIB, QUOTA / parts::MIB),
         remedy: format!(
-            "those of Patroni are below /muster and take less than one MiB: `muster exec {name}/{slot} -- etcdctl get / --prefix \
-             --keys-only --limit=50` shows whose the others are, `etcdctl del` deletes them"
+            "keep Patroni's keys under /muster (less than 1 MiB); list the keys with `muster exec {name}/{slot} -- \
+             etcdctl get / --prefix --keys-only --limit=50`, and delete the others with `etcdctl del`"
         ),
         confirms: false,
     }
@@ -258,13 +262,13 @@ fn given_up(
     procedure: &Procedure,
     answers: &[(String, TaskOutcome)],
 ) -> Option<ProcedureStep> {
-    let failures: Vec<String> =
-        answers.iter().filter_map(|(label, outcome)| failure(label, outcome)).collect();
+    let failures: Vec<Reason> =
+        answers.iter().filter_map(|(label, outcome)| failure(service, label, outcome)).collect();
     if failures.len() < FAILURES_MAX && answers.len() < ANSWERS_MAX {
         return None;
     }
-    let why = failures.last().map_or("it comes to no end", String::as_str);
-    let reason = format!("{} is not defragmented: {why}", service.name);
+    let unfinished = || reason::defragment_unfinished(service.name, ANSWERS_MAX);
+    let reason = failures.last().cloned().unwrap_or_else(unfinished);
     Some(match procedure.can_wait {
         true if has_rested(service) => {
             ProcedureStep::Record { key: GIVEN_UP.to_owned(), value: service.now.0.to_string() }
@@ -274,12 +278,18 @@ fn given_up(
     })
 }
 
-fn failure(label: &str, outcome: &TaskOutcome) -> Option<String> {
-    match outcome {
-        TaskOutcome::Done { .. } => None,
-        TaskOutcome::Refused { why } | TaskOutcome::Failed { why } => Some(format!("{label}: {why}")),
-        TaskOutcome::Interrupted => Some(format!("{label}: interrupted")),
+fn failure(service: &ServiceFacts<'_>, label: &str, outcome: &TaskOutcome) -> Option<Reason> {
+    if matches!(outcome, TaskOutcome::Done { .. }) {
+        return None;
     }
+    let step = match service.members.iter().find(|member| shrink_label(service, member) == label) {
+        Some(member) => format!("defragmentation of slot {}", member.slot),
+        None if label.starts_with(LOOK) => "status check".to_owned(),
+        None if label.starts_with(COMPACT) => "compaction".to_owned(),
+        None if label == DISARM => "disarming the alarm".to_owned(),
+        None => "leadership transfer".to_owned(),
+    };
+    Some(reason::defragment_failed(service.name, &step, &outcome.to_string()))
 }
 
 /// A program in the member's container.
@@ -288,6 +298,6 @@ fn draft(member: &MemberFacts, words: &[&str], timeout_ms: u64) -> TaskDraft {
     TaskDraft { member: member.member, guard: None, what: TaskKind::Exec { argv }, timeout_ms }
 }
 
-fn run(member: &MemberFacts, label: String, words: &[&str], timeout_ms: u64) -> ProcedureStep {
-    ProcedureStep::Task { label, task: Box::new(draft(member, words, timeout_ms)) }
+fn run(member: &MemberFacts, label: String, status: Reason, words: &[&str], timeout_ms: u64) -> ProcedureStep {
+    ProcedureStep::Task { label, status, task: Box::new(draft(member, words, timeout_ms)) }
 }

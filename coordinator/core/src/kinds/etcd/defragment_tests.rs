@@ -1,6 +1,5 @@
 //! When etcd's files are made smaller, in which order, and what stops it.
 
-use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
@@ -8,8 +7,9 @@ use muster_model::plan::{Act, Ask, TaskKind};
 use muster_model::time::Timestamp;
 use serde_json::{Value, json};
 
-use super::Etcd;
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts};
+use super::{Etcd, reason};
+use crate::kind::reason::{host_down, member_not_ready};
+use crate::kind::{MemberFacts, ProcedureStep, Procedures, ServiceFacts};
 use crate::kinds::golden::{facts, member, name, spec};
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
@@ -86,7 +86,7 @@ impl Cluster {
         for _ in 0..1_000 {
             self.now += 500;
             match self.step(&procedure) {
-                ProcedureStep::Task { label, task } => {
+                ProcedureStep::Task { label, task, .. } => {
                     let outcome = self.act(&task, &mut done);
                     self.answers.push((label, outcome));
                 }
@@ -153,7 +153,7 @@ impl Cluster {
 #[test]
 fn followers_come_first_and_the_leader_after_another_one_leads() {
     let mut three = cluster(&[(200, 10); 3], 10);
-    assert!(three.due().unwrap().why.contains("200 MiB in the file of locks/1 only 10"));
+    assert!(three.due().unwrap().why.contains("locks/1 uses only 10 MiB of its 200 MiB"));
     let (done, end) = three.run();
     assert_eq!(done, ["2 shrinks", "3 shrinks", "2 leads", "1 shrinks"]);
     assert!(matches!(end, ProcedureStep::Done(_)), "{end:?}");
@@ -181,9 +181,9 @@ fn nothing_is_touched_while_a_member_is_missing_or_behind() {
     };
     let away = |members: &mut Vec<MemberFacts>| (members[2].host_up, members[2].seen) = (false, None);
     let (due, step) = judge(&away);
-    assert_eq!((due, step), (None, ProcedureStep::Failed("locks/3 on host-3: host is down".to_owned())));
+    assert_eq!((due, step), (None, ProcedureStep::Failed(member_not_ready("locks/3 on host-3", &host_down()))));
     let (due, step) = judge(&|members| drop(members.pop()));
-    assert_eq!((due, step), (None, ProcedureStep::Failed("2 of 3 members of locks are placed".to_owned())));
+    assert_eq!((due, step), (None, ProcedureStep::Failed(reason::members_not_placed(&name("locks"), 2, 3))));
     let behind = |members: &mut Vec<MemberFacts>, since: u64| {
         members[1].seen.as_mut().unwrap().caught_up = false;
         members[1].seen_since = Timestamp(since);
@@ -235,10 +235,10 @@ fn keys_that_fill_the_file_are_an_operators_matter() {
     assert_eq!(done, ["compacted"], "the alarm stays");
     let ProcedureStep::NeedsOperator { reason, remedy, confirms: false } = end else { panic!("{end:?}") };
     assert!(
-        reason.contains("take 480 of the 512 MiB") && remedy.contains("muster exec locks/1"),
+        reason == reason::quota_exhausted(&name("locks"), 480, 512) && remedy.contains("muster exec locks/1"),
         "{reason} {remedy}"
     );
-    assert!(remedy.contains("Patroni are below /muster "), "who deletes those has no leader: {remedy}");
+    assert!(remedy.contains("keep Patroni's keys under /muster "), "who deletes those has no leader: {remedy}");
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn what_fails_again_and_again_rests_for_an_hour_unless_nothing_can_be_written() 
     three.no_room = true;
     let (done, end) = three.run();
     assert_eq!(done.len(), 5);
-    assert!(matches!(&end, ProcedureStep::Failed(why) if why.contains("no space left")), "{end:?}");
+    assert!(matches!(&end, ProcedureStep::Failed(why) if why.text().contains("no space left")), "{end:?}");
     assert_eq!(three.due(), None);
     three.now += 3_600_000;
     assert!(three.due().is_some());
@@ -255,7 +255,7 @@ fn what_fails_again_and_again_rests_for_an_hour_unless_nothing_can_be_written() 
     (three.full, three.no_room) = (true, true);
     let (_, end) = three.run();
     assert!(
-        matches!(&end, ProcedureStep::NeedsOperator { reason, .. } if reason.contains("no space left")),
+        matches!(&end, ProcedureStep::NeedsOperator { reason, .. } if reason.text().contains("no space left")),
         "{end:?}"
     );
     assert!(three.due().is_some(), "it is due until it is done");

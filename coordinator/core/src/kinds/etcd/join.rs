@@ -1,26 +1,31 @@
-//! How a new member comes into a cluster that exists: lost ones are taken off its list, the new one is added as a
-//! learner, started, and given its vote once it has everything. Each change needs the quorum of the old members, but no room in
-//! their files: a full one is defragmented only when every member is there.
+//! Adds a member to an existing cluster: removes lost members from the member list, adds the new one as a learner, starts
+//! it, and promotes it once it has caught up. Each change needs a quorum of the old members but no free space in their
+//! databases, because a full one is defragmented only when all members are available.
 
 use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, TaskKind};
+use muster_model::reason::Reason;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::observe::is_in_step;
 use super::render::{HEALTH, PEER_PORT};
-use super::{CLIENT_PORT, LEARNER, anew};
+use super::{CLIENT_PORT, LEARNER, anew, reason};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
-use muster_model::reason::Reason;
 
 /// The procedure's name.
 pub const JOIN: &str = "etcd-join";
+/// The label of the task that reads the member list.
 const LIST: &str = "list of members";
+/// The ends of the labels of membership changes, after the member's name.
+const REMOVE: &str = " is taken off the list";
+const ADD: &str = " is put on the list";
+const PROMOTE: &str = " gets its vote";
 /// Tries of one change before an operator is asked: the cluster refuses changes while its members are still connecting.
 const TRIES_MAX: usize = 20;
 const TIMEOUT_MS: u64 = 5_000;
@@ -81,7 +86,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     Some(Procedure {
         name: JOIN.to_owned(),
         can_wait: false,
-        why: format!("{}/{} on {} is new", service.name, new.slot, new.host_name),
+        why: format!("adding the new member {}/{} on {} to the cluster", service.name, new.slot, new.host_name),
         arguments: BTreeMap::from([("member".to_owned(), new.member.to_string())]),
     })
 }
@@ -98,11 +103,11 @@ fn teller<'a>(service: &'a ServiceFacts<'_>, new: MemberId) -> Option<&'a Member
 /// Only one member at a time, also while its host is away: the new one's first start compares its list with the cluster's.
 pub fn may_place(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     if service.formed && !service.members.is_empty() && !service.members.iter().any(is_in_step) {
-        return Err(Wait(format!("no member of {} has a leader that could let it in", service.name)));
+        return Err(reason::no_leader_to_join(service.name));
     }
     let unsettled = |m: &&MemberFacts| m.host_up && !is_in_step(m) || !has_vote(service, m);
     match service.members.iter().find(unsettled) {
-        Some(other) if service.formed => Err(Wait(parts::why_not_ready(service, other))),
+        Some(other) if service.formed => Err(parts::why_not_ready(service, other)),
         _ => Ok(()),
     }
 }
@@ -129,14 +134,14 @@ pub fn proceed(
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
     let Some(new) = newcomer(service, procedure) else {
-        return ProcedureStep::Done("the new member was taken away".to_owned());
+        return ProcedureStep::Done(reason::new_member_removed());
     };
     if !new.host_up {
         // It holds up the replacement of everything that belongs to the service, its own too.
-        return ProcedureStep::Failed(format!("{} is down: begun again when it is back", new.host_name));
+        return ProcedureStep::Failed(reason::join_postponed(&new.host_name));
     }
     let Some(teller) = teller(service, new.member) else {
-        let why = format!("no other member of {} has a leader", service.name);
+        let why = reason::no_leader(service.name);
         // Nothing here brings the majority back: that is a question to an operator, which this would hold up.
         let lost = anew::due(service).is_some();
         return if lost { ProcedureStep::Failed(why) } else { ProcedureStep::Wait(why) };
@@ -149,34 +154,30 @@ pub fn proceed(
     };
     let Some(list) = list else { return ask(service, teller, answers) };
     let Some(url) = peer_url(new) else {
-        let reason = format!("{}/{} has no address", service.name, new.slot);
+        let reason = reason::no_address(service.name, new.slot);
         return ProcedureStep::stuck(service.name.as_str(), new.slot, reason);
     };
     if let Some(gone) = list.members.iter().find(|row| !belongs(service, row)) {
         let what = if gone.name.is_empty() { gone.peer_urls.join(", ") } else { gone.name.clone() };
-        return change(teller, format!("{what} is taken off the list"), "remove", json!({ "ID": gone.id }));
+        return task(service, teller, format!("{what}{REMOVE}"), "remove", &json!({ "ID": gone.id }));
     }
     let Some(row) = list.members.iter().find(|row| row.peer_urls.contains(&url)) else {
-        let label = format!("{} is put on the list", title(service, new));
-        return change(teller, label, "add", json!({ "peerURLs": [url], "isLearner": true }));
+        let label = format!("{}{ADD}", title(service, new));
+        return task(service, teller, label, "add", &json!({ "peerURLs": [url], "isLearner": true }));
     };
     if is_stranger(service, new) {
         return is_known(new);
     }
     if !row.learner {
         return if is_in_step(new) {
-            ProcedureStep::Done(format!("{} is a member with a vote", title(service, new)))
+            ProcedureStep::Done(reason::joined(&title(service, new)))
         } else {
             ProcedureStep::Wait(parts::why_not_ready(service, new))
         };
     }
     if is_learner(new) {
-        return change(
-            teller,
-            format!("{} gets its vote", title(service, new)),
-            "promote",
-            json!({ "ID": row.id }),
-        );
+        let label = format!("{}{PROMOTE}", title(service, new));
+        return task(service, teller, label, "promote", &json!({ "ID": row.id }));
     }
     ProcedureStep::Wait(parts::why_not_ready(service, new))
 }
@@ -199,26 +200,27 @@ fn belongs(service: &ServiceFacts<'_>, row: &Row) -> bool {
 }
 
 fn ask(service: &ServiceFacts<'_>, teller: &MemberFacts, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
-    let failures = answers.iter().rev().filter_map(|(label, outcome)| match outcome {
-        TaskOutcome::Done { .. } => None,
-        TaskOutcome::Refused { why } | TaskOutcome::Failed { why } => Some(format!("{label}: {why}")),
-        TaskOutcome::Interrupted => Some(format!("{label}: interrupted")),
-    });
-    let failures: Vec<String> = failures.collect();
-    match failures.first() {
-        Some(last) if failures.len() >= TRIES_MAX => {
-            ProcedureStep::stuck(service.name.as_str(), teller.slot, format!("{}: {last}", service.name))
+    let failed = |(_, outcome): &&(String, TaskOutcome)| !matches!(outcome, TaskOutcome::Done { .. });
+    let failures: Vec<_> = answers.iter().filter(failed).collect();
+    match failures.last() {
+        Some((label, outcome)) if failures.len() >= TRIES_MAX => {
+            let why = reason::join_failed(service.name, status(service, label).text(), &outcome.to_string());
+            ProcedureStep::stuck(service.name.as_str(), teller.slot, why)
         }
-        _ => task(teller, LIST.to_owned(), "list", &json!({})),
+        _ => task(service, teller, LIST.to_owned(), "list", &json!({})),
     }
 }
 
-fn change(teller: &MemberFacts, label: String, verb: &str, body: Value) -> ProcedureStep {
-    task(teller, label, verb, &body)
+/// Describes the task with this label.
+fn status(service: &ServiceFacts<'_>, label: &str) -> Reason {
+    let change = (label.strip_suffix(REMOVE).map(reason::removing_member))
+        .or_else(|| label.strip_suffix(ADD).map(reason::adding_learner))
+        .or_else(|| label.strip_suffix(PROMOTE).map(reason::promoting_learner));
+    change.unwrap_or_else(|| reason::listing_members(service.name))
 }
 
 /// A call to the member itself, only while it has a leader.
-fn task(teller: &MemberFacts, label: String, verb: &str, body: &Value) -> ProcedureStep {
+fn task(service: &ServiceFacts<'_>, teller: &MemberFacts, label: String, verb: &str, body: &Value) -> ProcedureStep {
     let health = Probe { timeout_ms: 2_000, ask: Ask::Http(parts::http("GET", CLIENT_PORT, HEALTH)) };
     let http = muster_model::plan::HttpAsk {
         body: Some(body.to_string()),
@@ -231,5 +233,5 @@ fn task(teller: &MemberFacts, label: String, verb: &str, body: &Value) -> Proced
         what: TaskKind::Act { act: Act::Http(http) },
         timeout_ms: TIMEOUT_MS,
     };
-    ProcedureStep::Task { label, task: Box::new(task) }
+    ProcedureStep::Task { status: status(service, &label), label, task: Box::new(task) }
 }

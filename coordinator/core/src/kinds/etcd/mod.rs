@@ -1,4 +1,4 @@
-//! etcd as the lock keeper of another service: all members start together, one at a time is touched afterwards.
+//! The kind `etcd`, which holds another service's leader lock. Its members bootstrap together, and change one at a time.
 
 mod alone;
 mod anew;
@@ -7,6 +7,7 @@ mod defragment;
 mod defragment_tests;
 mod join;
 mod observe;
+mod reason;
 mod render;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ mod tests;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Act, Guard, HttpAsk, Rendered, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::{Health, HealthWord};
 use serde_json::json;
@@ -28,13 +30,12 @@ use crate::kind::{
 use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
-use muster_model::reason::Reason;
 
 /// The image if the spec names none.
 pub const IMAGE: &str = "muster/etcd:3.6.16";
 /// Its members change their common version only together, and never back.
 pub const LINE: ReleaseLine =
-    ReleaseLine { engine: "etcd", fixed: 1, back: false, instead: "write it as it was" };
+    ReleaseLine { engine: "etcd", fixed: 1, back: false, instead: "restore the previous image" };
 /// Clients, and the gateway that speaks JSON.
 pub const CLIENT_PORT: u16 = 2379;
 
@@ -77,7 +78,7 @@ impl Settings {
         let mut fields = Fields::new(&spec.settings);
         let members = fields.number("members", 1, 7).unwrap_or(3) as u32;
         if members.is_multiple_of(2) {
-            fields.problem("members", "an even number of members", "write 1, 3, 5 or 7");
+            fields.problem("members", "the number of members must be odd", "use 1, 3, 5 or 7");
         }
         let network = parts::network(&mut fields, "dbnet", platform);
         let image = parts::image(&mut fields, "image", IMAGE);
@@ -94,7 +95,7 @@ impl Kind for Etcd {
         let mut problems = Settings::read(spec, Some(platform)).1;
         problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
         // Its client port knows no passwords, so it must never be what an application connects to.
-        problems.extend(parts::refuse_alone(name, platform, "etcd", "a `postgres` service brings its own"));
+        problems.extend(parts::refuse_alone(name, platform, "etcd", "remove it: a `postgres` service creates its own etcd"));
         problems
     }
 
@@ -167,7 +168,7 @@ impl Lifecycle for Etcd {
         let stranger = |m: &&crate::kind::MemberFacts| m.slot == slot && join::is_stranger(service, m);
         let others = alone::successor(service).is_none();
         if service.formed && others && service.members.iter().any(|m| stranger(&m)) {
-            return Err(Wait(format!("the other members of {} do not know it yet", service.name)));
+            return Err(reason::not_added(service.name));
         }
         quorum::all_placed(service)
     }
@@ -186,7 +187,7 @@ impl Lifecycle for Etcd {
 
     /// A member that is only stopped would still be counted in every majority.
     fn may_retire(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
-        Err(Wait(format!("{} is not made smaller", service.name)))
+        Err(reason::cannot_shrink(service.name))
     }
 
     /// Two members have no majority as soon as one of them is lost: it goes on to three.
@@ -201,7 +202,7 @@ impl Lifecycle for Etcd {
         }
         let others = || service.members.iter().filter(|m| m.member != member);
         if let Some(other) = others().find(|m| m.host_up && !observe::is_in_step(m)) {
-            return Err(Wait(parts::why_not_ready(service, other)));
+            return Err(parts::why_not_ready(service, other));
         }
         // One without a vote takes nothing away, and holds the next one up.
         let votes = service.members.iter().any(|m| m.member == member && join::has_vote(service, m));
@@ -211,10 +212,7 @@ impl Lifecycle for Etcd {
         let (ready, need) =
             (others().filter(|m| observe::is_in_step(m)).count(), parts::majority(service.slots as usize));
         if ready < need {
-            return Err(Wait(format!(
-                "{ready} other members of {} are in step, {need} must agree",
-                service.name
-            )));
+            return Err(reason::no_quorum_for_change(service.name, ready, need));
         }
         Ok(())
     }

@@ -11,7 +11,8 @@ use crate::model::observed::Observed;
 /// The alarm of a file that has reached its quota: etcd takes no writes until it is lifted.
 pub const NOSPACE: &str = "NOSPACE";
 /// What operators read then.
-const FULL: &str = "alarm NOSPACE: its file is full, nothing can be written; room is made by itself once every member is there";
+const FULL: &str = "alarm NOSPACE: database quota exceeded, writes are rejected; space is reclaimed automatically once \
+                    all members are available";
 /// The fact that an alarm is raised, and which.
 const ALARM: &str = "alarm";
 /// The facts how large the file is and how much of it holds keys, in MiB.
@@ -47,10 +48,10 @@ pub fn interpret(status: &MemberStatus) -> Observed {
     seen.writes = Some(seen.ready);
     seen.detail = match alarm.as_deref() {
         _ if leader.is_none() => "no leader".to_owned(),
-        _ if learner => "has no vote yet".to_owned(),
+        _ if learner => "learner, not yet a voting member".to_owned(),
         Some(NOSPACE) => FULL.to_owned(),
         Some(alarm) => format!("alarm {alarm}"),
-        None if !healthy => "not healthy".to_owned(),
+        None if !healthy => "health check failed".to_owned(),
         None => String::new(),
     };
     seen.facts.extend(alarm.map(|alarm| (ALARM.to_owned(), alarm)));
@@ -88,7 +89,7 @@ pub fn largest(service: &ServiceFacts<'_>) -> Option<String> {
     let (on_disk, in_use) = service.members.iter().filter_map(size_of).max()?;
     let mib = |bytes: u64| bytes / parts::MIB;
     Some(format!(
-        "{}: {} of {} MiB in its largest file, {} in use",
+        "{}: largest database file is {} MiB of a {} MiB quota, {} MiB in use",
         service.name,
         mib(on_disk),
         mib(QUOTA),

@@ -1,7 +1,5 @@
 //! Golden files and decisions of this kind.
 
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
@@ -10,7 +8,7 @@ use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::{Etcd, join};
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
+use crate::kind::{Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{
     child_of_postgres, compare, facts, locks, member, name, peer, refused, running, spec,
 };
@@ -71,7 +69,7 @@ fn roles_and_alarms_are_read() {
     let learner = it(&ok, &json!({"header":{"member_id":"9"},"isLearner":true}), &quiet);
     assert_eq!((learner.role.as_deref(), learner.detail.as_str()), (Some("learner"), "no leader"));
     let full = it(&ok, &status, &json!({"alarms":[{"memberID":"7","alarm":"NOSPACE"}]}));
-    assert!(!full.ready && full.caught_up && full.detail.starts_with("alarm NOSPACE: its file is full"));
+    assert!(!full.ready && full.caught_up && full.detail.starts_with("alarm NOSPACE: database quota exceeded"));
     let corrupt = it(&ok, &status, &json!({"alarms":[{"memberID":"7","alarm":"CORRUPT"}]}));
     assert_eq!((corrupt.ready, corrupt.detail.as_str()), (false, "alarm CORRUPT"));
     let away = it(&json!({"health":"false"}), &status, &json!({"alarms":[{"alarm":"NOSPACE"}]}));
@@ -113,7 +111,7 @@ fn all_start_together_and_are_touched_one_by_one_leader_last() {
     members[0].current = false;
     members[2] = member(3, "follower", false);
     let step = Etcd.next_update(&facts(&service, &spec, members.clone()));
-    assert!(matches!(step, UpdateStep::Wait(why) if why.contains("locks/3")));
+    assert!(matches!(step, UpdateStep::Wait(why) if why.text().contains("locks/3")));
     let health = Etcd.health(&facts(&service, &spec, members.clone()));
     assert_eq!(health.word, HealthWord::Critical);
     members[0].seen = None;
@@ -152,11 +150,11 @@ fn an_operator_is_asked_after_twenty_tries_to_let_a_member_in() {
     let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
     let new = MemberFacts { joins_existing: true, ..member(3, "", false) };
     let it = facts(&service, &spec, vec![member(1, "leader", true), member(2, "follower", true), new]);
-    let failed = ("put on the list".to_owned(), TaskOutcome::Failed { why: "unhealthy cluster".to_owned() });
+    let failed = ("locks-3-3 is put on the list".to_owned(), TaskOutcome::Failed { why: "unhealthy cluster".to_owned() });
     let after = |tries| Etcd.proceed(&it, &joining(), &vec![failed.clone(); tries]);
     assert!(matches!(after(19), ProcedureStep::Task { .. }));
     let ProcedureStep::NeedsOperator { reason, .. } = after(20) else { panic!("nobody was asked") };
-    assert_eq!(reason, "locks: put on the list: unhealthy cluster");
+    assert_eq!(reason.text(), "locks: adding locks-3-3 as a learner failed: unhealthy cluster");
 }
 
 #[test]
@@ -175,7 +173,7 @@ fn a_learner_says_that_it_has_no_vote_yet() {
     let status = json!({"header":{"member_id":"9"},"leader":"7","isLearner":true});
     let answers = [("health", true, json!({"health":"true"})), ("status", true, status)];
     let seen = Etcd.interpret(&spec(r#"{"kind":"etcd"}"#), &running("x", 1, 1, &answers));
-    assert_eq!((seen.ready, seen.detail.as_str()), (false, "has no vote yet"));
+    assert_eq!((seen.ready, seen.detail.as_str()), (false, "learner, not yet a voting member"));
 }
 
 #[test]
@@ -188,5 +186,5 @@ fn the_largest_file_is_told_in_mib() {
         MemberFacts { seen: Some(seen), ..member(slot, "", true) }
     };
     let told = Etcd.detail(&facts(&service, &spec, vec![with_file(1, 100), with_file(2, 200)]));
-    assert_eq!(told, ["locks: 192 of 512 MiB in its largest file, 32 in use"]);
+    assert_eq!(told, ["locks: largest database file is 192 MiB of a 512 MiB quota, 32 MiB in use"]);
 }

@@ -5,7 +5,7 @@
 
 use muster_model::observed::TaskOutcome;
 
-use super::decide;
+use super::{decide, reason};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::kinds::etcd;
 use crate::model::procedure::Procedure;
@@ -16,7 +16,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     Some(Procedure {
         name: "leaders-apart".to_owned(),
         why: format!(
-            "the leaders of {} and of its etcd are on one host: etcd's goes to {}",
+            "the primary of {} and its etcd leader are on the same host; transferring etcd leadership to {}",
             service.name, to.host_name
         ),
         can_wait: true,
@@ -29,16 +29,17 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
         None => match move_of(service) {
             Some((from, to)) => ProcedureStep::Task {
                 label: "moves the leader of etcd".to_owned(),
+                status: reason::moving_etcd_leader(&to.host_name),
                 task: Box::new(etcd::hand_over(from.member, id(to).unwrap_or_default())),
             },
-            None => ProcedureStep::Done("the leaders are on different hosts already".to_owned()),
+            None => ProcedureStep::Done(reason::etcd_leader_apart()),
         },
-        Some((_, TaskOutcome::Done { .. })) => ProcedureStep::Done("etcd's leader has moved".to_owned()),
+        Some((_, TaskOutcome::Done { .. })) => ProcedureStep::Done(reason::etcd_leader_moved()),
         Some((_, TaskOutcome::Refused { why } | TaskOutcome::Failed { why })) => {
-            ProcedureStep::Failed(format!("etcd's leader did not move: {why}"))
+            ProcedureStep::Failed(reason::etcd_leader_move_failed(why))
         }
         Some((_, TaskOutcome::Interrupted)) => {
-            ProcedureStep::Failed("whether etcd's leader moved is not known".to_owned())
+            ProcedureStep::Failed(reason::etcd_leader_move_interrupted())
         }
     }
 }

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use muster_model::ids::{HostId, MemberId};
+use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::lower;
-use super::observe::{ASKS_FOR_RESTART, LEADER, PAUSED, REPLICA, SYNC_STANDBY, takes_a_copy};
+use super::observe::{ASKS_FOR_RESTART, LEADER, REPLICA, SYNC_STANDBY, takes_a_copy};
 use super::settings::Settings;
+use super::{lower, reason};
 use crate::kind::parts::slots;
+use crate::kind::reason::slots_unfilled;
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
-use muster_model::reason::Reason;
 
 /// The member that leads, as far as is known.
 pub fn leader<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
@@ -44,14 +45,12 @@ pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
     if let Some(etcd) = child(service, "etcd") {
         let (ready, need) = (ready_of(etcd), parts::majority(etcd.slots as usize));
         if ready < need {
-            return Err(Wait(format!("{ready} of {} members of {} are healthy", etcd.slots, etcd.name)));
+            return Err(reason::awaiting_etcd(etcd.name, ready, etcd.slots));
         }
     }
     let first = service.members.iter().map(|member| member.slot).min();
     match first {
-        Some(first) if first != slot => {
-            Err(Wait(format!("{}/{first} makes the database first", service.name)))
-        }
+        Some(first) if first != slot => Err(reason::awaiting_bootstrap(service.name, first)),
         _ => Ok(()),
     }
 }
@@ -63,13 +62,8 @@ pub fn is_formed(service: &ServiceFacts<'_>, settings: &Settings) -> bool {
 
 /// While an operator has paused it, Patroni starts no server: whoever is stopped stays away.
 fn not_paused(service: &ServiceFacts<'_>) -> Result<(), Reason> {
-    let paused = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.detail.ends_with(PAUSED));
-    match service.members.iter().find(paused) {
-        Some(member) => Err(Wait(format!(
-            "Patroni is paused and would not start the server again: `muster exec {}/{} -- patronictl -c \
-             /muster/patroni.yml resume` first",
-            service.name, member.slot
-        ))),
+    match service.members.iter().find(|member| parts::has_flag(member, MemberFlag::FailoverPaused)) {
+        Some(member) => Err(reason::resume_required(service.name, member.slot)),
         None => Ok(()),
     }
 }
@@ -112,37 +106,37 @@ pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     let mut lines = Vec::new();
     let standby = of(&|m| parts::has_role(m, SYNC_STANDBY) && parts::is_ready(m));
     lines.push(match (settings.synchronous, standby.as_str()) {
-        (false, _) => "asynchronous: a failover may lose the last writes".to_owned(),
-        (true, "") if settings.strict => "synchronous, but no standby is in step: writes wait".to_owned(),
+        (false, _) => "asynchronous replication: a failover can lose the latest writes".to_owned(),
+        (true, "") if settings.strict => "no synchronous standby: writes are blocked".to_owned(),
         (true, "") => {
-            "synchronous, but no standby is in step: the leader alone has the last writes".to_owned()
+            "no synchronous standby: only the primary has the latest writes".to_owned()
         }
-        (true, slots) => format!("synchronous: every acknowledged row is in slot {slots}, too"),
+        (true, slots) => format!("synchronous replication: every acknowledged write is also on slot {slots}"),
     });
     let behind = of(&|m| m.seen.as_ref().is_some_and(|seen| seen.running && !seen.caught_up));
     if !behind.is_empty() {
-        lines.push(format!("behind: slot {behind}"));
+        lines.push(format!("not caught up: slot {behind}"));
     }
     let waits = of(&|m| m.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(ASKS_FOR_RESTART)));
     if !waits.is_empty() {
-        lines.push(format!("a parameter waits for a restart of slot {waits}"));
+        lines.push(format!("pending restart for a parameter change: slot {waits}"));
     }
     lines
 }
 
 pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     let slots = service.slots as usize;
-    let mut reasons: Vec<String> = service
+    let mut reasons: Vec<Reason> = service
         .members
         .iter()
         .filter(|member| !parts::is_ready(member))
         .map(|member| parts::why_not_ready(service, member))
         .collect();
     if service.members.len() < slots {
-        reasons.push(format!("{} of {slots} members are placed", service.members.len()));
+        reasons.push(slots_unfilled(service.members.len(), service.slots));
     }
     if !service.formed {
-        reasons.insert(0, "the database is being made".to_owned());
+        reasons.insert(0, reason::initializing());
         return parts::health(HealthWord::Down, reasons);
     }
     let seen = service.members.iter().filter(|member| member.seen.is_some()).count();
@@ -150,12 +144,12 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
         // They do not vote: of two, the one that is left tells how it stands.
         _ if seen * 2 < slots => HealthWord::Unknown,
         None => {
-            reasons.insert(0, "no leader".to_owned());
+            reasons.insert(0, reason::no_primary());
             HealthWord::Down
         }
         Some(leader) if !parts::is_ready(leader) => {
             if settings.strict && !service.members.iter().any(parts::is_ready) {
-                reasons.push("writes wait until a replica confirms them (`synchronous_strict`)".to_owned());
+                reasons.push(reason::writes_blocked());
             }
             HealthWord::Down
         }
@@ -165,38 +159,38 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
 }
 
 /// The word while the leader takes writes: the worst that any of its conditions asks for.
-fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<String>) -> HealthWord {
+fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Reason>) -> HealthWord {
     let slots = service.slots as usize;
     let members = &service.members;
     let replicas = members.iter().filter(|m| parts::is_ready(m) && !parts::has_role(m, LEADER)).count();
     let missing = ready_of(service) < slots;
     let mut word = if missing { HealthWord::Degraded } else { HealthWord::Healthy };
-    let mut at_least = |worse: HealthWord, reason: String| {
+    let mut at_least = |worse: HealthWord, reason: Reason| {
         word = word.max(worse);
         reasons.push(reason);
     };
     if members.iter().filter(|member| parts::has_role(member, LEADER)).count() > 1 {
-        at_least(HealthWord::Critical, "more than one member says that it leads".to_owned());
+        at_least(HealthWord::Critical, reason::several_primaries());
     }
     if slots > 1 && replicas == 0 {
         at_least(
             HealthWord::Critical,
-            "no replica streams: acknowledged rows are on one host only".to_owned(),
+            reason::no_streaming_replica(),
         );
     } else if settings.synchronous
         && !members.iter().any(|m| parts::is_ready(m) && parts::has_role(m, SYNC_STANDBY))
     {
-        at_least(HealthWord::Degraded, "no synchronous standby".to_owned());
+        at_least(HealthWord::Degraded, reason::no_sync_standby());
     }
     let behind = |m: &&MemberFacts| parts::is_ready(m) && m.seen.as_ref().is_some_and(|seen| !seen.caught_up);
     if let Some(member) = members.iter().find(behind) {
-        at_least(HealthWord::Degraded, format!("{}/{} is far behind", service.name, member.slot));
+        at_least(HealthWord::Degraded, reason::replica_lagging(service.name, member.slot));
     }
     for warning in super::slots::warnings(service) {
         at_least(HealthWord::Degraded, warning);
     }
     if not_paused(service).is_err() {
-        at_least(HealthWord::Critical, "paused: no automatic failover".to_owned());
+        at_least(HealthWord::Critical, reason::failover_paused());
     }
     if let Some(etcd) = child(service, "etcd") {
         let (ready, all) = (ready_of(etcd), etcd.slots as usize);
@@ -204,14 +198,14 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<St
         if ready < all {
             let worse = ready < need || (ready == need && missing);
             let worse = if worse { HealthWord::Critical } else { HealthWord::Degraded };
-            at_least(worse, format!("{ready} of {all} members of {} are healthy", etcd.name));
+            at_least(worse, reason::child_degraded(etcd.name, ready, all));
         }
     }
     if let Some(proxy) = child(service, "proxy") {
         let (ready, all) = (ready_of(proxy), proxy.slots as usize);
         if ready < all {
             let worse = if ready == 0 { HealthWord::Down } else { HealthWord::Degraded };
-            at_least(worse, format!("{ready} of {all} members of {} serve", proxy.name));
+            at_least(worse, reason::child_degraded(proxy.name, ready, all));
         }
     }
     word
@@ -230,12 +224,12 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
         return Err(why);
     }
     if service.slots > 1 && leader(service).is_some_and(|leader| leader.member == member) {
-        return Err(Wait(format!("it leads: `muster service switchover {}` first", service.name)));
+        return Err(reason::is_primary(service.name));
     }
     parts::others_ready(service, member)?;
     let protected = |m: &MemberFacts| parts::has_role(m, SYNC_STANDBY);
     if settings.synchronous && service.slots > 1 && !service.members.iter().any(protected) {
-        return Err(Wait("no synchronous standby yet".to_owned()));
+        return Err(reason::awaiting_sync_standby());
     }
     Ok(())
 }
@@ -244,7 +238,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
 pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     match standing(service, settings) {
         Some(leader) if leader.member != member => Ok(()),
-        _ => Err(Wait(format!("{} has no other member that leads and takes writes", service.name))),
+        _ => Err(reason::no_clone_source(service.name)),
     }
 }
 
@@ -298,9 +292,10 @@ pub fn candidate<'a>(
     let asked = |m: &&MemberFacts| to.is_none_or(|slot| m.slot == slot);
     let mut good: Vec<&MemberFacts> = service.members.iter().filter(asked).filter(fits).collect();
     good.sort_by_key(|m| (!m.current, m.slot));
+    let role = if settings.synchronous { "synchronous standby" } else { "replica" };
     good.first().copied().ok_or_else(|| match to {
-        Some(slot) => Wait(format!("{}/{slot} is not a {role} that streams without lag", service.name)),
-        None => Wait(format!("{} has no {role} that streams without lag", service.name)),
+        Some(slot) => reason::not_a_candidate(service.name, slot, role),
+        None => reason::no_candidate(service.name, role),
     })
 }
 
@@ -324,12 +319,12 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
         if left == 0 {
             stop(&host, true, format!("no other member of {} is left", service.name));
         } else if settings.strict && left == 1 {
-            let why = "writes wait for a second copy (`synchronous_strict`)";
-            stop(&host, false, format!("one member of {} is left, and {why}", service.name));
+            let why = "writes block until a replica confirms them (`synchronous_strict`)";
+            stop(&host, false, format!("only one member of {} is left, and {why}", service.name));
         }
     }
     // Without the lock nobody leads; whoever is left answers reads, since Patroni 4.1 does not look at `replication_state`.
-    for (role, keeps, reads) in [("etcd", "majority", false), ("proxy", "member", true)] {
+    for (role, keeps, reads) in [("etcd", "quorum", false), ("proxy", "last member", true)] {
         let Some(child) = child(service, role) else { continue };
         let need = if role == "etcd" { parts::majority(child.slots as usize) } else { 1 };
         for (host, left) in parts::left_without_host(child.members.iter()) {
@@ -337,20 +332,20 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
                 stop(
                     &host,
                     reads,
-                    format!("{} loses its last {keeps}: {left} of {} left", child.name, child.slots),
+                    format!("{} loses its {keeps}: {left} of {} members left", child.name, child.slots),
                 );
             }
         }
     }
     if let Some(host) = keeps_every_row(service).filter(|_| settings.synchronous) {
-        let both = format!("the leader of {} and whoever has every acknowledged row", service.name);
-        stop(host, false, format!("{both} are lost together: nobody else may lead"));
+        let both = format!("the primary of {} and its synchronous standby", service.name);
+        stop(host, false, format!("{both} are lost together: no other replica can be promoted automatically"));
     }
     result.may_lose = match (service.slots, settings.synchronous) {
-        (1, _) => "everything, with the disk of its one host".to_owned(),
+        (1, _) => "all data, if the disk of its only host is lost".to_owned(),
         (_, true) => String::new(),
-        (_, false) => "the last acknowledged writes when the leader is lost: at most 1 MiB of log plus what was written in \
-                       the last 20 s (30 s with detection: wan)"
+        (_, false) => "the latest acknowledged writes if the primary is lost: up to 1 MiB of WAL plus the writes of \
+                       the last 20 s (30 s with `detection: wan`)"
             .to_owned(),
     };
     result

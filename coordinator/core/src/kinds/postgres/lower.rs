@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::observe::{ASKS_FOR_RESTART, LOWERED, RAISED};
 use super::settings::Settings;
-use super::{REST_PORT, decide, render};
+use super::{REST_PORT, decide, reason, render};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
@@ -69,8 +69,8 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
         name: LOWER.to_owned(),
         can_wait: true,
         why: format!(
-            "a parameter is lowered that no replica may have lower than its leader: {}/{} restarts as the leader, then \
-             the replicas",
+            "lowering a parameter that must not be lower on a replica than on the primary; restarting the primary \
+             {}/{} in place, then the replicas",
             service.name, leader.slot
         ),
         arguments: BTreeMap::from([(REVISION.to_owned(), revision)]),
@@ -88,34 +88,40 @@ pub fn proceed(
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
     let revision = procedure.arguments.get(REVISION).cloned().unwrap_or_default();
+    let title = |member: &MemberFacts| format!("{}/{}", service.name, member.slot);
+    let label = |member: &MemberFacts| format!("{} restarts", title(member));
+    let restarted = |answered: &str| {
+        let member = service.members.iter().find(|member| label(member) == answered);
+        member.map_or_else(|| format!("a member of {}", service.name), title)
+    };
     match answers.last() {
         Some((label, TaskOutcome::Refused { why })) => {
-            return ProcedureStep::Failed(format!("{label}: refused: {why}"));
+            return ProcedureStep::Failed(reason::restart_refused(&restarted(label), why));
         }
         Some(_) if !is_done(service, &revision) => {
             return ProcedureStep::Record { key: DONE_FOR.to_owned(), value: revision };
         }
         Some((label, TaskOutcome::Failed { why })) => {
-            return ProcedureStep::Failed(format!("{label}: {why}"));
+            return ProcedureStep::Failed(reason::restart_failed(&restarted(label), why));
         }
         Some((label, TaskOutcome::Interrupted)) => {
-            return ProcedureStep::Failed(format!("{label}: whether it did is not known"));
+            return ProcedureStep::Failed(reason::restart_interrupted(&restarted(label)));
         }
         Some((_, TaskOutcome::Done { .. })) | None => {}
     }
     if let Some(away) = service.members.iter().find(|member| !parts::is_ready(member)) {
         return ProcedureStep::Wait(parts::why_not_ready(service, away));
     }
-    let label = |member: &MemberFacts| format!("{}/{} restarts", service.name, member.slot);
     let had_it = |member: &MemberFacts| answers.iter().any(|(had, _)| *had == label(member));
     let leads = |member: &MemberFacts| decide::leader(service).is_some_and(|l| l.member == member.member);
     let waiting = service.members.iter().filter(|m| asks(m).is_some() && !had_it(m));
     match waiting.min_by_key(|m| (!leads(m), m.slot)) {
         Some(next) => ProcedureStep::Task {
             label: label(next),
+            status: reason::restarting(&title(next)),
             task: Box::new(restart(service.name, next, leads(next))),
         },
-        None => ProcedureStep::Done("every member has the lower value".to_owned()),
+        None => ProcedureStep::Done(reason::parameters_lowered()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! PostgreSQL under Patroni: the trait's answers, each given by a file of its own. Decides nothing itself.
+//! The kind `postgres`: PostgreSQL managed by Patroni. Implements the kind's traits by delegating to the submodules.
 
 mod apart;
 mod decide;
@@ -6,6 +6,7 @@ mod lower;
 mod metrics;
 mod observe;
 mod parameters;
+mod reason;
 mod reclone;
 mod release;
 mod render;
@@ -23,6 +24,7 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Guard, Rendered, Task};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::{Map, Value, json};
@@ -32,7 +34,7 @@ use crate::kind::front::{Check, Front, Listener, Mode as ProxyMode, Port, Server
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
-use crate::kind::tls::{self, Tls};
+use crate::kind::tls;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
     Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
@@ -43,7 +45,6 @@ use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
 use crate::state::ChildOrder;
 use crate::state::command::TaskDraft;
-use muster_model::reason::Reason;
 
 /// Clients and replication.
 pub const PORT: u16 = 5432;
@@ -59,7 +60,7 @@ const LINE: ReleaseLine = ReleaseLine {
     engine: "PostgreSQL",
     fixed: 1,
     back: true,
-    instead: "write it as it was, or make a second service of the new version beside it and copy the data",
+    instead: "restore the previous image, or create a second service with the new version and copy the data",
 };
 
 /// The kind `postgres`.
@@ -229,8 +230,8 @@ impl Configurable for Postgres {
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
         if (Settings::of(old).mode, Settings::of(new).mode) == (Mode::Ha, Mode::Single) {
-            let message = format!("service `{name}` cannot become `single`: its etcd is not made smaller");
-            return Err(Problem::new("mode", message, "write `mode: ha` and `members: 2` instead"));
+            let message = format!("service `{name}` cannot change to `mode: single`: its etcd cannot be scaled down");
+            return Err(Problem::new("mode", message, "use `mode: ha` with `members: 2` instead"));
         }
         let (old, new) = (Settings::of(old), Settings::of(new));
         super::etcd::LINE.judge("etcd_image", &old.etcd_image, &new.etcd_image)?;
@@ -240,29 +241,27 @@ impl Configurable for Postgres {
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
         match Settings::of(spec).mode {
             Mode::Ha => Ok(("members", json!(count))),
-            Mode::Single => Err(Wait(
-                "it is `single`: write `mode: ha` in the file and apply it; the data stays".to_owned(),
-            )),
+            Mode::Single => Err(reason::single_not_scalable()),
         }
     }
 
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
         let settings = Settings::of(spec);
         let strict = settings.strict.then(|| {
-            let two = if settings.members == 2 { ", also during each update" } else { "" };
-            format!("{name}: writes stop while no replica confirms them{two} (`synchronous_strict`)")
+            let two = if settings.members == 2 { ", including during every update" } else { "" };
+            format!("{name}: writes stop while no synchronous standby is available{two} (`synchronous_strict`)")
         });
         strict.into_iter().collect()
     }
 
     fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
         let (present, written) = (Settings::of(present), Settings::of(written));
-        let lowered = lower::lowered(&present, &written);
+        let lowered = lower::lowered(present, written);
         let stops = written.mode == Mode::Ha && !lowered.is_empty();
         let line = || {
             let what = lowered.join("`, `");
             format!(
-                "{name}: to lower `{what}` its leader restarts where it leads: writes stop for some seconds"
+                "{name}: lowering `{what}` restarts the primary in place: writes stop for some seconds"
             )
         };
         stops.then(line).into_iter().collect()
@@ -280,9 +279,9 @@ impl Failover for Postgres {
 
     fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
         let settings = Settings::of(service.spec);
-        let from = decide::leader(service).ok_or_else(|| Wait("no leader is known".to_owned()))?;
+        let from = decide::leader(service).ok_or_else(reason::no_primary)?;
         if to == Some(from.slot) {
-            return Err(Wait(format!("{}/{} leads already", service.name, from.slot)));
+            return Err(reason::already_primary(service.name, from.slot));
         }
         let to = decide::candidate(service, settings, to)?;
         let pair = |member: &crate::kind::MemberFacts| (member.slot, member.member);
@@ -339,12 +338,12 @@ impl Drillable for Postgres {
 
     /// It makes a table: only who owns a database surely may.
     fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
-        Ok(Settings::of(spec).databases.clone().into_iter().next().map(|database| database.owner))
+        Ok(Settings::of(spec).databases.first().map(|database| database.owner.clone()))
     }
 
     /// A Patroni that stood still can go on taking writes until its next look at the lock.
     fn may_freeze(&self, _service: &ServiceFacts<'_>) -> Result<(), Reason> {
-        Err(Wait("Patroni is never frozen: what wakes up would still believe that it leads".to_owned()))
+        Err(reason::freeze_unsafe())
     }
 }
 
@@ -401,7 +400,7 @@ impl Provider for Postgres {
         let Settings { network, metrics, .. } = Settings::of(spec);
         let server = |peer: &Peer| Server {
             name: parts::member_name(name, peer.slot, peer.member),
-            address: parts::address(peer, &network),
+            address: parts::address(peer, network),
             port: PORT,
             check_port: Some(REST_PORT),
             options: "",

@@ -1,6 +1,7 @@
 //! What a Patroni member's probes mean: role, readiness, lag class. Quantised: the same condition gives the same value.
 
 use muster_model::observed::MemberStatus;
+use muster_model::reason::MemberFlag;
 use muster_model::spec::ServiceSpec;
 use serde_json::Value;
 
@@ -17,10 +18,10 @@ pub const LEADER: &str = "leader";
 pub const SYNC_STANDBY: &str = "sync_standby";
 /// Follows.
 pub const REPLICA: &str = "replica";
-/// Part of the detail of a member of a paused cluster.
-pub const PAUSED: &str = "paused";
-/// Part of the detail of a replica that runs without its leader.
-pub const NOT_STREAMING: &str = "does not stream";
+/// PostgreSQL's SQLSTATE `too_many_connections`.
+const TOO_MANY_CONNECTIONS: &str = "53300";
+/// In PostgreSQL's message with that SQLSTATE when only one role has reached its limit.
+const ROLE_LIMIT: &str = "connections for role";
 /// The fact that a parameter takes effect only after a restart, as the server itself says: `yes`, or one of the next two.
 pub const ASKS_FOR_RESTART: &str = "asks-for-restart";
 /// Among the parameters is one of [`BOUND`] that is raised: replicas have it first.
@@ -45,7 +46,7 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
     let body: Option<Value> =
         parts::answer(status, "patroni").and_then(|answer| serde_json::from_str(&answer.body).ok());
     let Some(body) = body else {
-        seen.detail = "Patroni does not answer".to_owned();
+        seen.detail = "Patroni is not responding".to_owned();
         return seen;
     };
     // 150020 is 15.20.
@@ -70,10 +71,10 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         seen.ready = state == "running" && seen.writes == Some(true);
         seen.caught_up = seen.ready;
         if full {
-            detail.push("all connections are taken: raise max_connections".to_owned());
+            detail.push("too many connections: increase max_connections".to_owned());
         }
         if state == "running" && seen.writes == Some(false) {
-            detail.push("writes do not get through".to_owned());
+            detail.push("write check failed".to_owned());
         }
         seen.facts.extend(slots::seen(status));
     } else {
@@ -92,11 +93,11 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         }
         // A server that was rewound, or copied, and cannot read on to where that ended, never gets as far as running.
         let waits = state == "starting" && parts::answer(status, "recovery").is_some_and(|answer| answer.ok);
-        match (state, streaming) {
-            _ if waits => detail.push(NOT_STREAMING.to_owned()),
-            ("running", false) => detail.push(NOT_STREAMING.to_owned()),
-            ("running", true) if !seen.caught_up => detail.push("far behind".to_owned()),
-            _ => {}
+        if waits || (state == "running" && !streaming) {
+            seen.flag(MemberFlag::NotStreaming);
+            detail.push("not streaming".to_owned());
+        } else if state == "running" && !seen.caught_up {
+            detail.push("high replication lag".to_owned());
         }
     }
     if state != "running" {
@@ -105,11 +106,12 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         detail.push(format!("timeline {timeline}"));
     }
     if body["pending_restart"] == true {
-        detail.push("a parameter waits for a restart".to_owned());
+        detail.push("pending restart".to_owned());
         seen.facts.insert(ASKS_FOR_RESTART.to_owned(), restart_for(&body).to_owned());
     }
     if body["pause"] == true {
-        detail.push(PAUSED.to_owned());
+        seen.flag(MemberFlag::FailoverPaused);
+        detail.push("failover paused".to_owned());
     }
     seen.role = Some(role.to_owned());
     seen.detail = detail.join(", ");
@@ -152,7 +154,7 @@ fn beats(answer: &muster_model::observed::Answer) -> bool {
 
 /// The server refuses anybody new, not just this user.
 fn has_no_connection_left(answer: &muster_model::observed::Answer) -> bool {
-    !answer.ok && answer.body.contains("53300") && !answer.body.contains("connections for role")
+    !answer.ok && answer.body.contains(TOO_MANY_CONNECTIONS) && !answer.body.contains(ROLE_LIMIT)
 }
 
 /// How far this member is behind, as the cluster's own view says; the name is the only link to it.

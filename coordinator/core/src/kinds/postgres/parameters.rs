@@ -42,19 +42,19 @@ pub fn judge(name: &str, value: &Value) -> Option<(String, String)> {
     };
     let plain = !text.chars().any(char::is_control) && !text.contains("${") && text.len() <= TEXT_LEN_MAX;
     if !plain || (text.is_empty() && !value.is_string()) {
-        let help = "write one line of text, a number, true or false";
-        return Some(("not a plain value".to_owned(), help.to_owned()));
+        let help = "use a single line of text, a number, true or false";
+        return Some(("invalid parameter value".to_owned(), help.to_owned()));
     }
     if name.contains('.') {
         let word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
         let good = name.split('.').all(|part| !part.is_empty() && part.chars().all(word));
         return (!good)
-            .then(|| ("not the name of a parameter".to_owned(), "write extension.name".to_owned()));
+            .then(|| ("invalid parameter name".to_owned(), "use the form extension.name".to_owned()));
     }
     let Some(parameter) = find(name) else {
         let help = match muster_spec::nearest(name, known().map(|(name, _)| name)) {
             Some(near) => format!("did you mean `{near}`?"),
-            None => "write a parameter of PostgreSQL 15, or leave it out".to_owned(),
+            None => "use a PostgreSQL 15 parameter, or remove it".to_owned(),
         };
         return Some((format!("PostgreSQL has no parameter `{}`", name.escape_debug()), help));
     };
@@ -68,24 +68,24 @@ fn stops(name: &str, text: &str) -> Option<(String, String)> {
     let foreign = |word: &str| word == "sql" || word.starts_with("postgres") || word.starts_with("german");
     let (message, help) = match name {
         "datestyle" if text.split(',').any(|word| foreign(word.trim())) => (
-            "Patroni reads no dates in this style, and the proxies would take every member for dead",
-            "write ISO, with DMY, MDY or YMD; a database can have its own: ALTER DATABASE ... SET datestyle",
+            "Patroni cannot parse dates in this style, so every member would fail its proxy health check",
+            "use ISO with DMY, MDY or YMD, or set it per database: ALTER DATABASE ... SET datestyle",
         ),
         "datestyle" if !is_order_of_dates(&text) => {
-            ("not a style of dates, and no server would start with it", "write ISO, with DMY, MDY or YMD")
+            ("invalid date style; PostgreSQL would not start", "use ISO with DMY, MDY or YMD")
         }
         "timezone" | "log_timezone" if !TIME_ZONES.lines().any(|zone| zone.eq_ignore_ascii_case(&text)) => (
-            "PostgreSQL has no such time zone, and no server would start with it",
-            "write for example Europe/Berlin",
+            "unknown time zone; PostgreSQL would not start",
+            "use a time zone name such as Europe/Berlin",
         ),
         "default_transaction_isolation" if text == "serializable" => (
-            "no replica answers in this mode, Patroni's questions neither: nobody could take over",
-            "write `repeatable read`, or set it for one database: \
+            "replicas reject all queries at this isolation level, including Patroni's, so failover would be impossible",
+            "use `repeatable read`, or set it per database: \
              ALTER DATABASE ... SET default_transaction_isolation",
         ),
         "client_encoding" if text.trim().replace('-', "_") == "sql_ascii" => (
-            "Patroni reads no texts in this encoding, and would take no other parameter any more",
-            "leave it out: clients say which one they want",
+            "Patroni cannot read text in this encoding, and would stop applying parameter changes",
+            "remove it: clients choose their own encoding",
         ),
         _ => return None,
     };
@@ -102,17 +102,17 @@ impl Parameter {
     fn judge(&self, text: &str) -> Option<(String, String)> {
         let found = |message: &str, help: String| Some((message.to_owned(), help));
         match self.sort {
-            "bool" if !is_truth(text) => found("neither true nor false", "write true or false".to_owned()),
+            "bool" if !is_truth(text) => found("not a boolean", "use true or false".to_owned()),
             // Where `on` is a word, whatever says the same is one, too.
             "enum" if !(self.has_word(text) || is_truth(text) && self.has_word("on")) => found(
-                "not a value of this parameter",
-                format!("write one of {}", self.words.replace('+', " ")),
+                "invalid value for this parameter",
+                format!("use one of {}", self.words.replace('+', " ")),
             ),
             "integer" | "real" => {
                 let number =
                     self.number(text).filter(|n| self.sort == "real" || n.fract().abs() < f64::EPSILON);
                 match number {
-                    None => found("not a value of this parameter", self.example()),
+                    None => found("invalid value for this parameter", self.example()),
                     Some(number) if number < self.least || number > self.most => {
                         found("out of range", self.example())
                     }
@@ -133,8 +133,8 @@ impl Parameter {
             unit if unit.ends_with('B') => ", or with a unit, for example 64MB".to_owned(),
             _ => ", or with a unit, for example 30s".to_owned(),
         };
-        let of = if self.unit == "-" { String::new() } else { format!(" (of {})", self.unit) };
-        format!("write a number from {} to {}{of}{unit}", self.least, self.most)
+        let of = if self.unit == "-" { String::new() } else { format!(" (in units of {})", self.unit) };
+        format!("use a number from {} to {}{of}{unit}", self.least, self.most)
     }
 
     /// The number in the parameter's own unit.
@@ -226,7 +226,7 @@ mod tests {
             ("timezone", json!("Europe/Berln"), "Europe/Berlin"),
             ("log_timezone", json!(2), "Europe/Berlin"),
             ("default_transaction_isolation", json!("Serializable"), "ALTER DATABASE"),
-            ("client_encoding", json!("SQL_ASCII"), "leave it out"),
+            ("client_encoding", json!("SQL_ASCII"), "remove it"),
             ("max_conections", json!(200), "max_connections"),
             ("zzz", json!(1), "PostgreSQL 15"),
             ("a..b", json!(1), "extension.name"),

@@ -1,5 +1,5 @@
-//! Copies a replica anew that cannot follow any more: its log is missing on the leader, or it could not be rewound.
-//! Never touches a member that leads, and nothing while another member is away for another reason.
+//! Re-clones a replica that can no longer stream: the WAL that it needs is gone from the primary, or its rewind failed.
+//! Never touches a primary, and does nothing while another member is unavailable for a different reason.
 //!
 //! Also where replication is asynchronous. A leader that comes back may then have writes that nobody else has; but they are
 //! lost with the failover, not here: Patroni rewinds such a member before it follows, without asking anybody. To keep its
@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 use muster_model::ids::Name;
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, TaskKind};
+use muster_model::reason::MemberFlag;
 use muster_model::time::Millis;
 use serde_json::json;
 
-use super::observe::{LEADER, NOT_STREAMING};
+use super::observe::LEADER;
 use super::settings::Settings;
-use super::{REST_PORT, decide, render};
+use super::{REST_PORT, decide, reason, render};
 use crate::kind::parts::GETS_TO_KNOW;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::procedure::Procedure;
@@ -35,7 +36,7 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
         name: RECLONE.to_owned(),
         can_wait: false,
         why: format!(
-            "{}/{} on {} has not streamed for {PATIENCE}: it copies the leader anew",
+            "{}/{} on {} has not streamed for {PATIENCE}; re-cloning it from the primary",
             service.name, stuck.slot, stuck.host_name
         ),
         arguments: BTreeMap::from([("member".to_owned(), stuck.member.to_string())]),
@@ -49,7 +50,7 @@ fn stuck<'a>(service: &'a ServiceFacts<'_>, settings: &Settings) -> Option<&'a M
     let is_stuck = |m: &MemberFacts| {
         let seen = m.seen.as_ref().filter(|seen| seen.running && seen.role.as_deref() != Some(LEADER));
         let long = service.now.since(m.seen_since) >= PATIENCE;
-        long && seen.is_some_and(|seen| seen.detail.contains(NOT_STREAMING))
+        long && seen.is_some_and(|seen| seen.has(MemberFlag::NotStreaming))
     };
     // One that is away for another reason may come back with what it has. Of several, the longest lost one goes first:
     // the others keep what they have until it streams.
@@ -65,21 +66,21 @@ pub fn proceed(
 ) -> ProcedureStep {
     let wanted = procedure.arguments.get("member");
     let member = service.members.iter().find(|m| Some(&m.member.to_string()) == wanted);
-    let Some(member) = member else { return ProcedureStep::Done("the member was taken away".to_owned()) };
+    let Some(member) = member else { return ProcedureStep::Done(reason::reclone_member_removed()) };
     let title = format!("{}/{}", service.name, member.slot);
     match answers.last() {
-        None => ask(service.name, member, format!("{title} drops its data and copies the leader's")),
-        Some((_, TaskOutcome::Done { .. })) => ProcedureStep::Done(format!("{title} copies the leader anew")),
+        None => ask(service.name, member, &title),
+        Some((_, TaskOutcome::Done { .. })) => ProcedureStep::Done(reason::reclone_started(&title)),
         Some((_, TaskOutcome::Refused { why } | TaskOutcome::Failed { why })) => {
-            ProcedureStep::Failed(format!("{title} was not copied anew: {why}"))
+            ProcedureStep::Failed(reason::reclone_failed(&title, why))
         }
         Some((_, TaskOutcome::Interrupted)) => {
-            ProcedureStep::Failed(format!("whether {title} is copied anew is not known"))
+            ProcedureStep::Failed(reason::reclone_interrupted(&title))
         }
     }
 }
 
-fn ask(service: &Name, member: &MemberFacts, label: String) -> ProcedureStep {
+fn ask(service: &Name, member: &MemberFacts, title: &str) -> ProcedureStep {
     let ask = Ask::Http(parts::http("GET", REST_PORT, "/patroni"));
     let accept = Predicate::All(vec![
         Predicate::Not(Box::new(parts::equals("/replication_state", "streaming"))),
@@ -97,5 +98,6 @@ fn ask(service: &Name, member: &MemberFacts, label: String) -> ProcedureStep {
         what: TaskKind::Act { act: Act::Http(render::patroni_post(service, "/reinitialize", Some(body))) },
         timeout_ms: TIMEOUT_MS,
     };
-    ProcedureStep::Task { label, task: Box::new(task) }
+    let label = format!("{title} drops its data and copies the leader's");
+    ProcedureStep::Task { label, status: reason::recloning(title), task: Box::new(task) }
 }

@@ -1,14 +1,14 @@
-//! How a PostgreSQL service takes new passwords. A role has one at a time: the leader is given the new one by
-//! `converge.py`, Patroni reads its own anew. Sessions that are open are never asked again.
+//! Password rotation of a PostgreSQL service. A role has one password at a time: `converge.py` sets the new one on the
+//! primary, and Patroni reloads its own. Open sessions are not authenticated again.
 
 use muster_model::plan::{Ask, Guard, Predicate, Probe, SqlAsk};
+use muster_model::reason::Reason;
 
 use super::decide;
 use super::render::{self, CONVERGE_MS, RELOAD_MS};
 use crate::kind::rotate::{CONFIRMED_MAX, Rotation, action, check, what};
 use crate::kind::{ServiceFacts, metrics};
 use crate::state::command::TaskDraft;
-use muster_model::reason::Reason;
 
 /// Begins the name of a user's secret.
 const USER: &str = "user-";
@@ -17,9 +17,9 @@ const PATRONIS: [&str; 4] = ["superuser", "replication", "rewind", "restapi"];
 
 pub fn rotation(what: &str) -> Result<Rotation, Reason> {
     Ok(Rotation::smooth(if what.starts_with(USER) {
-        "open sessions stay; a role has one password, so a new login with the old one is refused within a second"
+        "open sessions stay connected; a role has one password, so new logins with the old one fail within a second"
     } else {
-        "clients see nothing: only the platform uses it"
+        "clients are not affected: only Muster uses this password"
     }))
 }
 

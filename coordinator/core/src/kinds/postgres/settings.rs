@@ -180,7 +180,7 @@ impl Settings {
 
     /// Asks for every setting that there is.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
-        let mode: Mode = fields.get("mode", "write `ha` or `single`").unwrap_or_default();
+        let mode: Mode = fields.get("mode", "use `ha` or `single`").unwrap_or_default();
         let members = match mode {
             Mode::Ha => fields.number("members", 2, 7).unwrap_or(3) as u32,
             Mode::Single => fields.number("members", 1, 1).unwrap_or(1) as u32,
@@ -190,11 +190,11 @@ impl Settings {
         let etcd_image = parts::image(fields, "etcd_image", etcd::IMAGE);
         let proxy_image = parts::image(fields, "proxy_image", haproxy::IMAGE);
         let synchronous =
-            fields.get("synchronous", "write true or false").unwrap_or(true) && mode == Mode::Ha;
-        let strict = fields.get("synchronous_strict", "write true or false").unwrap_or(false);
+            fields.get("synchronous", "use true or false").unwrap_or(true) && mode == Mode::Ha;
+        let strict = fields.get("synchronous_strict", "use true or false").unwrap_or(false);
         if strict && !synchronous {
-            let help = "write `mode: ha` and `synchronous: true` as well, or leave it out";
-            fields.problem("synchronous_strict", "there is no synchronous replica to wait for", help);
+            let help = "set `mode: ha` and `synchronous: true`, or remove this setting";
+            fields.problem("synchronous_strict", "requires synchronous replication", help);
         }
         let tls = tls::setting(fields);
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
@@ -225,33 +225,33 @@ impl Settings {
 pub fn judge_name(name: &Name) -> Option<Problem> {
     (name.as_str().len() > SERVICE_NAME_MAX).then(|| Problem {
         path: String::new(),
-        message: format!("the name of a postgres service has at most {SERVICE_NAME_MAX} characters"),
-        help: "take a shorter name".to_owned(),
+        message: format!("the name of a postgres service can have at most {SERVICE_NAME_MAX} characters"),
+        help: "use a shorter name".to_owned(),
     })
 }
 
 fn read_extensions(fields: &mut Fields<'_>, databases: &[Database]) -> Vec<Extension> {
     let mut seen = BTreeSet::new();
-    let help = "write a list of `- {name: NAME, database: DATABASE}`";
+    let help = "use a list of `- {name: NAME, database: DATABASE}`";
     fields.list("extensions", EXTENSIONS_MAX, help, |extension| {
-        let name: String = extension.required("name", "write the extension's name, for example pg_trgm")?;
-        let database: Option<String> = extension.get("database", "write the name of one of `databases:`");
+        let name: String = extension.required("name", "specify the extension's name, for example pg_trgm")?;
+        let database: Option<String> = extension.get("database", "use a name from `databases:`");
         let database = database.or_else(|| Some(databases.first()?.name.clone()))?;
         if !EXTENSIONS.contains(&name.as_str()) {
-            let help = format!("take one of {}", EXTENSIONS.join(", "));
-            extension.problem("name", "not one of the extensions that may be had", help);
+            let help = format!("use one of {}", EXTENSIONS.join(", "));
+            extension.problem("name", "unsupported extension", help);
         } else if !databases.iter().any(|known| known.name == database) {
-            let help = "add it to `databases:`, or name one of them";
+            let help = "add it to `databases:`, or use a database listed there";
             extension.problem("database", "no such database in this service", help);
         } else if !seen.insert((name.clone(), database.clone())) {
-            extension.problem("name", format!("`{name}` is there twice"), "remove one of them");
+            extension.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
         Some(Extension { name, database })
     })
 }
 
 fn read_parameters(fields: &mut Fields<'_>, image: &str) -> BTreeMap<String, Value> {
-    let help = "write a mapping of PostgreSQL's parameters, for example work_mem: 8MB";
+    let help = "use a mapping of PostgreSQL parameters, for example work_mem: 8MB";
     let Some(parameters) = fields.get::<BTreeMap<String, Value>>("parameters", help) else {
         return BTreeMap::new();
     };
@@ -265,17 +265,17 @@ fn read_parameters(fields: &mut Fields<'_>, image: &str) -> BTreeMap<String, Val
         let short: String = name.chars().take(80).collect();
         let path = format!("parameters.{short}");
         if name.len() > 63 {
-            fields.problem(&path, "not the name of a parameter", "use a-z, 0-9, `_` and `.`");
+            fields.problem(&path, "invalid parameter name", "use a-z, 0-9, `_` and `.`");
         } else if name == "synchronous_commit" || name == "synchronous_standby_names" {
-            fields.problem(&path, "decides what an acknowledged row is worth", "set `synchronous:` instead");
+            fields.problem(&path, "cannot be set directly: it controls the durability of acknowledged writes", "set `synchronous:` instead");
         } else if FORBIDDEN.contains(&name.as_str())
             || name.starts_with("recovery_")
             || name.starts_with("ssl_")
         {
-            fields.problem(&path, "is set by the platform", "leave it out");
+            fields.problem(&path, "this parameter is managed by Muster", "remove it");
         } else if ours && name.starts_with("lc_") && !known(value) {
-            let help = format!("write one of {}, or leave it out", LOCALES.join(", "));
-            fields.problem(&path, "the image has no such locale, and no server would start with it", help);
+            let help = format!("use one of {}, or remove the parameter", LOCALES.join(", "));
+            fields.problem(&path, "the image has no such locale, so PostgreSQL would not start", help);
         } else if let Some((message, help)) = parameters::judge(name, value) {
             fields.problem(&path, message, help);
         }

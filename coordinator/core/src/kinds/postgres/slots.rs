@@ -1,9 +1,10 @@
-//! Tells when a replication slot nears the most log that the leader keeps for it. Past that its reader cannot go on: a
-//! replica is copied anew. Moves nothing.
+//! Warns when the WAL retained for a replication slot nears `max_slot_wal_keep_size`. Past that limit the slot's
+//! consumer cannot continue, and a replica must be re-cloned.
 
 use muster_model::observed::MemberStatus;
+use muster_model::reason::Reason;
 
-use super::decide;
+use super::{decide, reason};
 use crate::kind::{ServiceFacts, parts};
 
 /// Name of the probe, and of the fact: the slots that are over three quarters, separated by blanks.
@@ -22,23 +23,19 @@ pub fn seen(status: &MemberStatus) -> Option<(String, String)> {
     Some((FILLING.to_owned(), names.to_owned()))
 }
 
-/// One sentence for each.
-pub fn warnings(service: &ServiceFacts<'_>) -> Vec<String> {
+/// One warning for each such slot.
+pub fn warnings(service: &ServiceFacts<'_>) -> Vec<Reason> {
     let leader = decide::leader(service).and_then(|leader| leader.seen.as_ref());
     let names = leader.and_then(|seen| seen.facts.get(FILLING)).map(String::as_str).unwrap_or_default();
     names.split_whitespace().map(|slot| warning(service, slot)).collect()
 }
 
-fn warning(service: &ServiceFacts<'_>, slot: &str) -> String {
+fn warning(service: &ServiceFacts<'_>, slot: &str) -> Reason {
     // Patroni names slots by members, with what a slot's name may have.
     let own = |name: String| name.replace('-', "_") == slot;
     let member = service.members.iter().find(|m| own(parts::member_name(service.name, m.slot, m.member)));
-    let (reader, then) = match member {
-        Some(member) => (format!("{}/{}", service.name, member.slot), "it must copy everything anew"),
-        None => (format!("the replication slot {slot}"), "its reader must begin anew"),
-    };
-    format!(
-        "the leader keeps over three quarters of the log that it may keep for {reader}: past \
-         `max_slot_wal_keep_size` {then}"
-    )
+    match member {
+        Some(member) => reason::replica_wal_near_limit(service.name, member.slot),
+        None => reason::slot_wal_near_limit(slot),
+    }
 }

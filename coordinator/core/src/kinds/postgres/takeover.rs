@@ -1,13 +1,14 @@
-//! Lets a replica lead that may lack the last acknowledged rows, once whoever has them is gone for good. Patroni rightly lets
-//! nobody lead then, so this takes an operator's word.
+//! Forced failover: promotes a replica that may lack the latest acknowledged writes, after the members that have them
+//! are permanently lost. Patroni promotes no replica in that case, so an operator must confirm it.
 
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::time::Millis;
 use serde_json::{Value, json};
 
 use super::observe::SYNC_STANDBY;
-use super::{REST_PORT, decide, render};
+use super::{REST_PORT, decide, reason, render};
 use crate::kind::lost_members::Rest;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::procedure::Procedure;
@@ -44,7 +45,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let locks = locks.members.iter().filter(|member| parts::is_ready(member)).map(|m| m.seen_since).min()?;
     (service.now.since(rest.since()?.max(locks)) >= PATIENCE).then(|| Procedure {
         name: TAKEOVER.to_owned(),
-        why: format!("nobody leads {}", service.name),
+        why: format!("{} has no primary", service.name),
         can_wait: false,
         arguments: Default::default(),
     })
@@ -53,34 +54,32 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
 /// Asks who is left how far it is, then the operator, and tells the one that has the most to lead.
 pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     if let Some(leader) = decide::leader(service) {
-        return ProcedureStep::Done(format!("{}/{} leads", service.name, leader.slot));
+        return ProcedureStep::Done(reason::has_primary(service.name, leader.slot));
     }
     let tried = answers.iter().rev().find(|(label, _)| label.starts_with(LEAD));
     if let Some((_, TaskOutcome::Done { .. })) = tried {
-        return ProcedureStep::Wait("waits until it leads".to_owned());
+        return ProcedureStep::Wait(reason::awaiting_promotion());
     }
     let Some(rest) = rest(service) else {
-        return ProcedureStep::Done("a member is back that may have every row".to_owned());
+        return ProcedureStep::Done(reason::member_returned());
     };
     if let Some(unasked) = rest.left.iter().find(|member| told(member, answers).is_none()) {
         let what = TaskKind::Act { act: Act::Http(parts::http("GET", REST_PORT, "/patroni")) };
+        let status = reason::reading_wal_position(service.name, unasked.slot);
         return match count(answers, POSITION) < TRIES_MAX * rest.left.len() {
-            true => task(POSITION, unasked, None, what, ASK_MS),
-            false => ProcedureStep::Failed(format!(
-                "{}/{} does not tell how far it is",
-                service.name, unasked.slot
-            )),
+            true => task(POSITION, status, unasked, None, what, ASK_MS),
+            false => ProcedureStep::Failed(reason::wal_position_unknown(service.name, unasked.slot)),
         };
     }
     let best = rest.left.iter().max_by_key(|member| (told(member, answers), std::cmp::Reverse(member.slot)));
-    let Some(best) = best else { return ProcedureStep::Done("nobody is left".to_owned()) };
+    let Some(best) = best else { return ProcedureStep::Done(reason::no_replica_left()) };
     let question = question(service, best, &rest);
     if !question.is_answered(answers) {
         return question;
     }
     if count(answers, LEAD) >= TRIES_MAX {
         let last = tried.map(|(_, outcome)| outcome.to_string()).unwrap_or_default();
-        let reason = format!("{}/{} does not lead: {last}", service.name, best.slot);
+        let reason = reason::promotion_failed(&format!("{}/{}", service.name, best.slot), &last);
         return ProcedureStep::stuck(service.name.as_str(), best.slot, reason);
     }
     lead(service, best)
@@ -103,13 +102,10 @@ fn told(member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Option<u64> 
 
 fn question(service: &ServiceFacts<'_>, best: &MemberFacts, rest: &Rest<'_>) -> ProcedureStep {
     ProcedureStep::NeedsOperator {
-        reason: format!(
-            "{}, and nobody else is known to have every acknowledged row: nobody leads",
-            rest.fate(service.name)
-        ),
+        reason: reason::confirm_failover(&rest.fate(service.name)),
         remedy: format!(
-            "{}: it goes on by itself then; only if they are gone for good: to continue is your word for that, {}/{} on {} \
-             leads, and the last rows are lost if only the others had them",
+            "{}, and the service recovers automatically; confirm only if those members are permanently lost: {}/{} on \
+             {} is then promoted, and writes that only they had are lost",
             rest.way_back(),
             service.name,
             best.slot,
@@ -135,29 +131,29 @@ fn lead(service: &ServiceFacts<'_>, member: &MemberFacts) -> ProcedureStep {
     let candidate = parts::member_name(service.name, member.slot, member.member);
     let body = json!({ "candidate": candidate }).to_string();
     let what = TaskKind::Act { act: Act::Http(render::patroni_post(service.name, "/failover", Some(body))) };
-    task(LEAD, member, Some(guard), what, LEAD_MS)
+    task(LEAD, reason::promoting(service.name, member.slot), member, Some(guard), what, LEAD_MS)
 }
 
 fn task(
     label: &str,
+    status: Reason,
     member: &MemberFacts,
     guard: Option<Guard>,
     what: TaskKind,
     timeout_ms: u64,
 ) -> ProcedureStep {
     let task = TaskDraft { member: member.member, guard, what, timeout_ms };
-    ProcedureStep::Task { label: format!("{label}{}", member.member), task: Box::new(task) }
+    ProcedureStep::Task { label: format!("{label}{}", member.member), status, task: Box::new(task) }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::kind::Procedures;
     use muster_model::time::Timestamp;
 
     use super::super::Postgres;
     use super::super::tests::{parts as names, service, trio};
     use super::*;
-    use crate::kind::Kind;
+    use crate::kind::Procedures;
     use crate::kinds::golden::member;
     use crate::model::procedure::OPERATORS_WORD;
 
@@ -202,7 +198,7 @@ mod tests {
         let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
         let question = loop {
             match step(&members, &answers) {
-                ProcedureStep::Task { label, task } => {
+                ProcedureStep::Task { label, task, .. } => {
                     let at = if task.member.0 == 4 { 900 } else { 700 };
                     let answer = json!({ "xlog": { "received_location": at, "replayed_location": 600 } });
                     answers.push((label, TaskOutcome::Done { answer: answer.to_string() }));
@@ -213,9 +209,9 @@ mod tests {
         let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = question else {
             panic!("{question:?}")
         };
-        assert!(remedy.contains("it/4 on host-3 leads"), "{remedy}");
-        answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason }));
-        let ProcedureStep::Task { label, task } = step(&members, &answers) else { panic!("nobody leads") };
+        assert!(remedy.contains("it/4 on host-3 is then promoted"), "{remedy}");
+        answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
+        let ProcedureStep::Task { label, task, .. } = step(&members, &answers) else { panic!("nobody leads") };
         let TaskKind::Act { act: Act::Http(ask) } = &task.what else { panic!("{task:?}") };
         assert_eq!(
             (ask.path.as_str(), ask.body.as_deref()),

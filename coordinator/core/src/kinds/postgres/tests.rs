@@ -1,22 +1,21 @@
 //! Golden files and decisions of this kind.
 
-use crate::kind::Configurable;
-use crate::kind::Failover;
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
-use crate::kind::Provider;
 use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
 use muster_model::observed::{Answer, TaskOutcome};
 use muster_model::plan::{Act, TaskKind};
+use muster_model::reason::MemberFlag;
 use muster_model::spec::ServiceSpec;
 use muster_model::time::Timestamp;
 use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
 use super::Postgres;
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
+use crate::kind::{
+    Configurable, Failover, Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, Provider, ServiceFacts,
+    UpdateStep,
+};
 use crate::kinds::golden::{
     child_of_postgres, compare, exporters_of, facts, member, name, peer, platform, postgres_ha, problems,
     refused, running, spec,
@@ -181,10 +180,11 @@ fn only_a_replica_that_streams_is_ready() {
     assert_eq!((good.writes, good.system_id.as_deref()), (None, Some("77")));
     let idle = seen(replica("running", Value::Null, false), 0);
     assert_eq!((idle.role.as_deref(), idle.ready), (Some("replica"), false));
-    assert!(idle.detail.contains("does not stream"), "{}", idle.detail);
+    assert!(idle.detail.contains("not streaming"), "{}", idle.detail);
+    assert!(idle.has(MemberFlag::NotStreaming) && !good.has(MemberFlag::NotStreaming));
     let behind = seen(replica("running", json!("streaming"), false), 100 << 20);
     assert_eq!((behind.ready, behind.caught_up), (true, false));
-    assert_eq!([good.detail.as_str(), &behind.detail], ["timeline 2", "far behind, timeline 2"]);
+    assert_eq!([good.detail.as_str(), &behind.detail], ["timeline 2", "high replication lag, timeline 2"]);
     assert_eq!(
         good.detail,
         seen(replica("running", json!("streaming"), true), 4_000).detail,
@@ -202,7 +202,7 @@ fn a_leader_whose_writes_hang_is_not_ready() {
     assert!(seen(json!(["12"]), true).ready);
     let hanging = seen(json!("timed out"), false);
     assert_eq!((hanging.ready, hanging.writes), (false, Some(false)));
-    assert!(hanging.detail.contains("writes do not get through"));
+    assert!(hanging.detail.contains("write check failed"));
     assert!(!seen(json!(["replica"]), true).ready);
 }
 
@@ -285,7 +285,7 @@ fn health_has_five_words() {
     };
     assert_eq!(word(&proxies_gone), HealthWord::Down);
     let paused =
-        |it: &mut ServiceFacts<'_>| it.members[0].seen.as_mut().unwrap().detail = "timeline 1, paused".into();
+        |it: &mut ServiceFacts<'_>| it.members[0].seen.as_mut().unwrap().flag(MemberFlag::FailoverPaused);
     assert_eq!(word(&paused), HealthWord::Critical);
 }
 
@@ -517,7 +517,7 @@ fn a_parameter_that_asks_for_a_restart_gets_it_replicas_first_the_leader_last() 
     }
     assert_eq!(asked(&members), [3, 1]);
     let page = Postgres.detail(&facts(&service, &spec, members.clone()));
-    assert!(page.contains(&"a parameter waits for a restart of slot 1, 3".to_owned()), "{page:?}");
+    assert!(page.contains(&"pending restart for a parameter change: slot 1, 3".to_owned()), "{page:?}");
     members[1].seen.as_mut().unwrap().ready = false;
     assert_eq!(asked(&members), Vec::<u32>::new(), "not while another member is away");
     members[1].seen.as_mut().unwrap().ready = true;
@@ -535,7 +535,7 @@ fn a_replica_that_cannot_follow_is_copied_anew_only_after_a_while_and_only_when_
     let alone = self::spec(r#"{"kind":"postgres","synchronous":false}"#);
     let mut members =
         vec![member(1, "leader", true), member(2, "sync_standby", true), member(3, "replica", false)];
-    members[2].seen.as_mut().unwrap().detail = "does not stream, timeline 2".to_owned();
+    members[2].seen.as_mut().unwrap().flag(MemberFlag::NotStreaming);
     let due = |spec, members: &Vec<crate::kind::MemberFacts>, now: u64| {
         let mut facts = facts(&service, spec, members.clone());
         facts.now = Timestamp(now);
@@ -555,13 +555,13 @@ fn a_replica_that_cannot_follow_is_copied_anew_only_after_a_while_and_only_when_
     );
     members[1].seen.as_mut().unwrap().ready = false;
     assert_eq!(due(&spec, &members, 181_000), None, "two are away, one for another reason");
-    members[1].seen.as_mut().unwrap().detail = "does not stream, timeline 2".to_owned();
+    members[1].seen.as_mut().unwrap().flag(MemberFlag::NotStreaming);
     members[1].seen_since = Timestamp(1_000);
     let first = due(&spec, &members, 182_000).unwrap();
     assert_eq!(first.arguments["member"], members[2].member.to_string(), "the longest lost one");
     assert_eq!(due(&spec, &members, 180_500), None, "the second is not lost for long enough");
     members[1].seen.as_mut().unwrap().ready = true;
-    members[2].seen.as_mut().unwrap().detail = "starting".to_owned();
+    members[2].seen.as_mut().unwrap().flags = Some(Default::default());
     assert_eq!(due(&spec, &members, 181_000), None, "it is on its way");
 }
 
@@ -614,8 +614,8 @@ fn of_two_members_one_is_stopped_while_the_other_one_leads() {
 fn the_role_does_not_move_to_a_standby_that_is_far_behind() {
     let (parts, mut members) = (parts(), trio());
     members[1].seen.as_mut().unwrap().caught_up = false;
-    let why = Postgres.switchover(&service(&parts, members), None).unwrap_err().0;
-    assert!(why.contains("streams without lag"), "{why}");
+    let why = Postgres.switchover(&service(&parts, members), None).unwrap_err();
+    assert_eq!(why.code(), "postgres-no-candidate");
 }
 
 #[test]

@@ -1,22 +1,22 @@
 //! What is done for members that run: restarts in an order, copies anew, writes that wait, slots that fill.
 
-use crate::kind::Configurable;
-use crate::kind::Lifecycle;
-use crate::kind::Procedures;
-use crate::kind::rotate::SecretRotation;
 use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
 use muster_model::observed::{Answer, TaskOutcome};
 use muster_model::plan::{Act, Ask, TaskKind};
+use muster_model::reason::MemberFlag;
 use muster_model::time::Timestamp;
 use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
-use super::observe::{ASKS_FOR_RESTART, LOWERED, NOT_STREAMING, RAISED};
+use super::observe::{ASKS_FOR_RESTART, LOWERED, RAISED};
 use super::tests::{parts, service, trio};
 use super::{Postgres, lower, slots};
-use crate::kind::{Kind, MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
+use crate::kind::{
+    Configurable, Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, SecretRotation, ServiceFacts,
+    UpdateStep,
+};
 use crate::kinds::golden::{member, name, running, spec};
 use crate::model::observed::Observed;
 
@@ -90,7 +90,7 @@ fn the_leader_restarts_where_it_leads_once_for_a_revision_and_then_each_replica(
                 assert_eq!(restarted, [MemberId(1)], "before anything else happens");
                 records.insert(key, value);
             }
-            ProcedureStep::Task { label, task } => {
+            ProcedureStep::Task { label, task, .. } => {
                 let TaskKind::Act { act: Act::Http(ask) } = &task.what else { panic!("{task:?}") };
                 let role = if restarted.is_empty() { r#""role":"primary""# } else { r#""role":"replica""# };
                 assert!(ask.path == "/restart" && ask.body.as_ref().unwrap().contains(role), "{ask:?}");
@@ -108,10 +108,8 @@ fn the_leader_restarts_where_it_leads_once_for_a_revision_and_then_each_replica(
     let again = ServiceFacts { records: &records, ..it.clone() };
     assert!(matches!(Postgres.proceed(&again, &due, &answers[..1]), ProcedureStep::Wait(_)));
     let refused = vec![("it/1 restarts".to_owned(), TaskOutcome::Refused { why: "paused".to_owned() })];
-    assert!(
-        matches!(Postgres.proceed(&it, &due, &refused), ProcedureStep::Failed(_)),
-        "it may be tried again"
-    );
+    let why = super::reason::restart_refused("it/1", "paused");
+    assert_eq!(Postgres.proceed(&it, &due, &refused), ProcedureStep::Failed(why), "it may be tried again");
 }
 
 #[test]
@@ -137,13 +135,22 @@ fn nothing_is_stopped_that_a_paused_patroni_would_not_start_again() {
     let mut it = service(&parts, asking(["", "", "yes"]));
     assert_eq!(Postgres.asks_for_restart(&it), [3]);
     assert!(Postgres.may_stop(&it, MemberId(3)).is_ok());
-    it.members[0].seen.as_mut().unwrap().detail = "timeline 1, paused".to_owned();
+    it.members[0].seen.as_mut().unwrap().flag(MemberFlag::FailoverPaused);
     assert_eq!(Postgres.asks_for_restart(&it), Vec::<u32>::new());
-    let why = Postgres.may_stop(&it, MemberId(3)).unwrap_err().0;
-    assert!(why.contains("`muster exec it/1 -- patronictl -c /muster/patroni.yml resume`"), "{why}");
+    let why = Postgres.may_stop(&it, MemberId(3)).unwrap_err();
+    assert!(why.text().contains("`muster exec it/1 -- patronictl -c /muster/patroni.yml resume`"), "{why}");
     assert_eq!(Postgres.next_update(&it), UpdateStep::Done, "nothing is left to stop");
     it.members[2] = MemberFacts { current: false, ..member(3, "replica", false) };
     assert_eq!(Postgres.next_update(&it), UpdateStep::Wait(why), "its server may run all the same");
+}
+
+#[test]
+fn a_paused_patroni_is_flagged() {
+    let paused = |pause: bool| {
+        let body = json!({"state":"running","role":"primary","pause":pause});
+        seen(STRICT, &[("patroni", true, body)]).has(MemberFlag::FailoverPaused)
+    };
+    assert!(paused(true) && !paused(false));
 }
 
 #[test]
@@ -157,7 +164,7 @@ fn an_update_waits_for_a_copy_and_not_for_one_that_fails_again_and_again() {
         Postgres.next_update(&service(&parts, members))
     };
     let UpdateStep::Wait(why) = next("creating replica") else { panic!("the copy begins anew") };
-    assert!(why.contains("it/3 on host-3: creating replica"), "{why}");
+    assert!(why.text().contains("it/3 on host-3: creating replica"), "{why}");
     assert_eq!(next("stopped"), UpdateStep::Recreate(MemberId(3)), "between two attempts");
 }
 
@@ -195,7 +202,7 @@ fn waiting<'a>(
         vec![member(1, "leader", false), member(2, "replica", false), member(3, "replica", false)];
     members[0].seen.as_mut().unwrap().writes = Some(false);
     for replica in &mut members[1..] {
-        replica.seen.as_mut().unwrap().detail = "does not stream, timeline 2".to_owned();
+        replica.seen.as_mut().unwrap().flag(MemberFlag::NotStreaming);
     }
     let mut it = service(parts, members);
     it.spec = spec;
@@ -212,7 +219,7 @@ fn strict_writes_that_wait_for_a_replica_do_not_keep_one_from_being_made() {
     assert_eq!(Postgres.due(&it).map(|due| due.name).as_deref(), Some("reclone"));
     let health = Postgres.health(&it);
     assert!(
-        health.word == HealthWord::Down && health.reasons.iter().any(|r| r.contains("synchronous_strict"))
+        health.word == HealthWord::Down && health.reasons.iter().any(|r| r.code() == "postgres-writes-blocked")
     );
     let it = waiting(&parts, &usual);
     assert!(!Postgres.is_formed(&it) && Postgres.may_replace(&it, MemberId(2)).is_err());
@@ -266,9 +273,8 @@ fn a_slot_that_fills_is_told_before_its_log_is_gone() {
     members[0].seen = Some(filling("cdc it_3_3"));
     let health = Postgres.health(&service(&parts, members));
     assert_eq!((health.word, health.reasons.len()), (HealthWord::Degraded, 2));
-    assert!(
-        health.reasons[0].contains("the replication slot cdc") && health.reasons[1].contains("for it/3:")
-    );
+    assert_eq!(health.reasons[0], super::reason::slot_wal_near_limit("cdc"));
+    assert_eq!(health.reasons[1], super::reason::replica_wal_near_limit(&name("it"), 3));
 }
 
 #[test]
@@ -278,7 +284,7 @@ fn a_member_that_runs_and_lacks_rows_is_told_to_be_behind() {
         let mut members = trio();
         let replica = members[2].seen.as_mut().expect("it was seen");
         (replica.running, replica.caught_up) = (running, caught_up);
-        Postgres.detail(&service(&parts, members)).contains(&"behind: slot 3".to_owned())
+        Postgres.detail(&service(&parts, members)).contains(&"not caught up: slot 3".to_owned())
     };
     assert!(behind(true, false));
     assert!(!behind(true, true));
@@ -301,7 +307,7 @@ fn a_member_that_says_that_it_leads_is_not_copied_anew() {
     let due = |role: &str| {
         let mut members = trio();
         members[2] = member(3, role, false);
-        members[2].seen.as_mut().expect("it runs").detail = NOT_STREAMING.to_owned();
+        members[2].seen.as_mut().expect("it runs").flag(MemberFlag::NotStreaming);
         let it = ServiceFacts { now: Timestamp(181_000), ..service(&parts, members) };
         Postgres.due(&it).map(|due| due.name)
     };
@@ -340,9 +346,9 @@ fn without_a_standby_in_step_it_is_told_whether_writes_wait() {
     let mut it = service(&parts, trio());
     it.members[1] = member(2, "sync_standby", false);
     let told = |it: &ServiceFacts<'_>| Postgres.detail(it).remove(0);
-    assert_eq!(told(&it), "synchronous, but no standby is in step: the leader alone has the last writes");
+    assert_eq!(told(&it), "no synchronous standby: only the primary has the latest writes");
     it.spec = &strict;
-    assert_eq!(told(&it), "synchronous, but no standby is in step: writes wait");
+    assert_eq!(told(&it), "no synchronous standby: writes are blocked");
 }
 
 /// As PostgreSQL 15 and 16 say it.
