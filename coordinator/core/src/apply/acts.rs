@@ -1,13 +1,14 @@
-//! Steps on services: all of a command or none.
+//! Applies the changes that a command makes to services, all or none.
 
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use muster_model::ids::{HostId, MemberId, Name, OperationId, Revision, Slot};
 use muster_model::plan::Attachment;
+use muster_model::reason::Reason;
 use muster_model::spec::ServiceSpec;
 
-use super::{event, platform, security, unfit, unknown};
+use super::{Refusal, event, platform, reason, refusals, security, unfit, unknown};
 use crate::state::command::{Act, LogMeta, NewBlock, Rejected};
 use crate::state::secret_is_of;
 use crate::state::{
@@ -19,7 +20,7 @@ pub const SERVICES_MAX: usize = 500;
 const MEMBERS_MAX: usize = 5_000;
 
 /// Applies the steps in order. Works on a copy, so that a refused step undoes the ones before it.
-pub fn all(state: &mut State, acts: &[(Name, Vec<Act>)], meta: LogMeta) -> Result<(), Rejected> {
+pub fn all(state: &mut State, acts: &[(Name, Vec<Act>)], meta: LogMeta) -> Result<(), Refusal> {
     let mut next = state.clone();
     for (name, acts) in acts {
         for act in acts {
@@ -33,7 +34,7 @@ pub fn all(state: &mut State, acts: &[(Name, Vec<Act>)], meta: LogMeta) -> Resul
     Ok(())
 }
 
-fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), Rejected> {
+fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), Refusal> {
     match act {
         Act::Create { spec, parent, internal } => create(state, name, spec, parent.as_ref(), *internal, meta),
         Act::SetSpec { spec } => {
@@ -64,31 +65,31 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Start { member } => {
             let row = self::member(state, name, *member)?;
             if row.rendering.is_none() {
-                return Err(unfit(format!("{} is not rendered", row.slot)));
+                return Err(unfit(&refusals::member_not_rendered(&row.slot)));
             }
-            change(state, name, *member, meta, "start", |row| {
+            change(state, name, *member, meta, &reason::member_start_requested(), |row| {
                 (row.started, row.parked, row.told) = (true, false, None);
             })
         }
-        Act::Stop { member } => change(state, name, *member, meta, "stop", |row| {
+        Act::Stop { member } => change(state, name, *member, meta, &reason::member_stop_requested(), |row| {
             (row.started, row.parked, row.told) = (false, true, None);
         }),
-        Act::Restart { member } => change(state, name, *member, meta, "restart asked for", |row| {
+        Act::Restart { member } => change(state, name, *member, meta, &reason::member_restart_requested(), |row| {
             row.restarts += 1;
             (row.unguarded, row.told) = (false, None);
         }),
         Act::Relieve { member } => {
-            let text = format!("member {member} is replaced: it runs until the new one serves");
+            let text = reason::member_outgoing(member);
             change(state, name, *member, meta, &text, |row| {
                 (row.phase, row.pending) = (Phase::Outgoing, None);
             })
         }
         Act::ShutOut { member } => {
-            let text = format!("member {member} is shut out by its peers");
+            let text = reason::member_fenced_off(member);
             change(state, name, *member, meta, &text, |row| row.shut_out = Some(meta.at))
         }
         Act::LetIn { member } => {
-            let text = format!("member {member} is let in again by its peers");
+            let text = reason::member_unfenced(member);
             change(state, name, *member, meta, &text, |row| row.shut_out = None)
         }
         Act::Unguard { member } => {
@@ -100,7 +101,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         }
         Act::Formed => {
             service(state, name)?.formed = true;
-            event(state, meta, name.as_str(), "formed: nothing will initialise it a second time");
+            event(state, meta, name.as_str(), &reason::service_bootstrapped());
             Ok(())
         }
         Act::Record { key, value } => record(service(state, name)?, key, value),
@@ -123,11 +124,11 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
     }
 }
 
-fn service<'a>(state: &'a mut State, name: &Name) -> Result<&'a mut Service, Rejected> {
+fn service<'a>(state: &'a mut State, name: &Name) -> Result<&'a mut Service, Refusal> {
     state.services.get_mut(name).ok_or_else(|| unknown("service", name))
 }
 
-fn member<'a>(state: &'a mut State, name: &Name, id: MemberId) -> Result<&'a mut Member, Rejected> {
+fn member<'a>(state: &'a mut State, name: &Name, id: MemberId) -> Result<&'a mut Member, Refusal> {
     let row = state.members.get_mut(id).filter(|m| m.is_of(name) && m.is_planned());
     row.ok_or_else(|| unknown("member", id))
 }
@@ -138,20 +139,20 @@ fn change(
     name: &Name,
     id: MemberId,
     meta: LogMeta,
-    text: &str,
+    reason: &Reason,
     how: impl FnOnce(&mut Member),
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let row = member(state, name, id)?;
     how(row);
     let about = row.slot.to_string();
-    event(state, meta, &about, text);
+    event(state, meta, &about, reason);
     Ok(())
 }
 
-fn record(service: &mut Service, key: &str, value: &str) -> Result<(), Rejected> {
+fn record(service: &mut Service, key: &str, value: &str) -> Result<(), Refusal> {
     let full = service.records.len() >= RECORDS_MAX && !service.records.contains_key(key);
     if full || key.len() > RECORD_LEN_MAX || value.len() > RECORD_LEN_MAX {
-        return Err(unfit(format!("`{key}` is too long, or one record too many")));
+        return Err(unfit(&refusals::record_limit_exceeded(key)));
     }
     service.records.insert(key.to_owned(), value.to_owned());
     Ok(())
@@ -164,12 +165,12 @@ fn create(
     parent: Option<&ServiceParent>,
     internal: Option<OperationId>,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     if state.services.contains_key(name) {
-        return Err(Rejected::Exists { what: "service".to_owned(), name: name.to_string() });
+        return Err(Rejected::Exists { what: "service".to_owned(), name: name.to_string() }.into());
     }
     if state.services.len() >= SERVICES_MAX {
-        return Err(unfit(format!("a platform has at most {SERVICES_MAX} services")));
+        return Err(unfit(&refusals::service_limit(SERVICES_MAX)));
     }
     let mut row = platform::new_service(Arc::clone(spec), meta.index);
     row.parent = parent.cloned();
@@ -178,23 +179,23 @@ fn create(
     Ok(())
 }
 
-fn forget(state: &mut State, name: &Name, meta: LogMeta) -> Result<(), Rejected> {
+fn forget(state: &mut State, name: &Name, meta: LogMeta) -> Result<(), Refusal> {
     if state.members.of(name).next().is_some() {
-        return Err(unfit(format!("service `{name}` still has members")));
+        return Err(unfit(&refusals::service_not_empty(name)));
     }
     let row = state.services.remove(name).ok_or_else(|| unknown("service", name))?;
     if row.internal.is_none() {
-        event(state, meta, name.as_str(), "removed");
+        event(state, meta, name.as_str(), &reason::service_deleted());
     }
     Ok(())
 }
 
-pub(super) fn take_blocks(state: &mut State, host: &HostId, blocks: &[NewBlock]) -> Result<(), Rejected> {
+pub(super) fn take_blocks(state: &mut State, host: &HostId, blocks: &[NewBlock]) -> Result<(), Refusal> {
     for block in blocks {
         let rows = state.blocks.entry(block.network.clone()).or_default();
         let overlaps = |net: &Ipv4Net| net.contains(&block.net) || block.net.contains(net);
         if rows.keys().any(overlaps) {
-            return Err(unfit(format!("block {} of {} is taken", block.net, block.network)));
+            return Err(unfit(&refusals::address_block_in_use(block.net, &block.network)));
         }
         rows.give(block.net, host.clone());
     }
@@ -209,20 +210,20 @@ fn place(
     addresses: &[Attachment],
     joins_existing: bool,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     if id != state.next_member {
-        return Err(unfit(format!("the next member is {}, not {id}", state.next_member)));
+        return Err(unfit(&refusals::member_id_out_of_order(state.next_member, id)));
     }
     if state.members.len() >= MEMBERS_MAX {
-        return Err(unfit(format!("a platform has at most {MEMBERS_MAX} members")));
+        return Err(unfit(&refusals::member_limit(MEMBERS_MAX)));
     }
     let row = state.hosts.get(host).ok_or_else(|| unknown("host", host))?;
     if !row.is_up() {
-        return Err(unfit(format!("host {} is down", row.name)));
+        return Err(unfit(&refusals::placement_host_down(&row.name)));
     }
     let host_name = row.name.to_string();
     if state.members.of(&slot.service).any(|(_, m)| m.slot == slot && m.phase == Phase::Active) {
-        return Err(unfit(format!("{slot} is taken")));
+        return Err(unfit(&refusals::slot_in_use(&slot)));
     }
     refuse_taken(state, host, &host_name, addresses)?;
     let about = slot.to_string();
@@ -230,7 +231,7 @@ fn place(
     member.addresses = addresses.to_vec();
     state.members.insert(id, member);
     state.next_member = id.next();
-    event(state, meta, &about, format!("member {id} placed on {host_name}"));
+    event(state, meta, &about, &reason::member_placed(id, &host_name));
     Ok(())
 }
 
@@ -240,24 +241,24 @@ pub(super) fn refuse_taken(
     host: &HostId,
     host_name: &str,
     addresses: &[Attachment],
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     for new in addresses {
         let owned = |net: &Ipv4Net| net.contains(&new.address);
         if !state.blocks_of(&new.network, host).iter().any(owned) {
-            return Err(unfit(format!("{} is in no block of host {host_name}", new.address)));
+            return Err(unfit(&refusals::address_outside_host_blocks(new.address, host_name)));
         }
         if state.members.on(host).any(|(_, m)| m.addresses.contains(new)) {
-            return Err(unfit(format!("{} is taken", new.address)));
+            return Err(unfit(&refusals::address_in_use(new.address)));
         }
     }
     Ok(())
 }
 
-fn render(state: &mut State, name: &Name, id: MemberId, rendering: &Rendering) -> Result<(), Rejected> {
+fn render(state: &mut State, name: &Name, id: MemberId, rendering: &Rendering) -> Result<(), Refusal> {
     let row = member(state, name, id)?;
     let present = row.rendering.as_ref().filter(|_| row.started);
     if present.is_some_and(|p| p.container_hash != rendering.container_hash) {
-        return Err(unfit(format!("{} runs: a new container needs its turn", row.slot)));
+        return Err(unfit(&refusals::member_needs_rolling_update(&row.slot)));
     }
     if row.pending.as_ref().is_some_and(|p| p.inputs == rendering.inputs) {
         row.pending = None;
@@ -269,15 +270,15 @@ fn render(state: &mut State, name: &Name, id: MemberId, rendering: &Rendering) -
     Ok(())
 }
 
-fn adopt(state: &mut State, name: &Name, id: MemberId, meta: LogMeta) -> Result<(), Rejected> {
+fn adopt(state: &mut State, name: &Name, id: MemberId, meta: LogMeta) -> Result<(), Refusal> {
     let row = member(state, name, id)?;
-    let pending = row.pending.take().ok_or_else(|| unfit(format!("{} has nothing new", row.slot)))?;
-    let text = format!("re-created at revision {}", pending.revision);
+    let pending = row.pending.take().ok_or_else(|| unfit(&refusals::member_without_pending_revision(&row.slot)))?;
+    let text = reason::member_recreation_requested(pending.revision);
     row.rendering = Some(pending);
     row.unguarded = false;
     row.told = None;
     let about = row.slot.to_string();
-    event(state, meta, &about, text);
+    event(state, meta, &about, &text);
     Ok(())
 }
 
@@ -288,21 +289,21 @@ fn retire(
     why: &str,
     (destroy, lost): (bool, bool),
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let row = member(state, name, id)?;
     row.phase = Phase::Retiring { since: meta.at, destroy, dropped_at: None, lost };
     row.pending = None;
     let about = row.slot.to_string();
-    event(state, meta, &about, format!("member {id} is retired: {why}"));
+    event(state, meta, &about, &reason::member_retired(id, why));
     Ok(())
 }
 
 /// Safety of this order: the platform's spec changes with the service, so that the next `plan` shows the difference
 /// to the operator's file instead of hiding it.
-pub fn go_back(state: &mut State, name: &Name, to: Option<Revision>, meta: LogMeta) -> Result<(), Rejected> {
+pub fn go_back(state: &mut State, name: &Name, to: Option<Revision>, meta: LogMeta) -> Result<(), Refusal> {
     let row = service(state, name)?;
     let found = to.map_or_else(|| row.previous.last_key_value(), |to| row.previous.get_key_value(&to));
-    let (target, spec) = found.ok_or_else(|| unfit(format!("`{name}` has no such earlier revision")))?;
+    let (target, spec) = found.ok_or_else(|| unfit(&refusals::no_such_earlier_revision(name)))?;
     let (target, spec) = (*target, Arc::clone(spec));
     if row.pins.restore(target, row.revision.next()) {
         platform::add_revision(row, &spec, meta.index);
@@ -319,6 +320,6 @@ pub fn go_back(state: &mut State, name: &Name, to: Option<Revision>, meta: LogMe
             platform.spec_index = meta.index;
         }
     }
-    event(state, meta, name.as_str(), format!("went back to the previous spec, as revision {revision}"));
+    event(state, meta, name.as_str(), &reason::spec_rolled_back(revision));
     Ok(())
 }

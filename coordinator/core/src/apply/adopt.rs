@@ -1,10 +1,10 @@
-//! A service that was found on hosts after a recovery comes back with everything that belongs to it, or not at all.
+//! Adopts a service that was found on hosts after a recovery, with all its parts or not at all.
 
 use std::sync::Arc;
 
 use muster_model::ids::MemberId;
 
-use super::{acts, event, unfit, unknown};
+use super::{Refusal, acts, event, reason, refusals, unfit, unknown};
 use crate::state::command::{Adoption, LogMeta, Rejected};
 use crate::state::{Member, Service, State};
 
@@ -12,11 +12,11 @@ use crate::state::{Member, Service, State};
 const NUMBER_MAX: MemberId = MemberId(u64::MAX / 2);
 
 /// Works on a copy, so that what does not fit undoes what came before it.
-pub fn service(state: &mut State, found: &Adoption, meta: LogMeta) -> Result<(), Rejected> {
+pub fn service(state: &mut State, found: &Adoption, meta: LogMeta) -> Result<(), Refusal> {
     let mut next = state.clone();
     for (name, row) in &found.services {
         if next.services.contains_key(name) {
-            return Err(Rejected::Exists { what: "service".to_owned(), name: name.to_string() });
+            return Err(Rejected::Exists { what: "service".to_owned(), name: name.to_string() }.into());
         }
         next.services.insert(name.clone(), Service { version: meta.index, ..row.clone() });
     }
@@ -28,7 +28,7 @@ pub fn service(state: &mut State, found: &Adoption, meta: LogMeta) -> Result<(),
         member(&mut next, *id, row)?;
     }
     next.secrets.extend(found.secrets.clone());
-    event(&mut next, meta, found.service.as_str(), "was found on its hosts, and is known again as it runs");
+    event(&mut next, meta, found.service.as_str(), &reason::service_adopted());
     *state = next;
     Ok(())
 }
@@ -45,12 +45,12 @@ fn write(state: &mut State, found: &Adoption, meta: LogMeta) {
     platform.spec_index = meta.index;
 }
 
-fn member(state: &mut State, id: MemberId, row: &Member) -> Result<(), Rejected> {
+fn member(state: &mut State, id: MemberId, row: &Member) -> Result<(), Refusal> {
     if state.members.contains_key(&id) {
-        return Err(unfit(format!("member {id} is another one here")));
+        return Err(unfit(&refusals::member_id_in_use(id)));
     }
     if id > NUMBER_MAX {
-        return Err(unfit(format!("no member ever had the number {id}")));
+        return Err(unfit(&refusals::member_id_invalid(id)));
     }
     if !state.services.contains_key(&row.slot.service) {
         return Err(unknown("service", &row.slot.service));

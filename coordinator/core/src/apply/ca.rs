@@ -2,24 +2,24 @@
 
 use muster_model::ids::HostId;
 
-use super::{event, unfit, unknown};
-use crate::state::command::{LogMeta, NewCa, Rejected};
+use super::{Refusal, event, reason, refusals, unfit, unknown};
+use crate::state::command::{LogMeta, NewCa};
 use crate::state::{CA_KEY, CaFollower, CaRotation, CaRow, SecretRow, State};
 
 /// Longest certificate of a CA, in bytes of PEM.
 const PEM_LEN_MAX: usize = 8 * 1024;
 
 /// From now on the new CA signs; both are trusted.
-pub fn begin(state: &mut State, new: &NewCa, meta: LogMeta) -> Result<(), Rejected> {
+pub fn begin(state: &mut State, new: &NewCa, meta: LogMeta) -> Result<(), Refusal> {
     let present = state.ca.as_ref();
     if present.is_some_and(|ca| ca.rotation.is_some()) {
-        return Err(unfit("a rotation of the CA is under way already: `muster ca show`"));
+        return Err(unfit(&refusals::ca_rotation_already_running()));
     }
     if present.is_some_and(|ca| ca.pem != new.former) {
-        return Err(unfit("the CA was changed meanwhile: `muster ca show`"));
+        return Err(unfit(&refusals::ca_changed_concurrently()));
     }
     if [&new.pem, &new.vouched, &new.former, &new.sealed].iter().any(|text| text.len() > PEM_LEN_MAX) {
-        return Err(unfit(format!("a part of the new CA is longer than {PEM_LEN_MAX} bytes")));
+        return Err(unfit(&refusals::ca_too_large(PEM_LEN_MAX)));
     }
     let rotation = CaRotation { former: new.former.clone(), followed: [].into(), without: [].into() };
     let version = present.map_or(1, |ca| ca.version) + 1;
@@ -33,18 +33,18 @@ pub fn begin(state: &mut State, new: &NewCa, meta: LogMeta) -> Result<(), Reject
         since: meta.at,
         rotation: Some(rotation),
     }));
-    event(state, meta, "platform", "a new CA signs; the one before is trusted until everybody has followed");
+    event(state, meta, "platform", &reason::ca_rotation_started());
     Ok(())
 }
 
 /// Somebody trusts what this mark stands for, and has a certificate of the CA that signs.
-pub fn follow(state: &mut State, follower: &CaFollower, mark: &str, meta: LogMeta) -> Result<(), Rejected> {
-    let Some(ca) = &mut state.ca else { return Err(unfit("the CA was never changed")) };
+pub fn follow(state: &mut State, follower: &CaFollower, mark: &str, meta: LogMeta) -> Result<(), Refusal> {
+    let Some(ca) = &mut state.ca else { return Err(unfit(&refusals::ca_never_rotated())) };
     let present = muster_model::ca::mark(&ca.bundle());
     let rotation = ca.rotation.as_mut().filter(|_| present == mark);
-    let rotation = rotation.ok_or_else(|| unfit("this is not the rotation that is under way"))?;
+    let rotation = rotation.ok_or_else(|| unfit(&refusals::ca_rotation_mismatch()))?;
     if !rotation.followed.insert(follower.clone()) {
-        return Err(unfit("this is known already"));
+        return Err(unfit(&refusals::ca_progress_already_recorded()));
     }
     let who = match follower {
         CaFollower::Host(host) => state.host_name(host),
@@ -53,32 +53,32 @@ pub fn follow(state: &mut State, follower: &CaFollower, mark: &str, meta: LogMet
             None => format!("coordinator {node}"),
         },
     };
-    event(state, meta, &who, "has a certificate of the new CA");
+    event(state, meta, &who, &reason::ca_certificate_reissued());
     Ok(())
 }
 
 /// An operator does not wait for a host: it must join again.
-pub fn without(state: &mut State, host: &HostId, meta: LogMeta) -> Result<(), Rejected> {
+pub fn without(state: &mut State, host: &HostId, meta: LogMeta) -> Result<(), Refusal> {
     let name = state.hosts.get(host).ok_or_else(|| unknown("host", host))?.name.to_string();
     let rotation = state.ca.as_mut().and_then(|ca| ca.rotation.as_mut());
-    let rotation = rotation.ok_or_else(|| unfit("no rotation of the CA is under way"))?;
+    let rotation = rotation.ok_or_else(|| unfit(&refusals::ca_rotation_not_running()))?;
     if rotation.followed.contains(&CaFollower::Host(host.clone())) {
-        return Err(unfit(format!("host {name} has a certificate of the new CA already")));
+        return Err(unfit(&refusals::ca_host_already_rotated(&name)));
     }
     rotation.without.insert(host.clone());
-    event(state, meta, &name, "the rotation of the CA does not wait for it: it must join again");
+    event(state, meta, &name, &reason::ca_rotation_skips_host());
     Ok(())
 }
 
 /// The CA before is no longer trusted.
-pub fn finish(state: &mut State, version: u64, meta: LogMeta) -> Result<(), Rejected> {
+pub fn finish(state: &mut State, version: u64, meta: LogMeta) -> Result<(), Refusal> {
     if !state.ca_waits_for().is_empty() {
-        return Err(unfit("the rotation of the CA waits for somebody"));
+        return Err(unfit(&refusals::ca_rotation_incomplete()));
     }
     let ca = state.ca.as_mut().filter(|ca| ca.version == version && ca.rotation.is_some());
-    let ca = ca.ok_or_else(|| unfit("this is not the rotation that is under way"))?;
+    let ca = ca.ok_or_else(|| unfit(&refusals::ca_rotation_mismatch()))?;
     ca.rotation = None;
     ca.version += 1;
-    event(state, meta, "platform", "the CA before is no longer trusted: its rotation is done");
+    event(state, meta, "platform", &reason::ca_rotated());
     Ok(())
 }

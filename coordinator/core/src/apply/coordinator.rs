@@ -2,9 +2,9 @@
 
 use muster_model::ids::Name;
 
-use super::{event, unknown};
+use super::{Refusal, event, reason, unknown};
 use crate::state::State;
-use crate::state::command::{LogMeta, Rejected};
+use crate::state::command::LogMeta;
 use crate::state::key_holders;
 
 pub fn name(state: &mut State, node: u64, name: &Name) {
@@ -12,7 +12,7 @@ pub fn name(state: &mut State, node: u64, name: &Name) {
 }
 
 /// To say it again changes nothing, as long as the certificates are remembered.
-pub fn remove(state: &mut State, node: u64, meta: LogMeta) -> Result<(), Rejected> {
+pub fn remove(state: &mut State, node: u64, meta: LogMeta) -> Result<(), Refusal> {
     let keys = key_holders::of_coordinator(state, node);
     let name = state.coordinators.remove(&node);
     if keys.is_none() && name.is_none() {
@@ -25,7 +25,7 @@ pub fn remove(state: &mut State, node: u64, meta: LogMeta) -> Result<(), Rejecte
         }
     }
     if let Some(name) = name {
-        event(state, meta, "platform", format!("coordinator {name} ({node}) was removed"));
+        event(state, meta, "platform", &reason::coordinator_removed(&name, node));
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use muster_model::observed::{Condition, HostFacts};
 use muster_model::time::Timestamp;
 use muster_model::view::Scheduling;
 
-use super::{event, fresh, touch_services_on, unfit, unknown};
+use super::{Refusal, event, fresh, reason, refusals, touch_services_on, unfit, unknown};
 use crate::state::command::{HostRegistration, LogMeta, Rejected};
 use crate::state::key_holders;
 use crate::state::{Host, Liveness, Member, Phase, State};
@@ -16,9 +16,9 @@ use crate::state::{Host, Liveness, Member, Phase, State};
 /// Most hosts of one platform.
 const HOSTS_MAX: usize = 256;
 
-pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Result<Ipv4Addr, Rejected> {
+pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Result<Ipv4Addr, Refusal> {
     if state.hosts.iter().any(|(id, host)| *id != new.id && host.name == new.name) {
-        return Err(Rejected::Exists { what: "host".to_owned(), name: new.name.to_string() });
+        return Err(Rejected::Exists { what: "host".to_owned(), name: new.name.to_string() }.into());
     }
     if let Some(known) = state.hosts.get_mut(&new.id) {
         known.name = new.name.clone();
@@ -29,11 +29,11 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
         known.version = meta.index;
         let address = known.mesh_address;
         touch_services_on(state, &new.id, meta.index);
-        event(state, meta, new.name.as_str(), format!("joined again at {}", new.address));
+        event(state, meta, new.name.as_str(), &reason::host_rejoined(new.address));
         return Ok(address);
     }
     if state.hosts.len() >= HOSTS_MAX {
-        return Err(unfit(format!("a platform has at most {HOSTS_MAX} hosts")));
+        return Err(unfit(&refusals::host_limit(HOSTS_MAX)));
     }
     let mesh_address = free_mesh_address(state)?;
     let host = Host {
@@ -59,7 +59,7 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
         version: meta.index,
     };
     state.hosts.insert(new.id.clone(), host);
-    event(state, meta, new.name.as_str(), format!("joined at {}, mesh address {mesh_address}", new.address));
+    event(state, meta, new.name.as_str(), &reason::host_joined(new.address, mesh_address));
     Ok(mesh_address)
 }
 
@@ -68,7 +68,7 @@ pub fn register_found(
     state: &mut State,
     new: &HostRegistration,
     meta: LogMeta,
-) -> Result<Ipv4Addr, Rejected> {
+) -> Result<Ipv4Addr, Refusal> {
     let is_new = !state.hosts.contains_key(&new.id);
     let address = register(state, new, meta)?;
     if let Some(host) = state.hosts.get_mut(&new.id).filter(|_| is_new) {
@@ -83,30 +83,30 @@ pub fn inventory(
     id: &HostId,
     found: Option<&[String]>,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
     if host.inventory.is_none() {
-        return Err(unfit(format!("the inventory of host {} was taken already", host.name)));
+        return Err(unfit(&refusals::inventory_already_complete(&host.name)));
     }
     host.inventory = found.map(<[String]>::to_vec);
     host.version = meta.index;
     let name = host.name.clone();
     let text = match found {
-        None => "its inventory is taken: its plans are whole again".to_owned(),
-        Some(found) => format!("found here, not in the spec: {}", found.join(", ")),
+        None => reason::inventory_complete(),
+        Some(found) => reason::inventory_has_unknown_members(&found.join(", ")),
     };
-    event(state, meta, name.as_str(), text);
+    event(state, meta, name.as_str(), &text);
     Ok(())
 }
 
-fn free_mesh_address(state: &State) -> Result<Ipv4Addr, Rejected> {
+fn free_mesh_address(state: &State) -> Result<Ipv4Addr, Refusal> {
     let subnet = state.spec().ok_or(Rejected::NotInitialised)?.mesh.subnet;
     let taken = |address: &Ipv4Addr| state.hosts.values().any(|host| host.mesh_address == *address);
     subnet
         .hosts()
         .take(HOSTS_MAX + 1)
         .find(|address| !taken(address))
-        .ok_or_else(|| unfit(format!("the mesh's subnet {subnet} has no address left")))
+        .ok_or_else(|| unfit(&refusals::mesh_subnet_full(subnet)))
 }
 
 pub fn liveness(
@@ -115,7 +115,7 @@ pub fn liveness(
     liveness: Liveness,
     boot: Option<&BootId>,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
     if host.liveness == liveness && (boot.is_none() || host.boot.as_ref() == boot) {
         return Ok(());
@@ -138,11 +138,11 @@ pub fn liveness(
     }
     touch_services_on(state, id, meta.index);
     let text = match (liveness, other_boot) {
-        (Liveness::Down, _) => "down: its agent is silent",
-        (Liveness::Up, true) => "up: its agent started",
-        (Liveness::Up, false) => "up: its agent beats again",
+        (Liveness::Down, _) => reason::host_went_down(),
+        (Liveness::Up, true) => reason::agent_started(),
+        (Liveness::Up, false) => reason::heartbeat_resumed(),
     };
-    event(state, meta, &name, text);
+    event(state, meta, &name, &text);
     Ok(())
 }
 
@@ -154,7 +154,7 @@ pub fn facts(
     engine: (bool, Timestamp),
     conditions: &[Condition],
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
     of_present_boot(host, boot)?;
     let was = (host.engine.0, host.conditions.clone());
@@ -164,21 +164,21 @@ pub fn facts(
     host.version = meta.index;
     let name = host.name.to_string();
     if was.0 != engine.0 {
-        let text = if engine.0 { "the Docker Engine answers" } else { "the Docker Engine does not answer" };
-        event(state, meta, &name, text);
+        let text = if engine.0 { reason::docker_responding() } else { reason::docker_stopped_responding() };
+        event(state, meta, &name, &text);
     }
     for condition in conditions.iter().filter(|c| !was.1.contains(c)) {
-        event(state, meta, &name, format!("{}: {}", condition.code, condition.text));
+        event(state, meta, &name, &reason::host_condition(&condition.code, &condition.text));
     }
     Ok(())
 }
 
 /// Refuses the word of an agent that has been started again since.
-pub fn of_present_boot(host: &Host, boot: &BootId) -> Result<(), Rejected> {
+pub fn of_present_boot(host: &Host, boot: &BootId) -> Result<(), Refusal> {
     if host.boot.as_ref() == Some(boot) {
         Ok(())
     } else {
-        Err(unfit(format!("host {} is in another boot", host.name)))
+        Err(unfit(&refusals::agent_restarted_since_report(&host.name)))
     }
 }
 
@@ -188,7 +188,7 @@ pub fn scheduling(
     scheduling: Scheduling,
     outage: bool,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
     let rested = host.resting && scheduling != Scheduling::Maintenance;
     host.outage_accepted = outage && scheduling == Scheduling::Maintenance;
@@ -196,7 +196,7 @@ pub fn scheduling(
         host.scheduling = scheduling;
         host.version = meta.index;
         let name = host.name.to_string();
-        event(state, meta, &name, format!("scheduling is now {scheduling:?}").to_lowercase());
+        event(state, meta, &name, &reason::scheduling_changed(&format!("{scheduling:?}").to_lowercase()));
         touch_services_on(state, id, meta.index);
     }
     if rested {
@@ -206,10 +206,10 @@ pub fn scheduling(
 }
 
 /// Every member of a host in maintenance is stopped by its plan.
-pub fn rest(state: &mut State, id: &HostId, seen: LogIndex, meta: LogMeta) -> Result<(), Rejected> {
+pub fn rest(state: &mut State, id: &HostId, seen: LogIndex, meta: LogMeta) -> Result<(), Refusal> {
     let host = state.hosts.get(id).ok_or_else(|| unknown("host", id))?;
     if !host.is_in_maintenance() || !host.works() {
-        return Err(unfit(format!("host {} is not being prepared for maintenance", host.name)));
+        return Err(unfit(&refusals::host_not_entering_maintenance(&host.name)));
     }
     let name = host.name.to_string();
     let services: Vec<Name> = state.members_on(id).map(|(_, m)| m.slot.service.clone()).collect();
@@ -217,7 +217,7 @@ pub fn rest(state: &mut State, id: &HostId, seen: LogIndex, meta: LogMeta) -> Re
         fresh(state, service, seen)?;
     }
     set_resting(state, id, true, meta);
-    event(state, meta, &name, "its members are stopped for maintenance");
+    event(state, meta, &name, &reason::host_entered_maintenance());
     Ok(())
 }
 
@@ -235,14 +235,14 @@ fn set_resting(state: &mut State, id: &HostId, resting: bool, meta: LogMeta) {
 
 /// The host's keys are revoked with its row: an agent that comes back is refused, and so is what it says. Members that
 /// were to leave it and whose stop it never confirmed are given up with it; that is the operator's word.
-pub fn remove(state: &mut State, id: &HostId, meta: LogMeta) -> Result<(), Rejected> {
+pub fn remove(state: &mut State, id: &HostId, meta: LogMeta) -> Result<(), Refusal> {
     let host = state.hosts.get(id).ok_or_else(|| unknown("host", id))?;
     let (name, up) = (host.name.to_string(), host.is_up());
     let stays = |member: &Member| up || member.phase == Phase::Active;
     let left: Vec<String> =
         state.members_on(id).filter(|(_, m)| stays(m)).map(|(_, m)| m.slot.to_string()).collect();
     if !left.is_empty() {
-        return Err(unfit(format!("host {name} still has {}", left.join(", "))));
+        return Err(unfit(&refusals::host_not_empty(&name, &left.join(", "))));
     }
     for serial in key_holders::of_host(state, id).unwrap_or_default() {
         super::security::revoke(state, &serial, "its host was removed", meta)?;
@@ -256,14 +256,14 @@ pub fn remove(state: &mut State, id: &HostId, meta: LogMeta) -> Result<(), Rejec
         blocks.free(id);
     }
     state.hosts.remove(id);
-    event(state, meta, &name, "removed from the platform");
+    event(state, meta, &name, &reason::host_removed());
     Ok(())
 }
 
 /// Safety: an address of a member that may still run is never given to another host.
-pub fn free_blocks(state: &mut State, network: &Name, host: &HostId) -> Result<(), Rejected> {
+pub fn free_blocks(state: &mut State, network: &Name, host: &HostId) -> Result<(), Refusal> {
     if state.is_in_network(network, host) {
-        return Err(unfit(format!("host {host} has members in network {network}")));
+        return Err(unfit(&refusals::address_blocks_in_use(host, network)));
     }
     if let Some(blocks) = state.blocks.get_mut(network) {
         blocks.free(host);
@@ -280,10 +280,10 @@ pub fn publish(
     counter: u64,
     hash: &str,
     (dropped, told): (&[MemberId], &[MemberId]),
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
     if counter != host.plan_counter + 1 {
-        return Err(unfit(format!("plan {counter} of host {id} does not follow {}", host.plan_counter)));
+        return Err(unfit(&refusals::host_plan_out_of_order(counter, id, host.plan_counter)));
     }
     host.plan_counter = counter;
     hash.clone_into(&mut host.plan_hash);

@@ -8,8 +8,8 @@ use muster_model::image::pin::Content;
 use muster_model::image::query::Pin;
 use muster_model::spec::PlatformSpec;
 
-use super::{event, platform, unfit, unknown};
-use crate::state::command::{LogMeta, Rejected};
+use super::{Refusal, event, platform, reason, refusals, unfit, unknown};
+use crate::state::command::LogMeta;
 use crate::state::login_secret;
 use crate::state::{PinRow, State};
 
@@ -19,7 +19,7 @@ pub fn apply_spec(
     (spec, yaml, at): (&Arc<PlatformSpec>, &Arc<str>, Option<LogIndex>),
     pins: &BTreeMap<Name, Pin>,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let revision = |name: &Name| state.services.get(name).map(|service| service.revision);
     let before: Vec<Option<Revision>> = pins.keys().map(revision).collect();
     platform::apply_spec(state, spec, yaml, at, meta)?;
@@ -41,7 +41,7 @@ pub fn apply_spec(
         if let Some(platform) = &mut state.platform {
             platform.spec_index = meta.index;
         }
-        event(state, meta, name.as_str(), format!("revision {from} runs {image} at {}", content.short()));
+        event(state, meta, name.as_str(), &reason::image_pinned(from, image, &content.short()));
     }
     Ok(())
 }
@@ -53,22 +53,22 @@ pub fn pin(
     replaces: Option<&Content>,
     pin: &Pin,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let service = state.services.get_mut(name).ok_or_else(|| unknown("service", name))?;
     if service.pins.get(&pin.image, revision) != replaces {
-        return Err(unfit(format!("the pin of {} has changed", pin.image)));
+        return Err(unfit(&refusals::image_pin_changed(&pin.image)));
     }
     service.pins.set(&pin.image, revision, pin.content.clone());
     service.version = meta.index;
     if replaces.and_then(Content::id).is_some() {
         let text =
-            format!("no host has the pinned content of {}; it is now {}", pin.image, pin.content.short());
-        event(state, meta, name.as_str(), text);
+            &reason::image_repinned(&pin.image, &pin.content.short());
+        event(state, meta, name.as_str(), &text);
     }
     Ok(())
 }
 
-pub fn remove_login(state: &mut State, registry: &str) -> Result<(), Rejected> {
+pub fn remove_login(state: &mut State, registry: &str) -> Result<(), Refusal> {
     let removed = state.secrets.remove(&login_secret(registry));
     removed.map(drop).ok_or_else(|| unknown("login for registry", registry))
 }

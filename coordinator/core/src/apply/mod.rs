@@ -5,6 +5,7 @@
 
 mod acts;
 mod adopt;
+mod audited_refusals;
 mod ca;
 mod coordinator;
 mod host;
@@ -12,6 +13,8 @@ mod images;
 mod observe;
 mod operation;
 mod platform;
+mod reason;
+mod refusals;
 mod security;
 mod summary;
 
@@ -19,9 +22,10 @@ use std::sync::Arc;
 
 use crate::state::format::REASONS_FORMAT;
 pub(crate) use acts::SERVICES_MAX;
+pub(crate) use reason::{MEMBER_READY, SERVICE_CREATED};
 use muster_model::compat;
 use muster_model::ids::{HostId, LogIndex, Name};
-use muster_model::reason::Reason;
+use muster_model::reason::{Reason, UNTYPED};
 use muster_model::time::Timestamp;
 use muster_model::view::EventView;
 
@@ -48,14 +52,14 @@ pub fn apply(state: &mut State, command: &Command, meta: LogMeta) -> Result<Repl
     }
     let result = dispatch(state, command, meta);
     if let Some(actor) = &command.actor {
-        let ending = result.as_ref().err().map(|why| format!(": refused, {why}")).unwrap_or_default();
+        let ending = result.as_ref().err().map(audited_refusals::ending).unwrap_or_default();
         let action = format!("{}{ending}", summary::of(&command.what));
         Arc::make_mut(&mut state.audit).append(meta.index, meta.at, actor, &action);
     }
     if let (Ok(reply), Some(caller)) = (&result, &command.caller) {
         remember(state, caller, reply, meta);
     }
-    result
+    result.map_err(Refusal::into_rejected)
 }
 
 /// Why a command would be refused now. To be asked before an operator's start of an operation: one that is refused in the log has
@@ -65,9 +69,9 @@ pub fn refusal(state: &State, command: &Command, at: Timestamp) -> Option<Reject
     apply(&mut state.clone(), command, LogMeta { index: state.index.next(), at }).err()
 }
 
-fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Rejected> {
+fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Refusal> {
     if state.platform.is_none() && !matches!(command.what, CommandKind::Init { .. }) {
-        return Err(Rejected::NotInitialised);
+        return Err(Rejected::NotInitialised.into());
     }
     let done = Reply { index: meta.index, operation: None, mesh_address: None };
     let actor = command.actor.as_deref().unwrap_or(PLATFORM);
@@ -149,7 +153,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         CommandKind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
         CommandKind::ReleaseBrake => {
             state.brake_released = Some(meta.at);
-            event(state, meta, "platform", "the brake was released by an operator");
+            event(state, meta, "platform", &reason::mass_failure_hold_released());
         }
         CommandKind::Audit { .. } => {}
     }
@@ -182,20 +186,34 @@ fn remember(state: &mut State, caller: &Caller, reply: &Reply, meta: LogMeta) {
 }
 
 /// Refuses a decision that was taken on an older state of the service's family.
-fn fresh(state: &State, service: &Name, seen: LogIndex) -> Result<(), Rejected> {
+fn fresh(state: &State, service: &Name, seen: LogIndex) -> Result<(), Refusal> {
     let now = state.fence(service);
     if now > seen {
-        return Err(Rejected::Stale { about: format!("service {service}"), seen, now });
+        return Err(Rejected::Stale { about: format!("service {service}"), seen, now }.into());
     }
     Ok(())
 }
 
-/// Adds a line to the history.
+/// A reason as the state may hold it: a coordinator of 0.1 can receive an older format as a snapshot.
+fn storable(state: &State, reason: &Reason) -> Reason {
+    if state.format < REASONS_FORMAT { compat::reason::untyped(reason) } else { reason.clone() }
+}
+
+/// Adds an event to the history.
 fn event(state: &mut State, meta: LogMeta, about: &str, reason: &Reason) {
-    // A coordinator of 0.1 may receive this state as a snapshot.
-    let text = if state.format < REASONS_FORMAT { compat::reason::text(reason) } else { reason.to_string() };
+    let text = storable(state, reason).to_string();
     let (code, signals) = (reason.code().to_owned(), reason.signals());
-    let line = EventView { index: meta.index, at: meta.at, about: about.to_owned(), text, code, signals };
+    push_event(state, EventView { index: meta.index, at: meta.at, about: about.to_owned(), text, code, signals });
+}
+
+/// Adds an event that quotes an operation's note or final status, under the code of what it quotes.
+fn operation_event(state: &mut State, meta: LogMeta, service: &Name, reason: &Reason) {
+    let code = reason.codes().nth(1).filter(|code| *code != UNTYPED).unwrap_or_else(|| reason.code()).to_owned();
+    let (about, text, signals) = (service.to_string(), reason.to_string(), reason.signals());
+    push_event(state, EventView { index: meta.index, at: meta.at, about, text, code, signals });
+}
+
+fn push_event(state: &mut State, line: EventView) {
     let events = Arc::make_mut(&mut state.events);
     events.push_back(Arc::new(line));
     while events.len() > EVENTS_KEPT {
@@ -219,10 +237,32 @@ fn touch_services_on(state: &mut State, host: &HostId, index: LogIndex) {
     }
 }
 
-fn unknown(what: &str, name: impl ToString) -> Rejected {
-    Rejected::Unknown { what: what.to_owned(), name: name.to_string() }
+/// Why a command was not applied. Unlike [`Rejected`] it keeps the reason's data, which the audit log needs.
+#[derive(Debug, PartialEq, Eq)]
+enum Refusal {
+    Rejected(Rejected),
+    Unfit(Reason),
 }
 
-fn unfit(why: &Reason) -> Rejected {
-    Rejected::Unfit { why: why.to_string(), code: why.code().to_owned() }
+impl Refusal {
+    fn into_rejected(self) -> Rejected {
+        match self {
+            Self::Rejected(rejected) => rejected,
+            Self::Unfit(why) => Rejected::Unfit { why: why.to_string(), code: why.code().to_owned() },
+        }
+    }
+}
+
+impl From<Rejected> for Refusal {
+    fn from(rejected: Rejected) -> Self {
+        Self::Rejected(rejected)
+    }
+}
+
+fn unknown(what: &str, name: impl ToString) -> Refusal {
+    Rejected::Unknown { what: what.to_owned(), name: name.to_string() }.into()
+}
+
+fn unfit(why: &Reason) -> Refusal {
+    Refusal::Unfit(why.clone())
 }

@@ -1,15 +1,19 @@
 //! What an agent saw of its members.
 
 use muster_model::ids::{Generation, MemberId, Name};
+use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 
 use super::host::of_present_boot;
-use super::{event, unknown};
+use super::{Refusal, event, reason, unknown};
 use crate::model::observed::Observed;
-use crate::state::command::{LogMeta, Observation, Rejected};
+use crate::state::command::{LogMeta, Observation};
 use crate::state::{Member, Phase, Start, State};
 
-pub fn observe(state: &mut State, seen: &Observation, meta: LogMeta) -> Result<(), Rejected> {
+/// The names that engines give to the primary's role.
+const PRIMARY_ROLES: [&str; 2] = ["leader", "master"];
+
+pub fn observe(state: &mut State, seen: &Observation, meta: LogMeta) -> Result<(), Refusal> {
     let host = state.hosts.get(&seen.host).ok_or_else(|| unknown("host", &seen.host))?;
     of_present_boot(host, &seen.boot)?;
     for (id, observed) in &seen.members {
@@ -53,7 +57,7 @@ fn note_member(
         service.version = meta.index;
     }
     if let Some(text) = text {
-        event(state, meta, &about, text);
+        event(state, meta, &about, &text);
     }
 }
 
@@ -66,7 +70,7 @@ fn note_start(member: &mut Member, new: Option<&Observed>, at: Timestamp) {
 }
 
 /// What of a change is worth a line in the history.
-fn difference(member: &Member, new: Option<&Observed>) -> Option<String> {
+fn difference(member: &Member, new: Option<&Observed>) -> Option<Reason> {
     let new = new?;
     let old = member.observed.as_ref();
     let was = |f: fn(&Observed) -> bool| old.is_some_and(f);
@@ -78,18 +82,24 @@ fn difference(member: &Member, new: Option<&Observed>) -> Option<String> {
         parts.push(if new.stopped { "stopped" } else { "not running" }.to_owned());
     }
     if old.is_some_and(|o| new.releases > o.releases) {
-        parts.push("handed its leading role over".to_owned());
+        parts.push("released the primary role".to_owned());
     }
-    if let Some(role) = new.role.as_ref().filter(|_| old.is_none_or(|o| o.role != new.role)) {
+    let new_role = new.role.as_deref().filter(|_| old.is_none_or(|o| o.role != new.role));
+    if let Some(role) = new_role {
         parts.push(format!("role {role}"));
     }
     if new.ready != was(|o| o.ready) {
         parts.push(if new.ready { "ready" } else { "not ready" }.to_owned());
     }
     if new.writes == Some(false) && old.is_none_or(|o| o.writes != new.writes) {
-        parts.push("writes do not get through".to_owned());
+        parts.push("write check fails".to_owned());
     }
-    (!parts.is_empty()).then(|| parts.join(", "))
+    let changes = (!parts.is_empty()).then(|| parts.join(", "))?;
+    let change = match new_role.is_some_and(|role| PRIMARY_ROLES.contains(&role)) {
+        true => reason::member_became_primary(&changes),
+        false => reason::member_changed(&changes),
+    };
+    Some(if new.ready && !was(|o| o.ready) { reason::member_ready(&change) } else { change })
 }
 
 /// Only the word of the host's own agent, acting on a plan without the member, lets its row go.
@@ -107,5 +117,5 @@ fn forget_gone(state: &mut State, seen: &Observation, id: MemberId, meta: LogMet
         service.version = meta.index;
     }
     let host = state.host_name(&seen.host);
-    event(state, meta, &about, format!("member {id} is gone from {host}"));
+    event(state, meta, &about, &reason::member_removed(id, &host));
 }

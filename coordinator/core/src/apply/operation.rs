@@ -5,8 +5,9 @@ use std::sync::Arc;
 use muster_model::ids::{MemberId, Name, OperationId};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::Task;
+use muster_model::reason::Reason;
 
-use super::{PLATFORM, acts, event, fresh, unfit, unknown};
+use super::{PLATFORM, Refusal, acts, event, fresh, operation_event, reason, refusals, storable, unfit, unknown};
 use crate::model::drill::{DrillProgress, DrillStep};
 use crate::model::procedure::{OPERATORS_WORD, ProcedureProgress};
 use crate::state::command::{Act, Advance, LogMeta, Rejected, TaskDraft, Verb};
@@ -29,7 +30,7 @@ pub fn start(
     kind: &OperationKind,
     actor: &str,
     meta: LogMeta,
-) -> Result<OperationId, Rejected> {
+) -> Result<OperationId, Refusal> {
     if !state.services.contains_key(service) {
         return Err(unknown("service", service));
     }
@@ -45,9 +46,9 @@ pub fn start(
         let stuck = may_yield && holder.needs_operator.is_some();
         if !(stuck || holder.is_housekeeping() && actor != PLATFORM) {
             let (operation, kind) = (id, holder.kind.name().to_owned());
-            return Err(Rejected::Held { service: service.clone(), operation, kind });
+            return Err(Rejected::Held { service: service.clone(), operation, kind }.into());
         }
-        end(state, id, Outcome::Cancelled, &format!("a {} took its place", kind.name()), meta);
+        end(state, id, Outcome::Cancelled, &&reason::operation_superseded(kind.name()), meta);
     }
     let todo = begin(state, service, kind, meta)?;
     note_restart(state, service, kind, actor);
@@ -88,14 +89,14 @@ pub fn start(
         actor: actor.to_owned(),
         started: meta.at,
         outcome: None,
-        status: "begins".to_owned(),
+        status: storable(state, &reason::operation_starting()),
         log: Vec::new(),
         result: None,
     };
     state.operations.insert(id, operation);
     forget_oldest(state);
     bump(state, service, meta);
-    event(state, meta, service.as_str(), format!("operation {id} ({}) started by {actor}", kind.name()));
+    event(state, meta, service.as_str(), &reason::operation_started(id, kind.name(), actor));
     Ok(id)
 }
 
@@ -125,17 +126,17 @@ fn begin(
     service: &Name,
     kind: &OperationKind,
     meta: LogMeta,
-) -> Result<Vec<MemberId>, Rejected> {
+) -> Result<Vec<MemberId>, Refusal> {
     match kind {
         OperationKind::Restart { slot } => {
             let members = state.members_of(service).into_iter();
             let wanted = members.filter(|(index, _)| slot.is_none_or(|slot| slot == *index));
             let todo: Vec<MemberId> = wanted.map(|(_, (id, _))| id).collect();
-            if todo.is_empty() { Err(unfit(format!("`{service}` has no such member"))) } else { Ok(todo) }
+            if todo.is_empty() { Err(unfit(&refusals::no_member_to_restart(service))) } else { Ok(todo) }
         }
         OperationKind::Replace { slot, .. } => {
             let found = state.members_of(service).remove(slot);
-            let (id, _) = found.ok_or_else(|| unfit(format!("`{service}` has no member in slot {slot}")))?;
+            let (id, _) = found.ok_or_else(|| unfit(&refusals::no_member_to_replace(service, slot)))?;
             Ok(vec![id])
         }
         OperationKind::Rollback => {
@@ -143,7 +144,7 @@ fn begin(
             if let Some(parent) = &row.parent {
                 let owner = state.services.get(&parent.owner);
                 if owner.is_none_or(|owner| owner.rolled_back != Some(owner.revision)) {
-                    return Err(unfit(format!("`{service}` belongs to `{}`: roll that back", parent.owner)));
+                    return Err(unfit(&refusals::rollback_of_child_service(service, &parent.owner)));
                 }
             } else if row.rolled_back != Some(row.revision) {
                 acts::all(state, &[(service.clone(), vec![Act::GoBack])], meta)?;
@@ -173,10 +174,10 @@ pub fn remove_service(
     destroy: bool,
     actor: &str,
     meta: LogMeta,
-) -> Result<OperationId, Rejected> {
+) -> Result<OperationId, Refusal> {
     let row = state.services.get(service).ok_or_else(|| unknown("service", service))?;
     if let Some(parent) = &row.parent {
-        return Err(unfit(format!("`{service}` belongs to `{}`: remove that", parent.owner)));
+        return Err(unfit(&refusals::removal_of_child_service(service, &parent.owner)));
     }
     let id = start(state, service, &OperationKind::Remove, actor, meta)?;
     let family: Vec<Name> = state.family(service).map(|(name, _)| name.clone()).collect();
@@ -194,11 +195,11 @@ pub fn remove_service(
     Ok(id)
 }
 
-pub fn advance(state: &mut State, new: &Advance, meta: LogMeta) -> Result<(), Rejected> {
+pub fn advance(state: &mut State, new: &Advance, meta: LogMeta) -> Result<(), Refusal> {
     let operation =
         state.operations.get(&new.operation).ok_or_else(|| unknown("operation", new.operation))?;
     if operation.outcome.is_some() || operation.epoch != new.epoch {
-        return Err(unfit(format!("operation {} has moved on", new.operation)));
+        return Err(unfit(&refusals::operation_already_advanced(new.operation)));
     }
     let service = operation.service.clone();
     fresh(state, &service, new.seen)?;
@@ -234,8 +235,8 @@ pub fn advance(state: &mut State, new: &Advance, meta: LogMeta) -> Result<(), Re
         operation.result.clone_from(&new.result);
     }
     if let Some(note) = &new.note {
-        operation.note(meta.at, note);
-        event(state, meta, service.as_str(), format!("operation {}: {note}", new.operation));
+        operation.note(meta.at, note.text());
+        operation_event(state, meta, &service, &reason::operation_progress(new.operation, note));
     }
     if leaves_procedure {
         unpark(state, &service);
@@ -265,7 +266,7 @@ fn take_back_tasks(state: &mut State, new: &Advance) {
     }
 }
 
-fn give_task(state: &mut State, operation: OperationId, draft: &TaskDraft) -> Result<(), Rejected> {
+fn give_task(state: &mut State, operation: OperationId, draft: &TaskDraft) -> Result<(), Refusal> {
     let member = state.members.get(&draft.member).ok_or_else(|| unknown("member", draft.member))?;
     let host = member.host.clone();
     let id = state.next_task.next();
@@ -290,15 +291,15 @@ pub fn steer(
     verb: Verb,
     actor: &str,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let operation = state.operations.get_mut(&id).ok_or_else(|| unknown("operation", id))?;
     if operation.outcome.is_some() {
-        return Err(unfit(format!("operation {id} has ended")));
+        return Err(unfit(&refusals::operation_already_ended(id)));
     }
     match verb {
         Verb::Continue => {
             let Some(asked) = operation.needs_operator.take() else {
-                return Err(unfit(format!("operation {id} does not wait for an operator")));
+                return Err(unfit(&refusals::operation_not_paused(id)));
             };
             operation.attempts = 0;
             operation.deadline = None;
@@ -315,21 +316,21 @@ pub fn steer(
             }
         }
         Verb::Cancel if matches!(operation.kind, OperationKind::Remove) => {
-            return Err(unfit("a removal cannot be cancelled: its members are going already"));
+            return Err(unfit(&refusals::removal_not_cancellable()));
         }
         Verb::Cancel => operation.cancel = true,
         Verb::FaultDone => match &mut operation.drill {
             Some(drill) if operation.step == Step::Drill(DrillStep::AwaitFault) => {
                 drill.fault_said = Some(meta.at);
             }
-            _ => return Err(unfit(format!("operation {id} does not wait for a fault"))),
+            _ => return Err(unfit(&refusals::operation_not_awaiting_fault(id))),
         },
     }
     operation.epoch += 1;
     let service = operation.service.clone();
-    operation.note(meta.at, &format!("{actor} said {}", word(verb)));
+    operation.note(meta.at, &format!("{actor} sent `{}`", word(verb)));
     bump(state, &service, meta);
-    event(state, meta, service.as_str(), format!("operation {id}: {actor} said {}", word(verb)));
+    event(state, meta, service.as_str(), &reason::operation_steered(id, actor, word(verb)));
     Ok(())
 }
 
@@ -340,10 +341,10 @@ pub fn answer(
     question: &str,
     actor: &str,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let asked = state.operations.get(&id).and_then(|operation| operation.needs_operator.as_ref());
     if asked.is_some_and(|asked| asked.reason.text() != question) {
-        return Err(unfit("the question changed: `muster op ls`"));
+        return Err(unfit(&refusals::operation_question_changed()));
     }
     steer(state, id, Verb::Continue, actor, meta)
 }
@@ -356,14 +357,15 @@ const fn word(verb: Verb) -> &'static str {
     }
 }
 
-fn end(state: &mut State, id: OperationId, outcome: Outcome, status: &str, meta: LogMeta) {
+fn end(state: &mut State, id: OperationId, outcome: Outcome, status: &Reason, meta: LogMeta) {
+    let stored = storable(state, status);
     state.tasks.retain(|_, row| row.operation != id);
     let Some(operation) = state.operations.get_mut(&id) else { return };
     operation.outcome = Some((meta.at, outcome));
     operation.epoch += 1;
     operation.needs_operator = None;
-    status.clone_into(&mut operation.status);
-    operation.note(meta.at, status);
+    operation.status = stored;
+    operation.note(meta.at, status.text());
     let (service, kind) = (operation.service.clone(), operation.kind.name().to_owned());
     let report = operation.result.clone().filter(|_| operation.drill.is_some());
     if let Some(report) = report {
@@ -377,13 +379,12 @@ fn end(state: &mut State, id: OperationId, outcome: Outcome, status: &str, meta:
     unpark(state, &service);
     bump(state, &service, meta);
     let ending = match outcome {
-        Outcome::Done => "is done",
+        Outcome::Done => "succeeded",
         Outcome::Failed => "failed",
         Outcome::Cancelled => "was cancelled",
-        Outcome::RolledBack => "rolled back",
+        Outcome::RolledBack => "was rolled back",
     };
-    let text = format!("operation {id} ({kind}) {ending}: {status}");
-    event(state, meta, service.as_str(), text);
+    operation_event(state, meta, &service, &reason::operation_ended(id, &kind, ending, status));
 }
 
 /// Members that a procedure stopped and did not start again are free to start in their usual order.

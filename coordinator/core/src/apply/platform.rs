@@ -6,14 +6,14 @@ use std::sync::Arc;
 use muster_model::ids::{LogIndex, Name, Revision};
 use muster_model::spec::{PlatformSpec, SPEC_FORMAT, ServiceSpec};
 
-use super::{event, unfit};
+use super::{Refusal, event, reason, refusals, unfit};
 use crate::state::command::{LogMeta, Rejected};
 use crate::state::format;
 use crate::state::{PREVIOUS_KEPT, Pins, Platform, Service, State};
 
-pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(), Rejected> {
+pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(), Refusal> {
     if let Some(platform) = &state.platform {
-        return Err(Rejected::Exists { what: "platform".to_owned(), name: platform.name.to_string() });
+        return Err(Rejected::Exists { what: "platform".to_owned(), name: platform.name.to_string() }.into());
     }
     let spec = PlatformSpec {
         muster: SPEC_FORMAT,
@@ -33,7 +33,7 @@ pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(
         yaml: Arc::from(""),
         spec_index: meta.index,
     });
-    event(state, meta, "platform", format!("platform {name} was made"));
+    event(state, meta, "platform", &reason::platform_created(name));
     Ok(())
 }
 
@@ -43,31 +43,28 @@ pub fn apply_spec(
     yaml: &Arc<str>,
     at: Option<LogIndex>,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let platform = state.platform.as_mut().ok_or(Rejected::NotInitialised)?;
     if spec.platform != platform.name {
-        return Err(unfit(format!("the spec is for platform {}, this is {}", spec.platform, platform.name)));
+        return Err(unfit(&refusals::spec_for_other_platform(&spec.platform, &platform.name)));
     }
     if let Some(seen) = at.filter(|seen| platform.spec_index > *seen) {
         let now = platform.spec_index;
-        return Err(Rejected::Stale { about: "the spec".to_owned(), seen, now });
+        return Err(Rejected::Stale { about: "the spec".to_owned(), seen, now }.into());
     }
     let missing = state.services.iter().find(|(name, service)| {
         let written = service.parent.is_none() && service.internal.is_none() && service.removing.is_none();
         written && !spec.services.contains_key(*name)
     });
     if let Some((name, _)) = missing {
-        return Err(unfit(format!(
-            "service `{name}` is not in the spec; absence never deletes: `muster service remove {name} \
-             --keep-data|--destroy-data` first"
-        )));
+        return Err(unfit(&refusals::service_missing_from_spec(name)));
     }
     let leaving = spec
         .services
         .keys()
         .find(|name| state.services.get(*name).is_some_and(|s| s.removing.is_some() || s.parent.is_some()));
     if let Some(name) = leaving {
-        return Err(unfit(format!("service `{name}` is being removed, or belongs to another service")));
+        return Err(unfit(&refusals::service_name_unavailable(name)));
     }
     let unchanged = platform.spec == *spec;
     platform.spec = Arc::clone(spec);
@@ -84,10 +81,11 @@ pub fn apply_spec(
             Some(service) => set_spec(service, written, meta.index),
             None => {
                 state.services.insert(name.clone(), new_service(Arc::new(written.clone()), meta.index));
+                event(state, meta, name.as_str(), &reason::service_created(&written.kind));
             }
         }
     }
-    event(state, meta, "platform", format!("spec applied: {} services", spec.services.len()));
+    event(state, meta, "platform", &reason::spec_applied(spec.services.len()));
     Ok(())
 }
 

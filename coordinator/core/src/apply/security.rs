@@ -4,7 +4,7 @@ use muster_model::ids::Name;
 use muster_model::plan::{next_secret, previous_secret};
 use muster_model::time::Timestamp;
 
-use super::{event, unfit, unknown};
+use super::{Refusal, event, reason, refusals, unfit, unknown};
 use crate::state::command::{LogMeta, Rejected};
 use crate::state::{Certificate, CertificateNote, SecretRow, State, TokenRole, TokenRow};
 
@@ -24,35 +24,35 @@ pub fn put_secret(
     replaces: u64,
     certificate: Option<&CertificateNote>,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     let present = state.secrets.get(name).map_or(0, |row| row.version);
     if present != replaces {
-        return Err(unfit(format!("secret `{name}` has version {present}, not {replaces}")));
+        return Err(unfit(&refusals::secret_version_conflict(name, present, replaces)));
     }
     if sealed.len() > SEALED_LEN_MAX || (present == 0 && state.secrets.len() >= SECRETS_MAX) {
-        return Err(unfit(format!("secret `{name}` is too long, or there are too many secrets")));
+        return Err(unfit(&refusals::secret_limit_exceeded(name)));
     }
     if certificate.is_some_and(|note| note.names.len() > NAMES_MAX) {
-        return Err(unfit(format!("certificate `{name}` has more than {NAMES_MAX} names")));
+        return Err(unfit(&refusals::certificate_name_limit(name, NAMES_MAX)));
     }
     let (version, certificate) = (present + 1, certificate.cloned());
     let row = SecretRow { sealed: sealed.to_owned(), version, changed: meta.at, certificate };
     state.secrets.insert(name.to_owned(), row);
-    event(state, meta, name, "secret stored");
+    event(state, meta, name, &reason::secret_stored());
     Ok(())
 }
 
 /// The next value becomes the present one; the one before is kept until [`forget_previous`].
-pub fn promote_secret(state: &mut State, service: &Name, name: &str, meta: LogMeta) -> Result<(), Rejected> {
+pub fn promote_secret(state: &mut State, service: &Name, name: &str, meta: LogMeta) -> Result<(), Refusal> {
     let own = name.split_once('/').is_some_and(|(owner, _)| owner == service.as_str());
     let next = state.secrets.get(&next_secret(name)).filter(|_| own).cloned();
-    let next = next.ok_or_else(|| unfit(format!("`{name}` has no next value")))?;
+    let next = next.ok_or_else(|| unfit(&refusals::secret_without_next_value(name)))?;
     let present = state.secrets.get_mut(name).ok_or_else(|| unknown("secret", name))?;
     let version = present.version + 1;
     let previous = std::mem::replace(present, SecretRow { version, changed: meta.at, ..next });
     state.secrets.insert(previous_secret(name), previous);
     state.secrets.remove(&next_secret(name));
-    event(state, meta, name, format!("changed: version {version}"));
+    event(state, meta, name, &reason::secret_changed(version));
     Ok(())
 }
 
@@ -67,13 +67,13 @@ pub fn create_token(
     role: TokenRole,
     expires: Timestamp,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     state.tokens.retain(|_, token| token.expires > meta.at);
     if state.tokens.len() >= TOKENS_MAX {
-        return Err(unfit(format!("there are {TOKENS_MAX} join tokens already: let them expire")));
+        return Err(unfit(&refusals::join_token_limit(TOKENS_MAX)));
     }
     if state.tokens.contains_key(hash) {
-        return Err(Rejected::Exists { what: "token".to_owned(), name: hash.chars().take(8).collect() });
+        return Err(Rejected::Exists { what: "token".to_owned(), name: hash.chars().take(8).collect() }.into());
     }
     state.tokens.insert(hash.to_owned(), TokenRow { role, expires, used_by: None });
     Ok(())
@@ -85,8 +85,8 @@ pub fn use_token(
     role: TokenRole,
     user: &str,
     meta: LogMeta,
-) -> Result<(), Rejected> {
-    let refused = |why: &str| Rejected::Token { why: why.to_owned() };
+) -> Result<(), Refusal> {
+    let refused = |why: &str| Refusal::from(Rejected::Token { why: why.to_owned() });
     let token = state.tokens.get_mut(hash).ok_or_else(|| refused("is not known"))?;
     if token.role != role {
         return Err(refused(match token.role {
@@ -114,13 +114,13 @@ pub fn record_certificate(
     key_digest: &str,
     expires: Timestamp,
     meta: LogMeta,
-) -> Result<(), Rejected> {
+) -> Result<(), Refusal> {
     // An expired certificate may still renew itself for a while; that one was revoked is never forgotten.
     state
         .certificates
         .retain(|_, c| c.revoked.is_some() || c.expires.0.saturating_add(RENEWABLE_MS) > meta.at.0);
     if state.certificates.contains_key(serial) {
-        return Err(Rejected::Exists { what: "certificate".to_owned(), name: serial.to_owned() });
+        return Err(Rejected::Exists { what: "certificate".to_owned(), name: serial.to_owned() }.into());
     }
     let row = Certificate {
         subject: subject.to_owned(),
@@ -135,10 +135,10 @@ pub fn record_certificate(
 /// How long after its end a certificate may renew itself: a year.
 const RENEWABLE_MS: u64 = 365 * 86_400_000;
 
-pub fn revoke(state: &mut State, serial: &str, why: &str, meta: LogMeta) -> Result<(), Rejected> {
+pub fn revoke(state: &mut State, serial: &str, why: &str, meta: LogMeta) -> Result<(), Refusal> {
     let row = state.certificates.get_mut(serial).ok_or_else(|| unknown("certificate", serial))?;
     row.revoked = Some(why.to_owned());
     let subject = row.subject.clone();
-    event(state, meta, &subject, format!("certificate {serial} revoked: {why}"));
+    event(state, meta, &subject, &reason::certificate_revocation_recorded(serial, why));
     Ok(())
 }

@@ -1,4 +1,7 @@
-//! One line per command for the audit log. Never a secret.
+//! One line per command for the audit log. Never contains a secret.
+//!
+//! These texts are hashed into the audit chain, which each coordinator computes for itself. Every version must
+//! therefore produce the same ones: do not reword them.
 
 use crate::state::OperationKind;
 use crate::state::command::CommandKind;

@@ -2,6 +2,7 @@
 
 pub mod drill;
 pub(crate) mod fencing;
+mod reason;
 pub mod survivability;
 
 use crate::kind::Policy;
@@ -198,8 +199,8 @@ pub fn brake(state: &State) -> Option<String> {
     let most = down.iter().map(together).max().unwrap_or(0);
     (most > allowed).then(|| {
         format!(
-            "{most} hosts went down within a minute: nothing is retired or replaced until they return; if they never \
-             will: `muster host release-brake`"
+            "{most} hosts went down within a minute (mass-failure hold): no member is retired or replaced until they return; if they are \
+             permanently lost, run `muster host release-brake`"
         )
     })
 }

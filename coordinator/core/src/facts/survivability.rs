@@ -119,7 +119,7 @@ pub fn coordinator_lines(state: &State, coordinators: &[CoordinatorView]) -> Vec
     let mut lines: Vec<String> = stops
         .map(|(address, lost)| {
             format!(
-                "losing host {} stops changes: {} of {} coordinators are left; what runs goes on",
+                "losing host {} stops changes: {} of {} coordinators would remain, which is no quorum; services keep running",
                 name(address),
                 alive.len() - lost,
                 voters.len()

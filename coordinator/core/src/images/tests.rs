@@ -128,7 +128,7 @@ fn an_existing_revision_adopts_what_most_members_run_and_restarts_nothing() {
     world.run_for(Millis::seconds(60));
     assert_eq!((world.restarts.len(), contents(&world)), (restarts, vec![local('a'); 3]));
     let warnings = reviewed(&world, &survey, &Ok(local('a'))).warnings;
-    assert!(matches!(&warnings[..], [only] if only.contains("runs other content")), "{warnings:?}");
+    assert!(matches!(&warnings[..], [only] if only.contains("runs different content")), "{warnings:?}");
 }
 
 #[test]

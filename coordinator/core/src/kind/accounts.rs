@@ -1,4 +1,4 @@
-//! Declared users and databases, as the SQL kinds read them from their settings. Makes none.
+//! Parses the `users` and `databases` settings of the SQL kinds.
 
 use std::collections::BTreeSet;
 
@@ -42,17 +42,17 @@ pub fn users(fields: &mut Fields<'_>, reserved: &Reserved) -> Vec<String> {
     let users = fields.list("users", USERS_MAX, "write a list of `- name: NAME`", |user| {
         let name: String = user.required("name", "write the user's name")?;
         if !is_identifier(&name) {
-            user.problem("name", "not a user's name", "use a-z, 0-9 and `_`, at most 63, no digit first");
+            user.problem("name", "invalid user name", "use at most 63 of a-z, 0-9 and `_`, and do not start with a digit");
         } else if reserved.users.contains(&name.as_str())
             || reserved.prefixes.iter().any(|prefix| name.starts_with(prefix))
         {
             user.problem(
                 "name",
-                format!("`{name}` belongs to the server or the platform"),
-                "take another name",
+                format!("`{name}` is reserved by the server or by Muster"),
+                "choose another name",
             );
         } else if !seen.insert(name.clone()) {
-            user.problem("name", format!("`{name}` is there twice"), "remove one of them");
+            user.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
         Some(name)
     });
@@ -70,13 +70,13 @@ pub fn databases(fields: &mut Fields<'_>, users: &[String], reserved: &Reserved)
         if !is_identifier(&name) {
             database.problem(
                 "name",
-                "not a database's name",
-                "use a-z, 0-9 and `_`, at most 63, no digit first",
+                "invalid database name",
+                "use at most 63 of a-z, 0-9 and `_`, and do not start with a digit",
             );
         } else if reserved.databases.contains(&name.as_str()) {
-            database.problem("name", format!("`{name}` belongs to the server"), "take another name");
+            database.problem("name", format!("`{name}` is reserved by the server"), "choose another name");
         } else if !seen.insert(name.clone()) {
-            database.problem("name", format!("`{name}` is there twice"), "remove one of them");
+            database.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
         if !users.contains(&owner) {
             database.problem(
@@ -95,7 +95,7 @@ pub fn databases(fields: &mut Fields<'_>, users: &[String], reserved: &Reserved)
     if reserved.databases.contains(&owner.as_str()) && !reserved.users.contains(&owner.as_str()) {
         fields.problem(
             "databases",
-            format!("`{owner}` belongs to the server or the platform"),
+            format!("`{owner}` is reserved by the server or by Muster"),
             "write `databases:` with another name",
         );
     }

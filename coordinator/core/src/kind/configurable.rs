@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use muster_model::reason::Reason;
 
-/// A mistake in a service's settings: path below the service (`members`, `ports.0.port`), what is wrong, what to write.
+/// An error in a service's settings, with its path (`members`, `ports.0.port`) and a hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// Path below `services.<name>`.
@@ -29,7 +29,7 @@ pub trait Configurable: Sync {
     /// The JSON schema of its settings.
     fn schema(&self) -> Value;
 
-    /// Whether a service with members may become what is written now; otherwise why not, and what to do instead.
+    /// Whether a service that has members may change from the `present` spec to the `written` one.
     fn may_become(
         &self,
         _name: &Name,
@@ -39,19 +39,19 @@ pub trait Configurable: Sync {
         Ok(())
     }
 
-    /// The setting that says how many members there are, and its value for `count` of them; judged like any other
-    /// change of the spec.
+    /// The setting that holds the member count, and its value for `count` members. The result is validated like any
+    /// other spec change.
     ///
     /// # Errors
-    /// Why this service cannot be scaled by members.
+    /// The service cannot be scaled by member count.
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason>;
 
-    /// What an operator should know before it is applied, in sentences.
+    /// Warnings that `muster plan` shows for this spec.
     fn remarks(&self, _name: &Name, _spec: &ServiceSpec) -> Vec<String> {
         Vec::new()
     }
 
-    /// What clients see of this change beyond what every change does, in sentences.
+    /// The impact of this change on clients, beyond that of any rolling update.
     fn costs(&self, _name: &Name, _present: &ServiceSpec, _written: &ServiceSpec) -> Vec<String> {
         Vec::new()
     }

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::ServiceFacts;
 use muster_model::reason::Reason;
 
-/// How a drill's writer writes to a service; it calls the engines so too.
+/// The protocol that a drill's writer uses. The writer's configuration has the same names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WriterEngine {
@@ -22,18 +22,18 @@ pub enum WriterEngine {
 
 /// Describes how a drill's writer uses the service, and which faults are safe.
 pub trait Drillable: Sync {
-    /// How the writer writes through the endpoint of role `write`.
+    /// The protocol for the endpoint with the role `write`.
     fn writer(&self) -> WriterEngine;
 
-    /// The user that the drill's writer logs in as; absent = the first one.
+    /// The user that the writer logs in as; `None` for the first user.
     ///
     /// # Errors
-    /// Why none of its users could do what the writer does.
+    /// No user has the privileges that the writer needs.
     fn writes_as(&self, _spec: &ServiceSpec) -> Result<Option<String>, Reason> {
         Ok(None)
     }
 
-    /// Whether a drill may make a member stand still for a while.
+    /// Whether a drill may freeze a member now.
     fn may_freeze(&self, _service: &ServiceFacts<'_>) -> Result<(), Reason> {
         Ok(())
     }

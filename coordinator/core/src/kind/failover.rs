@@ -8,29 +8,29 @@ use muster_model::reason::Reason;
 
 /// Identifies the primary, and moves its role to another member.
 pub trait Failover: Sync {
-    /// Whether its members have a leading role that an operator can move, whoever has it now.
+    /// Whether a service with this spec supports a switchover.
     ///
     /// # Errors
-    /// Why there is none.
+    /// It has no primary role that can move.
     fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason>;
 
-    /// The slot that leads now, if the kind has a leading role and it is known.
+    /// The slot of the current primary, if known.
     fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32>;
 
-    /// Whether the slot leads: the leading one, or one of several where a service has more.
+    /// Whether this slot is a primary. A sharded service has several.
     fn leads(&self, service: &ServiceFacts<'_>, slot: u32) -> bool {
         self.leader(service) == Some(slot)
     }
 
-    /// Who leads instead of the slot when it has to give its role away; absent = whoever is best.
+    /// The slot that takes over in a switchover from `slot`; `None` for the best candidate.
     fn heir(&self, _service: &ServiceFacts<'_>, _slot: u32) -> Option<u32> {
         None
     }
 
-    /// The guarded task that moves the leading role to `to`, or to the best member. `id` is filled in by the caller.
+    /// The guarded task that makes `to`, or the best candidate, the primary. The caller fills in its `id`.
     fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason>;
 
-    /// The record (key, value) by which a switchover that an operator asked for is not undone again.
+    /// The record (key, value) that keeps the kind from reverting a switchover that an operator requested.
     fn operators_choice(&self, _service: &ServiceFacts<'_>, _to: u32) -> Option<(String, String)> {
         None
     }

@@ -61,7 +61,7 @@ pub struct Vital {
     pub listener: &'static str,
     /// Answer while it has a server.
     pub stands: &'static str,
-    /// Answer while it has none; shown to operators as `sees ...`.
+    /// Answer while it has none; shown to operators as `reports ...`.
     pub fails: &'static str,
 }
 

@@ -11,34 +11,34 @@ use muster_model::reason::Reason;
 pub enum UpdateStep {
     /// Every member is at the newest revision and ready.
     Done,
-    /// Not yet, for this reason.
+    /// Wait, for this reason.
     Wait(Reason),
-    /// It cannot be done, for this reason: the update fails before anything else is touched.
+    /// Fail the update before any further member is changed.
     Fail(Reason),
-    /// Give this member the newest rendering: it is stopped and created again.
+    /// Stop this member and re-create it from the newest rendering.
     Recreate(MemberId),
-    /// Move the leading role away from `from` first.
+    /// Switch the primary role over first.
     Switch {
-        /// The leader.
+        /// The current primary.
         from: MemberId,
-        /// Where to.
+        /// The new primary.
         to: MemberId,
     },
 }
 
 /// The safety gates of a kind. Every kind implements them.
 pub trait Lifecycle: Sync {
-    /// The cluster exists: from now on nothing may ever initialise a second one. Recorded once.
+    /// Whether the cluster has been bootstrapped. This is recorded once, and prevents a second bootstrap.
     fn is_formed(&self, _service: &ServiceFacts<'_>) -> bool {
         false
     }
 
-    /// Whether an empty slot may be filled now, beyond there being a host for it.
+    /// Whether an empty slot may be filled now, provided that a host fits.
     fn may_place(&self, _service: &ServiceFacts<'_>) -> Result<(), Reason> {
         Ok(())
     }
 
-    /// Whether the member in `slot` may be started (again), beyond its host being there: the bootstrap order.
+    /// Whether the member in `slot` may be started now. This enforces the bootstrap order.
     fn may_start(&self, _service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Reason> {
         Ok(())
     }
@@ -46,7 +46,7 @@ pub trait Lifecycle: Sync {
     /// The next step of a rolling update to the newest revision.
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep;
 
-    /// Whether an operation that re-created or restarted a member is done with it.
+    /// Whether a re-created or restarted member has recovered, so that the operation can continue.
     fn settled(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
         let seen = service.members.iter().find(|m| m.member == member).and_then(|m| m.seen.as_ref());
         seen.is_some_and(|seen| seen.ready && seen.caught_up)
@@ -55,45 +55,46 @@ pub trait Lifecycle: Sync {
     /// Whether a member may be stopped or restarted now, in an update or by an operator.
     fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason>;
 
-    /// What the agent must see immediately before it stops a running member that is to be stopped for a while.
+    /// The check that the agent runs immediately before it stops a member temporarily.
     fn stop_guard(&self, _context: &RenderContext<'_>) -> Option<Guard> {
         None
     }
 
-    /// Whether a stop that may be now takes away on purpose what [`Self::stop_guard`] protects.
+    /// Whether stopping this member deliberately gives up what [`Self::stop_guard`] protects, so that the guard is
+    /// skipped.
     fn stops_on_purpose(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> bool {
         false
     }
 
-    /// What of a rendered member must be the same in all of them, as a hash; empty = nothing.
+    /// A hash of the parts of a rendering that must be equal on all members; empty if there are none.
     fn variant(&self, _rendered: &Rendered) -> String {
         String::new()
     }
 
-    /// Slots whose engines ask for a restart, in the order in which they may have it now.
+    /// The slots whose engines report a pending restart, in the order in which they may restart now.
     fn asks_for_restart(&self, _service: &ServiceFacts<'_>) -> Vec<u32> {
         Vec::new()
     }
 
-    /// Whether a member that is no longer wanted, because the service has fewer slots now, may leave.
+    /// Whether a surplus member may be removed after the service was scaled down.
     fn may_retire(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         self.may_stop(service, member)
     }
 
-    /// For a part whose members cannot leave: the setting, and its value, with which it keeps those up to this slot although its
-    /// owner, which went back to an earlier spec, asks for fewer.
+    /// For a child service that cannot shrink: the setting and value that keep its slots up to `highest` when its owner
+    /// is rolled back to a spec with fewer.
     fn keeps_members(&self, _highest: u32) -> Option<(&'static str, u32)> {
         None
     }
 
-    /// Whether a lost member may be replaced on another host now. Of a kind that shuts members out this is asked twice: before
-    /// that, and before the member is given up.
+    /// Whether a lost member may be replaced on another host now. With [`super::Policy::fences_lost_members`] this is
+    /// called twice: before the member is fenced off, and before it is retired.
     fn may_replace(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
         Ok(())
     }
 
-    /// Whether a lost member is replaced although [`Self::may_replace`] waits for others that are lost too, once an operator says
-    /// that its data never comes back.
+    /// Whether an operator's confirmation that the member's data is permanently lost overrides a [`Self::may_replace`]
+    /// that waits for other lost members.
     fn replaced_on_confirmation(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> bool {
         false
     }

@@ -28,18 +28,18 @@ impl<'a> Rest<'a> {
         left.chain(self.gone.iter().map(|member| member.host_since)).max()
     }
 
-    /// What became of them, for people: `pg-main/2 on h2 cannot be reached and pg-main/3 on h3 has lost its data`.
+    /// What became of them, for people: `pg-main/2 on h2 is unreachable and pg-main/3 on h3 has lost its data`.
     pub fn fate(&self, service: &Name) -> String {
         self.names(|member| {
-            let fate = if member.host_up { "has lost its data" } else { "cannot be reached" };
+            let fate = if member.host_up { "has lost its data" } else { "is unreachable" };
             format!("{service}/{} on {} {fate}", member.slot, member.host_name)
         })
     }
 
-    /// What brings them back, for people: `start h2 and bring back the data of h3 (is its disk mounted?)`.
+    /// What brings them back, for people: `start h2 and restore the data directory on h3 (is its disk mounted?)`.
     pub fn way_back(&self) -> String {
         self.names(|member| match member.host_up {
-            true => format!("bring back the data of {} (is its disk mounted?)", member.host_name),
+            true => format!("restore the data directory on {} (is its disk mounted?)", member.host_name),
             false => format!("start {}", member.host_name),
         })
     }

@@ -1,4 +1,4 @@
-//! Metrics for Prometheus, as far as kinds share them: the settings, and how a member is asked. Asks nobody itself.
+//! Prometheus metrics: the settings that all kinds share, and how an exporter queries a member.
 
 use std::collections::BTreeMap;
 

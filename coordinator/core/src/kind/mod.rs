@@ -48,33 +48,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use muster_model::ids::{HostId, Name};
 use muster_model::observed::MemberStatus;
 use muster_model::plan::Rendered;
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::Value;
 
 use crate::model::observed::Observed;
 
-/// Losses and what they stop, for one service. Empty lists = nothing stops.
+/// The effect that the loss of each host would have on one service. Empty collections mean no effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survivability {
     /// Hosts whose loss stops writes, with the reason.
     pub stops_writes: BTreeMap<HostId, String>,
     /// Hosts whose loss stops reads too.
     pub stops_reads: BTreeMap<HostId, String>,
-    /// What may be lost although acknowledged, in one sentence; empty = nothing.
+    /// One sentence on the acknowledged data that a failure can lose; empty if none.
     pub may_lose: String,
-    /// Hosts whose loss may cost acknowledged data now, although others have it in part, with what.
+    /// Hosts whose loss now could lose acknowledged data, with a description of that data.
     pub may_lose_with: BTreeMap<HostId, String>,
-    /// Hosts without which nobody leads, and nothing is replaced, before an operator says that they are off.
+    /// Hosts whose loss blocks failover and replacement until an operator confirms that they are powered off.
     pub needs_word: BTreeSet<HostId>,
 }
 
 /// One kind of service.
 pub trait Kind: Lifecycle {
-    /// `postgres`, `app`, ...
+    /// The value of `kind:` in a spec, such as `postgres`.
     fn name(&self) -> &'static str;
 
-    /// Judges the settings; children are judged by their own kind.
+    /// Validates the settings. Child services are validated by their own kind.
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem>;
 
     /// The properties that the reconcilers read.
@@ -82,10 +83,10 @@ pub trait Kind: Lifecycle {
         Policy::DEFAULT
     }
 
-    /// What its members need. Called only with a spec that `validate` accepted.
+    /// The slots, networks and resources that its members need. Called only with a spec that `validate` accepted.
     fn layout(&self, name: &Name, spec: &ServiceSpec) -> Layout;
 
-    /// Services that this one brings along.
+    /// The child services that it needs, such as proxies.
     fn children(&self, _name: &Name, _spec: &ServiceSpec) -> Vec<Child> {
         Vec::new()
     }
@@ -95,26 +96,26 @@ pub trait Kind: Lifecycle {
         Vec::new()
     }
 
-    /// Services whose addresses its members are told: they are rendered again when those change.
+    /// The services that its members connect to. Members are rendered again when their addresses change.
     fn uses(&self, _spec: &ServiceSpec) -> Vec<Name> {
         Vec::new()
     }
 
-    /// A member's container, files, probes and actions.
+    /// Renders a member's container, files, probes and actions.
     fn render(&self, context: &RenderContext<'_>) -> Rendered;
 
-    /// What a member's state and probes mean.
+    /// Derives a member's role and readiness from its container state and probe results.
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed;
 
-    /// How it is, with reasons.
+    /// The health of the service, and the reasons if it is not healthy.
     fn health(&self, service: &ServiceFacts<'_>) -> Health;
 
-    /// What the page of the service says beside its members: quorum, who may take over, what waits.
+    /// Extra lines for the service's status page, such as quorum and failover candidates.
     fn detail(&self, _service: &ServiceFacts<'_>) -> Vec<String> {
         Vec::new()
     }
 
-    /// Which losses stop what.
+    /// The effect that the loss of each host would have.
     fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability;
 
     /// See [`Configurable`].

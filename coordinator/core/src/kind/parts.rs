@@ -64,19 +64,19 @@ pub fn judge_resources(spec: &ServiceSpec, memory_min: u64) -> Vec<Problem> {
     if let Some(memory) = spec.resources.memory.filter(|memory| memory.0 < least * MIB) {
         refuse(
             "memory",
-            format!("{memory} is too little for this kind"),
-            format!("write {least}MiB or more"),
+            format!("{memory} is below the minimum for this kind"),
+            format!("use {least}MiB or more"),
         );
     }
     if let Some(cpus) = spec.resources.cpus.filter(|cpus| !(0.01..=1024.0).contains(cpus)) {
         refuse(
             "cpus",
-            format!("{cpus} cores make no limit"),
-            "write for example 0.5, at least 0.01".to_owned(),
+            format!("{cpus} is not a valid CPU limit"),
+            "use 0.01 to 1024 cores, for example 0.5".to_owned(),
         );
     }
     if let Some(pids) = spec.resources.pids.filter(|pids| *pids < 16) {
-        refuse("pids", format!("{pids} processes are too few"), "write 16 or more".to_owned());
+        refuse("pids", format!("a limit of {pids} processes is too low"), "use 16 or more".to_owned());
     }
     problems
 }
@@ -96,7 +96,7 @@ pub fn network_at(
     let help = format!("write the name of a network, for example {default}");
     let name = fields.get(key, &help).unwrap_or_else(|| known_name(default));
     if platform.is_some_and(|platform| platform.network(&name).is_none()) {
-        fields.problem(key, format!("there is no network `{name}`"), "write it under `networks:` first");
+        fields.problem(key, format!("network `{name}` is not defined"), "define it under `networks:`");
     }
     name
 }
@@ -108,7 +108,7 @@ pub fn image(fields: &mut Fields<'_>, key: &'static str, default: &str) -> Strin
     if let Some(image) = &image
         && !image_is_good(image)
     {
-        fields.problem(key, "not the name of an image", help);
+        fields.problem(key, "invalid image name", help);
     }
     image.unwrap_or_else(|| default.to_owned())
 }
@@ -159,7 +159,7 @@ pub fn refuse_alone(name: &Name, platform: &PlatformSpec, kind: &str, instead: &
     }
     vec![Problem {
         path: "kind".to_owned(),
-        message: format!("`{kind}` runs only as a part of other services"),
+        message: format!("`{kind}` runs only as part of another service"),
         help: instead.to_owned(),
     }]
 }
@@ -443,7 +443,7 @@ pub fn stateless_survivability(service: &ServiceFacts<'_>) -> super::Survivabili
     let mut result = super::Survivability::default();
     for (host, left) in left_without_host(service.members.iter()) {
         if left == 0 {
-            let why = format!("no other member of {} is left", service.name);
+            let why = format!("no other member of {} would remain", service.name);
             result.stops_writes.insert(host.clone(), why.clone());
             result.stops_reads.insert(host, why);
         }
@@ -513,7 +513,7 @@ mod tests {
         let mut it = facts(&service, &spec, vec![member(1, "", true), member(2, "", true)]);
         assert_eq!(stateless_health(&it), health(HealthWord::Healthy, Vec::new()));
         it.slots = 3;
-        let why = "2 of 3 members are placed".to_owned();
+        let why = reason::slots_unfilled(2, 3);
         assert_eq!(stateless_health(&it), health(HealthWord::Degraded, vec![why]));
     }
 
@@ -535,7 +535,7 @@ mod tests {
             one.seen.as_mut().expect("it was seen").running = runs;
             why_not_ready(&facts(&service, &spec, Vec::new()), &one)
         };
-        assert_eq!(why(true), "it/1 on host-1: not ready");
-        assert_eq!(why(false), "it/1 on host-1: not running");
+        assert_eq!(why(true), reason::member_not_ready("it/1 on host-1", &reason::not_ready()));
+        assert_eq!(why(false), reason::member_not_ready("it/1 on host-1", &reason::not_running()));
     }
 }

@@ -10,13 +10,13 @@ use crate::state::command::TaskDraft;
 
 /// Multi-step work that a kind starts automatically, such as a cold start.
 pub trait Procedures: Sync {
-    /// Work that must be done now and that this kind carries out itself: a cold start, a node to be made known.
+    /// The procedure that must run now, such as a cold start or adding a node to the cluster.
     ///
-    /// Asked whenever no operation holds the service, and between the steps of one that does. Observations may be some
-    /// seconds old, so a procedure begins by asking again what it relies on.
+    /// Called when the service has no operation, and between the steps of one. Observations can be several seconds old,
+    /// so a procedure first verifies what it relies on.
     fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure>;
 
-    /// The next step of a procedure, given the answers of its tasks so far by their labels, oldest first.
+    /// The next step of a procedure. `answers` holds the outcomes of its tasks by label, oldest first.
     fn proceed(
         &self,
         service: &ServiceFacts<'_>,
@@ -24,8 +24,7 @@ pub trait Procedures: Sync {
         answers: &[(String, TaskOutcome)],
     ) -> ProcedureStep;
 
-    /// Whether a procedure that waits for an operator is judged anew all the same, and goes on by itself when what it
-    /// waited for has changed.
+    /// Whether a paused procedure is still evaluated, and resumes without an operator once its cause has changed.
     fn resumes_automatically(&self, _service: &ServiceFacts<'_>, _procedure: &Procedure) -> bool {
         false
     }
@@ -34,7 +33,8 @@ pub trait Procedures: Sync {
 /// The next step of a procedure.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ProcedureStep {
-    /// Give this to the agent of the member's host. Its answer comes back under the label, also a refusal or a failure.
+    /// Run a task on the agent of the member's host. Its outcome, including a refusal or failure, is stored under the
+    /// label.
     Task {
         /// Identifies the answer. Labels are stored and never shown, so a released label must not change. What follows
         /// ` @` is the kind's own data: labels that differ only there name repetitions of one task.
@@ -44,32 +44,32 @@ pub enum ProcedureStep {
         /// The task.
         task: Box<TaskDraft>,
     },
-    /// Stop these members' containers, keep their data. They stay so until `Start`, or until the operation ends.
+    /// Stop these members and keep their data. They stay stopped until `Start`, or until the operation ends.
     Stop(Vec<MemberId>),
     /// Start these members.
     Start(Vec<MemberId>),
-    /// These members' hosts are gone for good, as an operator said: others get their slots, whatever they still run.
+    /// Retire these members and refill their slots: an operator confirmed that their hosts are permanently lost.
     GiveUp(Vec<MemberId>),
-    /// Stop this member, and let it start next as its newest revision: for one that serves nothing as it is.
+    /// Stop this member, which serves no clients, and start it next at its newest revision.
     Renew(MemberId),
-    /// Keep a fact about the service for good, in [`super::ServiceFacts::records`].
+    /// Store a permanent fact in [`super::ServiceFacts::records`].
     Record {
         /// Its name.
         key: String,
         /// Its value.
         value: String,
     },
-    /// The next values of these secrets become the present ones. Those before are still known to the agents.
+    /// Make the next values of these secrets current. Agents still know the previous values.
     Promote(Vec<String>),
-    /// The values before the present ones of these secrets are forgotten.
+    /// Delete the previous values of these secrets.
     ForgetPrevious(Vec<String>),
-    /// Not yet, for this reason.
+    /// Wait, for this reason.
     Wait(Reason),
-    /// It is done.
+    /// The procedure succeeded.
     Done(Reason),
-    /// It cannot be done now. Not tried again for a minute.
+    /// The procedure failed. It is not retried for a minute.
     Failed(Reason),
-    /// Only an operator can say how it goes on.
+    /// Pause until an operator resumes the operation.
     NeedsOperator {
         /// What is wrong.
         reason: Reason,
@@ -81,10 +81,10 @@ pub enum ProcedureStep {
 }
 
 impl ProcedureStep {
-    /// Whether an operator's word was given for exactly this question.
+    /// Whether an operator confirmed exactly this question.
     ///
-    /// Safety: one that waited in vain, or is stuck, is told to go on in the same way. That is no word for
-    /// anything: only a question that says what the word means is answered by it.
+    /// Safety: the command that confirms also resumes a step that timed out or failed. That must confirm nothing, so
+    /// only a question with `confirms` can be answered.
     #[must_use]
     pub fn is_answered(&self, answers: &[(String, TaskOutcome)]) -> bool {
         let Self::NeedsOperator { reason, confirms: true, .. } = self else { return false };
@@ -94,7 +94,7 @@ impl ProcedureStep {
         })
     }
 
-    /// What was tried several times failed each time: an operator looks why, and it is tried again when told to continue.
+    /// Pauses after repeated failures. Resuming retries the step.
     #[must_use]
     pub fn stuck(service: &str, slot: u32, reason: Reason) -> Self {
         let remedy = format!("check the members' logs, for example with `muster logs {service}/{slot}`");

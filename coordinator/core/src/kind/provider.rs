@@ -9,7 +9,7 @@ use super::Peer;
 use super::front::Front;
 use super::metrics::Source;
 
-/// The role of an endpoint that is for people, not for programs.
+/// The role of an endpoint that is a web console.
 pub const CONSOLE: &str = "console";
 
 /// A way for clients to connect.
@@ -23,7 +23,8 @@ pub struct Endpoint {
 
 /// A kind that other services connect to.
 pub trait Provider: Sync {
-    /// How clients connect, given the placed members of the service, of its children by role, and of what it uses by name.
+    /// The connection strings for clients. `children` holds the placed members of child services by role, and of the
+    /// services in [`super::Kind::uses`] by name.
     fn endpoints(
         &self,
         name: &Name,
@@ -33,17 +34,17 @@ pub trait Provider: Sync {
         user: Option<&str>,
     ) -> Vec<Endpoint>;
 
-    /// What a `haproxy` child serves in front of these members.
+    /// The listeners and health checks of its `haproxy` child service.
     fn front(&self, _name: &Name, _spec: &ServiceSpec, _members: &[Peer]) -> Front {
         Front::default()
     }
 
-    /// How an `exporter` child asks a member for its metrics; absent = no such child.
+    /// How its `exporter` child service queries a member; `None` if it has no exporter.
     fn metrics(&self, _name: &Name, _spec: &ServiceSpec, _member: &Peer) -> Option<Source> {
         None
     }
 
-    /// Who shows the service's certificate: its members, unless the proxies in front of them do.
+    /// The members that terminate TLS with the service's certificate: its own, or its proxies.
     fn shown_by<'a>(&self, peers: &'a [Peer], _children: &'a BTreeMap<Name, Vec<Peer>>) -> &'a [Peer] {
         peers
     }

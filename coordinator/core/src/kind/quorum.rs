@@ -4,7 +4,7 @@ use muster_model::ids::Name;
 use muster_model::plan::{Guard, Predicate};
 use muster_model::view::{Health, HealthWord};
 
-use super::{RenderContext, ServiceFacts, Survivability, parts};
+use super::{RenderContext, ServiceFacts, Survivability, parts, reason};
 use muster_model::reason::Reason;
 
 /// Members that serve.
@@ -23,7 +23,7 @@ pub fn all_placed(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     if service.formed || placed >= service.slots as usize {
         return Ok(());
     }
-    Err(Wait(format!("{placed} of {} members of {} are placed", service.slots, service.name)))
+    Err(reason::bootstrap_awaits_placement(service.name, placed, service.slots))
 }
 
 /// Holds while every other member says at this address over HTTP that it serves. Absent for one that is alone.
@@ -47,9 +47,9 @@ pub fn health(service: &ServiceFacts<'_>) -> Health {
     let need = parts::majority(slots);
     let seen = service.members.iter().filter(|member| member.seen.is_some()).count();
     let waiting = service.members.iter().filter(|member| !parts::is_ready(member));
-    let mut reasons: Vec<String> = waiting.map(|member| parts::why_not_ready(service, member)).collect();
+    let mut reasons: Vec<Reason> = waiting.map(|member| parts::why_not_ready(service, member)).collect();
     if service.members.len() < slots {
-        reasons.push(format!("{} of {slots} members are placed", service.members.len()));
+        reasons.push(reason::slots_unfilled(service.members.len(), service.slots));
     }
     let word = match ready(service) {
         ready if ready >= slots => HealthWord::Healthy,
@@ -65,7 +65,7 @@ pub fn health(service: &ServiceFacts<'_>) -> Health {
 pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
     let need = parts::majority(service.slots as usize);
     let lost = parts::left_without_host(service.members.iter()).into_iter().filter(|(_, left)| *left < need);
-    let why = |left| format!("{left} of {} members of {} are left", service.slots, service.name);
+    let why = |left| format!("only {left} of {} members of {} would remain, which is no quorum", service.slots, service.name);
     Survivability { stops_writes: lost.map(|(host, left)| (host, why(left))).collect(), ..Default::default() }
 }
 

@@ -25,4 +25,13 @@ muster_model::reasons! {
     "not-scalable" fn not_scalable(kind: impl Display) => "a service of kind `{kind}` cannot be scaled";
     "rotation-unsupported" fn rotation_unsupported(kind: impl Display) =>
         "password rotation is not supported for a service of kind `{kind}`";
+    "bootstrap-awaits-placement" fn bootstrap_awaits_placement(service: &Name, placed: usize, wanted: u32) =>
+        "waiting for all members of {service} to be placed ({placed} of {wanted})";
+    "secret-gone" fn secret_gone(secret: &str) => "secret {secret} no longer exists";
+    "generating-passwords" fn generating_passwords() => "generating new passwords";
+    "rotation-awaits-member" fn rotation_awaits_member(; cause) => "waiting for {cause}";
+    "rotation-task" fn rotation_task(service: &Name, slot: u32) => "applying and verifying the new passwords on {service}/{slot}";
+    "rotation-task-failed" fn rotation_task_failed(service: &Name, slot: u32, error: &str) =>
+        "cannot apply or verify the new passwords on {service}/{slot}: {error}";
+    "secrets-rotated" fn secrets_rotated(secrets: &str) => "rotated {secrets}";
 }

@@ -1,8 +1,8 @@
 //! Password rotation on a running service: the steps that all kinds share.
 //!
-//! The next value is made beside the present one, the servers are told to accept it too where they can, then it becomes
-//! the present one, and the one before is forgotten once no server wants it. Each step stands in State, so that a new
-//! leader goes on with it. Makes no value, and never sees one.
+//! The next value is generated beside the current one, and the servers accept both where they can. It then becomes the
+//! current value, and the previous one is forgotten once no server needs it. Each step is stored in the state, so a new
+//! leader resumes the rotation. This module never sees a secret's value.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Guard, TaskKind, next_secret, previous_secret};
 
-use super::{ProcedureStep, ServiceFacts, parts};
+use super::{ProcedureStep, ServiceFacts, parts, reason};
 use crate::model::procedure::Procedure;
 use crate::state::SecretRow;
 use crate::state::command::TaskDraft;
@@ -19,23 +19,23 @@ use muster_model::spec::ServiceSpec;
 
 /// Changes the passwords of a running service.
 pub trait SecretRotation: Sync {
-    /// How one of its secrets is changed, and what clients see of it; `what` is its name without the service's.
+    /// How one secret is rotated and what clients notice. `what` is its name without the service prefix.
     ///
     /// # Errors
-    /// Why it cannot be changed.
+    /// The secret cannot be rotated.
     fn rotation(&self, spec: &ServiceSpec, what: &str) -> Result<Rotation, Reason>;
 
-    /// Tasks, by labels, after which its members accept the next values of these secrets beside the present ones.
+    /// Labelled tasks that make the members accept the next values in addition to the current ones.
     fn introduce(&self, _service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
         Vec::new()
     }
 
-    /// Tasks, by labels, after which the new values of these secrets are in force, and no others.
+    /// Labelled tasks that make the members accept only the new values.
     fn enforce(&self, _service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
         Vec::new()
     }
 
-    /// Tasks, by labels, that succeed if the new values of these secrets are in force.
+    /// Labelled tasks that verify that the new values work.
     fn confirm(&self, _service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
         Vec::new()
     }
@@ -88,10 +88,10 @@ pub fn proceed(
 ) -> ProcedureStep {
     let names: Vec<String> = asked(procedure).map(|(name, _)| name.to_owned()).collect();
     if let Some(gone) = names.iter().find(|name| !service.secrets.contains_key(*name)) {
-        return ProcedureStep::Failed(format!("there is no secret {gone} any more"));
+        return ProcedureStep::Failed(reason::secret_gone(gone));
     }
     if !to_make(procedure, service.secrets).is_empty() {
-        return ProcedureStep::Wait("new passwords are being made".to_owned());
+        return ProcedureStep::Wait(reason::generating_passwords());
     }
     let version = |name: &str| service.secrets.get(name).map_or(0, |row| row.version);
     let promoted = asked(procedure).all(|(name, before)| version(name) > before);
@@ -131,7 +131,7 @@ fn ends(
     }
     // Only now: while the values before are known, a login may have used one of them.
     let task = next_task(service, kind.confirm(service, &names), answers);
-    task.unwrap_or_else(|| ProcedureStep::Done(format!("{} changed", names.join(", "))))
+    task.unwrap_or_else(|| ProcedureStep::Done(reason::secrets_rotated(&names.join(", "))))
 }
 
 fn stops(kind: &dyn SecretRotation, service: &ServiceFacts<'_>, name: &str) -> bool {
@@ -151,10 +151,10 @@ fn is_stopped(member: &super::MemberFacts) -> bool {
 /// What is waited for before a password is changed; nothing if every member serves.
 fn all_ready(service: &ServiceFacts<'_>) -> Option<ProcedureStep> {
     if service.members.len() < service.slots as usize {
-        return Some(ProcedureStep::Wait("not every member is placed".to_owned()));
+        return Some(ProcedureStep::Wait(reason::slots_unfilled(service.members.len(), service.slots)));
     }
     let late = service.members.iter().find(|member| !parts::is_ready(member))?;
-    Some(ProcedureStep::Wait(format!("waits for {}", parts::why_not_ready(service, late))))
+    Some(ProcedureStep::Wait(reason::rotation_awaits_member(&parts::why_not_ready(service, late))))
 }
 
 /// The first task that has not succeeded yet.
@@ -171,17 +171,18 @@ fn next_task(
         answers.iter().filter(|(other, _)| *other == label).map(|(_, outcome)| outcome).collect();
     let why = match tries.last() {
         Some(TaskOutcome::Failed { why } | TaskOutcome::Refused { why }) => why.as_str(),
-        _ => "the agent went away",
+        _ => "the agent was interrupted",
     };
+    let slot = service.members.iter().find(|member| member.member == task.member).map_or(1, |member| member.slot);
     if tries.len() >= TRIES_MAX {
-        return Some(ProcedureStep::stuck(service.name.as_str(), 1, format!("{label}: {why}")));
+        return Some(ProcedureStep::stuck(service.name.as_str(), 1, reason::rotation_task_failed(service.name, slot, why)));
     }
-    Some(ProcedureStep::Task { label, task: Box::new(task) })
+    Some(ProcedureStep::Task { label, status: reason::rotation_task(service.name, slot), task: Box::new(task) })
 }
 
 /// The task was given before, without success as far as is known, and a member that serves can do it now.
 fn was_given(service: &ServiceFacts<'_>, step: &ProcedureStep, answers: &[(String, TaskOutcome)]) -> bool {
-    let ProcedureStep::Task { label, task } = step else { return false };
+    let ProcedureStep::Task { label, task, .. } = step else { return false };
     let mut serving = service.members.iter().filter(|member| parts::is_ready(member));
     serving.any(|member| member.member == task.member) && answers.iter().any(|(given, _)| given == label)
 }
@@ -240,7 +241,7 @@ mod tests {
     fn what_may_have_been_done_is_done_again_by_the_only_member_that_serves() {
         let members = vec![member(1, "", false), member(2, "", true)];
         let given = [("the users get their new keys".to_owned(), TaskOutcome::Interrupted)];
-        let ProcedureStep::Task { label, task } = next("files/user-app", members, &given) else {
+        let ProcedureStep::Task { label, task, .. } = next("files/user-app", members, &given) else {
             panic!("clients are refused until then")
         };
         assert_eq!((&label, task.member), (&given[0].0, MemberId(2)));

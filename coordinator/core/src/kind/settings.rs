@@ -78,7 +78,7 @@ impl<'a> Fields<'a> {
                 let below = error.path().to_string().replace('[', ".").replace(']', "");
                 let below = below.trim_start_matches('.');
                 let path = if below.is_empty() { key.to_owned() } else { format!("{key}.{below}") };
-                self.problem(&path, error.into_inner().to_string(), help);
+                self.problem(&path, muster_spec::plain(&error.into_inner().to_string()), help);
                 None
             }
         }
@@ -154,7 +154,7 @@ impl<'a> Fields<'a> {
                 value
             }
             _ => {
-                self.problem(key, "not a mapping", help);
+                self.problem(key, "expected a mapping", help);
                 None
             }
         }
@@ -185,7 +185,7 @@ impl<'a> Fields<'a> {
                 return Vec::new();
             }
             Some(_) => {
-                self.problem(key, "not a list", help);
+                self.problem(key, "expected a list", help);
                 return Vec::new();
             }
         };
@@ -200,7 +200,7 @@ impl<'a> Fields<'a> {
             } else {
                 self.problems.push(Problem {
                     path: at,
-                    message: "not a mapping".to_owned(),
+                    message: "expected a mapping".to_owned(),
                     help: help.to_owned(),
                 });
             }
@@ -219,7 +219,7 @@ impl<'a> Fields<'a> {
         for key in unknown.take(muster_spec::MISTAKES_MAX) {
             let help = match muster_spec::nearest(key, self.known.iter().copied()) {
                 Some(near) => format!("did you mean `{near}`?"),
-                None => format!("known here: {}", self.known.join(", ")),
+                None => format!("known fields: {}", self.known.join(", ")),
             };
             let short: String = key.chars().take(80).collect();
             self.problems.push(Problem {

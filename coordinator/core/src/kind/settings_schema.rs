@@ -68,7 +68,7 @@ impl Notes {
             }
             if let (Some(a), Some(b)) = (number(present, "maximum"), number(&new, "maximum")) {
                 if a != b {
-                    present["description"] = json!("a whole number; its bounds depend on other fields");
+                    present["description"] = json!("a whole number; its range depends on other fields");
                 }
                 present["maximum"] = json!(a.max(b));
             }

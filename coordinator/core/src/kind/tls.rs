@@ -1,4 +1,4 @@
-//! TLS of client connections, as far as kinds share it: the setting, the secret, the file. Issues no certificate.
+//! TLS for client connections: the setting, the secret and the file that all kinds share.
 
 use muster_model::ids::Name;
 use muster_model::plan::{FileSpec, OnChange};

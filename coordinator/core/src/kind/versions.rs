@@ -1,5 +1,5 @@
-//! Which step from one version of an engine to another an update may take. A version is known from the tag of an image
-//! before anything is done, and from the engine's own words once a member runs it.
+//! The engine versions that an update may move between. A version is read from the image tag before the update, and
+//! from the engine once a member runs it.
 
 use super::{Problem, ServiceFacts};
 
@@ -47,11 +47,11 @@ impl ReleaseLine {
         }
         let both = old.iter().zip(&new);
         if both.clone().take(self.fixed).any(|(old, new)| old != new) {
-            return Some(format!("{to} is another major version of {} than {from}", self.engine));
+            return Some(format!("{} {from} and {to} are different major versions", self.engine));
         }
         let older = both.clone().find(|(old, new)| old != new).is_some_and(|(old, new)| new < old);
         (older && !self.back)
-            .then(|| format!("{to} is older than {from}, whose files it may not be able to read"))
+            .then(|| format!("{to} is older than {from} and may be unable to read its data files"))
     }
 
     /// The same for the tags of two images, as a problem of the setting.
@@ -73,7 +73,7 @@ impl ReleaseLine {
         old.into_iter().filter_map(version).find_map(|(_, from)| {
             let at = new.iter().find_map(|(slot, to)| Some((slot, self.refusal(&from, to)?)));
             at.map(|(slot, why)| {
-                format!("{slot} runs a version that is refused: {why}; no other member becomes it")
+                format!("{slot} runs an incompatible version: {why}; no further member is updated")
             })
         })
     }
@@ -93,7 +93,7 @@ mod tests {
         {
             assert_eq!(LINE.refusal(from, to), None, "{from} to {to}");
         }
-        assert!(LINE.refusal("15.3", "16.1").unwrap().contains("another major version of Thing than 15.3"));
+        assert!(LINE.refusal("15.3", "16.1").unwrap().contains("Thing 15.3 and 16.1 are different major versions"));
         assert!(LINE.refusal("v16", "15").unwrap().contains("major"));
         assert!(LINE.refusal("7.2.4", "7.0.15").unwrap().contains("older"));
         assert_eq!(ReleaseLine { back: true, ..LINE }.refusal("7.2.4", "7.0.15"), None);

@@ -1,6 +1,5 @@
 //! The drill file, and the progress of a running drill.
 
-use crate::state::State;
 use muster_model::ids::{HostId, MemberId, Name};
 use muster_model::reason::Reason;
 use muster_model::spec::Span;
@@ -14,8 +13,6 @@ const WRITES_PER_SECOND_MAX: u32 = 1_000;
 /// How long a fault may last that ends by itself.
 const HOLD_LEAST: Millis = Millis::seconds(1);
 const HOLD_MAX: Millis = Millis::seconds(600);
-/// Health is not believed before this: reports of the time before the fault may still be on their way.
-const OBSERVE_LEAST: Millis = Millis::seconds(5);
 /// Longest time that a drill may take for any of its spans.
 const SPAN_MAX: Millis = Millis::seconds(3_600);
 
@@ -135,13 +132,13 @@ impl DrillSpec {
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         if self.drill != DRILL_FORMAT {
-            return Some(format!("`drill: {}`: this version reads format {DRILL_FORMAT}", self.drill));
+            return Some(format!("`drill: {}` is not supported; this version reads format {DRILL_FORMAT}", self.drill));
         }
         if !(20..=WRITES_PER_SECOND_MAX).contains(&self.writes_per_second) {
             return Some(format!("`writes_per_second` must be 20 to {WRITES_PER_SECOND_MAX}"));
         }
         if self.by == Hand::Outside && self.fault != Fault::KillHost {
-            return Some("`by: outside` is for `fault: kill-host` only".to_owned());
+            return Some("`by: outside` requires `fault: kill-host`".to_owned());
         }
         let lasts = match self.fault {
             Fault::Freeze => true,
@@ -154,16 +151,6 @@ impl DrillSpec {
         let spans = [("hold", self.hold), ("warmup", self.warmup), ("observe", self.observe)];
         let long = spans.into_iter().find(|(_, span)| span.0 > SPAN_MAX);
         long.map(|(name, _)| format!("`{name}` may be at most {}", Span(SPAN_MAX)))
-    }
-
-    /// Health counts only so long after the fault: one that lasts is over first (an outside hand's is not known here), and the
-    /// platform must have noticed that a host is lost.
-    #[must_use]
-    pub fn counts_after(&self, state: &State) -> Millis {
-        let detection = state.spec().map(|spec| spec.detection).unwrap_or_default();
-        let lasts = if self.by == Hand::Outside { 0 } else { self.hold.0.0 };
-        let unnoticed = if self.fault == Fault::KillHost { 2 * detection.down_after().0 } else { 0 };
-        Millis(OBSERVE_LEAST.0 + lasts + unnoticed)
     }
 }
 

@@ -26,15 +26,15 @@ pub fn clashes(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
         for port in published(name, service) {
             let path = publisher(name, service, port);
             if port == mesh {
-                let message = format!("host port {port} is the mesh's, see {}", place(places, "mesh.port"));
+                let message = format!("host port {port} is used by the mesh; see {}", place(places, "mesh.port"));
                 found.push(places.diagnostic(&path, message, OTHER_PORT));
             }
             let others = taken.entry(port).or_default();
             let other = others.iter().find(|other| may_meet(service, &spec.services[**other]));
             if let Some(other) = other {
                 let there = place(places, &publisher(other, &spec.services[*other], port));
-                let message = format!("host port {port} is published by `{other}` already, see {there}");
-                let help = "publish on another port, or give the two different hosts under `place.hosts`";
+                let message = format!("host port {port} is already published by `{other}`; see {there}");
+                let help = "publish on another port, or put the two services on different hosts with `place.hosts`";
                 found.push(places.diagnostic(&path, message, help));
             }
             others.push(name);
@@ -64,7 +64,7 @@ pub fn of_coordinators(
                 continue;
             };
             let message = format!(
-                "on host {} port {port} is the coordinator's, which listens on {endpoint}",
+                "on host {}, port {port} is used by the coordinator, which listens on {endpoint}",
                 host.name
             );
             let help = "publish on another port, or keep the service off that host with `place`";
@@ -87,7 +87,7 @@ fn may_meet(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 /// A field in words, with its line if it is written.
 fn place(places: &Places, path: &str) -> String {
     match places.line_of(path) {
-        Some(line) => format!("`{path}` in line {line}"),
+        Some(line) => format!("`{path}` on line {line}"),
         None => format!("the default of `{path}`"),
     }
 }

@@ -9,7 +9,7 @@ use crate::facts::{kind_of, secrets_of};
 use crate::kind::rotate::{self, Rotation};
 use crate::kind::tls::{self, Tls};
 use crate::model::procedure::Procedure;
-use crate::state::{OperationKind, SecretRow, Service, State, secret_is_of};
+use crate::state::{OperationKind, SecretRow, Service, State};
 
 /// Secrets of the services, or of one, by name; values that come next or went before are not shown.
 #[must_use]
@@ -46,15 +46,15 @@ fn rows<'a>(
 }
 
 fn rotation(service: &Service, secret: &str) -> Result<Rotation, String> {
-    let kind = kind_of(service).ok_or("this version does not know its kind")?;
+    let kind = kind_of(service).ok_or("this version of Muster does not support the service's kind")?;
     if kind.policy(&service.spec).tls != Tls::None && rotate::what(secret) == tls::WHAT {
         return Ok(Rotation::smooth(
-            "new sessions see a new certificate; open ones stay. It renews itself too",
+            "new connections get the new certificate, and open ones are unaffected; it is also renewed automatically",
         ));
     }
     kind.require_rotation()
         .and_then(|kind| kind.rotation(&service.spec, rotate::what(secret)))
-        .map_err(|wait| wait.0)
+        .map_err(|why| why.to_string())
 }
 
 /// The operation that gives a service new passwords: the one of a user, or of the platform, that `which` names; if it is
@@ -63,7 +63,7 @@ fn rotation(service: &Service, secret: &str) -> Result<Rotation, String> {
 /// # Errors
 /// Why there is nothing to change, or why it cannot be changed.
 pub fn rotation_of(state: &State, service: &Name, which: &str) -> Result<OperationKind, String> {
-    let row = state.services.get(service).ok_or_else(|| format!("there is no service `{service}`"))?;
+    let row = state.services.get(service).ok_or_else(|| format!("service `{service}` does not exist"))?;
     let mut wanted: BTreeMap<String, String> = BTreeMap::new();
     if which.is_empty() {
         let smooth = |name: &str| rotation(row, name).is_ok_and(|rotation| !rotation.stops);
@@ -79,14 +79,14 @@ pub fn rotation_of(state: &State, service: &Name, which: &str) -> Result<Operati
         let found = found.next().map(|(name, secret)| (secret.version, name.clone()));
         let (version, name) = found.ok_or_else(|| {
             format!(
-                "`{service}` has no user and no password `{which}`: `muster secret ls {service}` shows them"
+                "`{service}` has no user or password `{which}`; see `muster secret ls {service}`"
             )
         })?;
         rotation(row, &name)?;
         wanted.insert(name, version.to_string());
     }
     let names: Vec<&str> = wanted.keys().map(String::as_str).collect();
-    let why = format!("new passwords were asked for: {}", names.join(", "));
+    let why = format!("rotation requested for {}", names.join(", "));
     let procedure = Procedure { name: rotate::NAME.to_owned(), why, can_wait: false, arguments: wanted };
     Ok(OperationKind::Procedure(procedure))
 }

@@ -3,17 +3,15 @@
 use std::collections::BTreeMap;
 
 use muster_model::ids::Name;
+use muster_model::reason::Signal;
 use muster_model::time::Timestamp;
 
 use crate::apply::PLATFORM;
 use crate::facts::{kind_of, service_facts};
 use crate::kind::versions::VERSION;
-use crate::kind::{Child, MemberFacts, ServiceFacts};
+use crate::kind::{Child, ServiceFacts};
 use crate::reconcile::kept_image;
 use crate::state::{Operation, OperationKind, Outcome, Service, State};
-
-/// How the history says that a member took the leading role, in the words of each engine.
-const LEADS: [&str; 2] = ["role leader", "role master"];
 
 /// The lines of a service; none for one that operators did not write.
 #[must_use]
@@ -45,7 +43,7 @@ fn keeps(name: &Name, part: &Service, written: &[Child]) -> Option<String> {
     let role = &part.parent.as_ref()?.role;
     let child = written.iter().find(|child| child.role == *role)?;
     let (image, why) = kept_image(part, &child.spec)?;
-    Some(format!("{name} stays with {image}: {why}"))
+    Some(format!("{name} keeps image {image}: {why}"))
 }
 
 /// `version 15.20`, or which member runs which.
@@ -68,11 +66,10 @@ fn versions(facts: &ServiceFacts<'_>) -> Option<String> {
 
 /// When the leading role moved last, as far as the history goes back.
 fn moved(state: &State, name: &Name, now: Timestamp) -> Option<String> {
-    let leads = |text: &str| text.split(", ").any(|part| LEADS.contains(&part));
     let prefix = format!("{name}/");
     let last =
-        state.events.iter().rev().find(|event| event.about.starts_with(&prefix) && leads(&event.text))?;
-    Some(format!("{} leads for {}", last.about, now.since(last.at)))
+        state.events.iter().rev().find(|event| event.about.starts_with(&prefix) && event.has(Signal::BecamePrimary))?;
+    Some(format!("{} has been the primary for {}", last.about, now.since(last.at)))
 }
 
 /// An update that went back by itself and after which nothing was changed.
@@ -87,5 +84,5 @@ fn undone(state: &State, name: &Name, now: Timestamp) -> Option<String> {
     let row = state.services.get(name)?;
     let (at, _) = last.outcome?;
     let still = row.rolled_back == Some(row.revision);
-    still.then(|| format!("went back by itself {} ago: {}", now.since(at), last.status))
+    still.then(|| format!("rolled back automatically {} ago: {}", now.since(at), last.status))
 }

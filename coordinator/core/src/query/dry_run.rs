@@ -1,4 +1,4 @@
-//! What an apply would change, where members would go, and what speaks against it. Changes nothing.
+//! Computes a plan: what an apply would change, where members would be placed, and why it would be refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,13 +81,13 @@ fn logins(kind: &dyn Kind, name: &Name, present: &ServiceSpec, written: &Service
     let line = |need: SecretNeed| {
         let user = rotate::what(&need.name).strip_prefix("user-")?;
         if !kept.contains(&need) {
-            return Some(format!("{name}: user `{user}` is cut off; to keep it, write it under `users:`"));
+            return Some(format!("{name}: user `{user}` will lose access; to keep it, list it under `users:`"));
         }
         let old = leads_to(kind, name, present, user)?;
         let new = leads_to(kind, name, written, user).filter(|new| *new != old)?;
         Some(format!(
-            "{name}: connection strings of user `{user}` lead to `{new}` instead of `{old}`, where its data stays; to keep them, \
-             give it `{old}` in the file"
+            "{name}: connection strings of user `{user}` will point to `{new}` instead of `{old}`, where its data stays; to keep them, \
+             assign `{old}` to that user in the spec"
         ))
     };
     kind.secrets(name, present).into_iter().filter_map(line).collect()
@@ -286,7 +286,7 @@ fn placement(
             let rest = wanted - placed(after);
             let when = match brake(after) {
                 Some(why) => format!("not now: {why}"),
-                None => "one after the other, each once the others serve".to_owned(),
+                None => "one at a time, each when the others are ready".to_owned(),
             };
             view.placement.push(format!("{name}: {rest} more, {when}"));
             continue;
@@ -370,11 +370,11 @@ fn excluded(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
                 let Some(unfit) = host.and_then(|host| not_allowed(&row.spec.place, host)) else { continue };
                 let (slot, host) = (&member.slot, after.host_name(&member.host));
                 let stays = match exclusive {
-                    true => ": its data is nowhere else".to_owned(),
+                    true => " because it has the only copy of its data".to_owned(),
                     false => format!(" until `muster service replace {slot}`"),
                 };
                 view.warnings
-                    .push(format!("{slot} is on host {host}, which is {}: it stays there{stays}", unfit.why));
+                    .push(format!("{slot} is on host {host}, which is {unfit}; it stays there{stays}"));
             }
         }
     }
@@ -393,10 +393,10 @@ fn taken_back(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
             (settings(&file.spec, name), settings(spec, name), settings(&platform.spec, name));
         for (key, value) in present.iter().filter(|(key, value)| file.get(*key) != Some(*value)) {
             if new.get(key) != Some(value) {
-                let says = new.get(key).map_or_else(|| "nothing".to_owned(), words);
+                let says = new.get(key).map_or_else(|| "no value".to_owned(), words);
                 view.warnings.push(format!(
-                    "service {name}: `{key}` was changed to {} by a command since the last file; this file says {says}, and \
-                     applying it takes that back",
+                    "service {name}: `{key}` was changed to {} by a command since the last apply; this file has {says}, so \
+                     applying it reverts that change",
                     words(value)
                 ));
             }
@@ -415,7 +415,7 @@ fn paper_only(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
             let has_data = layout_of(member, service).is_some_and(alike);
             if has_data && hosts.len() > 1 && distinct.len() < hosts.len() {
                 view.warnings
-                    .push(format!("{member}: members share a host, which is no redundancy against its loss"));
+                    .push(format!("{member}: members share a host, so they are not redundant if it fails"));
             }
         }
     }

@@ -1,15 +1,14 @@
-//! Why a service or a host is as it is: what the scheduler says, what is waited for, what happened last. Decides nothing.
+//! Explains the state of a service, slot or host: placement, safety gates and recent events.
 
 use muster_model::ids::{HostId, Name, Slot};
 use muster_model::time::Timestamp;
-use muster_model::view::{EventView, ExplainSection, ExplainView};
+use muster_model::view::{EventView, ExplainSection, ExplainView, HostMember};
 
 use crate::facts::{brake, kind_of, layout_of, service_facts};
 use crate::kind::{Layout, MemberFacts, ServiceFacts, UpdateStep, why_not_ready};
 use crate::placement::scheduler;
 use crate::reconcile::{maintenance_waits, may_start, replace_refusal, rests, surplus_waits};
 use crate::state::{State, Step};
-use muster_model::reason::Reason;
 
 /// Events that are shown.
 const EVENTS: usize = 12;
@@ -31,7 +30,7 @@ pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<ExplainView
         let service = about.split('/').next().unwrap_or_default();
         family.iter().any(|name| name.as_str() == service)
     };
-    Some(ExplainView { about: name.to_string(), sections, events: events(state, about) })
+    Some(ExplainView { about: name.to_string(), sections, events: events(state, about), members: Vec::new() })
 }
 
 /// One slot of a service; absent if it has none of this number.
@@ -48,12 +47,12 @@ pub fn slot(state: &State, slot: &Slot, now: Timestamp) -> Option<ExplainView> {
     section(&mut sections, "Placement", place(state, service, &layout, slot.index));
     if let Some(member) = member {
         let ready = member.seen.as_ref().is_some_and(|seen| seen.ready);
-        let why = (!ready).then(|| why_not_ready(&facts, member));
+        let why = (!ready).then(|| why_not_ready(&facts, member).to_string());
         let gates = why.into_iter().chain([member_gates(state, &facts, member, now)]);
         section(&mut sections, "Gates", gates.collect());
     }
     let events = events(state, |about| about == slot.to_string());
-    Some(ExplainView { about: slot.to_string(), sections, events })
+    Some(ExplainView { about: slot.to_string(), sections, events, members: Vec::new() })
 }
 
 /// A host: what is on it, and whether that could leave it.
@@ -61,7 +60,7 @@ pub fn slot(state: &State, slot: &Slot, now: Timestamp) -> Option<ExplainView> {
 pub fn host(state: &State, id: &HostId, now: Timestamp) -> Option<ExplainView> {
     let row = state.hosts.get(id)?;
     let mut sections = Vec::new();
-    let up = if row.is_up() { "its agent beats" } else { "its agent is silent" };
+    let up = if row.is_up() { "up" } else { "down (no heartbeat)" };
     let mut lines = vec![
         format!("{up} for {}", now.since(row.since)),
         format!("scheduling: {}", format!("{:?}", row.scheduling).to_lowercase()),
@@ -72,9 +71,10 @@ pub fn host(state: &State, id: &HostId, now: Timestamp) -> Option<ExplainView> {
     if row.is_in_maintenance() {
         section(&mut sections, "Maintenance", prepared(state, id, now));
     }
-    section(&mut sections, "Members", on_host(state, id, now));
+    let members = on_host(state, id, now);
+    section(&mut sections, "Members", members.iter().map(|member| member.text.clone()).collect());
     let events = events(state, |about| about == row.name.as_str());
-    Some(ExplainView { about: row.name.to_string(), sections, events })
+    Some(ExplainView { about: row.name.to_string(), sections, events, members })
 }
 
 /// How far a host in maintenance is.
@@ -82,15 +82,15 @@ fn prepared(state: &State, id: &HostId, now: Timestamp) -> Vec<String> {
     let Some(row) = state.hosts.get(id) else { return Vec::new() };
     if !row.resting {
         let waits = maintenance_waits(state, id, row.outage_accepted, now);
-        return waits.into_iter().map(|why| format!("waits: {why}")).collect();
+        return waits.into_iter().map(|why| format!("waiting: {why}")).collect();
     }
     if rests(state, id) {
-        return vec!["rests: nothing of the platform runs on it".to_owned()];
+        return vec!["in maintenance: all members are stopped".to_owned()];
     }
     let left = state.members_on(id).filter(|(_, member)| !member.is_at_rest());
     left.map(|(_, member)| match member.refused() {
-        Some(why) => format!("waits: {} is {why}", member.slot),
-        None => format!("stops: {}", member.slot),
+        Some(guard) => format!("waiting: {} is not stopped: guard failed: {guard}", member.slot),
+        None => format!("stopping {}", member.slot),
     })
     .collect()
 }
@@ -102,14 +102,14 @@ fn section(sections: &mut Vec<ExplainSection>, title: &str, lines: Vec<String>) 
 }
 
 fn operation(state: &State, root: &Name) -> Vec<String> {
-    let Some((id, operation)) = state.holder(root) else { return vec!["none runs".to_owned()] };
+    let Some((id, operation)) = state.holder(root) else { return vec!["none in progress".to_owned()] };
     let mut lines =
         vec![format!("{} {id} of {}: {}", operation.kind.name(), operation.service, operation.status)];
     if let Step::Procedure { procedure, .. } = &operation.step {
-        lines.push(format!("in it {}: {}", procedure.name, procedure.why));
+        lines.push(format!("running procedure {}: {}", procedure.name, procedure.why));
     }
     if let Some(needs) = &operation.needs_operator {
-        lines.push(format!("waits for you: {}; {}", needs.reason, needs.remedy));
+        lines.push(format!("paused: {}; {}", needs.reason, needs.remedy));
     }
     lines
 }
@@ -137,20 +137,20 @@ fn gates(state: &State, facts: &ServiceFacts<'_>, now: Timestamp) -> Vec<String>
     lines.push(format!("{}{}", health.word, reasons.collect::<String>()));
     if kind.is_made_once(facts.name, facts.spec) {
         let formed =
-            if facts.formed { "formed once, nothing will initialise it again" } else { "not formed yet" };
+            if facts.formed { "bootstrapped; it will not be initialized again" } else { "not bootstrapped yet" };
         lines.push(formed.to_owned());
     }
     if let Err(why) = kind.may_place(facts) {
-        lines.push(format!("empty slots wait: {why}"));
+        lines.push(format!("empty slots cannot be filled yet: {why}"));
     }
     for member in &facts.members {
         lines.push(member_gates(state, facts, member, now));
     }
     if let Some(procedure) = kind.procedures().and_then(|kind| kind.due(facts)) {
-        lines.push(format!("due: {}: {}", procedure.name, procedure.why));
+        lines.push(format!("pending procedure {}: {}", procedure.name, procedure.why));
     }
     match kind.next_update(facts) {
-        UpdateStep::Wait(why) | UpdateStep::Fail(why) => lines.push(format!("updates wait: {why}")),
+        UpdateStep::Wait(why) | UpdateStep::Fail(why) => lines.push(format!("updates are blocked: {why}")),
         UpdateStep::Done | UpdateStep::Recreate(_) | UpdateStep::Switch { .. } => {}
     }
     lines.extend(surplus_waits(state, facts.name, now));
@@ -163,28 +163,28 @@ fn member_gates(state: &State, facts: &ServiceFacts<'_>, member: &MemberFacts, n
     let kind = state.services.get(facts.name).and_then(kind_of);
     let start = row.filter(|row| !row.started).map(|row| may_start(state, facts.name, row, now));
     if let Some(Err(why)) = start {
-        return format!("{title} does not start: {why}");
+        return format!("{title} cannot start yet: {why}");
     }
     let stop = kind.map_or(Ok(()), |kind| kind.may_stop(facts, member.member));
     let stop = stop
         .err()
-        .map_or_else(|| "may be stopped".to_owned(), |wait| format!("may not be stopped: {}", wait.0));
+        .map_or_else(|| "can be stopped".to_owned(), |why| format!("cannot be stopped: {why}"));
     let replace = replace_refusal(state, facts.name, member.slot, false, now);
     let replace =
-        replace.map_or_else(|| "may be replaced".to_owned(), |why| format!("may not be replaced: {why}"));
+        replace.map_or_else(|| "can be replaced".to_owned(), |why| format!("cannot be replaced: {why}"));
     format!("{title} {stop}; {replace}")
 }
 
-fn on_host(state: &State, id: &HostId, now: Timestamp) -> Vec<String> {
+fn on_host(state: &State, id: &HostId, now: Timestamp) -> Vec<HostMember> {
     let here = state.members.on(id);
     here.map(|(member_id, member)| {
         let (service, slot) = (&member.slot.service, member.slot.index);
         if state.members_of(service).get(&slot).is_none_or(|(active, _)| *active != member_id) {
-            return format!("{} leaves", member.title(member_id));
+            return HostMember { text: format!("{} is being removed", member.title(member_id)), stays: false };
         }
         match crate::reconcile::stays(state, service, slot, id, now) {
-            Some(why) => format!("{} stays: {why}", member.slot),
-            None => format!("{} can go to another host", member.slot),
+            Some(why) => HostMember { text: format!("{} cannot be moved: {why}", member.slot), stays: true },
+            None => HostMember { text: format!("{} can be moved to another host", member.slot), stays: false },
         }
     })
     .collect()

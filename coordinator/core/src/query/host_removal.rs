@@ -24,7 +24,7 @@ pub fn refusal(state: &State, id: &HostId) -> Option<String> {
     let first = if host.is_up() {
         format!("empty it with `muster host drain {}`", host.name)
     } else {
-        "it is down; nothing is taken from a service before its copy is elsewhere".to_owned()
+        "it is down, so replace them first".to_owned()
     };
     Some(format!("host `{}` still has members: {first}{named}{more}", host.name))
 }
@@ -32,18 +32,18 @@ pub fn refusal(state: &State, id: &HostId) -> Option<String> {
 fn remedy(state: &State, member: &Member, up: bool) -> String {
     let slot = &member.slot;
     if member.phase != Phase::Active {
-        return format!("{slot} is being stopped: wait a moment");
+        return format!("{slot} is being stopped; try again shortly");
     }
     if up {
         return slot.to_string();
     }
     if is_only_copy(state, member) {
         let root = state.root(&slot.service);
-        return format!("{slot}: its data was nowhere else: `muster service remove {root} --keep-data`");
+        return format!("{slot}: it had the only copy of its data; run `muster service remove {root} --keep-data`");
     }
     let layout = state.services.get(&slot.service).and_then(|row| layout_of(&slot.service, row));
     let lost = if layout.is_some_and(|layout| layout.exclusive) { " --confirm-lost" } else { "" };
-    format!("{slot}: `muster service replace {slot}{lost}`, once another host has room for it")
+    format!("{slot}: run `muster service replace {slot}{lost}` when another host has capacity for it")
 }
 
 /// Its kind never makes another one in its place.

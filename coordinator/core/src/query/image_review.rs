@@ -140,7 +140,7 @@ fn diverged(state: &State, survey: &Survey, need: &Need) -> Vec<String> {
     });
     let warning = |slot| {
         format!(
-            "{slot} runs other content of {} than its revision; `muster service restart {slot}` fixes that",
+            "{slot} runs different content of {} than its revision; fix it with `muster service restart {slot}`",
             need.image
         )
     };

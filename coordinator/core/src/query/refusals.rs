@@ -10,21 +10,21 @@ use crate::apply::SERVICES_MAX;
 use crate::facts::survivability;
 use crate::facts::{kind_of, layout_of};
 use crate::kind::Problem;
-use crate::placement::scheduler::{NoHost, Unfit};
+use crate::placement::scheduler::{Exclusion, NoHost};
 use crate::state::{Member, SERVED_IMAGE, Service, State};
 
 /// The remedy for a service that no host has room for.
-const MORE_HOSTS: &str = "bring another host (`muster token host`), or ask for fewer";
+const MORE_HOSTS: &str = "add a host (`muster token host`), or use fewer members";
 
 /// What speaks against the spec whatever the hosts are like.
 pub fn before(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     let Some(platform) = &state.platform else {
-        let help = "make it with `muster-coordinator init` on the first host";
-        return vec![places.diagnostic("platform", "the platform is not initialised", help)];
+        let help = "create it with `muster-coordinator init` on the first host";
+        return vec![places.diagnostic("platform", "the platform is not initialized", help)];
     };
     let mut found = Vec::new();
     if spec.platform != platform.name {
-        let message = format!("the spec is for platform `{}`, this is `{}`", spec.platform, platform.name);
+        let message = format!("the spec is for platform `{}`, but this platform is `{}`", spec.platform, platform.name);
         let help =
             format!("write `platform: {}`, or choose the other platform with --context", platform.name);
         found.push(places.diagnostic("platform", message, help));
@@ -39,7 +39,7 @@ pub fn before(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagno
     found.extend(too_many(spec, places));
     if !spec.images.is_empty() && !state.pins_images() {
         let message = "`images` needs Muster 0.2.0 or later on every coordinator and on at least one host";
-        found.push(places.diagnostic("images", message, "`muster upgrade` names those that are left"));
+        found.push(places.diagnostic("images", message, "`muster upgrade` lists those that still need an upgrade"));
     }
     subnets(state, platform.spec.as_ref(), spec, places, &mut found);
     found
@@ -53,7 +53,7 @@ fn new_services<'a>(state: &State, spec: &'a PlatformSpec) -> impl Iterator<Item
 fn kept_for_drills(name: &Name, places: &Places) -> Option<Diagnostic> {
     let number = name.as_str().strip_prefix("drill-")?;
     (!number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())).then(|| {
-        let message = format!("the name `{name}` is kept for a drill's own client");
+        let message = format!("the name `{name}` is reserved for a drill's writer");
         places.diagnostic(&format!("services.{name}"), message, "choose another name")
     })
 }
@@ -66,8 +66,8 @@ fn too_many(spec: &PlatformSpec, places: &Places) -> Option<Diagnostic> {
     let all = spec.services.len() + spec.services.iter().map(parts).sum::<usize>();
     (all > SERVICES_MAX).then(|| {
         let message =
-            format!("with the parts that they need these are {all} services, the limit is {SERVICES_MAX}");
-        places.diagnostic("services", message, "write fewer, or make another platform for the rest")
+            format!("the spec has {all} services including child services; the limit is {SERVICES_MAX}");
+        places.diagnostic("services", message, "remove some, or move them to another platform")
     })
 }
 
@@ -79,12 +79,12 @@ fn absent(spec: &PlatformSpec, places: &Places, name: &Name, service: &Service) 
     if let Some((new, _)) = spec.services.iter().find(|(_, s)| s.renamed_from.as_ref() == Some(name)) {
         let message = format!("service `{name}` cannot be renamed to `{new}`");
         let help =
-            format!("keep the name `{name}`: a removal sets its data aside, and `{new}` would begin empty");
+            format!("keep the name `{name}`: removing it would quarantine its data, and `{new}` would start empty");
         return Some(places.diagnostic(&format!("services.{new}.renamed_from"), message, help));
     }
-    let message = format!("service `{name}` is not in the spec; absence never deletes");
+    let message = format!("service `{name}` is missing from the spec; removing a service from the spec does not delete it");
     let help =
-        format!("say `muster service remove {name} --keep-data` or `--destroy-data`, or write it again");
+        format!("run `muster service remove {name} --keep-data` or `--destroy-data`, or add it back to the spec");
     Some(places.diagnostic("services", message, help))
 }
 
@@ -98,21 +98,21 @@ fn present(
 ) {
     let path = |below: &str| format!("services.{name}.{below}");
     if service.parent.is_some() || service.internal.is_some() {
-        let message = format!("the name `{name}` is taken by a service that belongs to another one");
+        let message = format!("the name `{name}` is used by a child service");
         found.push(places.diagnostic(&format!("services.{name}"), message, "choose another name"));
     } else if service.removing.is_some() {
         let message = format!("service `{name}` is still being removed");
-        let help = "take it out of the file; to make it anew, wait for its removal: `muster op ls`";
+        let help = "remove it from the spec; to re-create it, wait for the removal to finish (`muster op ls`)";
         found.push(places.diagnostic(&format!("services.{name}"), message, help));
     } else if written.kind != service.spec.kind {
         let (old, new) = (&service.spec.kind, &written.kind);
-        let message = format!("service `{name}` is of kind `{old}` and cannot become `{new}`");
+        let message = format!("service `{name}` is of kind `{old}` and cannot be changed to `{new}`");
         let help =
-            format!("say `muster service remove {name} --keep-data` first, or choose another name for it");
+            format!("run `muster service remove {name} --keep-data` first, or choose another name for it");
         found.push(places.diagnostic(&path("kind"), message, help));
     } else {
         if let Some(message) = networks_of(state, name, written) {
-            let help = "write them as they were, or remove the service first";
+            let help = "restore the previous networks, or remove the service first";
             found.push(places.diagnostic(&path(network_field(written)), message, help));
         }
         if let Some(Problem { path: below, message, help }) = change_of(state, name, service, written) {
@@ -180,10 +180,10 @@ fn subnets(
     let has_members = |name: &Name| state.hosts.keys().any(|host| state.is_in_network(name, host));
     for name in state.blocks.keys().filter(|name| subnet(new, name) != subnet(old, name) && has_members(name))
     {
-        let message = format!("network `{name}` has members: its subnet cannot be changed");
+        let message = format!("network `{name}` has members, so its subnet cannot be changed");
         let help = match subnet(old, name) {
-            Some(subnet) => format!("write `subnet: {subnet}`, as it was"),
-            None => "write it as it was".to_owned(),
+            Some(subnet) => format!("restore `subnet: {subnet}`"),
+            None => "restore the previous value".to_owned(),
         };
         found.push(places.diagnostic(&format!("networks.{name}.subnet"), message, help));
     }
@@ -197,14 +197,14 @@ fn subnets(
     ];
     for (key, old, _) in mesh.into_iter().filter(|(_, old, new)| old != new) {
         let message = match key {
-            _ if !state.members.is_empty() => format!("the mesh has members: its {key} cannot be changed"),
-            "subnet" => "hosts have addresses in the mesh: its subnet cannot be changed".to_owned(),
+            _ if !state.members.is_empty() => format!("the mesh has members, so its {key} cannot be changed"),
+            "subnet" => "hosts have addresses in the mesh, so its subnet cannot be changed".to_owned(),
             _ => continue,
         };
         found.push(places.diagnostic(
             &format!("mesh.{key}"),
             message,
-            format!("write `{key}: {old}`, as it was"),
+            format!("restore `{key}: {old}`"),
         ));
     }
 }
@@ -228,20 +228,20 @@ pub fn no_host(
     };
     let joined_just_now = after.hosts.values().any(|host| host.is_up() && host.facts.memory_bytes == 0);
     let help = match field {
-        _ if joined_just_now => "a host has not told its size yet: try again in some seconds".to_owned(),
+        _ if joined_just_now => "a host has not reported its capacity yet; try again in a few seconds".to_owned(),
         "place.hosts" | "place.labels" | "place.spread" => {
             format!("{MORE_HOSTS}, or allow other hosts here")
         }
         "resources.memory" | "resources.cpus" => {
-            "write less here, free a host, or bring another one (`muster token host`)".to_owned()
+            "lower this value, free up capacity, or add a host (`muster token host`)".to_owned()
         }
         "network" | "networks" if has_neighbours(after, service, why) => {
-            "ask for fewer members: the network has some already, so it cannot be made larger; new services can have one of their own \
+            "use fewer members: the network is in use, so its subnet cannot grow; new services can have their own network \
              under `networks:`"
                 .to_owned()
         }
         "network" | "networks" => {
-            "give that network a larger subnet under `networks:`, or ask for fewer members".to_owned()
+            "give that network a larger subnet under `networks:`, or use fewer members".to_owned()
         }
         _ => MORE_HOSTS.to_owned(),
     };
@@ -251,14 +251,14 @@ pub fn no_host(
 }
 
 /// A member that stays on its host, which has no room for what the file asks for now: at the setting that asks too much.
-pub fn outgrown(after: &State, places: &Places, member: &Member, unfit: &Unfit) -> Option<Diagnostic> {
+pub fn outgrown(after: &State, places: &Places, member: &Member, unfit: &Exclusion) -> Option<Diagnostic> {
     // A host that has not told its size yet is not the file's fault.
-    let field = unfit.field?;
+    let field = unfit.field()?;
     let (slot, host) = (&member.slot, after.host_name(&member.host));
-    let message = format!("{slot} stays on its host and would not fit there any more: {host} {}", unfit.why);
+    let message = format!("{slot} stays on its host and would no longer fit there: {host} {unfit}");
     let help = match field {
         "ports" => "publish on another port, or free this one on that host",
-        _ => "write less here, or make room on that host",
+        _ => "lower this value, or free up capacity on that host",
     };
     let path = format!("services.{}.{field}", after.root(&slot.service));
     Some(places.diagnostic(&path, message, help))
@@ -267,7 +267,7 @@ pub fn outgrown(after: &State, places: &Places, member: &Member, unfit: &Unfit) 
 /// The network that kept hosts away has members that run, of whatever service.
 fn has_neighbours(after: &State, service: &Name, why: &NoHost) -> bool {
     let layout = after.services.get(service).and_then(|row| layout_of(service, row));
-    let full = |network: &Name| why.refused.keys().any(|why| why.contains(&format!("network {network} ")));
+    let full = |network: &Name| why.refused.keys().any(|why| why.network() == Some(network));
     let networks = layout.into_iter().flat_map(|layout| layout.networks);
     let networks: Vec<Name> = networks.filter(full).collect();
     let mut running = after.members.values().filter(|member| member.started);
@@ -293,10 +293,10 @@ pub fn strangers(state: &State, name: &Name, spec: &ServiceSpec, places: &Places
     let tell = |(index, host): (usize, &Name)| {
         let help = match nearest(host.as_str(), known.iter().copied()) {
             Some(near) => format!("did you mean `{near}`?"),
-            None => "see `muster host ls`, or let it join: `muster token host`".to_owned(),
+            None => "see `muster host ls`, or add the host with `muster token host`".to_owned(),
         };
         let path = format!("services.{name}.place.hosts.{index}");
-        places.diagnostic(&path, format!("no host is called `{host}`"), help)
+        places.diagnostic(&path, format!("host `{host}` does not exist"), help)
     };
     unknown.map(tell).collect()
 }
@@ -319,8 +319,8 @@ pub fn demands(
                 (format!("zone {zone}"), "zones")
             }
         };
-        let message = format!("service `{name}` must survive it, but losing {lost} stops its writes: {why}");
-        let help = format!("give it more members on more {more}, or leave `survive` out");
+        let message = format!("service `{name}` does not meet `survive`: losing {lost} stops its writes: {why}");
+        let help = format!("add members on more {more}, or remove `survive`");
         places.diagnostic(&format!("services.{name}.survive"), message, help)
     };
     result.stops_writes.iter().map(tell).collect()

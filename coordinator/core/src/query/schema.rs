@@ -30,7 +30,7 @@ pub fn of_spec() -> Value {
     let any = json!({
         "type": "object",
         "required": ["kind"],
-        "properties": { "kind": { "enum": names, "description": "What it is." } },
+        "properties": { "kind": { "enum": names, "description": "The kind of service." } },
         "allOf": rules,
     });
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");

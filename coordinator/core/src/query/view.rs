@@ -1,9 +1,11 @@
-//! What operators are shown, made from State and from what the leader alone knows. Decides nothing.
+//! Builds the views that operators are shown, from the state and from what only the leader knows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use muster_model::compat;
 use muster_model::ids::{HostId, MemberId, Name, OperationId, Revision};
+use muster_model::reason::{Reason, UNTYPED};
 use muster_model::time::Timestamp;
 use muster_model::view::{
     CoordinatorView, EventView, Health, HealthWord, HostView, Liveness, MemberView, OperationState,
@@ -14,7 +16,9 @@ use crate::facts::survivability::promises;
 use crate::facts::{brake, child_peers, kind_of, layout_of, needed_secrets, peers_of, service_facts};
 use crate::kind::Endpoint;
 use crate::placement::scheduler::choose;
+use crate::query::creating::is_creating;
 use crate::query::detail::details;
+use crate::query::reason;
 use crate::reconcile::{held_updates, may_start, rests, surplus_waits};
 use crate::state::{DrillReport, Host, Member, Operation, Phase, State};
 
@@ -57,36 +61,54 @@ pub fn operations(state: &State, ended_too: bool) -> Vec<OperationView> {
 
 fn of_report(drill: &DrillReport) -> OperationView {
     let passed = drill.report["passed"] == true;
-    OperationView {
+    let mut view = OperationView {
         id: drill.operation,
         kind: "drill".to_owned(),
         service: drill.service.clone(),
         state: if passed { OperationState::Done } else { OperationState::Failed },
         step: String::new(),
+        code: drill.report["code"].as_str().unwrap_or(UNTYPED).to_owned(),
+        data: BTreeMap::new(),
+        signals: serde_json::from_value(drill.report["signals"].clone()).unwrap_or_default(),
         remedy: None,
         started: drill.at,
         ended: Some(drill.at),
         log: Vec::new(),
         result: Some(drill.report.clone()),
-    }
+    };
+    compat::view::read_operation(&mut view);
+    view
 }
 
 /// One operation.
 #[must_use]
 pub fn operation(id: OperationId, op: &Operation) -> OperationView {
     let needs = op.needs_operator.as_ref();
-    OperationView {
+    let step = needs.map_or(&op.status, |needs| &needs.reason);
+    let mut view = OperationView {
         id,
         kind: op.kind.name().to_owned(),
         service: op.service.clone(),
         state: op.state(),
-        step: needs.map_or_else(|| op.status.clone(), |needs| needs.reason.clone()),
+        step: step.to_string(),
+        code: step.code().to_owned(),
+        data: step.data(),
+        signals: step.signals(),
         remedy: needs.map(|needs| needs.remedy.clone()),
         started: op.started,
         ended: op.outcome.map(|(at, _)| at),
         log: op.log.clone(),
         result: op.result.clone(),
+    };
+    compat::view::read_operation(&mut view);
+    let failure = op.outcome.and(op.drill.as_ref()).and_then(|drill| drill.failure.as_ref());
+    let of_pause = needs.and_then(|needs| needs.signal(id));
+    for signal in failure.into_iter().flat_map(Reason::signals).chain(of_pause) {
+        if !view.has(signal) {
+            view.signals.push(signal);
+        }
     }
+    view
 }
 
 /// The history from an index on, oldest first.
@@ -140,16 +162,18 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
     let health = facts.zip(kind_of(row)).map(|(facts, kind)| kind.health(&facts));
     let unknown = || Health {
         word: HealthWord::Unknown,
-        reasons: vec![format!("this version does not know the kind `{}`", row.spec.kind)],
+        reasons: vec![reason::kind_not_supported(&row.spec.kind)],
     };
     let mut health = health.unwrap_or_else(unknown);
+    let unplaced = not_placed(state, name);
+    let creating = unplaced.is_none() && is_creating(state, name, local.now);
     if row.removing.is_some() {
-        health.reasons.insert(0, "is being removed".to_owned());
+        health.reasons.insert(0, reason::removal_in_progress());
     } else {
-        health.reasons.extend(not_placed(state, name));
+        health.reasons.extend(unplaced);
         if let Some(why) = surplus_waits(state, name, local.now) {
             health.word = health.word.max(HealthWord::Degraded);
-            health.reasons.push(why);
+            health.reasons.push(reason::surplus_member_remains(why));
         }
     }
     let of_service = state.members.of(name);
@@ -162,6 +186,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         owner: row.parent.as_ref().map(|parent| parent.owner.clone()),
         revision: row.revision,
         health,
+        creating,
         members,
         promises: if row.parent.is_none() { promises(state, name, local.now) } else { Vec::new() },
         details: details(state, name, local.now),
@@ -179,11 +204,11 @@ fn endpoint_map(endpoints: Vec<Endpoint>) -> BTreeMap<String, Vec<String>> {
 }
 
 /// Why slots are empty, in the scheduler's words.
-fn not_placed(state: &State, name: &Name) -> Option<String> {
+fn not_placed(state: &State, name: &Name) -> Option<Reason> {
     let layout = layout_of(name, state.services.get(name)?)?;
     let filled = state.members_of(name);
     let empty = layout.indexes().into_iter().find(|slot| !filled.contains_key(slot))?;
-    choose(state, name, &layout, empty).err().map(|why| why.to_string())
+    choose(state, name, &layout, empty).err().map(|why| reason::slot_unschedulable(&why))
 }
 
 fn member(state: &State, local: &Local, service: &Name, id: MemberId, row: &Member) -> MemberView {
@@ -214,11 +239,11 @@ fn condition(
     host_up: bool,
 ) -> (&'static str, String) {
     if !row.is_planned() {
-        let text = if host_up { "leaves its host" } else { "its host must confirm that it is gone" };
+        let text = if host_up { "being removed from its host" } else { "waiting for its host to confirm the removal" };
         return ("retiring", text.to_owned());
     }
-    if let Some(why) = row.refused().filter(|_| state.hosts.get(&row.host).is_some_and(Host::is_up)) {
-        return ("running", why);
+    if let Some(guard) = row.refused().filter(|_| state.hosts.get(&row.host).is_some_and(Host::is_up)) {
+        return ("running", format!("not stopped: guard failed: {guard}"));
     }
     if state.hosts.get(&row.host).is_some_and(|host| host.resting) {
         return ("resting", "its host is in maintenance".to_owned());
@@ -227,18 +252,18 @@ fn condition(
         return ("unknown", "its host is down".to_owned());
     }
     if !row.started {
-        let why = may_start(state, service, row, local.now).err().map(|wait| wait.0);
+        let why = may_start(state, service, row, local.now).err().map(|why| why.to_string());
         return ("waiting", why.unwrap_or_default());
     }
     let next = match (&row.phase, &row.pending) {
-        (Phase::Outgoing, _) => "leaves once the new one in its slot serves",
-        (_, Some(_)) => "a newer revision waits for its turn",
+        (Phase::Outgoing, _) => "will be removed when its replacement is ready",
+        (_, Some(_)) => "update pending",
         _ => "",
     };
     match row.seen() {
         None => match &row.observed {
             Some(old) if old.running && !old.successor.is_empty() => {
-                ("running", format!("as of revision {}: {}", old.revision, old.successor))
+                ("running", format!("still at revision {}: {}", old.revision, old.successor))
             }
             Some(old) if !old.detail.is_empty() => ("starting", old.detail.clone()),
             _ => ("starting", next.to_owned()),
@@ -265,11 +290,11 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     for host in state.hosts.values() {
         let Some(found) = &host.inventory else { continue };
         notices.push(if found.is_empty() {
-            format!("host {}: after the recovery its inventory is awaited; nothing is stopped there until then", host.name)
+            format!("host {}: waiting for its inventory after the recovery; nothing is stopped there until then", host.name)
         } else {
             format!(
-                "host {}: found there, not in the spec: {}; nothing is stopped or placed there. To keep a service: \
-                 `muster service adopt NAME`, else docs/troubleshooting/control-plane-recovery.md",
+                "host {}: found members that are not in the spec: {}; nothing is stopped or placed there; to keep a service, run \
+                 `muster service adopt NAME`, otherwise see docs/troubleshooting/control-plane-recovery.md",
                 host.name,
                 found.join(", ")
             )
@@ -277,23 +302,23 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     }
     for host in state.hosts.values() {
         if !host.is_up() {
-            let what = if host.boot.is_some() { "is down" } else { "has not connected yet" };
+            let what = if host.boot.is_some() { "has been down" } else { "has not connected" };
             notices.push(format!("host {} {what} for {}", host.name, local.now.since(host.since)));
         } else if host.is_in_maintenance() {
-            let how = if host.resting { "is in maintenance" } else { "is being prepared for maintenance" };
-            notices.push(format!("host {} {how}: `muster host uncordon {0}` ends it", host.name));
+            let how = if host.resting { "is in maintenance" } else { "is entering maintenance" };
+            notices.push(format!("host {} {how}; end it with `muster host uncordon {0}`", host.name));
         } else if !host.engine.0 && host.boot.is_some() {
             let since = local.now.since(host.engine.1);
-            notices.push(format!("the Docker Engine of host {} does not answer for {since}", host.name));
+            notices.push(format!("Docker on host {} has not responded for {since}", host.name));
         }
     }
     for (id, op) in state.operations.iter().filter(|(_, op)| op.outcome.is_none()) {
         if let Some(needs) = &op.needs_operator {
-            notices.push(format!("operation {id} ({}) waits for you: {}", op.kind.name(), needs.reason));
+            notices.push(format!("operation {id} ({}) is paused: {}", op.kind.name(), needs.reason));
         }
     }
     notices.extend(held_updates(state).map(|name| {
-        format!("the update of {name} was stopped, not all members are as the spec says: `muster service update {name}` goes on")
+        format!("the update of {name} was stopped before all members were updated; resume it with `muster service update {name}`")
     }));
     for host in state.hosts.values() {
         let lines = host.conditions.iter().map(|c| format!("host {}: {}: {}", host.name, c.code, c.text));
@@ -301,15 +326,15 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     }
     let missing = needed_secrets(state);
     if !missing.is_empty() {
-        notices.push(format!("secrets are being made: {}", missing.join(", ")));
+        notices.push(format!("generating secrets: {}", missing.join(", ")));
     }
     let voters = local.coordinators.iter().filter(|c| c.voter).count();
     match voters {
         0 | 3.. if voters % 2 == 1 || voters == 0 => {}
         1 if state.hosts.len() <= 1 => {}
-        1 => notices.push("one coordinator only: join two more, so that one may be lost".to_owned()),
+        1 => notices.push("only one coordinator; add two more to tolerate the loss of one".to_owned()),
         _ => notices.push(format!(
-            "{voters} coordinators survive as many losses as {} do: an odd number is better",
+            "{voters} coordinators tolerate no more failures than {}; use an odd number",
             voters - 1
         )),
     }

@@ -70,9 +70,9 @@ fn control_plane(lost: &[u64], coordinators: &[CoordinatorView]) -> Option<Strin
     let left = voters.iter().filter(|one| !lost.contains(&one.id) && !survivability::is_silent(one)).count();
     let (all, majority) = (voters.len(), voters.len() / 2 + 1);
     Some(if left >= majority {
-        format!("{left} of {all} coordinators are left: changes go on, {} more may be lost", left - majority)
+        format!("{left} of {all} coordinators remain: quorum holds, and tolerates {} more failures", left - majority)
     } else {
-        format!("{left} of {all} coordinators are left: changes stop; what runs goes on")
+        format!("{left} of {all} coordinators remain: quorum is lost, so no changes are possible; services keep running")
     })
 }
 
@@ -97,9 +97,9 @@ fn loss(
     let here = |m: &&MemberFacts| hosts.contains(&m.host);
     let leads = facts.members.iter().filter(here).any(|m| kind.leads(&facts, m.slot));
     let why = match (writes.or(reads), stopped) {
-        (_, true) => format!("{name} does not serve now"),
+        (_, true) => format!("{name} is already unavailable"),
         (Some(why), _) => why.clone(),
-        (None, _) if leads => "its leading role moves first".to_owned(),
+        (None, _) if leads => "after a failover".to_owned(),
         (None, _) => String::new(),
     };
     let data = layout_of(name, row)?.has_data;
@@ -142,19 +142,19 @@ fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_wor
         return String::new();
     }
     if brake(after).is_some() {
-        return "when they are back, or after `muster host release-brake`".to_owned();
+        return "when the hosts return, or after `muster host release-brake`".to_owned();
     }
     let room =
         |slot: &u32| choose(after, name, &layout, *slot).is_ok_and(|choice| !hosts.contains(&choice.host));
     if layout.exclusive || !lost.iter().all(room) {
-        return "when the host is back".to_owned();
+        return "when the host returns".to_owned();
     }
     if needs_word {
-        return "when the host is back, or after `muster op continue`".to_owned();
+        return "when the host returns, or after `muster op continue`".to_owned();
     }
     if !layout.has_data {
-        return "elsewhere, at once".to_owned();
+        return "on another host, immediately".to_owned();
     }
     let span = row.spec.replace_after.map_or(REPLACE_DATA_AFTER, |span| span.0);
-    format!("elsewhere, after {span}")
+    format!("on another host, after {span}")
 }

@@ -22,12 +22,12 @@ type Members = BTreeMap<MemberId, Member>;
 /// # Errors
 /// Why it cannot be taken back as it runs, and what to do about it.
 pub fn of(state: &State, before: &State, name: &Name) -> Result<Adoption, String> {
-    let row = before.services.get(name).ok_or_else(|| format!("no host kept anything of `{name}`"))?;
+    let row = before.services.get(name).ok_or_else(|| format!("no host has a recovery copy of `{name}`"))?;
     if let Some(parent) = &row.parent {
-        return Err(format!("`{name}` belongs to `{0}`: `muster service adopt {0}`", parent.owner));
+        return Err(format!("`{name}` is part of `{0}`; run `muster service adopt {0}`", parent.owner));
     }
     if row.removing.is_some() {
-        return Err(format!("`{name}` was being removed: `muster host settle HOST` ends that"));
+        return Err(format!("`{name}` was being removed; finish that with `muster host settle HOST`"));
     }
     is_unknown(state, before, name)?;
     let services: Services = before.family(name).map(|(name, row)| (name.clone(), row.clone())).collect();
@@ -51,13 +51,13 @@ fn is_unknown(state: &State, before: &State, name: &Name) -> Result<(), String> 
     }
     if before.members.of(name).any(|(id, _)| state.members.contains_key(&id)) {
         return Err(format!(
-            "`{name}` is known as it was before a change: apply the file that it was changed with, and nothing is \
-             started again"
+            "`{name}` exists here at an earlier revision; apply the spec that changed it, and no member is \
+             restarted"
         ));
     }
     Err(format!(
-        "`{name}` is known here, with other members: if it is the one in use, there is nothing to take back; \
-         only if it is not: `muster service remove {name} --keep-data`, then try again"
+        "`{name}` already exists with other members; if those are in use, there is nothing to adopt; \
+         only if they are not, run `muster service remove {name} --keep-data`, then try again"
     ))
 }
 
@@ -68,7 +68,7 @@ fn has_what_it_uses(state: &State, before: &State, services: &Services) -> Resul
         let known = |used: &Name| state.services.contains_key(used) || services.contains_key(used);
         if let Some(used) = uses.iter().find(|used| before.services.contains_key(*used) && !known(used)) {
             return Err(format!(
-                "`{name}` uses `{used}`, which is not known here either: `muster service adopt {used}` first"
+                "`{name}` uses `{used}`, which is not adopted yet; run `muster service adopt {used}` first"
             ));
         }
     }
@@ -85,21 +85,21 @@ fn members(state: &State, before: &State, services: &Services) -> Result<Members
             // Made of something else than what runs, it would be started again.
             Some(_) if row.is_planned() && row.rendering.is_none() => {
                 return Err(format!(
-                    "{title} is on {name}, which does not say what runs there: try again when it is ready; if it is lost \
-                     for good, `muster host remove {name}` first"
+                    "{title} is on {name}, which has not reported what it runs; try again when it is ready, or if it is \
+                     permanently lost, run `muster host remove {name}` first"
                 ));
             }
             Some(_) => drop(taken.insert(id, row.clone())),
             None if row.is_planned() && key_holders::of_host(state, &row.host).is_none() => {
                 return Err(format!(
-                    "{title} is on {name}, which joined later: `muster-agent join --adopt` there, then try again"
+                    "{title} is on {name}, which joined after the recovered state was saved; run `muster-agent join --adopt` there, then try again"
                 ));
             }
             // An operator removed the host: what it had is lost with it, and made anew.
             None => {}
         }
     }
-    if taken.values().any(Member::is_planned) { Ok(taken) } else { Err("nothing of it runs".to_owned()) }
+    if taken.values().any(Member::is_planned) { Ok(taken) } else { Err("the service has no running members".to_owned()) }
 }
 
 fn networks(state: &State, before: &State, members: &Members) -> Result<BTreeMap<Name, NetworkSpec>, String> {
@@ -113,7 +113,7 @@ fn networks(state: &State, before: &State, members: &Members) -> Result<BTreeMap
             None => {
                 if let Some(other) = in_its_place(state, was.subnet) {
                     return Err(format!(
-                        "its network {name} was {}, where {other} is here: apply a file that gives that one another subnet",
+                        "its network {name} had subnet {}, which now overlaps {other}; apply a spec that gives {other} another subnet",
                         was.subnet
                     ));
                 }
@@ -122,7 +122,7 @@ fn networks(state: &State, before: &State, members: &Members) -> Result<BTreeMap
             Some(now) if now.subnet == was.subnet => {}
             Some(now) => {
                 return Err(format!(
-                    "its network {name} is {} here, and was {}: apply the file that changed it first",
+                    "its network {name} has subnet {} here but had {}; first apply the spec that changed it",
                     now.subnet, was.subnet
                 ));
             }
@@ -152,8 +152,8 @@ fn blocks(state: &State, before: &State, members: &Members) -> Result<Vec<(HostI
         for net in before.blocks_of(network, host).iter().filter(|net| !known.contains(net)) {
             if let Some(other) = owner(state, network, *net) {
                 return Err(format!(
-                    "its addresses in {network} ({net}) were given to {other} since: it cannot stay as it runs. Copy its \
-                     data out, then `muster host settle {}`: docs/troubleshooting/control-plane-recovery.md",
+                    "its addresses in {network} ({net}) now belong to {other}, so it cannot be adopted; copy its \
+                     data out, then run `muster host settle {}`; see docs/troubleshooting/control-plane-recovery.md",
                     before.host_name(host)
                 ));
             }

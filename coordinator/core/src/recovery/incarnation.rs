@@ -56,7 +56,7 @@ pub fn begin(state: &mut State, beginning: &Beginning, lost: &BTreeSet<HostId>) 
         host.inventory = (!lost.contains(id)).then(Vec::new);
         host.version = meta.index;
     }
-    let text = format!("the control plane was {}: incarnation {}", beginning.how, beginning.incarnation);
-    record(state, meta, "root on a coordinator", "platform", &text);
+    let reason = super::reason::control_plane_recovered(&beginning.how, beginning.incarnation);
+    record(state, meta, "root on a coordinator", "platform", &reason);
     true
 }

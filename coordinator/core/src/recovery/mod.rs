@@ -2,4 +2,5 @@
 
 pub mod adoption;
 pub mod incarnation;
+mod reason;
 pub mod state_copy;

@@ -130,7 +130,7 @@ impl StateCopy {
         for (host, plan) in plans {
             if !state.hosts.contains_key(host) {
                 notes.push(format!(
-                    "host {host} is not known: it is adopted as a new one, its members are not"
+                    "host {host} is unknown; it is adopted as a new host, without its members"
                 ));
                 continue;
             }
@@ -205,7 +205,7 @@ fn forget_unplanned(state: &mut State, host: &HostId, plan: &HostPlan, notes: &m
     state.members.retain(|id, row| {
         let keep = row.host != *host || row.phase != Phase::Active || planned.contains(&id);
         if !keep {
-            notes.push(format!("{} was never told of {}: it is placed anew", name, row.title(id)));
+            notes.push(format!("{} never received {}, so that slot is placed again", name, row.title(id)));
         }
         keep
     });
@@ -242,12 +242,12 @@ fn add(state: &mut State, host: &HostId, of_plan: &MemberPlan, notes: &mut Vec<S
     });
     if !(state.services.contains_key(service) && free && unused && fits) {
         notes.push(format!(
-            "{title} runs and is not known: it is left as it is, `muster status` will name it"
+            "{title} is running but unknown; it is left untouched, and `muster status` will list it"
         ));
         return;
     }
     let mut row = Member::placed(of_plan.slot.clone(), host.clone(), true, Timestamp(0));
     take(&mut row, of_plan, None);
     state.members.insert(of_plan.member, row);
-    notes.push(format!("{title} is newer than what was kept: taken from the plan of its host"));
+    notes.push(format!("{title} is newer than the recovery copy; restored from its host plan"));
 }

@@ -32,7 +32,7 @@ impl State {
 
     fn check_members(&self, found: &mut Vec<Violation>) {
         if !self.members.is_consistent() {
-            found.push(Violation("members are not found where they are".to_owned()));
+            found.push(Violation("the member index is inconsistent".to_owned()));
         }
         let mut slots = BTreeSet::new();
         for (id, member) in self.members.iter() {
@@ -109,7 +109,7 @@ impl State {
         let mut held = BTreeSet::new();
         for (id, operation) in self.operations.iter().filter(|(_, op)| op.outcome.is_none()) {
             if !held.insert(self.root(&operation.service)) {
-                found.push(Violation(format!("two operations hold `{}`, one is {id}", operation.service)));
+                found.push(Violation(format!("two operations are in progress on `{}`, one of them {id}", operation.service)));
             }
         }
         for (id, task) in &self.tasks {

@@ -634,7 +634,7 @@ pub struct Reply {
 #[serde(rename_all = "snake_case")]
 pub enum Rejected {
     /// The state that it was decided on is no longer the present one. Decide again.
-    #[error("decided on entry {seen}, but {about} changed at {now}")]
+    #[error("{about} changed at log index {now}, after it was read at {seen}; try again")]
     Stale {
         /// What changed.
         about: String,
@@ -644,10 +644,10 @@ pub enum Rejected {
         now: LogIndex,
     },
     /// No `init` yet.
-    #[error("the platform is not initialised: run `muster-coordinator init`")]
+    #[error("the platform is not initialized; run `muster-coordinator init`")]
     NotInitialised,
     /// What it names does not exist.
-    #[error("there is no {what} `{name}`")]
+    #[error("{what} `{name}` does not exist")]
     Unknown {
         /// `host`, `service`, ...
         what: String,
@@ -655,7 +655,7 @@ pub enum Rejected {
         name: String,
     },
     /// What it wants to make exists.
-    #[error("{what} `{name}` exists already")]
+    #[error("{what} `{name}` already exists")]
     Exists {
         /// `host`, `service`, ...
         what: String,
@@ -663,7 +663,7 @@ pub enum Rejected {
         name: String,
     },
     /// Another operation holds the service.
-    #[error("operation {operation} ({kind}) holds `{service}`: `muster op watch {operation}`")]
+    #[error("operation {operation} ({kind}) is in progress on `{service}`; see `muster op watch {operation}`")]
     Held {
         /// The service.
         service: Name,
@@ -673,7 +673,7 @@ pub enum Rejected {
         kind: String,
     },
     /// A join token that cannot be used.
-    #[error("this join token {why}: make a new one with `muster token`")]
+    #[error("this join token {why}; create a new one with `muster token`")]
     Token {
         /// `is not known`, `has expired`, `was used already`, `is for a coordinator`.
         why: String,

@@ -1,5 +1,6 @@
-//! A stateless (or simple) program in containers: what its settings say, kept running. Knows nothing about the program.
+//! The kind `app`: runs any container image, stateless or with simple volumes.
 
+mod reason;
 mod render;
 mod settings;
 #[cfg(test)]
@@ -82,7 +83,7 @@ impl Kind for App {
         };
         if !seen.ready {
             seen.detail =
-                if answer.is_some() { "probe fails" } else { "probe did not answer yet" }.to_owned();
+                if answer.is_some() { "health check fails" } else { "waiting for the first health check" }.to_owned();
         }
         seen.caught_up = seen.ready;
         seen
@@ -121,15 +122,14 @@ impl Configurable for App {
         if old.user == new.user || old.volumes.is_empty() {
             return Ok(());
         }
-        let message = format!("the volumes of `{name}` belong to user {}", old.user);
-        Err(Problem::new("user", message, "write it as it was, or make another service and copy the data"))
+        let message = format!("the volumes of `{name}` are owned by user {}", old.user);
+        Err(Problem::new("user", message, "restore the previous value, or create another service and copy the data"))
     }
 
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
         let settings = Settings::of(spec);
         if count < settings.replicas && !settings.volumes.is_empty() {
-            let why = "the data of a member that leaves is nowhere else: write fewer `replicas` in the file if that is meant";
-            return Err(Wait(why.to_owned()));
+            return Err(reason::scale_down_drops_data());
         }
         Ok(("replicas", Value::from(count)))
     }
@@ -137,13 +137,13 @@ impl Configurable for App {
     fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
         let (present, written) = (Settings::of(present), Settings::of(written));
         let leave = present.replicas.saturating_sub(written.replicas);
-        let line = || format!("{name}: {leave} members leave, and their data is put aside on their hosts");
+        let line = || format!("{name}: {leave} members will be removed, and their data quarantined on their hosts");
         let aside = (leave > 0 && !present.volumes.is_empty()).then(line);
         // A volume is known by its name: under another one it begins empty.
         let left =
             present.volumes.iter().filter(|old| written.volumes.iter().all(|new| new.name != old.name));
         let unused = left.map(|old| {
-            format!("{name}: volume `{}` is no longer mounted: its data stays on the host, unused", old.name)
+            format!("{name}: volume `{}` will no longer be mounted; its data stays on the host, unused", old.name)
         });
         aside.into_iter().chain(unused).collect()
     }

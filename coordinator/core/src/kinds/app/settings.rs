@@ -107,15 +107,15 @@ impl Settings {
 }
 
 fn read_image(fields: &mut Fields<'_>) -> String {
-    let help = "write name:tag of an image that the hosts have";
+    let help = "write name:tag of an image in a registry or on a host";
     let image: String = fields.required("image", help).unwrap_or_default();
     if fields.has("image") && !parts::image_is_good(&image) {
-        fields.problem("image", "not the name of an image", help);
+        fields.problem("image", "invalid image name", help);
     }
     image
 }
 
-const ARGV_HELP: &str = "write a list of program and arguments";
+const ARGV_HELP: &str = "write a list: the executable, then its arguments";
 
 fn program_is_good(program: &str) -> bool {
     (1..=255).contains(&program.len()) && !program.chars().any(char::is_control)
@@ -128,21 +128,21 @@ fn judge_argv(fields: &mut Fields<'_>, key: &str, argv: &[String]) {
         return;
     }
     if argv.first().is_some_and(|program| !program_is_good(program)) {
-        fields.problem(&format!("{key}.0"), "not a program", "write its name or path, for example /bin/true");
+        fields.problem(&format!("{key}.0"), "invalid executable", "write its name or path, for example /bin/true");
     }
     for (index, word) in argv.iter().enumerate().skip(1) {
         if word.contains('\0') || word.len() > 32 * 1024 {
-            let help = "write a text without NUL, at most 32 KiB";
-            fields.problem(&format!("{key}.{index}"), "not an argument", help);
+            let help = "write a string without NUL, at most 32 KiB";
+            fields.problem(&format!("{key}.{index}"), "invalid argument", help);
         }
     }
 }
 
 fn read_env(fields: &mut Fields<'_>) -> BTreeMap<String, String> {
-    let help = "write a mapping of names to texts; quote numbers and true/false";
+    let help = "write a mapping of names to strings; quote numbers and true/false";
     let env: BTreeMap<String, String> = fields.get("env", help).unwrap_or_default();
     if env.len() > ENV_MAX {
-        fields.problem("env", format!("more than {ENV_MAX} variables"), "write a file instead");
+        fields.problem("env", format!("more than {ENV_MAX} variables"), "use `files:` instead");
         return BTreeMap::new();
     }
     for (name, value) in &env {
@@ -154,16 +154,16 @@ fn read_env(fields: &mut Fields<'_>) -> BTreeMap<String, String> {
             || !name.chars().all(word)
             || name.starts_with(|c: char| c.is_ascii_digit())
         {
-            fields.problem(&path, "not the name of a variable", "use A-Z, 0-9 and `_`");
+            fields.problem(&path, "invalid variable name", "use A-Z, 0-9 and `_`");
         } else if holds_secret(name) && !value.is_empty() {
             fields.problem(
                 &path,
-                "the environment shows in `docker inspect`, so no secret may be in it",
-                "take the connection string from the files that `uses:` makes, and name the file here (..._FILE)",
+                "secrets are not allowed in the environment, which `docker inspect` shows",
+                "read the connection string from a file that `uses:` creates, and name the file here (..._FILE)",
             );
         }
         if value.len() > 32 * 1024 || value.contains('\0') || value.contains("${secret:") {
-            fields.problem(&path, "not a plain text", "write a text without `${secret:`, at most 32 KiB");
+            fields.problem(&path, "invalid value", "write a string without `${secret:`, at most 32 KiB");
         }
     }
     env
@@ -182,7 +182,7 @@ fn read_networks(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Ve
     let written: Option<Vec<Name>> = fields.get("networks", help);
     let networks = written.unwrap_or_else(|| vec![parts::known_name(DEFAULT_NETWORK)]);
     if networks.is_empty() || networks.len() > 16 {
-        fields.problem("networks", "between 1 and 16 networks", help);
+        fields.problem("networks", "expected 1 to 16 networks", help);
         return networks;
     }
     for (index, name) in networks.iter().enumerate() {
@@ -190,12 +190,12 @@ fn read_networks(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Ve
         if platform.is_some_and(|platform| platform.network(name).is_none()) {
             fields.problem(
                 &path,
-                format!("there is no network `{name}`"),
-                "write it under `networks:` first",
+                format!("network `{name}` is not defined"),
+                "define it under `networks:`",
             );
         }
         if networks[..index].contains(name) {
-            fields.problem(&path, format!("`{name}` is there twice"), "remove one of them");
+            fields.problem(&path, format!("`{name}` is listed twice"), "remove one of them");
         }
     }
     networks
@@ -209,19 +209,19 @@ fn path_problem(path: &str, taken: &mut BTreeSet<String>) -> Option<String> {
         return Some("not an absolute path".to_owned());
     }
     if path[1..].split('/').any(step) {
-        return Some("a path without `..`, `.` and empty parts is needed".to_owned());
+        return Some("the path must not contain `..`, `.` or empty components".to_owned());
     }
     if !path.chars().all(plain) {
-        return Some("a character that no path may have here".to_owned());
+        return Some("the path contains an invalid character".to_owned());
     }
     let below = |dir: &&str| path == *dir || path.starts_with(&format!("{dir}/"));
     if ["/proc", "/sys", "/dev"].iter().any(below) {
-        return Some("belongs to the system".to_owned());
+        return Some("the path is reserved by the system".to_owned());
     }
     if below(&"/muster") {
-        return Some("belongs to the platform".to_owned());
+        return Some("the path is reserved by Muster".to_owned());
     }
-    (!taken.insert(path.to_owned())).then(|| "is there twice".to_owned())
+    (!taken.insert(path.to_owned())).then(|| "the path is listed twice".to_owned())
 }
 
 const PATH_HELP: &str = "write an absolute path of a-z, 0-9, `.`, `_`, `-`, for example /etc/app/app.conf";
@@ -232,15 +232,15 @@ fn read_files(fields: &mut Fields<'_>, taken: &mut BTreeSet<String>) -> Vec<AppF
         if let Some(wrong) = path_problem(&path, taken) {
             file.problem("path", wrong, PATH_HELP);
         }
-        let content: String = file.required("content", "write the file's text").unwrap_or_default();
+        let content: String = file.required("content", "write the file's content").unwrap_or_default();
         if content.len() > CONTENT_LEN_MAX {
             file.problem("content", "longer than 256 KiB", "put it into the image or a volume");
         }
         if content.contains("${secret:") {
             file.problem(
                 "content",
-                "a file may not take a secret by itself",
-                "use `uses:`, which makes its own files",
+                "a file cannot refer to a secret directly",
+                "use `uses:`, which creates files with the credentials",
             );
         }
         let help = "write octal digits in quotes, for example \"0644\"";
@@ -249,7 +249,7 @@ fn read_files(fields: &mut Fields<'_>, taken: &mut BTreeSet<String>) -> Vec<AppF
             None => 0o444,
             Some(Ok(mode)) if mode <= 0o777 => mode,
             Some(_) => {
-                file.problem("mode", "not a file mode", help);
+                file.problem("mode", "invalid file mode", help);
                 0o444
             }
         };
@@ -266,7 +266,7 @@ fn read_volumes(fields: &mut Fields<'_>, taken: &mut BTreeSet<String>) -> Vec<Ap
             volume.problem("path", wrong, PATH_HELP);
         }
         if !names.insert(name.clone()) {
-            volume.problem("name", format!("`{name}` is there twice"), "remove one of them");
+            volume.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
         Some(AppVolume { name, path })
     })
@@ -286,20 +286,20 @@ fn read_ports(fields: &mut Fields<'_>) -> Vec<PortSpec> {
             (Audience::Members | Audience::Network, Some(_)) => {
                 entry.problem(
                     "publish",
-                    "only a public port is published",
-                    "write audience: public, or leave publish out",
+                    "only a public port can be published",
+                    "write audience: public, or remove `publish`",
                 );
             }
-            (_, Some(address)) if address.port() == 0 => entry.problem("publish", "port 0 is no port", help),
+            (_, Some(address)) if address.port() == 0 => entry.problem("publish", "port 0 is not valid", help),
             (_, Some(address)) if !published.insert((address.port(), protocol)) => {
-                let message = format!("host port {} is there twice", address.port());
+                let message = format!("host port {} is listed twice", address.port());
                 entry.problem("publish", message, "publish on another port");
             }
             _ => {}
         }
         let port = port? as u16;
         if !seen.insert((port, protocol)) {
-            entry.problem("port", format!("{port} is there twice"), "remove one of them");
+            entry.problem("port", format!("{port} is listed twice"), "remove one of them");
         }
         Some(PortSpec { port, protocol, audience, publish, only: None })
     })
@@ -313,7 +313,7 @@ fn read_probe(fields: &mut Fields<'_>) -> Option<(AppProbe, u64, u64)> {
                 let path: String =
                     http.get("path", "write a path, for example /healthz").unwrap_or_else(|| "/".to_owned());
                 if !path.starts_with('/') || !path.chars().all(|c| c.is_ascii_graphic()) {
-                    http.problem("path", "not the path of a request", "write for example /healthz");
+                    http.problem("path", "invalid request path", "write a path, for example /healthz");
                 }
                 Some(AppProbe::Http { port, path })
             });
@@ -323,7 +323,7 @@ fn read_probe(fields: &mut Fields<'_>) -> Option<(AppProbe, u64, u64)> {
             let exec = probe.section("exec", "write {argv: [PROGRAM, ...]}", |exec| {
                 let argv: Vec<String> = exec.required("argv", ARGV_HELP)?;
                 if argv.is_empty() {
-                    exec.problem("argv", "no program", ARGV_HELP);
+                    exec.problem("argv", "the command is empty", ARGV_HELP);
                 }
                 judge_argv(exec, "argv", &argv);
                 Some(AppProbe::Exec { argv })
@@ -332,10 +332,10 @@ fn read_probe(fields: &mut Fields<'_>) -> Option<(AppProbe, u64, u64)> {
             let timeout = span(probe, "timeout", 1_000);
             let mut given: Vec<AppProbe> = [http, tcp, exec].into_iter().flatten().collect();
             if given.len() > 1 {
-                probe.problem("http", "more than one question", "keep one of http, tcp and exec");
+                probe.problem("http", "more than one type of health check", "keep one of http, tcp and exec");
             }
             if given.is_empty() && !["http", "tcp", "exec"].iter().any(|key| probe.has(key)) {
-                probe.problem("", "asks nothing", "write one of http, tcp and exec");
+                probe.problem("", "no health check is specified", "write one of http, tcp and exec");
             }
             Some((given.pop(), every, timeout))
         })
@@ -356,20 +356,20 @@ fn span(fields: &mut Fields<'_>, key: &'static str, default: u64) -> u64 {
 fn read_uses(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>, networks: &[Name]) -> Vec<Use> {
     let mut seen = BTreeSet::new();
     fields.list("uses", 16, "write a list of {service, user}", |entry| {
-        let service: Name = entry.required("service", "write the name of a service of this file")?;
+        let service: Name = entry.required("service", "write the name of a service in this spec")?;
         let user: Option<String> = entry.get("user", "write the name of one of the service's users");
         if let Some(platform) = platform {
             match platform.services.get(&service) {
                 None => entry.problem(
                     "service",
-                    format!("there is no service `{service}`"),
-                    "name one of this file",
+                    format!("service `{service}` is not defined"),
+                    "name a service in this spec",
                 ),
                 Some(used) => judge_use(entry, &service, used, user.as_deref(), networks),
             }
         }
         if !seen.insert(service.clone()) {
-            entry.problem("service", format!("`{service}` is there twice"), "remove one of them");
+            entry.problem("service", format!("`{service}` is listed twice"), "remove one of them");
         }
         Some(Use { service, user })
     })
@@ -395,7 +395,7 @@ fn judge_use(
     // Its connection strings would lie in a folder where the platform has a file.
     if name.as_str() == "names" && knows(None) {
         let help = "give that service another name";
-        fields.problem("service", "`/muster/names` belongs to the platform", help);
+        fields.problem("service", "`/muster/names` is reserved by Muster", help);
     }
     let reachable = kind.layout(name, used).networks;
     if !reachable.iter().any(|network| networks.contains(network)) {

@@ -1,5 +1,5 @@
-//! One program beside each member of another service that serves that member's metrics to Prometheus, or hands on what members
-//! serve themselves. How it asks is the owner's kind. Nothing waits for it, and nothing is stopped or moved because of it.
+//! The kind `exporter`: a sidecar for each member of another service that exposes its metrics to Prometheus, or relays
+//! those that members expose themselves. Nothing waits for it, and nothing is stopped or moved because of it.
 
 pub mod relay;
 mod render;
@@ -60,9 +60,9 @@ impl Settings {
         let port = fields.number("port", 1, u64::from(u16::MAX)).unwrap_or(9187) as u16;
         let slots: Vec<u32> = fields.get("slots", "write the slots of the owner").unwrap_or_default();
         if slots.len() > SLOTS_MAX {
-            fields.problem("slots", "more slots than a service has", "write the slots of the owner");
+            fields.problem("slots", "too many slots", "write the slots of the owner");
         }
-        let pages = fields.get("pages", "write what members serve themselves").unwrap_or_default();
+        let pages = fields.get("pages", "write the metrics pages that members expose").unwrap_or_default();
         (Self { network, readers, image, port, slots, pages }, fields.finish())
     }
 
@@ -109,7 +109,7 @@ impl Kind for Exporter {
             name,
             platform,
             "exporter",
-            "write `metrics: true` in the service that is to be looked at",
+            "write `metrics: true` in the service to be monitored",
         ));
         problems
     }

@@ -48,12 +48,12 @@ fn all_of_them_gone_is_no_more_than_degraded_and_stops_nothing() {
         Exporter.health(&facts(&it, &spec, vec![unmade(1), unmade(2)]))
     };
     assert_eq!((none(false).word, none(true).word), (HealthWord::Unknown, HealthWord::Degraded));
-    assert!(none(true).reasons[0].contains("muster ps"), "{:?}", none(true).reasons);
+    assert_eq!(none(true).reasons[0].codes().last(), Some("container-not-created"));
     // The ones before serve on.
     let kept = |slot| crate::kind::MemberFacts { seen: None, kept: true, ..member(slot, "", false) };
     let health = crate::kind::parts::stateless_health(&facts(&it, &spec, vec![kept(1), kept(2)]));
     assert_eq!(health.word, HealthWord::Degraded);
-    assert!(health.reasons[0].contains("serves as before"), "{:?}", health.reasons);
+    assert_eq!(health.reasons[0].codes().last(), Some("new-container-not-created"));
 }
 
 #[test]

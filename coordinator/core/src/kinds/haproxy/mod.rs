@@ -68,7 +68,7 @@ impl Kind for Haproxy {
             name,
             platform,
             "haproxy",
-            "a service that needs one brings its own",
+            "remove it: a service that needs a proxy creates its own",
         ));
         problems
     }
@@ -114,7 +114,7 @@ impl Kind for Haproxy {
         if let Some(answer) = parts::answer(status, "write").filter(|answer| seen.ready && !answer.ok) {
             let words: String =
                 answer.body.chars().filter(|c| c.is_ascii_alphanumeric() || *c == ' ').collect();
-            seen.detail = format!("sees {}", words.get(..DETAIL_MAX).unwrap_or(&words));
+            seen.detail = format!("reports {}", words.get(..DETAIL_MAX).unwrap_or(&words));
         }
         seen
     }

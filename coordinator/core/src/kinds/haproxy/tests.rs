@@ -42,7 +42,7 @@ fn it_does_not_stand_alone() {
 fn a_proxy_without_a_leader_behind_it_is_ready_but_does_not_write() {
     let answers = [("alive", true, json!("alive")), ("write", false, json!("no leader"))];
     let seen = Haproxy.interpret(&spec(r#"{"kind":"haproxy"}"#), &running("x", 1, 1, &answers));
-    assert_eq!((seen.ready, seen.writes, seen.detail.as_str()), (true, Some(false), "sees no leader"));
+    assert_eq!((seen.ready, seen.writes, seen.detail.as_str()), (true, Some(false), "reports no leader"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A drill's writer: one member, placed by the coordinator, never written by an operator. Knows no engine itself.
+//! The kind `writer`: the single member that writes to a service during a drill. Only the coordinator creates it.
 
 #[cfg(test)]
 mod tests;
@@ -101,7 +101,7 @@ impl Kind for Writer {
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::refuse_alone(name, platform, "writer", "`muster drill run` places it"));
+        problems.extend(parts::refuse_alone(name, platform, "writer", "remove it: `muster drill run` creates the writer"));
         problems
     }
 
@@ -174,7 +174,7 @@ impl Kind for Writer {
         seen.caught_up = steady;
         seen.writes = Some(steady);
         if !steady {
-            seen.detail = "writes are not steady".to_owned();
+            seen.detail = "writes are not succeeding consistently".to_owned();
         }
         seen
     }

@@ -47,7 +47,7 @@ fn it_logs_in_as_a_user_who_may_write() {
     let reader = r#"{"name":"viewer","access":"readonly"}"#;
     assert_eq!(login(&files(&format!(r#"{reader},{{"name":"web"}}"#))), "web");
     let why = kind("s3").unwrap().drillable().unwrap().writes_as(&spec(&files(reader))).unwrap_err();
-    assert!(why.0.contains("`access: readwrite`"), "{why:?}");
+    assert!(why.text().contains("`access: readwrite`"), "{why:?}");
 }
 
 #[test]

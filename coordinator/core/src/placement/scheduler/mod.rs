@@ -1,8 +1,9 @@
 //! Chooses a host, addresses and blocks for one slot. Deterministic: the same state gives the same choice.
 
+mod exclusion;
 mod filter;
 
-use crate::facts::policy_of;
+pub use exclusion::Exclusion;
 pub use filter::not_allowed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +12,7 @@ use std::net::Ipv4Addr;
 use muster_model::ids::{HostId, Name};
 use muster_model::plan::Attachment;
 
-use crate::facts::kind_of;
+use crate::facts::policy_of;
 use crate::kind::Layout;
 use crate::model::addresses;
 use crate::state::command::NewBlock;
@@ -31,18 +32,18 @@ pub struct Choice {
 /// Why no host fits: how many hosts each filter refused, with its words.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NoHost {
-    /// Words of a filter -> names of hosts.
-    pub refused: BTreeMap<String, Vec<Name>>,
+    /// The hosts that were excluded, by reason.
+    pub refused: BTreeMap<Exclusion, Vec<Name>>,
     /// Setting of the service that keeps hosts away -> how many.
     fields: BTreeMap<&'static str, usize>,
 }
 
 impl NoHost {
-    fn add(&mut self, host: &Name, unfit: Unfit) {
-        self.refused.entry(unfit.why).or_default().push(host.clone());
-        if let Some(field) = unfit.field {
+    fn add(&mut self, host: &Name, why: Exclusion) {
+        if let Some(field) = why.field() {
             *self.fields.entry(field).or_default() += 1;
         }
+        self.refused.entry(why).or_default().push(host.clone());
     }
 
     /// Path, below the service, of the setting that keeps most hosts away; absent = none does, there are too few.
@@ -50,15 +51,6 @@ impl NoHost {
     pub fn field(&self) -> Option<&'static str> {
         self.fields.iter().max_by_key(|(_, hosts)| **hosts).map(|(field, _)| *field)
     }
-}
-
-/// Why a host cannot take a member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unfit {
-    /// In words that follow the host's name.
-    pub why: String,
-    /// Path of the setting that asks too much, below the service; absent = it is not for a setting.
-    pub field: Option<&'static str>,
 }
 
 impl std::fmt::Display for NoHost {
@@ -143,11 +135,11 @@ pub fn verdicts(state: &State, service: &Name, layout: &Layout, slot: u32) -> Ve
     let siblings = planned.filter(|m| m.slot.index != slot).collect();
     let request = Request { state, service, row, layout, slot, siblings };
     let verdict = |id: &HostId, host: &Host| match fit(&request, id, host) {
-        Err(unfit) => unfit.why,
+        Err(why) => why.to_string(),
         Ok(_) => {
             let score = score(&request, id, host);
             format!(
-                "fits: {} other members of the service, {} in its zone, {} members in all",
+                "fits: {} other members of the service, {} in its zone, {} members in total",
                 score.same_service, score.same_zone, score.members
             )
         }
@@ -157,19 +149,19 @@ pub fn verdicts(state: &State, service: &Name, layout: &Layout, slot: u32) -> Ve
 
 /// Why a member's own host cannot give it what its service asks for now. Judged is only what that asks more of than before.
 #[must_use]
-pub fn outgrown(state: &State, member: &Member, before: &Layout, now: &Layout) -> Option<Unfit> {
+pub fn outgrown(state: &State, member: &Member, before: &Layout, now: &Layout) -> Option<Exclusion> {
     let (service, slot) = (&member.slot.service, member.slot.index);
     let (row, host) = (state.services.get(service)?, state.hosts.get(&member.host)?);
     let request = Request { state, service, row, layout: now, slot, siblings: Vec::new() };
     filter::of_more(before, now).into_iter().find_map(|filter| filter(&request, &member.host, host).err())
 }
 
-fn fit(request: &Request<'_>, id: &HostId, host: &Host) -> Result<Choice, Unfit> {
+fn fit(request: &Request<'_>, id: &HostId, host: &Host) -> Result<Choice, Exclusion> {
     for filter in filter::ALL {
         filter(request, id, host)?;
     }
     let (addresses, blocks) =
-        find_addresses(request, id).map_err(|why| Unfit { why, field: Some("network") })?;
+        find_addresses(request, id)?;
     Ok(Choice { host: id.clone(), addresses, blocks })
 }
 
@@ -209,7 +201,7 @@ pub(crate) fn beside<'a>(state: &'a State, row: &Service, slot: u32) -> Option<&
     state.members.values().find(looked_after).map(|member| &member.host)
 }
 
-fn find_addresses(request: &Request<'_>, id: &HostId) -> Result<(Vec<Attachment>, Vec<NewBlock>), String> {
+fn find_addresses(request: &Request<'_>, id: &HostId) -> Result<(Vec<Attachment>, Vec<NewBlock>), Exclusion> {
     let mut addresses = Vec::new();
     let mut blocks = Vec::new();
     for network in &request.layout.networks {
@@ -225,17 +217,17 @@ fn find_address(
     state: &State,
     network: &Name,
     id: &HostId,
-) -> Result<(Ipv4Addr, Option<ipnet::Ipv4Net>), String> {
+) -> Result<(Ipv4Addr, Option<ipnet::Ipv4Net>), Exclusion> {
     let spec = state.spec().and_then(|spec| spec.network(network));
     let Some(subnet) = spec.map(|spec| spec.subnet) else {
-        return Err(format!("cannot join network {network}, which does not exist"));
+        return Err(Exclusion::NetworkUndefined(network.clone()));
     };
     // A block is one host's: its addresses are nobody's elsewhere.
     let here = state.members_on(id).flat_map(|(_, member)| &member.addresses);
     let taken: BTreeSet<Ipv4Addr> = here.filter(|a| a.network == *network).map(|a| a.address).collect();
     let own = state.blocks_of(network, id);
     if own.iter().any(|block| !subnet.contains(block)) {
-        return Err(format!("cannot get an address: network {network} has another subnet now"));
+        return Err(Exclusion::SubnetChanged(network.clone()));
     }
     for (at, block) in own.iter().enumerate() {
         if let Some(free) = addresses::for_members(*block, at == 0, subnet).find(|a| !taken.contains(a)) {
@@ -247,5 +239,5 @@ fn find_address(
     let usable = |block: &ipnet::Ipv4Net| addresses::for_members(*block, own.is_empty(), subnet).next();
     let found =
         addresses::blocks(subnet).filter(is_free).find_map(|block| Some((usable(&block)?, Some(block))));
-    found.ok_or_else(|| format!("cannot get an address: network {network} ({subnet}) is full"))
+    found.ok_or_else(|| Exclusion::NetworkFull(network.clone(), subnet))
 }

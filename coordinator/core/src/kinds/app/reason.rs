@@ -1,0 +1,6 @@
+//! The reasons of the kind `app`.
+
+muster_model::reasons! {
+    "app-scale-down-drops-data" fn scale_down_drops_data() =>
+        "each member has the only copy of its volumes; to remove members anyway, lower `replicas` in the spec";
+}
