@@ -7,6 +7,7 @@
 pub(crate) mod hosts;
 mod members;
 mod operations;
+mod reason;
 
 pub use hosts::drain::stays;
 pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};

@@ -76,7 +76,7 @@ fn a_drill_says_once_what_it_waits_for() {
     let mut world = begun("kill-container");
     go_on(&mut world);
     let waits = next(&world, AT_ONCE).expect("it has not said so yet");
-    assert_eq!((waits.step, waits.status.as_str()), (None, "waits until the writer is placed"));
+    assert_eq!((waits.step, waits.status.code()), (None, "drill-awaits-writer-placement"));
     go_on(&mut world);
     assert_eq!(next(&world, AT_ONCE), None);
 }
@@ -88,7 +88,7 @@ fn a_drill_whose_writer_does_not_come_in_time_is_undone_and_remembers_why_it_fai
     let late = next(&world, Millis::seconds(180)).expect("its time is over");
     assert_eq!(late.step, Some(Step::Drill(DrillStep::CleanUp)));
     let failure = late.drill.and_then(|drill| drill.failure);
-    assert_eq!(failure.as_deref(), Some("gave up: waits until the writer is placed"));
+    assert_eq!(failure.as_ref().map(Reason::text), Some("timed out: waiting for the writer to be placed"));
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_writer_that_runs_but_does_not_write_steadily_is_waited_for() {
     seen(&mut world, "drill-").ready = false;
     let waits = next(&world, AT_ONCE).expect("it has not said so yet");
     assert_eq!(waits.step, None);
-    assert!(waits.status.starts_with("waits for the writer on "), "{}", waits.status);
+    assert!(waits.status.text().starts_with("waiting for the writer on "), "{}", waits.status);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn the_fault_is_done_when_its_agent_says_so_and_not_before() {
     world.now = world.now.after(Millis::seconds(5));
     go_on(&mut world);
     let waits = next(&world, AT_ONCE).expect("it has not said so yet");
-    assert_eq!((waits.step, waits.status.as_str()), (None, "waits for the agents' answers to the fault"));
+    assert_eq!((waits.step, waits.status.code()), (None, "drill-awaits-agents"));
     let done = world.now.after(Millis::seconds(1));
     for row in world.state.tasks.values_mut() {
         row.answer = Some((done, TaskOutcome::Done { answer: String::new() }));
@@ -164,7 +164,7 @@ fn health_counts_once_the_fault_is_over_and_what_was_seen_before_it_has_come() {
     let world = brought_to(DrillStep::Observe);
     let early = next(&world, Millis(COUNTS.0 - 1)).expect("it has not said so yet");
     assert_eq!(early.step, None);
-    assert_eq!(early.status, "healthy: that counts once the fault is over and writes are steady");
+    assert_eq!(early.status.code(), "drill-healthy-too-early");
     let verify = next(&world, COUNTS).expect("it is healthy");
     assert_eq!(verify.step, Some(Step::Drill(DrillStep::Verify)));
 }
@@ -175,7 +175,7 @@ fn a_service_that_does_not_become_healthy_is_observed_until_the_time_for_that_is
     seen(&mut world, "cache").ready = false;
     let observes = next(&world, Millis(89_999)).expect("it has not said so yet");
     assert_eq!(observes.step, None);
-    assert!(observes.status.starts_with("down: cache/1 on "), "{}", observes.status);
+    assert!(observes.status.text().starts_with("down: cache/1 on "), "{}", observes.status);
     let over = next(&world, Millis::seconds(90)).expect("the time is over");
     assert_eq!(over.step, Some(Step::Drill(DrillStep::Verify)));
     assert_eq!(over.drill.and_then(|drill| drill.healthy_at), None);
@@ -213,6 +213,6 @@ fn a_drill_has_passed_unless_a_threshold_was_missed() {
         let progress = drill(&mut world).drill.as_mut().expect("it is a drill");
         progress.summary = Some(serde_json::json!({ "lost": lost }));
         let end = next(&world, AT_ONCE).expect("its writer is gone");
-        assert_eq!((end.outcome, end.status.as_str()), (Some(outcome), status));
+        assert_eq!((end.outcome, end.status.text()), (Some(outcome), status));
     }
 }

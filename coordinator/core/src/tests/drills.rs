@@ -55,7 +55,7 @@ fn a_drill_places_its_writer_elsewhere_reports_and_removes_it() {
 fn a_host_drill_waits_for_the_one_who_cuts_the_power() {
     let mut world = World::with_postgres();
     let id = start(&mut world, "kill-host");
-    world.run_until("waits", |s| s.operations[&OperationId(id)].status.contains("cut the power of host"));
+    world.run_until("waits", |s| s.operations[&OperationId(id)].status.has(Signal::AwaitsFault));
     world.must(CommandKind::SteerOperation { operation: OperationId(id), verb: Verb::FaultDone });
     assert_eq!(world.await_end(id), OperationState::Done);
 }
@@ -64,7 +64,7 @@ fn a_host_drill_waits_for_the_one_who_cuts_the_power() {
 fn a_cancelled_drill_removes_its_writer() {
     let mut world = World::with_postgres();
     let id = start(&mut world, "kill-host");
-    world.run_until("waits", |s| s.operations[&OperationId(id)].status.contains("cut the power of host"));
+    world.run_until("waits", |s| s.operations[&OperationId(id)].status.has(Signal::AwaitsFault));
     world.must(CommandKind::SteerOperation { operation: OperationId(id), verb: Verb::Cancel });
     assert_eq!(world.await_end(id), OperationState::Cancelled);
     assert_eq!(world.state.members.len(), 8);
@@ -76,10 +76,10 @@ fn an_unsafe_drill_is_refused_with_the_reason() {
     assert_eq!(refusal(&world.state, &drill("kill-container"), world.now), None);
     world.down(3);
     let why = refusal(&world.state, &drill("kill-container"), world.now).unwrap();
-    assert!(why.contains("host vps-3 is down"), "{why}");
+    assert!(why.text().contains("host vps-3 is down"), "{why}");
     let id = start(&mut world, "kill-container");
     assert_eq!(world.await_end(id), OperationState::Failed);
-    assert!(world.operation(id).status.contains("refused"));
+    assert!(world.operation(id).status.has(Signal::DrillRefused));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_kind_without_a_writer_has_no_drills() {
     let world = World::with_postgres();
     let spec = DrillSpec { service: name("pg-main-etcd"), ..drill("kill-container") };
     let why = refusal(&world.state, &spec, world.now).unwrap();
-    assert_eq!(why, "there are no drills for the kind `etcd`");
+    assert_eq!((why.code(), why.data()["kind"].as_str()), ("drill-kind-unsupported", "etcd"));
 }
 
 #[test]
@@ -146,10 +146,10 @@ fn an_agent_loses_its_host_when_every_service_on_it_can_bear_that() {
     let mut world = World::with_postgres();
     let spec = DrillSpec { hold: Span(Millis::seconds(30)), ..drill("kill-host") };
     assert_eq!(refusal(&world.state, &spec, world.now), None);
-    assert!(refusal(&world.state, &drill("kill-host"), world.now).unwrap().contains("`hold` must be 1s"));
+    assert!(refusal(&world.state, &drill("kill-host"), world.now).unwrap().text().contains("`hold` must be 1s"));
     let short = DrillSpec { observe: Span(Millis::seconds(45)), ..spec.clone() };
     let why = refusal(&world.state, &short, world.now).unwrap();
-    assert_eq!(why, "`observe` must be more than 45s: nothing counts as healthy before that");
+    assert!(why.code() == "drill-observe-too-short" && why.text().contains(" 45s"), "{why}");
     let kind = OperationKind::Drill(Box::new(spec));
     let what = CommandKind::StartOperation { service: name("pg-main"), kind, seen: None };
     let id = world.must(what).operation.unwrap().0;
@@ -164,7 +164,7 @@ fn an_agent_loses_its_host_when_every_service_on_it_can_bear_that() {
 fn patroni_is_never_frozen() {
     let world = World::with_postgres();
     let spec = DrillSpec { hold: Span(Millis::seconds(10)), ..drill("freeze") };
-    assert!(refusal(&world.state, &spec, world.now).unwrap().contains("never frozen"));
+    assert!(refusal(&world.state, &spec, world.now).unwrap().text().contains("never frozen"));
 }
 
 #[test]
@@ -182,5 +182,6 @@ fn no_host_is_held_until_a_neighbours_data_is_copied_elsewhere() {
     };
     assert_eq!(refused(40), None);
     let why = refused(50).unwrap();
-    assert!(why.starts_with("`shop` on the same host replaces members after 1m, "), "{why}");
+    assert_eq!(why.code(), "drill-neighbour-would-replace");
+    assert!(why.text().contains("`shop`") && why.text().contains("after 1m"), "{why}");
 }

@@ -6,7 +6,7 @@ use crate::model::drill::DrillStep;
 use crate::model::procedure::{Procedure, ProcedureProgress};
 use crate::reconcile::Turn;
 use crate::state::command::Advance;
-use crate::state::{NeedsOperator, OperationKind, Outcome};
+use crate::state::{OperationKind, Outcome};
 
 /// A database of one member, and the member of etcd that belongs to it.
 fn database() -> World {
@@ -43,7 +43,7 @@ fn row(world: &mut World, id: OperationId) -> &mut Operation {
 }
 
 fn asks() -> NeedsOperator {
-    NeedsOperator { reason: "nobody leads".to_owned(), remedy: "look".to_owned() }
+    paused(test_reason("nobody leads"))
 }
 
 /// What one reconciler proposes at this time.
@@ -166,7 +166,7 @@ fn new_passwords_that_waited_for_a_member_in_vain_are_an_operators_matter() {
     world.apply_spec(&spec(serde_json::json!({ "shop": { "kind": "mariadb", "mode": "single" } })));
     let id = start(&mut world, "shop", work(rotate::NAME, false));
     let waits = next(&world, world.now).expect("it says what it waits for");
-    assert_eq!(waits.status, "not every member is placed");
+    assert_eq!(waits.status.text(), "not every member is placed");
     row(&mut world, id).needs_operator = Some(asks());
     assert_eq!(next(&world, world.now), None);
 }
@@ -181,7 +181,7 @@ fn other_work_goes_on_waiting_by_itself_once_its_question_is_settled() {
     let led = ("is told to lead @1".to_owned(), TaskOutcome::Done { answer: String::new() });
     operation.procedure = Some(Box::new(ProcedureProgress { asked: None, answers: vec![led] }));
     let goes_on = next(&world, world.now).expect("it goes on");
-    assert_eq!((goes_on.status.as_str(), goes_on.needs_operator), ("waits until it leads", None));
+    assert_eq!((goes_on.status.text(), goes_on.needs_operator), ("waits until it leads", None));
 }
 
 /// Nothing came within the whole span, and the operator is asked.
@@ -238,7 +238,7 @@ fn a_question_stays_and_tells_how_the_same_thing_is_now() {
     let told = next(&world, world.now).expect("that is news");
     world.must(CommandKind::Advance(Box::new(told)));
     let asked = row(&mut world, id).needs_operator.clone().expect("it is not ready yet");
-    assert!(asked.reason.ends_with(": reads its log"), "{}", asked.reason);
+    assert!(asked.reason.text().ends_with(": reads its log"), "{}", asked.reason);
     assert_eq!(next(&world, world.now), None);
     observed(&mut world, 1).ready = true;
     assert_eq!(next(&world, world.now).and_then(|next| next.outcome), Some(Outcome::Done));
@@ -250,10 +250,10 @@ fn a_question_of_its_kind_takes_the_place_of_a_wait_in_vain_and_of_no_other_ques
     world.apply_spec(&spec(serde_json::json!({ "shop": { "kind": "mariadb" } })));
     let id = start(&mut world, "shop", work("cold-start", false));
     let turn = Turn { state: &world.state, id, operation: world.operation(id.0), now: world.now };
-    let late = turn.fail("waits until the members have stopped");
+    let late = turn.fail(&test_reason("waiting for the members to stop"));
     world.must(CommandKind::Advance(Box::new(late)));
     let question = next(&world, world.now).and_then(|next| next.needs_operator).expect("it has one");
-    assert!(question.reason.starts_with("no volume has a position"), "{}", question.reason);
+    assert!(question.reason.text().starts_with("no volume has a position"), "{}", question.reason);
     row(&mut world, id).needs_operator = Some(asks());
     assert_eq!(next(&world, world.now), None);
 }

@@ -14,7 +14,7 @@ fn a_replacement_that_was_cancelled_is_tried_again_after_ten_minutes() {
     let begun = world.must(CommandKind::StartOperation { service: name("one"), kind, seen: None });
     let id = begun.operation.expect("it starts one");
     let turn = Turn { state: &world.state, id, operation: &world.state.operations[&id], now: world.now };
-    let end = turn.end(Outcome::Cancelled, "cancelled by an operator");
+    let end = turn.end(Outcome::Cancelled, test_reason("cancelled"));
     world.must(CommandKind::Advance(Box::new(end)));
     let cancelled = world.now;
     for (passed, next) in [(599_999, "two: replace"), (600_000, "one: replace")] {
@@ -27,7 +27,7 @@ fn a_replacement_that_was_cancelled_is_tried_again_after_ten_minutes() {
 fn a_member_for_which_its_own_host_is_the_only_one_stays() {
     let world = world_of(1, serde_json::json!({ "web": { "kind": "app", "image": "demo/web:1" } }));
     let why = stays(&world.state, &name("web"), 1, &host_id(1), world.now);
-    assert_eq!(why.as_deref(), Some("no other host fits"));
+    assert_eq!(why.as_ref().map(Reason::code), Some("no-other-eligible-host"));
 }
 
 #[test]
@@ -37,5 +37,5 @@ fn data_that_is_nowhere_else_stays_and_is_not_said_to_be_lost() {
     let world = world_of(2, serde_json::json!({ "web": web }));
     let host = &world.state.members_of(&name("web"))[&1].1.host;
     let why = stays(&world.state, &name("web"), 1, host, world.now).expect("it stays");
-    assert!(why.contains("web/1 keeps data that is nowhere else"), "{why}");
+    assert_eq!((why.code(), why.data()["member"].as_str()), ("replace-only-copy", "web/1"));
 }

@@ -9,7 +9,7 @@ use crate::reconcile::rests;
 use crate::state::OperationKind;
 use crate::state::command::Verb;
 
-const REFUSED: &str = "not stopped: another member leads: does not hold";
+const REFUSED: &str = "cannot be stopped: guard `another member leads` failed";
 
 fn image(tag: &str) -> Arc<PlatformSpec> {
     spec(serde_json::json!({ "pg-main": { "kind": "postgres", "image": format!("muster/postgres:{tag}") } }))
@@ -29,7 +29,7 @@ fn a_refused_stop_is_told_and_done_once_the_others_bear_it() {
     let since = world.restarts.len();
     world.refusing = true;
     world.apply_spec(&image("15-next"));
-    world.run_until("told", |s| s.operations.values().any(|op| op.status.contains(REFUSED)));
+    world.run_until("told", |s| s.operations.values().any(|op| op.status.text().contains(REFUSED)));
     world.run_for(Millis::seconds(60));
     assert_eq!(world.restarts.len(), since, "it serves: nothing is stopped, however long that takes");
     world.refusing = false;
@@ -100,7 +100,8 @@ fn a_member_is_given_up_only_while_its_guard_holds() {
     let id = start(&mut world, "pg-main", OperationKind::Replace { slot: 2, confirm_lost: false });
     world.run_until("asks the operator", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     let why = &world.operation(id).needs_operator.as_ref().unwrap().reason;
-    assert!(why.contains("pg-main/2 is not taken away: another member leads: does not hold"), "{why}");
+    assert_eq!(why.text(), "pg-main/2 cannot be removed: another member leads: does not hold (5 attempts)");
+    assert_eq!(why.signals(), [Signal::RemovalGuardFailed]);
     assert_eq!(world.state.members_of(&name("pg-main"))[&2].0, old);
     world.refusing = false;
     steer(&mut world, id, Verb::Continue);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::state::command::Act;
-use crate::state::{Member, NeedsOperator, OperationKind, Phase};
+use crate::state::{Member, OperationKind, Phase};
 
 /// Members of `web` wait so long for a lost host.
 const PATIENCE: Millis = Millis::seconds(60);
@@ -29,7 +29,7 @@ fn lose(world: &mut World, slot: u32) -> MemberId {
 fn pause(world: &mut World, kind: OperationKind) {
     let what = CommandKind::StartOperation { service: name("web"), kind, seen: None };
     let id = world.must(what).operation.expect("it starts one");
-    let asked = NeedsOperator { reason: "test".to_owned(), remedy: String::new() };
+    let asked = paused(test_reason("test"));
     world.state.operations.get_mut(&id).expect("it runs").needs_operator = Some(asked);
 }
 

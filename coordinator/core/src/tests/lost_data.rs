@@ -60,7 +60,7 @@ fn others_that_do_not_serve_may_be_waiting_for_the_new_one() {
     let refusal = |world: &World| replace_refusal(&world.state, &service, slot, false, world.now);
     world.emptied.insert(other);
     world.run_for(Millis::seconds(2));
-    assert!(refusal(&world).unwrap().contains("is not ready"));
+    assert_eq!(refusal(&world).unwrap().code(), "replace-peer-not-ready");
     world.emptied.insert(lost);
     world.run_for(Millis::seconds(2));
     assert_eq!(refusal(&world), None);
@@ -110,7 +110,7 @@ fn what_was_nowhere_else_begins_anew_on_an_operators_word_only() {
     assert_eq!((member(&world, "web"), member(&world, "cache")), (web, cache), "their disks may come back");
     let refusal = |service| replace_refusal(&world.state, &name(service), 1, false, world.now);
     assert_eq!(refusal("web"), None);
-    assert!(refusal("cache").unwrap().contains("had the only copy"), "{:?}", refusal("cache"));
+    assert_eq!(refusal("cache").unwrap().code(), "replace-only-copy-lost");
     let id = world.must(replace("web")).operation.unwrap().0;
     assert_eq!(world.await_end(id), OperationState::Done);
     assert_ne!(member(&world, "web"), web);

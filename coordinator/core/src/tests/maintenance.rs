@@ -182,7 +182,7 @@ fn a_service_whose_member_here_leaves_already_is_waited_for_only_until_that_is_g
     row.phase = Phase::Outgoing;
     let host = row.host.clone();
     seen(&mut world, "web/2").caught_up = false;
-    assert_eq!(maintenance_waits(&world.state, &host, false, world.now), ["web/1 leaves"]);
+    assert_eq!(maintenance_waits(&world.state, &host, false, world.now), ["web/1 is being removed"]);
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn it_waits_for_a_member_elsewhere_that_is_to_be_stopped_already() {
     seen(&mut world, "web/2").refused = "another member leads".to_owned();
     let host = host_id(number_of(&world, "web", 1));
     let waits = maintenance_waits(&world.state, &host, false, world.now);
-    assert_eq!(waits, ["web/2 is not stopped: another member leads: does not hold"]);
+    assert_eq!(waits, ["web/2 cannot be stopped: guard `another member leads` failed"]);
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn a_leader_that_its_engine_replaces_by_itself_is_not_waited_for() {
     world.leaders.insert(name("pg-main"), world.state.members_of(&name("pg-main"))[&database].0);
     world.run_for(Millis::seconds(5));
     let waits = maintenance_waits(&world.state, &host_id(number), false, world.now);
-    assert!(waits.iter().any(|why| why.contains("pg-main/") && why.contains("leads")), "{waits:?}");
+    assert!(waits.iter().any(|why| why.contains("pg-main/") && why.contains("is the primary")), "{waits:?}");
 }
 
 #[test]

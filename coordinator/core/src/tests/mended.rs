@@ -381,7 +381,7 @@ fn an_update_that_is_held_up_gives_way_to_one_that_comes_first() {
     let ends = |commands: &[Command]| {
         commands.iter().any(|command| match &command.what {
             CommandKind::Advance(advance) => {
-                advance.operation.0 == id && advance.status.contains("after pg-main, which")
+                advance.operation.0 == id && advance.status.text().starts_with("deferred until pg-main is updated")
             }
             _ => false,
         })

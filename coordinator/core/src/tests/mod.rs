@@ -6,6 +6,7 @@ mod ca;
 mod ca_entries;
 mod callers;
 mod certificates;
+mod compat;
 mod drill_steps;
 mod drills;
 mod dry;
@@ -59,6 +60,7 @@ use std::sync::Arc;
 use muster_model::ids::{BootId, Generation, HostId, LogIndex, MemberId, Name, OperationId, Revision};
 use muster_model::observed::{HostFacts, TaskAnswer, TaskOutcome};
 use muster_model::plan::{Act, HostPlan, Run, S3What, TaskKind};
+use muster_model::reason::{MemberFlag, Reason, Signal};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::OperationState;
@@ -67,7 +69,8 @@ use crate::apply::apply;
 use crate::facts::needed_secrets;
 use crate::model::observed::Observed;
 use crate::state::command::{Command, CommandKind, HostRegistration, LogMeta, Observation, Rejected, Reply};
-use crate::state::{Liveness, Operation, State, Step};
+use crate::state::format::BASE_FORMAT;
+use crate::state::{Liveness, NeedsOperator, Operation, State, Step, downgrade};
 use crate::{plan, reconcile};
 
 /// A platform whose agents do everything at once.
@@ -110,6 +113,17 @@ pub struct World {
     running: BTreeMap<MemberId, (String, u64)>,
     /// The list that etcd keeps of its members.
     pub locks: locks::Locks,
+    /// If present, commands are proposed as for a group with coordinators of 0.1, and are collected here.
+    pub downgraded: Option<Vec<Command>>,
+}
+
+muster_model::reasons! {
+    "test-reason" fn test_reason(text: &str) => "{text}";
+}
+
+/// A pause that is neither a failed step nor a confirmation.
+pub fn paused(reason: Reason) -> NeedsOperator {
+    NeedsOperator { reason, remedy: "look".to_owned(), signal: None }
 }
 
 pub fn name(text: &str) -> Name {
@@ -154,6 +168,7 @@ impl World {
             emptied: BTreeSet::new(),
             running: BTreeMap::new(),
             locks: locks::Locks::default(),
+            downgraded: None,
         };
         world.must(CommandKind::Init { id: "f00d".to_owned(), name: name("demo") });
         for number in 1..=hosts {
@@ -205,7 +220,15 @@ impl World {
 
     pub fn command(&mut self, command: &Command) -> Result<Reply, Rejected> {
         let meta = LogMeta { index: self.state.index.next(), at: self.now };
-        let result = apply(&mut self.state, command, meta);
+        let command = match &mut self.downgraded {
+            Some(log) => {
+                let command = downgrade::for_format(command, BASE_FORMAT);
+                log.push(command.clone().into_owned());
+                command
+            }
+            None => std::borrow::Cow::Borrowed(command),
+        };
+        let result = apply(&mut self.state, &command, meta);
         assert_eq!(self.state.check(), Vec::new(), "after {command:?}");
         result
     }
@@ -259,7 +282,11 @@ impl World {
                 }
                 Run::Stopped => Some(Observed { stopped: true, ..Observed::default() }),
             };
-            if self.state.members[&member.member].observed != seen {
+            let same = match (&self.state.members[&member.member].observed, &seen) {
+                (Some(stored), Some(seen)) => stored.is_same(seen),
+                (stored, seen) => stored == seen,
+            };
+            if !same {
                 members.push((member.member, seen));
             }
         }
@@ -353,8 +380,8 @@ impl World {
 
     fn see(&mut self, member: &muster_model::plan::MemberPlan) -> Observed {
         if self.emptied.contains(&member.member) {
-            let detail = format!("{}: an empty directory", crate::kind::VOLUME_LOST);
-            return Observed { detail, ..Observed::default() };
+            let (detail, flags) = ("an empty directory".to_owned(), Some([MemberFlag::VolumeLost].into()));
+            return Observed { detail, flags, ..Observed::default() };
         }
         let is_bad = |image: &str| image.contains(&self.bad_image);
         if self.lacks_bad_image && is_bad(&member.rendered.image) {

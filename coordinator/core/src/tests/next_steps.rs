@@ -68,7 +68,7 @@ pub fn next(world: &World) -> Option<Advance> {
 }
 
 fn told(world: &World) -> String {
-    next(world).expect("it has something to tell").status
+    next(world).expect("it has something to tell").status.to_string()
 }
 
 /// A member is stopped, or ordered to be.
@@ -86,7 +86,7 @@ fn an_update_does_not_end_before_members_were_compared_with_the_newest_spec() {
     let mut world = web(1);
     world.apply_spec(&app("demo/web:2", 1));
     start(&mut world, "web", OperationKind::Update);
-    assert_eq!(told(&world), "members are being rendered");
+    assert_eq!(told(&world), "waiting for the members' configuration to be generated");
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn whoever_is_to_go_already_is_taken_before_one_that_serves() {
     start(&mut world, "web", OperationKind::Update);
     renew(&mut world, "web/1");
     refuse(&mut world, "web/2");
-    assert_eq!(told(&world), "web/2 is re-created");
+    assert_eq!(told(&world), "re-creating web/2");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn one_that_was_not_seen_yet_waits_for_whoever_is_to_go_already() {
     renew(&mut world, "web/1");
     row(&mut world, "web/1").observed = None;
     refuse(&mut world, "web/2");
-    assert_eq!(told(&world), "web/2 is not stopped: another member leads: does not hold");
+    assert_eq!(told(&world), "web/2 cannot be stopped: guard `another member leads` failed");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn a_member_that_serves_again_must_stay_so_for_a_while() {
     let mut world = web(2);
     settles(&mut world, RESTART, 1);
     let soaks = next(&world).expect("it serves");
-    assert!(soaks.status.ends_with("is ready, soaks"), "{}", soaks.status);
+    assert_eq!(soaks.status.code(), "member-soaking");
     world.must(CommandKind::Advance(Box::new(soaks)));
     assert_eq!(next(&world), None);
     world.now = world.now.after(Millis::seconds(2));
@@ -175,16 +175,16 @@ fn whoever_is_waited_for_is_told_with_what_it_lacks() {
     let mut world = web(1);
     settles(&mut world, RESTART, 1);
     for (running, ready, lacks) in [
-        (false, false, "it does not run"),
-        (true, false, "it is not ready"),
-        (true, true, "it has not caught up"),
+        (false, false, "not running"),
+        (true, false, "not ready"),
+        (true, true, "has not caught up"),
     ] {
         let seen = seen(&mut world, "web/1");
         (seen.running, seen.ready, seen.caught_up) = (running, ready, false);
-        assert_eq!(told(&world), format!("waits for web/1 on vps-1: {lacks}"));
+        assert_eq!(told(&world), format!("waiting for web/1 on vps-1: {lacks}"));
     }
     world.down(1);
-    assert_eq!(told(&world), "waits for web/1 on vps-1: its host is down");
+    assert_eq!(told(&world), "waiting for web/1 on vps-1: host is down");
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn a_restart_whose_stop_is_refused_is_left_for_nobody() {
     refuse(&mut world, "web/2");
     renew(&mut world, "web/1");
     fail(&mut world, "web/1");
-    assert_eq!(told(&world), "web/2 is not stopped: another member leads: does not hold");
+    assert_eq!(told(&world), "web/2 cannot be stopped: guard `another member leads` failed");
     assert_eq!(next(&world).and_then(|next| next.step), None);
 }
 
@@ -254,7 +254,7 @@ fn a_removal_tells_once_who_is_left() {
     let mut world = web(1);
     world.must(CommandKind::RemoveService { service: name("web"), destroy: false });
     let left = next(&world).expect("it has something to tell");
-    assert_eq!(left.status, "waits until these are gone: web/1 on vps-1");
+    assert_eq!(left.status.text(), "waiting for members to be removed: web/1 on vps-1");
     world.must(CommandKind::Advance(Box::new(left)));
     assert_eq!(next(&world), None);
 }
@@ -267,7 +267,7 @@ fn of_two_that_are_to_go_already_neither_gets_another_order() {
         renew(&mut world, slot);
         refuse(&mut world, slot);
     }
-    assert_eq!(told(&world), "web/2 is not stopped: another member leads: does not hold");
+    assert_eq!(told(&world), "web/2 cannot be stopped: guard `another member leads` failed");
 }
 
 /// The first server has another image, and waits for more like it; two hosts of five are down.
@@ -287,7 +287,7 @@ fn who_is_stopped_on_purpose_still_waits_for_an_order_that_stands_for_another() 
         world.down((1..=5).find(|number| host_id(*number) == host).expect("it joined"));
     }
     renew(&mut world, "files/2");
-    assert_eq!(told(&world), "files/2 is re-created");
+    assert_eq!(told(&world), "re-creating files/2");
     refuse(&mut world, "files/3");
-    assert_eq!(told(&world), "files/3 is not stopped: another member leads: does not hold");
+    assert_eq!(told(&world), "files/3 cannot be stopped: guard `another member leads` failed");
 }

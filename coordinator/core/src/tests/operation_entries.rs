@@ -5,7 +5,7 @@ use crate::model::drill::DrillStep;
 use crate::model::procedure::{OPERATORS_WORD, Procedure};
 use crate::reconcile::Turn;
 use crate::state::command::{Act, Advance, TaskDraft, Verb};
-use crate::state::{NeedsOperator, OPERATIONS_KEPT, OperationKind, Outcome};
+use crate::state::{OPERATIONS_KEPT, OperationKind, Outcome};
 
 const RESTART: OperationKind = OperationKind::Restart { slot: None };
 
@@ -153,14 +153,17 @@ fn of_a_procedure_that_goes_on_the_newest_eight_words_of_operators_are_kept() {
         Procedure { name: "heal".to_owned(), why: String::new(), can_wait: true, arguments: BTreeMap::new() };
     let id = start(&mut world, "one", OperationKind::Procedure(procedure));
     for at in 1..=12 {
-        let asked = NeedsOperator { reason: format!("question {at}"), remedy: String::new() };
+        let asked = paused(test_reason(&format!("question {at}")));
         let mut progress = world.state.operations[&id].procedure.clone().unwrap_or_default();
         progress.answers.push(("looks".to_owned(), TaskOutcome::Interrupted));
         let (needs_operator, procedure) = (Some(asked), Some(progress));
         advance(&mut world, id, |next| Advance { needs_operator, procedure, ..next });
         world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Continue });
     }
-    let word = |at: u32| (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: format!("question {at}") });
+    let word = |at: u32| {
+        let answer = test_reason(&format!("question {at}")).identity();
+        (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer })
+    };
     let kept = world.state.operations[&id].procedure.clone().unwrap_or_default();
     assert_eq!(kept.answers, (5..=12).map(word).collect::<Vec<_>>());
 }
@@ -170,7 +173,7 @@ fn an_answer_counts_for_the_question_that_was_read_only() {
     let mut world = two_services();
     let id = start(&mut world, "one", RESTART);
     let asks = |world: &mut World, reason: &str| {
-        let asked = NeedsOperator { reason: reason.to_owned(), remedy: String::new() };
+        let asked = paused(test_reason(reason));
         advance(world, id, |next| Advance { needs_operator: Some(asked), ..next });
     };
     let answer =

@@ -59,7 +59,7 @@ fn an_image_that_never_becomes_healthy_pauses_after_one_member_and_rolls_back() 
     world.run_until("paused", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     assert_eq!(world.restarts.len() - since, 1, "one member only");
     let reason = world.operation(1).needs_operator.clone().unwrap();
-    assert!(reason.reason.contains("pg-main/") && reason.reason.contains("not ready"), "{reason:?}");
+    assert!(reason.reason.text().contains("pg-main/") && reason.reason.text().contains("not ready"), "{reason:?}");
     assert!(reason.remedy.contains("muster service rollback pg-main"), "{reason:?}");
     let back = world.must(CommandKind::StartOperation {
         service: name("pg-main"),
@@ -150,7 +150,7 @@ fn a_refused_switchover_is_tried_a_few_times_and_then_waits_for_an_operator() {
         .unwrap();
     world.run_until("paused", |s| s.operations[&id].needs_operator.is_some());
     let operation = world.operation(id.0);
-    assert!(operation.needs_operator.as_ref().unwrap().reason.contains("lag 5 MiB"));
+    assert!(operation.needs_operator.as_ref().unwrap().reason.text().contains("lag 5 MiB"));
     let tries = operation.log.iter().filter(|(_, line)| line.starts_with("switchover to")).count();
     assert_eq!(tries, 5);
     world.refuse_switch = None;
@@ -267,7 +267,7 @@ fn an_update_to_another_major_version_stops_after_the_first_member() {
     world.apply_spec(&image("newest"));
     world.run_until("paused", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     let reason = world.operation(1).needs_operator.clone().unwrap().reason;
-    assert!(reason.contains("16.1 is another major version of PostgreSQL than 15.20"), "{reason}");
+    assert!(reason.text().contains("PostgreSQL 15.20 and 16.1 are different major versions"), "{reason}");
     let local = crate::query::view::Local { now: world.now, ..Default::default() };
     let page = crate::query::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
     assert!(page.iter().any(|line| line.starts_with("versions: ")), "{page:?}");

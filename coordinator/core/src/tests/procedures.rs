@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, OperationId};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::TaskKind;
+use muster_model::reason::Signal;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::OperationState;
 
-use super::{World, name, spec};
+use super::{World, name, paused, spec, test_reason};
 use crate::kind::ProcedureStep;
 use crate::model::drill::DrillStep;
 use crate::model::procedure::{Procedure, ProcedureProgress};
 use crate::reconcile::{Turn, step_of};
 use crate::state::command::{Advance, Command, CommandKind, TaskDraft, Verb};
-use crate::state::{NeedsOperator, Operation, OperationKind, Phase, State, Step};
+use crate::state::{Operation, OperationKind, Phase, State, Step};
 
 fn procedure() -> Procedure {
     Procedure {
@@ -60,16 +61,16 @@ fn play(world: &mut World, id: OperationId, step: ProcedureStep) -> bool {
 fn look(world: &World, label: &str) -> ProcedureStep {
     let member = *world.state.members.keys().next().expect("there are two");
     let task = TaskDraft { member, guard: None, what: TaskKind::FreeSpace, timeout_ms: 1_000 };
-    ProcedureStep::Task { label: label.to_owned(), task: Box::new(task) }
+    ProcedureStep::Task { label: label.to_owned(), status: test_reason("checking"), task: Box::new(task) }
 }
 
 fn wait() -> ProcedureStep {
-    ProcedureStep::Wait("a copy is under way".to_owned())
+    ProcedureStep::Wait(test_reason("a copy is under way"))
 }
 
 fn question() -> ProcedureStep {
     ProcedureStep::NeedsOperator {
-        reason: "two uuids".to_owned(),
+        reason: test_reason("two uuids"),
         remedy: "look".to_owned(),
         confirms: false,
     }
@@ -93,7 +94,7 @@ fn members_that_it_stops_stay_stopped_until_it_starts_them() {
     assert!(play(&mut world, id, ProcedureStep::Start(vec![members[0]])));
     assert!(world.state.members[&members[0]].started && !world.state.members[&members[0]].parked);
     assert!(!world.state.members[&members[1]].started);
-    assert!(play(&mut world, id, ProcedureStep::Done("up".to_owned())));
+    assert!(play(&mut world, id, ProcedureStep::Done(test_reason("up"))));
     assert_eq!(operation(&world.state, id).state(), OperationState::Done);
     // What it left stopped is free again.
     assert!(world.state.members.values().all(|m| !m.parked));
@@ -105,7 +106,7 @@ fn a_member_that_serves_nothing_is_stopped_and_renewed_without_waiting_for_its_t
     let (mut world, id) = with_procedure();
     let member = *world.state.members.keys().next().unwrap();
     assert!(play(&mut world, id, ProcedureStep::Renew(member)));
-    assert_eq!(operation(&world.state, id).status, "waits for a newer revision of a member");
+    assert_eq!(operation(&world.state, id).status.code(), "procedure-awaits-revision");
     let newer = serde_json::json!({ "cache": { "kind": "app", "image": "cache:2", "replicas": 2 } });
     world.apply_spec(&spec(newer));
     for command in crate::reconcile::run(&world.state, world.now) {
@@ -129,7 +130,7 @@ fn what_it_stopped_is_free_when_it_gives_way_to_the_operation_that_it_interrupte
     let mut interrupted = operation(&world.state, id).clone();
     interrupted.kind = OperationKind::Update;
     world.state.operations.insert(id, interrupted);
-    assert!(play(&mut world, id, ProcedureStep::Done("up".to_owned())));
+    assert!(play(&mut world, id, ProcedureStep::Done(test_reason("up"))));
     assert!(operation(&world.state, id).outcome.is_none(), "the update goes on");
     assert!(world.state.members.values().all(|m| !m.parked));
 }
@@ -158,6 +159,7 @@ fn an_answer_comes_back_under_its_label_and_one_that_never_comes_is_not_known() 
     // No answer: the leader waits, and then takes it as not known. The app's kind says that it is done.
     world.lead();
     assert!(operation(&world.state, id).outcome.is_none());
+    assert_eq!(operation(&world.state, id).status, test_reason("checking"), "the label is not shown");
     world.now = world.now.after(Millis::seconds(60));
     world.lead();
     assert_eq!(operation(&world.state, id).state(), OperationState::Done);
@@ -169,7 +171,8 @@ fn it_asks_an_operator_and_judges_afresh_when_told_to_go_on() {
     let (mut world, id) = with_procedure();
     assert!(play(&mut world, id, question()));
     let needs = operation(&world.state, id).needs_operator.clone().unwrap();
-    assert!(needs.reason == "two uuids" && needs.remedy.contains("muster op continue"), "{needs:?}");
+    assert_eq!(needs.signal(id), None);
+    assert!(needs.reason == test_reason("two uuids") && needs.remedy.contains("muster op continue"), "{needs:?}");
     world.lead();
     assert_eq!(operation(&world.state, id).state(), OperationState::NeedsOperator);
     world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Continue });
@@ -177,9 +180,9 @@ fn it_asks_an_operator_and_judges_afresh_when_told_to_go_on() {
     assert_eq!(kept.asked, None);
     let labels: Vec<&str> = kept.answers.iter().map(|(label, _)| label.as_str()).collect();
     assert_eq!(labels, [crate::model::procedure::OPERATORS_WORD], "nothing is left but the operator's word");
-    let is_word = |reason: &str, word: bool| {
-        let (reason, remedy) = (reason.to_owned(), "look".to_owned());
-        ProcedureStep::NeedsOperator { reason, remedy, word }.is_answered(&kept.answers)
+    let is_word = |reason: &str, confirms: bool| {
+        let (reason, remedy) = (test_reason(reason), "look".to_owned());
+        ProcedureStep::NeedsOperator { reason, remedy, confirms }.is_answered(&kept.answers)
     };
     assert!(is_word("two uuids", true), "{kept:?}");
     assert!(!is_word("another one", true) && !is_word("two uuids", false), "{kept:?}");
@@ -193,13 +196,15 @@ fn the_answers_that_a_question_rests_on_are_kept_with_it() {
     let progress = ProcedureProgress { asked: None, answers: vec![answer.clone()] };
     let turn = Turn { state: &world.state, id, operation: &world.state.operations[&id], now: world.now };
     let stuck = ProcedureStep::NeedsOperator {
-        reason: "one unread".to_owned(),
+        reason: test_reason("one unread"),
         remedy: "look".to_owned(),
         confirms: true,
     };
     let advance = step_of(&turn, stuck, progress).unwrap();
-    let remedy = &advance.needs_operator.as_ref().unwrap().remedy;
-    assert!(remedy.contains(&format!("`muster op continue {id}` is that word")), "{remedy}");
+    let asked = advance.needs_operator.as_ref().unwrap();
+    assert_eq!(asked.signal(id), Some(Signal::NeedsConfirmation));
+    let remedy = &asked.remedy;
+    assert!(remedy.contains(&format!("confirm with `muster op continue {id}`")), "{remedy}");
     world.must(CommandKind::Advance(Box::new(advance)));
     let kept = operation(&world.state, id).procedure.clone().unwrap_or_default();
     assert_eq!((kept.asked, kept.answers), (None, vec![answer]));
@@ -211,7 +216,7 @@ fn an_answered_task_is_kept_with_its_outcome() {
     let member = *world.state.members.keys().next().unwrap();
     let task = TaskDraft { member, guard: None, what: TaskKind::Kill { hold_ms: 0 }, timeout_ms: 1_000 };
     let task = Box::new(task);
-    assert!(play(&mut world, id, ProcedureStep::Task { label: "kill".to_owned(), task }));
+    assert!(play(&mut world, id, ProcedureStep::Task { label: "kill".to_owned(), status: test_reason("killing"), task }));
     world.round();
     world.round();
     let turn_done = operation(&world.state, id)
@@ -248,7 +253,7 @@ fn members_that_run_already_are_not_started_again() {
     let (world, id) = with_procedure();
     let members = world.state.members.keys().copied().collect();
     let waits = next(&world, id, ProcedureStep::Start(members)).expect("it says what it waits for");
-    assert_eq!((waits.status.as_str(), waits.acts), ("waits until the members have started", Vec::new()));
+    assert_eq!((waits.status.code(), waits.acts), ("procedure-awaits-start", Vec::new()));
 }
 
 #[test]
@@ -292,7 +297,7 @@ fn members_that_are_to_stop_have_more_time_than_the_answer_before() {
     let progress = ProcedureProgress { asked: None, answers };
     let turn = Turn { state: &world.state, id, operation: operation(&world.state, id), now: world.now };
     let waits = step_of(&turn, ProcedureStep::Stop(members), progress).expect("an answer came");
-    assert_eq!(waits.status, "waits until the members have stopped");
+    assert_eq!(waits.status.code(), "procedure-awaits-stop");
     assert!(waits.deadline > Some(answered_by.after(Millis::seconds(600))), "{waits:?}");
 }
 
@@ -304,7 +309,7 @@ fn a_look_is_a_line_in_the_log_and_the_same_one_again_is_none() {
         let progress = ProcedureProgress { asked: None, answers };
         step_of(&turn, look(&world, "compares @2"), progress).expect("it looks").note
     };
-    assert_eq!(note(Vec::new()).as_deref(), Some("compares"));
+    assert_eq!(note(Vec::new()), Some(test_reason("checking")));
     assert_eq!(note(vec![("compares @1".to_owned(), TaskOutcome::Done { answer: String::new() })]), None);
 }
 
@@ -325,7 +330,7 @@ fn a_question_to_an_operator_takes_the_place_of_what_was_under_way() {
     assert!(play(&mut world, id, asked));
     assert!(play(&mut world, id, question()));
     let asks = operation(&world.state, id);
-    assert_eq!((asks.status.as_str(), asks.deadline), ("two uuids", None));
+    assert_eq!((asks.status.text(), asks.deadline), ("two uuids", None));
     let told = asks.log.last().map(|(_, line)| line.as_str());
     assert_eq!(told, Some("needs an operator: two uuids"));
     assert!(world.state.tasks.is_empty());
@@ -334,14 +339,14 @@ fn a_question_to_an_operator_takes_the_place_of_what_was_under_way() {
 #[test]
 fn an_operation_that_waited_for_an_operator_does_so_again_after_what_was_done_in_its_middle() {
     let (mut world, id) = with_procedure();
-    let asked = NeedsOperator { reason: "no room".to_owned(), remedy: "look".to_owned() };
+    let asked = paused(test_reason("no room"));
     let interrupted = world.state.operations.get_mut(&id).expect("it runs");
     interrupted.kind = OperationKind::Update;
     let Step::Procedure { paused, .. } = &mut interrupted.step else { panic!("it is a procedure") };
     *paused = Some(asked.clone());
-    assert!(play(&mut world, id, ProcedureStep::Done("up".to_owned())));
+    assert!(play(&mut world, id, ProcedureStep::Done(test_reason("up"))));
     let after = operation(&world.state, id);
-    assert_eq!((after.status.as_str(), &after.needs_operator), ("no room", &Some(asked)));
+    assert_eq!((after.status.text(), &after.needs_operator), ("no room", &Some(asked)));
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn a_member_of_galera_runs_on_until_the_new_one_and_all_others_serve() {
     world.down(away);
     world.run_for(Millis::seconds(20));
     assert!(world.state.members[&old].is_planned(), "another one is away");
-    assert!(world.operation(id).status.contains("once all are in step"), "{}", world.operation(id).status);
+    assert!(world.operation(id).status.text().contains("waiting for all members to catch up"), "{}", world.operation(id).status);
     world.up(away, "boot-2");
     assert_eq!(world.await_end(id), OperationState::Done);
     world.run_until("the old one is gone", |s| !s.members.contains_key(&old) && all_ready(s));
@@ -87,7 +87,7 @@ fn without_a_fourth_host_a_member_of_galera_leaves_first() {
     let id = replace(&mut world, "shop", slot, false);
     assert_eq!(world.await_end(id), OperationState::Done);
     assert!(!world.state.members.contains_key(&old));
-    assert!(world.operation(id).log.iter().any(|(_, line)| line.contains("is taken away")));
+    assert!(world.operation(id).log.iter().any(|(_, line)| line.starts_with("removing ")));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_leader_gives_its_role_away_first() {
     assert_eq!(world.await_end(id), OperationState::Done);
     let log = &world.operation(id).log;
     let at = |text: &str| log.iter().position(|(_, line)| line.contains(text)).unwrap();
-    assert!(at("switchover to") < at("is taken away"), "{log:?}");
+    assert!(at("switchover to") < at("removing pg-main/"), "{log:?}");
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn what_would_be_unsafe_is_refused_with_the_reason() {
     let mut world = World::with_postgres();
     world.join(4);
     let why = |world: &World, service: &str, slot: u32, lost: bool| {
-        replace_refusal(&world.state, &name(service), slot, lost, world.now).unwrap_or_default()
+        replace_refusal(&world.state, &name(service), slot, lost, world.now).map(|why| why.to_string()).unwrap_or_default()
     };
     assert_eq!(why(&world, "pg-main", 2, false), "");
     assert!(why(&world, "pg-main", 9, false).contains("no member in slot 9"));
@@ -236,7 +236,7 @@ fn a_silent_host_is_no_reason_to_take_a_copy_away_while_another_one_does_not_ser
     world.down((1..=3).find(|number| host_id(*number) == silent).unwrap());
     let refusal = |lost| replace_refusal(&world.state, &name("pg-main"), others[0].0, lost, world.now);
     let why = refusal(false).unwrap();
-    assert!(why.contains("is not ready; if host") && why.contains("--confirm-lost"), "{why}");
+    assert!(why.code() == "replace-peer-not-ready-host-lost" && why.text().contains("--confirm-lost"), "{why}");
     assert_eq!(refusal(true), None, "nobody runs there");
 }
 
@@ -249,16 +249,16 @@ fn a_member_whose_data_is_nowhere_else_is_replaced_only_when_its_host_is_said_to
     world.run_until("ready", |s| s.members.len() == 1 && all_ready(s));
     world.run_for(Millis::seconds(5));
     let refused = |world: &World, lost| {
-        replace_refusal(&world.state, &name("web"), 1, lost, world.now).unwrap_or_default()
+        replace_refusal(&world.state, &name("web"), 1, lost, world.now).map(|why| why.to_string()).unwrap_or_default()
     };
-    assert!(refused(&world, true).contains("nowhere else"), "{}", refused(&world, true));
+    assert!(refused(&world, true).contains("has the only copy"), "{}", refused(&world, true));
     let host = host_of(&world, "web", 1);
     let maintain = |world: &mut World, scheduling| {
         world.must(CommandKind::SetScheduling { host: host.clone(), scheduling, outage: true });
     };
     maintain(&mut world, Scheduling::Maintenance);
     world.run_until("at rest", |s| rests(s, &host));
-    assert!(refused(&world, true).contains("nowhere else"), "its agent beats: {}", refused(&world, true));
+    assert!(refused(&world, true).contains("has the only copy"), "its agent beats: {}", refused(&world, true));
     assert!(refused(&world, false).contains("muster host uncordon"), "{}", refused(&world, false));
     maintain(&mut world, Scheduling::Open);
     world.run_until("as before", all_ready);
@@ -284,7 +284,7 @@ fn two_services_never_lose_their_last_spares_at_once() {
         world.round();
         let away = |op: &&Operation| matches!(op.step, Step::Settle { .. }) && op.outcome.is_none();
         assert!(world.state.operations.values().filter(away).count() <= 1);
-        waited |= world.state.operations.values().any(|op| op.status.contains("last spare"));
+        waited |= world.state.operations.values().any(|op| op.status.code() == "redundancy-in-use");
     }
     assert!(waited);
     assert!(world.state.operations.values().all(|op| op.state() == OperationState::Done));
@@ -326,7 +326,7 @@ fn a_place_that_was_found_late_needs_no_operator() {
     schedule(&mut world, Scheduling::Cordoned);
     world.run_until("paused", |s| s.operations[&id].needs_operator.is_some());
     let why = &world.operation(id.0).status;
-    assert!(why.contains("waits for a place for pg-main/2"), "{why}");
+    assert!(why.text().contains("waiting for a host for pg-main/2"), "{why}");
     schedule(&mut world, Scheduling::Open);
     assert_eq!(world.await_end(id.0), OperationState::Done);
 }

@@ -7,9 +7,13 @@ use super::next_steps::{RESTART, next, seen, start, web};
 use super::*;
 use crate::reconcile::replace_refusal;
 use crate::state::command::Act;
-use crate::state::{Member, NeedsOperator, OperationKind, Outcome, Phase};
+use crate::state::{Member, OperationKind, Outcome, Phase};
 
 const REPLACE: OperationKind = OperationKind::Replace { slot: 1, confirm_lost: false };
+
+muster_model::reasons! {
+    "test-guard-failed" fn guard_failed() [RemovalGuardFailed] => "any wording";
+}
 
 /// The member in slot 1 is away already, and another one has its place.
 fn refilled(world: &mut World) -> OperationId {
@@ -22,7 +26,7 @@ fn refilled(world: &mut World) -> OperationId {
 fn asked() -> World {
     let mut world = web(2);
     let id = refilled(&mut world);
-    let asked = NeedsOperator { reason: "no host fits".to_owned(), remedy: String::new() };
+    let asked = paused(test_reason("no host fits"));
     world.state.operations.get_mut(&id).expect("it runs").needs_operator = Some(asked);
     world
 }
@@ -64,10 +68,10 @@ fn guarded() -> World {
 fn a_guard_that_holds_at_last_is_not_looked_at_once_more() {
     let mut world = guarded();
     let id = start(&mut world, "web", REPLACE);
-    let reason = "web/1 is not taken away: the others do not bear it".to_owned();
+    let reason = guard_failed();
     let operation = world.state.operations.get_mut(&id).expect("it runs");
     (operation.needs_operator, operation.deadline) =
-        (Some(NeedsOperator { reason, remedy: String::new() }), Some(world.now));
+        (Some(paused(reason)), Some(world.now));
     world.must(CommandKind::Advance(Box::new(next(&world).expect("its agent looks again"))));
     let task = world.state.tasks.values_mut().next().expect("the look");
     task.answer = Some((world.now, TaskOutcome::Done { answer: String::new() }));
@@ -101,7 +105,7 @@ fn a_replacement_is_done_when_the_new_member_serves_and_not_when_it_runs() {
     world.must(CommandKind::Advance(Box::new(waits)));
     world.now = world.operation(id.0).deadline.expect("not for ever");
     let asked = next(&world).and_then(|next| next.needs_operator).expect("it took too long");
-    assert_eq!(asked.reason, "waits for web/1 on vps-1: it is not ready");
+    assert_eq!(asked.reason.text(), "waiting for web/1 on vps-1: not ready");
 }
 
 /// It may serve only once others do, and their own work waits until this operation has ended.
@@ -141,7 +145,7 @@ fn nobody_is_told_to_give_up_a_host_that_is_up() {
     let mut world = web(2);
     seen(&mut world, "web/2").ready = false;
     let why = replace_refusal(&world.state, &name("web"), 1, false, world.now).expect("it is the last one");
-    assert!(why.ends_with("is not ready"), "{why}");
+    assert!(why.text().ends_with("is not ready"), "{why}");
 }
 
 #[test]

@@ -2,19 +2,24 @@
 
 use super::next_steps::{RESTART, next, seen, start, web};
 use super::*;
+use crate::kind::reason::{host_down, member_not_ready, not_caught_up, not_ready, not_running};
 use crate::model::procedure::Procedure;
 use crate::reconcile::woken;
-use crate::state::{NeedsOperator, OperationKind};
+use crate::state::OperationKind;
+
+muster_model::reasons! {
+    "test-stop-refused" fn stop_refused() [StopGuardFailed] => "any wording";
+}
 
 fn operation(world: &mut World, id: OperationId) -> &mut Operation {
     world.state.operations.get_mut(&id).expect("it runs")
 }
 
 /// In this step it has asked an operator, for this reason.
-fn asked(world: &mut World, id: OperationId, step: Step, reason: &str) {
+fn asked(world: &mut World, id: OperationId, step: Step, reason: Reason) {
     let operation = operation(world, id);
     operation.step = step;
-    operation.needs_operator = Some(NeedsOperator { reason: reason.to_owned(), remedy: String::new() });
+    operation.needs_operator = Some(paused(reason));
 }
 
 /// The step that it goes on with; absent = it waits.
@@ -30,7 +35,7 @@ fn another_spec_is_an_answer_only_for_an_update_that_asked() {
     world.state.services.get_mut(&name("web")).expect("it is there").revision = revision(99);
     let woken = |world: &World| woken(&before, &world.state, world.now).len();
     assert_eq!(woken(&world), 0);
-    asked(&mut world, id, Step::Choose, "web/1 on vps-1: not ready");
+    asked(&mut world, id, Step::Choose, member_not_ready("web/1 on vps-1", &not_ready()));
     assert_eq!(woken(&world), 1);
 }
 
@@ -39,7 +44,7 @@ fn nobody_waits_for_a_member_that_was_taken_away() {
     let mut world = web(2);
     let id = start(&mut world, "web", RESTART);
     let (member, _) = world.state.members_of(&name("web"))[&2];
-    asked(&mut world, id, Step::Settle { member, good_since: None }, "it is not ready");
+    asked(&mut world, id, Step::Settle { member, good_since: None }, not_ready());
     assert_eq!(goes_on(&world), None);
     world.state.members.remove(member);
     assert_eq!(goes_on(&world), Some(Step::Choose));
@@ -49,15 +54,16 @@ fn nobody_waits_for_a_member_that_was_taken_away() {
 fn a_new_member_that_was_slow_and_one_whose_host_was_down_need_no_operator_once_they_serve() {
     let replace = OperationKind::Replace { slot: 1, confirm_lost: false };
     for (kind, reason, needs_none) in [
-        (replace, "it has not caught up", true),
-        (OperationKind::Update, "its host is down", true),
-        (OperationKind::Update, "it is not ready", false),
+        (replace, not_caught_up(), true),
+        (OperationKind::Update, host_down(), true),
+        (OperationKind::Update, test_reason("a quoted text: host is down"), false),
+        (OperationKind::Update, not_ready(), false),
     ] {
         let mut world = web(2);
         let id = start(&mut world, "web", kind);
         let (member, _) = world.state.members_of(&name("web"))[&1];
         let step = Step::Settle { member, good_since: None };
-        asked(&mut world, id, step.clone(), reason);
+        asked(&mut world, id, step.clone(), reason.clone());
         assert_eq!(goes_on(&world), needs_none.then_some(step), "{reason}");
     }
 }
@@ -66,7 +72,7 @@ fn a_new_member_that_was_slow_and_one_whose_host_was_down_need_no_operator_once_
 fn an_update_that_missed_a_host_goes_on_once_every_member_serves() {
     let mut world = web(2);
     let id = start(&mut world, "web", OperationKind::Update);
-    asked(&mut world, id, Step::Choose, "web/1 on vps-1: host is down");
+    asked(&mut world, id, Step::Choose, member_not_ready("web/1 on vps-1", &host_down()));
     seen(&mut world, "web/1").ready = false;
     assert_eq!(goes_on(&world), None, "its host is up, and it only starts");
     seen(&mut world, "web/1").ready = true;
@@ -77,7 +83,7 @@ fn an_update_that_missed_a_host_goes_on_once_every_member_serves() {
 fn an_update_that_missed_no_host_waits_for_an_operators_word_although_every_member_serves() {
     let mut world = web(2);
     let id = start(&mut world, "web", OperationKind::Update);
-    asked(&mut world, id, Step::Choose, "web/1 runs a version that is refused");
+    asked(&mut world, id, Step::Choose, test_reason("web/1 runs an incompatible version"));
     assert_eq!(goes_on(&world), None);
 }
 
@@ -111,7 +117,7 @@ fn a_replacement_that_missed_another_members_stop_does_not_wait_for_whom_it_repl
     let mut world = web(2);
     let id = start(&mut world, "web", OperationKind::Replace { slot: 1, confirm_lost: false });
     let ordered = refuse(&mut world);
-    asked(&mut world, id, Step::Choose, "web/2 is not stopped: it is needed: does not hold");
+    asked(&mut world, id, Step::Choose, stop_refused());
     let lost = world.state.members_of(&name("web"))[&1].1.host.clone();
     world.down((1..=2).find(|number| host_id(*number) == lost).expect("there are two"));
     assert_eq!(goes_on(&world), None);
@@ -124,14 +130,14 @@ fn a_replacement_that_missed_another_members_stop_does_not_wait_for_whom_it_repl
 fn a_replacement_has_not_come_before_the_old_member_was_taken_away() {
     let mut world = web(2);
     let id = start(&mut world, "web", OperationKind::Replace { slot: 1, confirm_lost: false });
-    asked(&mut world, id, Step::Choose, "web/2 on vps-2 is not ready");
+    asked(&mut world, id, Step::Choose, member_not_ready("web/2 on vps-2", &not_ready()));
     assert_eq!(goes_on(&world), None, "who serves in the slot is the old one");
     operation(&mut world, id).todo.clear();
     assert_eq!(goes_on(&world), Some(Step::Choose));
 }
 
 /// A procedure waits for pg-main-etcd/2, which is "starting" now. What it asked an operator, once its time was up or by itself.
-fn asks_on(reason: impl Fn(&str) -> String, late: bool) -> Option<(String, Option<String>)> {
+fn asks_on(reason: impl Fn(&str) -> Reason, late: bool) -> Option<(String, Option<String>)> {
     let mut world = World::with_postgres();
     let (why, arguments) = (String::new(), BTreeMap::new());
     let procedure = Procedure { name: "defragment".to_owned(), why, can_wait: false, arguments };
@@ -139,19 +145,18 @@ fn asks_on(reason: impl Fn(&str) -> String, late: bool) -> Option<(String, Optio
     let behind = seen(&mut world, "pg-main-etcd/2");
     (behind.ready, behind.caught_up, behind.detail) = (false, false, "starting".to_owned());
     let waits = next(&world).expect("it says what it waits for").status;
-    let who = waits.strip_suffix(": starting").expect("for that member");
-    let again = format!("`muster op continue {id}` tries again, `muster op cancel {id}` leaves it as it is");
-    let remedy = if late { again } else { "look".to_owned() };
-    operation(&mut world, id).needs_operator = Some(NeedsOperator { reason: reason(who), remedy });
-    let told = |text: String| text.replace(who, "it");
+    let who = waits.text().strip_suffix(": starting").expect("for that member");
+    let signal = late.then_some(Signal::StepFailed);
+    operation(&mut world, id).needs_operator = Some(NeedsOperator { signal, ..paused(reason(who)) });
+    let told = |reason: Reason| reason.text().replace(who, "it");
     next(&world).map(|next| (told(next.status), next.needs_operator.map(|asked| told(asked.reason))))
 }
 
 #[test]
 fn a_question_about_what_does_not_come_stays_and_tells_how_that_is_now() {
     let now = "it: starting".to_owned();
-    assert_eq!(asks_on(|who| format!("{who}: not running"), true), Some((now.clone(), Some(now))));
-    assert_eq!(asks_on(|who| format!("{who}: starting"), true), None, "nothing is new");
-    assert_eq!(asks_on(|_| "another one: not running".to_owned(), true), None);
-    assert_eq!(asks_on(|who| format!("{who}: not running"), false), None, "its kind asked");
+    assert_eq!(asks_on(|who| member_not_ready(who, &not_running()), true), Some((now.clone(), Some(now))));
+    assert_eq!(asks_on(|who| member_not_ready(who, &crate::kind::reason::member_condition("starting")), true), None, "nothing is new");
+    assert_eq!(asks_on(|_| member_not_ready("another one", &not_running()), true), None);
+    assert_eq!(asks_on(|who| member_not_ready(who, &not_running()), false), None, "its kind asked");
 }

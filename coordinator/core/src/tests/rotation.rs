@@ -48,9 +48,9 @@ fn a_users_password_changes_and_the_one_before_is_forgotten() {
     let place = |what: &str| {
         log.iter().position(|line| line.contains(what)).unwrap_or_else(|| panic!("{what}: {log:?}"))
     };
-    assert!(place("user-app changed") < place("is given the new passwords"));
-    assert!(place("is given the new passwords") < place("are forgotten"));
-    assert!(place("are forgotten") < place("app logs in with the new password"));
+    assert!(place("changed pg-main/user-app") < place("is given the new passwords"));
+    assert!(place("is given the new passwords") < place("deleted the previous secret values"));
+    assert!(place("deleted the previous secret values") < place("app logs in with the new password"));
     // Nothing was restarted for it.
     let restarts = world.restarts.len();
     world.run_for(Millis::seconds(20));
@@ -98,7 +98,8 @@ fn with_a_stuck_replica() -> World {
     let replica = members.values().map(|(id, _)| *id).find(|id| *id != leader).unwrap();
     let row = world.state.members.get_mut(replica).unwrap();
     let seen = row.observed.as_mut().unwrap();
-    (seen.ready, seen.detail) = (false, "does not stream".to_owned());
+    seen.ready = false;
+    seen.flag(muster_model::reason::MemberFlag::NotStreaming);
     world.now = world.now.after(Millis::seconds(200));
     world
 }
@@ -113,9 +114,9 @@ fn new_passwords_are_given_up_for_work_that_cannot_wait() {
     }
     let ended = world.operation(id);
     assert_eq!(ended.state(), OperationState::Failed, "{}", ended.status);
-    assert!(ended.status.contains("given up for `reclone`"), "{}", ended.status);
+    assert!(ended.status.text().contains("interrupted by the urgent procedure `reclone`"), "{}", ended.status);
     let runs = |op: &&crate::state::Operation| op.outcome.is_none();
-    assert!(world.state.operations.values().find(runs).is_some_and(|op| op.status.contains("copies")));
+    assert!(world.state.operations.values().find(runs).is_some_and(|op| op.status.text().contains("copies")));
 }
 
 #[test]
@@ -130,7 +131,7 @@ fn a_rotation_that_waits_for_an_operator_is_not_done_by_itself() {
     let id = started.operation.unwrap().0;
     world.lead();
     let row = world.state.operations.get_mut(&muster_model::ids::OperationId(id)).unwrap();
-    let waits = crate::state::NeedsOperator { reason: "late".to_owned(), remedy: "look".to_owned() };
+    let waits = super::paused(super::test_reason("late"));
     row.needs_operator = Some(waits);
     assert_eq!(world.await_end(id), OperationState::Done);
     assert_eq!(world.state.secrets["shop/user-app"].version, 2, "an end without new passwords");
@@ -213,7 +214,7 @@ fn redis_accepts_both_everywhere_before_anybody_uses_the_new_one() {
     let mut labels = Vec::new();
     let last = loop {
         match next("redis", &secrets, &["replica", "user-app"], &answers, false) {
-            ProcedureStep::Task { label, task } => {
+            ProcedureStep::Task { label, task, .. } => {
                 let text = format!("{:?}", task.what);
                 assert!(text.contains("${secret:svc/replica@next}"), "{text}");
                 assert!(!text.contains("masterauth"), "it is in no file yet: {text}");
@@ -240,7 +241,7 @@ fn a_task_that_never_succeeds_asks_an_operator() {
         answers.push((label, TaskOutcome::Failed { why: "NOPERM".to_owned() }));
     }
     let last = next("redis", &secrets, &["user-app"], &answers, false);
-    assert!(matches!(last, ProcedureStep::NeedsOperator { reason, .. } if reason.contains("NOPERM")));
+    assert!(matches!(last, ProcedureStep::NeedsOperator { reason, .. } if reason.text().contains("NOPERM")));
 }
 
 #[test]
@@ -261,7 +262,7 @@ fn the_login_of_an_s3_deployment_changes_while_all_members_are_stopped() {
 #[test]
 fn the_key_of_an_s3_user_changes_without_a_stop() {
     let secrets = ["user-app", "user-app@next"];
-    let ProcedureStep::Task { label, task } = next("s3", &secrets, &["user-app"], &[], false) else {
+    let ProcedureStep::Task { label, task, .. } = next("s3", &secrets, &["user-app"], &[], false) else {
         panic!()
     };
     assert!(format!("{:?}", task.what).contains("svc/user-app@next"));
@@ -279,7 +280,7 @@ fn a_key_that_may_have_been_changed_is_changed_again_through_a_member_that_is_le
         |answers: &[(String, TaskOutcome)]| next_with(left.clone(), "s3", &secrets, &["user-app"], answers);
     assert!(matches!(next(&[]), ProcedureStep::Wait(_)), "nothing was begun");
     let unknown = ("the users get their new keys".to_owned(), TaskOutcome::Interrupted);
-    let ProcedureStep::Task { label, task } = next(std::slice::from_ref(&unknown)) else {
+    let ProcedureStep::Task { label, task, .. } = next(std::slice::from_ref(&unknown)) else {
         panic!("it waits")
     };
     assert_eq!((&label, task.member), (&unknown.0, MemberId(2)));

@@ -84,7 +84,7 @@ fn nothing_is_given_up_while_one_host_has_not_heard_of_it() {
     assert_eq!(refusing(&world.state, lost), 1);
     assert_eq!(world.state.members[&lost].phase, Phase::Active);
     let why = crate::reconcile::replace_refusal(&world.state, &name("files"), 1, false, world.now).unwrap();
-    assert!(why.contains("files/1 is not refused by every other host yet"), "{why}");
+    assert!(why.text().contains("files/1 is not refused by every other host yet"), "{why}");
     // It comes back before that: it is one of them again.
     world.up(number_of(&row.host), "boot-2");
     world.silent.clear();
@@ -114,7 +114,7 @@ fn of_two_lost_servers_the_first_is_replaced_on_an_operators_word_and_the_other_
         crate::reconcile::replace_refusal(&world.state, &name("files"), 1, confirm_lost, world.now)
     };
     let why = refusal(false).unwrap();
-    assert!(why.contains("--confirm-lost") && why.ends_with(crate::kind::HOST_DOWN), "{why}");
+    assert!(why.text().contains("--confirm-lost") && why.has(Signal::HostUnavailable), "{why}");
     assert_eq!(refusal(true), None);
     let kind = OperationKind::Replace { slot: 1, confirm_lost: true };
     let reply = world.must(CommandKind::StartOperation { service: name("files"), kind, seen: None });
@@ -145,7 +145,7 @@ fn a_lost_server_is_replaced_while_what_is_declared_waits_for_an_operator() {
     let refused = ("users".to_owned(), TaskOutcome::Failed { why: "no such policy".to_owned() });
     let progress = ProcedureProgress { asked: None, answers: vec![refused; 10] };
     let turn = Turn { state: &world.state, id, operation: &world.state.operations[&id], now: world.now };
-    let stuck = ProcedureStep::stuck("files", 1, "no such policy".to_owned());
+    let stuck = ProcedureStep::stuck("files", 1, test_reason("no such policy"));
     let advance = step_of(&turn, stuck, progress).unwrap();
     world.must(CommandKind::Advance(Box::new(advance)));
     world.run_for(Millis::seconds(60));

@@ -1,7 +1,7 @@
 //! What an operation waits for before it takes a member away: the rest of its service, and other services.
 
 use super::*;
-use crate::state::{NeedsOperator, OperationKind, Outcome};
+use crate::state::{OperationKind, Outcome};
 
 const REPLACE: OperationKind = OperationKind::Replace { slot: 1, confirm_lost: false };
 
@@ -45,14 +45,14 @@ fn waits(world: &World) -> Option<String> {
         _ => None,
     });
     let next = found.expect("it begins, or says why not");
-    next.step.is_none().then_some(next.status)
+    next.step.is_none().then(|| next.status.to_string())
 }
 
 #[test]
 fn nobody_is_taken_while_another_member_of_the_service_is_about_to_go() {
     let mut world = services(2);
     seen(&mut world, "one", 2).refused = "it is needed".to_owned();
-    let why = "one/2 is not stopped: it is needed: does not hold";
+    let why = "one/2 cannot be stopped: guard `it is needed` failed";
     assert_eq!(waits(&world).as_deref(), Some(why));
 }
 
@@ -61,8 +61,8 @@ fn the_last_spare_of_another_service_is_waited_for_while_its_operation_goes_on()
     let mut world = services(2);
     take_other(&mut world);
     let why = waits(&world).unwrap_or_default();
-    assert!(why.ends_with("(restart) has taken the last spare of two: one at a time"), "{why}");
-    let asked = NeedsOperator { reason: "test".to_owned(), remedy: String::new() };
+    assert!(why.ends_with("(restart), which has left two without redundancy"), "{why}");
+    let asked = paused(test_reason("test"));
     other(&mut world).needs_operator = Some(asked);
     assert_eq!(waits(&world), None, "an operator may take days");
     let ended = (world.now, Outcome::Done);
@@ -95,5 +95,5 @@ fn a_slot_that_is_empty_until_it_has_its_new_member_is_a_spare_that_was_taken() 
     let (member, _) = world.state.members_of(&name("two"))[&1];
     world.state.members.remove(member);
     let why = waits(&world).unwrap_or_default();
-    assert!(why.ends_with("(replace) has taken the last spare of two: one at a time"), "{why}");
+    assert!(why.ends_with("(replace), which has left two without redundancy"), "{why}");
 }

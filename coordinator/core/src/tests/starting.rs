@@ -4,7 +4,7 @@ use super::*;
 use crate::reconcile::may_start;
 use crate::state::command::Act;
 use crate::state::{OperationKind, Phase};
-use muster_model::reason::Reason;
+
 
 /// A service of one member.
 fn web() -> World {
@@ -68,7 +68,7 @@ fn nobody_is_started_on_a_host_that_is_down() {
     let mut world = web();
     assert_eq!(waits(&world, "web"), Ok(()));
     world.down(1);
-    assert_eq!(waits(&world, "web"), Err(Wait("host vps-1 is down".to_owned())));
+    assert_eq!(waits(&world, "web").unwrap_err().text(), "host vps-1 is down");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_database_is_started_after_what_it_needs() {
     assert_eq!(waits(&world, "pg-main"), Ok(()));
     let (lock, _) = world.state.members_of(&name("pg-main-etcd"))[&1];
     world.state.members.get_mut(lock).expect("it is placed").started = false;
-    assert_eq!(waits(&world, "pg-main"), Err(Wait("pg-main-etcd starts first".to_owned())));
+    assert_eq!(waits(&world, "pg-main").unwrap_err().text(), "waiting for pg-main-etcd to start");
 }
 
 #[test]

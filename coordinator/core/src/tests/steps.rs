@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::reconcile::{Turn, since_led};
-use crate::state::{NeedsOperator, OperationKind, Outcome};
+use crate::state::{OperationKind, Outcome};
 
 /// A restart that has failed three times, and whose step has ten more seconds.
 fn restart() -> World {
@@ -32,7 +32,7 @@ fn a_new_leader_gives_more_time_to_operations_that_run_and_to_no_others() {
     let mut world = restart();
     let gives = |world: &World| since_led(&world.state, world.now).is_some();
     assert!(gives(&world));
-    let asked = NeedsOperator { reason: "test".to_owned(), remedy: String::new() };
+    let asked = paused(test_reason("test"));
     operation(&mut world).needs_operator = Some(asked);
     assert!(!gives(&world), "it waits for an operator");
     let ended = (world.now, Outcome::Done);
@@ -44,16 +44,16 @@ fn a_new_leader_gives_more_time_to_operations_that_run_and_to_no_others() {
 #[test]
 fn the_tries_of_a_step_are_not_held_against_the_next_one() {
     let world = restart();
-    assert_eq!(turn(&world).to(Step::Choose, None, "goes on").attempts, 0);
+    assert_eq!(turn(&world).to(Step::Choose, None, test_reason("resumed")).attempts, 0);
 }
 
 #[test]
 fn what_a_step_waits_for_is_told_once() {
     let mut world = restart();
-    let waits = turn(&world).wait(Millis::seconds(60), "a host is away").expect("it is news");
-    assert_eq!(waits.status, "a host is away");
+    let waits = turn(&world).wait(Millis::seconds(60), &test_reason("a host is away")).expect("it is news");
+    assert_eq!(waits.status.text(), "a host is away");
     operation(&mut world).status = waits.status;
-    assert_eq!(turn(&world).wait(Millis::seconds(60), "a host is away"), None);
+    assert_eq!(turn(&world).wait(Millis::seconds(60), &test_reason("a host is away")), None);
 }
 
 /// Whoever leads looks several times a second, but not at what soaks, here for two seconds.
@@ -63,7 +63,7 @@ fn a_deadline_that_passed_long_ago_passed_while_nobody_led_and_is_set_anew() {
     let deadline = turn(&world).operation.deadline.expect("the step has one");
     let fails = |ago: u64| {
         let later = Turn { now: deadline.after(Millis(ago)), ..turn(&world) };
-        later.wait(Millis::seconds(60), "a host is away").expect("it goes on").needs_operator.is_some()
+        later.wait(Millis::seconds(60), &test_reason("a host is away")).expect("it goes on").needs_operator.is_some()
     };
     assert!(fails(17_000));
     assert!(!fails(17_001));
@@ -72,17 +72,18 @@ fn a_deadline_that_passed_long_ago_passed_while_nobody_led_and_is_set_anew() {
 #[test]
 fn whatever_has_ended_or_waits_for_an_operator_has_no_deadline() {
     let world = restart();
-    assert_eq!(turn(&world).end(Outcome::Done, "restarted").deadline, None);
-    assert_eq!(turn(&world).fail("it does not serve").deadline, None);
+    assert_eq!(turn(&world).end(Outcome::Done, test_reason("restarted")).deadline, None);
+    assert_eq!(turn(&world).fail(&test_reason("it does not serve")).deadline, None);
 }
 
 #[test]
 fn a_step_that_failed_is_told_and_leaves_no_task_behind() {
     let world = restart();
-    let failed = turn(&world).fail("it does not serve");
-    assert_eq!(failed.status, "it does not serve");
-    assert_eq!(failed.note.as_deref(), Some("paused: it does not serve"));
+    let failed = turn(&world).fail(&test_reason("it does not serve"));
+    assert_eq!(failed.status.text(), "it does not serve");
+    assert_eq!(failed.note.as_ref().map(Reason::text), Some("paused: it does not serve"));
     assert!(failed.clear_tasks);
+    assert_eq!(failed.needs_operator.and_then(|asked| asked.signal), Some(Signal::StepFailed));
 }
 
 #[test]
@@ -97,8 +98,23 @@ fn an_update_that_failed_goes_back_only_if_there_is_an_earlier_spec() {
     world.must(CommandKind::StartOperation { service: name("web"), kind: OperationKind::Update, seen: None });
     let (member, _) = world.state.members_of(&name("web"))[&1];
     operation(&mut world).todo = vec![member];
-    let outcome = |world: &World| turn(world).fail("it does not serve").outcome;
+    let outcome = |world: &World| turn(world).fail(&test_reason("it does not serve")).outcome;
     assert_eq!(outcome(&world), None);
     world.apply_spec(&web("demo/web:2"));
     assert_eq!(outcome(&world), Some(Outcome::RolledBack));
+}
+
+muster_model::reasons! {
+    "test-removal-guard" fn removal_guard() [RemovalGuardFailed] => "any wording";
+    "test-stop-guard" fn stop_guard() [StopGuardFailed] => "any wording";
+}
+
+#[test]
+fn only_a_failed_removal_guard_can_resume_an_operation_after_its_last_attempt() {
+    let mut world = restart();
+    operation(&mut world).attempts = crate::state::ATTEMPTS_MAX - 1;
+    let signals = |why| turn(&world).retry(Step::Choose, &why).needs_operator.unwrap().reason.signals();
+    assert_eq!(signals(removal_guard()), [Signal::RemovalGuardFailed]);
+    assert_eq!(signals(stop_guard()), []);
+    assert_eq!(signals(crate::kind::reason::host_down()), []);
 }

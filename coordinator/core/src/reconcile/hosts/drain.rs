@@ -1,14 +1,17 @@
-//! Empties hosts that are to be emptied: leading roles move away, and what another host can take is replaced there, one
-//! member at a time for each service. What cannot go stays, with its reason.
+//! Drains hosts: switches primaries away and replaces members on other hosts, one member of a service at a time.
+//! A member that cannot move stays, with a reason.
 
 use muster_model::ids::{HostId, Name};
+use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 
+use super::reason;
 use crate::facts::{brake, kind_of, layout_of, service_facts};
 use crate::kind::{MemberFacts, ServiceFacts};
 use crate::placement::scheduler::choose;
 use crate::reconcile::operations::replace;
+use crate::reconcile::reason::{no_other_host, unknown_kind, unplaceable};
 use crate::state::command::{Command, CommandKind};
 use crate::state::{OperationKind, Outcome, State};
 
@@ -83,18 +86,18 @@ const fn urgency(member: &MemberFacts) -> u8 {
 
 /// Why a member stays on its host although that is to be emptied; absent = it can leave.
 #[must_use]
-pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestamp) -> Option<String> {
+pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestamp) -> Option<Reason> {
     let Some(layout) = state.services.get(name).and_then(|row| layout_of(name, row)) else {
-        return Some("this version does not know its kind".to_owned());
+        return Some(unknown_kind());
     };
     match choose(state, name, &layout, slot) {
-        Err(why) => return Some(why.to_string()),
-        Ok(choice) if choice.host == *host => return Some("no other host fits".to_owned()),
+        Err(why) => return Some(unplaceable(format!("{name}/{slot}"), why)),
+        Ok(choice) if choice.host == *host => return Some(no_other_host()),
         Ok(_) => {}
     }
     // Maybe its disk is only not mounted.
     if layout.exclusive && state.members_of(name).get(&slot).is_some_and(|(_, row)| row.has_lost_data()) {
-        return Some("its data is lost: only an operator may have it begin anew, empty".to_owned());
+        return Some(reason::data_lost(name, slot));
     }
     replace::refusal(state, name, slot, false, now)
 }

@@ -1,5 +1,5 @@
-//! Prepares hosts for maintenance: leading roles move away, and so do members that keep nothing and without which their
-//! service would stop. When every service bears the host's absence, all that is on it is stopped at once.
+//! Prepares hosts for maintenance: switches primaries away, and moves stateless members that their service depends on.
+//! Once every service tolerates the host's absence, all its members are stopped together.
 
 use muster_model::ids::{HostId, LogIndex, Name};
 use muster_model::spec::FailureDomain;
@@ -10,6 +10,7 @@ use super::drain;
 use crate::facts::survivability;
 use crate::facts::{brake, kind_of, layout_of, service_facts};
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
+use crate::reconcile::reason::stop_guard_failed;
 use crate::state::command::{Command, CommandKind};
 use crate::state::{Host, Member, OperationKind, Phase, State};
 
@@ -91,14 +92,14 @@ fn stops(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<Stri
 #[must_use]
 pub fn waits(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<String> {
     let leaving = state.members_on(id).filter(|(_, member)| member.phase != Phase::Active);
-    let mut why: Vec<String> = leaving.map(|(_, member)| format!("{} leaves", member.slot)).collect();
+    let mut why: Vec<String> = leaving.map(|(_, member)| format!("{} is being removed", member.slot)).collect();
     why.extend(services_on(state, id).into_iter().filter_map(|name| waits_for(state, name, id, outage, now)));
     why
 }
 
 fn waits_for(state: &State, name: &Name, id: &HostId, outage: bool, now: Timestamp) -> Option<String> {
     if let Some((operation, row)) = state.holder(name) {
-        return Some(format!("{name}: operation {operation} ({}) of {} runs", row.kind.name(), row.service));
+        return Some(format!("{name}: operation {operation} ({}) is running on {}", row.kind.name(), row.service));
     }
     let (kind, facts) = (kind_of(state.services.get(name)?)?, service_facts(state, name, now)?);
     if let Some(why) = stops(state, name, id, now) {
@@ -111,10 +112,10 @@ fn waits_for(state: &State, name: &Name, id: &HostId, outage: bool, now: Timesta
     let leads =
         |member: &&&MemberFacts| !kind.policy(facts.spec).elects_leader && kind.leads(&facts, member.slot);
     if let Some(leader) = here.iter().find(leads) {
-        return Some(format!("{name}/{} leads", leader.slot));
+        return Some(format!("{name}/{} is the primary", leader.slot));
     }
     let mut elsewhere = state.members_of(name).into_values().filter(|(_, member)| member.host != *id);
-    let ordered = |(_, member): (_, &Member)| Some(format!("{} is {}", member.slot, member.refused()?));
+    let ordered = |(_, member): (_, &Member)| Some(stop_guard_failed(&member.slot, member.refused()?).to_string());
     let ordered = elsewhere.find_map(ordered);
     ordered.or_else(|| behind(&facts, id)).or_else(|| may_not_stop(kind, &facts, &here))
 }
@@ -131,7 +132,7 @@ fn behind(facts: &ServiceFacts<'_>, id: &HostId) -> Option<String> {
 fn may_not_stop(kind: &dyn Kind, facts: &ServiceFacts<'_>, here: &[&MemberFacts]) -> Option<String> {
     here.iter().find_map(|member| {
         let why = kind.may_stop(facts, member.member).err()?;
-        Some(format!("{}/{}: {}", facts.name, member.slot, why.0))
+        Some(format!("{}/{}: {why}", facts.name, member.slot))
     })
 }
 
@@ -154,13 +155,13 @@ pub fn refusal(
 ) -> Option<String> {
     let host = state.hosts.get(id)?;
     if !host.is_up() {
-        return Some(format!("host {} is down: nothing can be stopped on it in order", host.name));
+        return Some(format!("host {} is down, so its members cannot be stopped cleanly", host.name));
     }
     let away =
         state.hosts.iter().find(|(other, row)| *other != id && (row.is_in_maintenance() || !row.is_up()));
     if let Some((_, other)) = away {
         let how = if other.is_up() { "is in maintenance" } else { "is down" };
-        return Some(format!("host {} {how}: one at a time", other.name));
+        return Some(format!("host {} {how}; only one host can be unavailable at a time", other.name));
     }
     let stopped = |name: &&Name| {
         !can_go(state, name, id, now) && state.services.get(*name).is_some_and(|s| s.removing.is_none())
@@ -170,15 +171,23 @@ pub fn refusal(
         .filter(stopped)
         .filter_map(|name| stops(state, name, id, now))
         .collect();
-    let about_it = format!("losing host {} ", host.name);
-    lines.extend(
-        survivability::coordinator_lines(state, coordinators)
-            .into_iter()
-            .filter(|line| line.starts_with(&about_it)),
-    );
+    lines.extend(loses_quorum(host, coordinators));
     lines.dedup();
     if outage || lines.is_empty() {
         return None;
     }
-    Some(format!("without host {} this stops:\n  {}", host.name, lines.join("\n  ")))
+    Some(format!("maintenance of host {} would cause an outage:\n  {}", host.name, lines.join("\n  ")))
+}
+
+/// Why the control plane has no quorum without the coordinators on this host.
+fn loses_quorum(host: &Host, coordinators: &[CoordinatorView]) -> Option<String> {
+    let address = host.address.to_string();
+    let voters = coordinators.iter().filter(|coordinator| coordinator.voter);
+    let total = voters.clone().count();
+    let (here, left): (Vec<_>, Vec<_>) = voters
+        .filter(|voter| !survivability::is_silent(voter))
+        .partition(|voter| survivability::endpoint_is_on(&voter.endpoint, &address));
+    (!here.is_empty() && left.len() <= total / 2).then(|| {
+        format!("the control plane loses quorum: {} of {total} coordinators remain; services keep running", left.len())
+    })
 }

@@ -5,3 +5,4 @@ pub(crate) mod ca_rotation;
 pub(crate) mod drain;
 pub(crate) mod maintenance;
 pub(crate) mod publish;
+mod reason;

@@ -3,6 +3,7 @@
 pub(super) mod bootstrap;
 pub(super) mod expand;
 pub(super) mod place;
+mod reason;
 pub(super) mod render;
 pub(super) mod repair;
 pub(super) mod retire;

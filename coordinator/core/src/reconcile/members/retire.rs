@@ -1,10 +1,12 @@
-//! Takes members away: of removed services, of surplus slots, and those lost with their host.
+//! Retires the members of removed services and surplus slots, and members that were lost with their host.
 
 use crate::facts::policy_of;
 use muster_model::ids::{LogIndex, MemberId, Name};
+use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 
 use super::place::{fill, filled};
+use super::reason;
 use crate::apply::apply;
 use crate::facts::{brake, kind_of, layout_of, service_facts};
 use crate::kind::{MemberFacts, REPLACE_DATA_AFTER};
@@ -12,11 +14,11 @@ use crate::placement::scheduler::{beside, choose};
 use crate::plan::needs_secret_of;
 use crate::reconcile::fenced;
 use crate::reconcile::hosts::drain::failed_lately;
+use crate::reconcile::reason::{no_other_host, unknown_kind};
 use crate::state::ChildOrder;
 use crate::state::command::{Act, Command, CommandKind, LogMeta};
 use crate::state::secret_is_of;
 use crate::state::{Host, Member, Operation, OperationKind, Phase, Service, State};
-use muster_model::reason::Reason;
 
 /// At most one command per service.
 pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
@@ -104,7 +106,7 @@ fn removed(state: &State, name: &Name, service: &Service, destroy: bool) -> Vec<
     }
     let retire = |member: &MemberId| Act::Retire {
         member: *member,
-        why: "the service is removed".to_owned(),
+        why: "the service is being removed".to_owned(),
         destroy,
         lost: false,
     };
@@ -126,7 +128,7 @@ pub fn relieved(state: &State, name: &Name, now: Timestamp) -> Option<Act> {
     let whole = facts.members.len() >= facts.slots as usize && facts.members.iter().all(in_step);
     whole.then(|| Act::Retire {
         member: outgoing.member,
-        why: "it is replaced".to_owned(),
+        why: "it was replaced".to_owned(),
         destroy: false,
         lost: false,
     })
@@ -145,8 +147,8 @@ pub fn surplus_waits(state: &State, name: &Name, now: Timestamp) -> Option<Strin
     let facts = service_facts(state, name, now)?;
     let why = kind_of(state.services.get(name)?)?.may_retire(&facts, member).err();
     Some(match why {
-        Some(why) => format!("{name}/{slot} is no longer wanted, but stays: {why}"),
-        None => format!("{name}/{slot} is no longer wanted and leaves"),
+        Some(why) => format!("{name}/{slot} is surplus but cannot be removed yet: {why}"),
+        None => format!("{name}/{slot} is surplus and is being removed"),
     })
 }
 
@@ -158,7 +160,7 @@ fn surplus(state: &State, name: &Name, service: &Service, now: Timestamp) -> Opt
     let slots = layout_of(name, service)?.slots;
     Some(Act::Retire {
         member,
-        why: format!("the service has {slots} slots now"),
+        why: format!("the service was scaled down to {slots}"),
         destroy: false,
         lost: false,
     })
@@ -214,7 +216,7 @@ fn lost(state: &State, name: &Name, service: &Service, now: Timestamp, room: &mu
     let members = state.members_of(name);
     let (slot, (member, row)) =
         members.iter().find(|(_, (id, row))| may_replace(state, name, service, *id, row, now).is_ok())?;
-    let why = format!("host {} is down, it is replaced", state.host_name(&row.host));
+    let why = format!("host {} is down, so it is being replaced", state.host_name(&row.host));
     let act = give_up(service, *member, row, why, false);
     room.take(state, name, *slot, &act, now).then_some(act)
 }
@@ -235,12 +237,12 @@ fn astray(state: &State, name: &Name, service: &Service) -> Option<Act> {
     let layout = layout_of(name, service)?;
     let why = |slot: u32, row: &Member| {
         if !row.addresses.iter().map(|address| &address.network).eq(&layout.networks) {
-            return Some("its service has other networks now".to_owned());
+            return Some("the service's networks changed".to_owned());
         }
         let best = beside(state, service, slot).filter(|best| **best != row.host)?;
         let choice = choose(state, name, &layout, slot).ok()?;
         let host = state.host_name(best);
-        (choice.host == *best).then(|| format!("it moves to {host}, beside the member that it is for"))
+        (choice.host == *best).then(|| format!("moving it to {host}, next to the member that it belongs to"))
     };
     let members = state.members_of(name);
     let found = members.iter().find_map(|(slot, (member, row))| Some((*member, why(*slot, row)?)));
@@ -261,10 +263,6 @@ fn may_replace(
     kind.may_replace(&facts, id)
 }
 
-fn unknown_kind() -> Wait {
-    Wait("this version does not know its kind".to_owned())
-}
-
 /// Why a member whose host is down is not replaced, as far as that is not its kind's to say.
 ///
 /// Unreachable is not stopped: an exclusive member is never replaced on suspicion, however long its host is silent.
@@ -275,36 +273,35 @@ pub fn is_lost(
     row: &Member,
     now: Timestamp,
 ) -> Result<(), Reason> {
-    let wait = |why: &str| Err(Wait(why.to_owned()));
     let Some(host) = state.hosts.get(&row.host).filter(|host| !host.is_up()) else {
-        return wait("its host is up");
+        return Err(reason::host_up());
     };
     if host.is_in_maintenance() {
-        return wait("its host is in maintenance");
+        return Err(reason::host_in_maintenance());
     }
     if host.boot.is_none() && host.inventory.is_some() {
-        return wait("the control plane was rebuilt, and its host has not joined it yet: it may run");
+        return Err(reason::host_not_rejoined());
     }
     let layout = layout_of(name, service).ok_or_else(unknown_kind)?;
     if layout.exclusive {
-        return wait("it may run in one place only, and its stop is not confirmed");
+        return Err(reason::stop_unconfirmed());
     }
     let default = if layout.has_data { REPLACE_DATA_AFTER } else { Millis(0) };
     let after = service.spec.replace_after.map_or(default, |span| span.0);
     if now.since(host.since) < after {
-        return wait("its host may return");
+        return Err(reason::host_may_return());
     }
     if layout.has_data && !service.formed {
-        return wait("the service is not formed yet");
+        return Err(reason::not_bootstrapped());
     }
     let Ok(choice) = choose(state, name, &layout, row.slot.index) else {
-        return wait("no other host fits");
+        return Err(no_other_host());
     };
     // The hold is bounded by this member's own outage, however often the other hosts flap.
     let may_hold = now.since(host.since) < Millis(after.0.saturating_add(Host::STABLE_AFTER.0));
     if let Some(target) = state.hosts.get(&choice.host).filter(|target| may_hold && target.just_returned(now))
     {
-        return wait(&format!("host {}, which would take it, was just down itself", target.name));
+        return Err(reason::target_unstable(&target.name));
     }
     Ok(())
 }
@@ -359,7 +356,7 @@ mod tests {
             let (_, row) = state.members_of(&service)[&1];
             let now = began.after(Millis::seconds(seconds));
             is_lost(state, &service, &state.services[&service], row, now)
-                == Err(Wait("its host may return".to_owned()))
+                == Err(reason::host_may_return())
         };
         assert!(!may_return(&world.state, 10), "by the log's time alone");
         assert_eq!([880, 895].map(|seconds| may_return(&corrected, seconds)), [true, false]);

@@ -1,15 +1,17 @@
 //! Starts members, in the order that their kind asks for.
 
 use muster_model::ids::{MemberId, Name};
+use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 
+use super::reason;
 use crate::facts::{has_secrets, kind_of, service_facts};
 use crate::plan::draft::Source;
 use crate::reconcile::fenced;
+use crate::reconcile::reason::{service_being_removed, unknown_kind};
 use crate::state::ChildOrder;
 use crate::state::command::{Act, Command};
 use crate::state::{Member, Phase, Service, State};
-use muster_model::reason::Reason;
 
 /// One command per service with members that may start.
 pub fn start(state: &State, now: Timestamp) -> Vec<Command> {
@@ -50,30 +52,29 @@ pub fn may_start(state: &State, name: &Name, member: &Member, now: Timestamp) ->
     is_prepared(state, name, member)?;
     let facts = service_facts(state, name, now).zip(state.services.get(name).and_then(kind_of));
     let Some((facts, kind)) = facts else {
-        return Err(Wait("this version does not know its kind".to_owned()));
+        return Err(unknown_kind());
     };
     kind.may_start(&facts, member.slot.index)
 }
 
 /// Why it cannot be started yet, whatever its kind says.
 fn is_prepared(state: &State, name: &Name, member: &Member) -> Result<(), Reason> {
-    let wait = |why: String| Err(why);
     let Some(service) = state.services.get(name).filter(|service| service.removing.is_none()) else {
-        return wait("the service is being removed".to_owned());
+        return Err(service_being_removed());
     };
     if !state.hosts.get(&member.host).is_some_and(|host| host.is_up()) {
-        return wait(format!("host {} is down", state.host_name(&member.host)));
+        return Err(reason::host_down(&state.host_name(&member.host)));
     }
     if !has_secrets(state, name) {
-        return wait("its secrets are being made".to_owned());
+        return Err(reason::awaiting_secrets());
     }
     let Some((id, _)) = state.members_of(name).remove(&member.slot.index) else {
-        return wait("it is being retired".to_owned());
+        return Err(reason::retiring());
     };
     let newest = Source::new(state, name, service.revision);
     let inputs = newest.and_then(|source| Some(source.draft(id, member)?.inputs()));
     if member.rendering.as_ref().map(|r| &r.inputs) != inputs.as_ref() {
-        return wait("it is being rendered".to_owned());
+        return Err(reason::awaiting_configuration());
     }
     in_order(state, name, service)
 }
@@ -83,7 +84,7 @@ fn in_order(state: &State, name: &Name, service: &Service) -> Result<(), Reason>
     if let Some(parent) = service.parent.as_ref().filter(|p| p.order == ChildOrder::AfterOwner) {
         let owner = state.members_of(&parent.owner);
         if !owner.values().any(|(_, member)| member.started) {
-            return Err(Wait(format!("{} starts first", parent.owner)));
+            return Err(reason::starts_first(&parent.owner));
         }
     }
     let expected = kind_of(service).map(|kind| kind.children(name, &service.spec)).unwrap_or_default();
@@ -95,7 +96,7 @@ fn in_order(state: &State, name: &Name, service: &Service) -> Result<(), Reason>
             !members.is_empty() && members.values().all(|(_, member)| member.started)
         });
         if !started {
-            return Err(Wait(format!("{name}-{} starts first", child.role)));
+            return Err(reason::starts_first(format!("{name}-{}", child.role)));
         }
     }
     Ok(())

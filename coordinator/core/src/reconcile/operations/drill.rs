@@ -5,14 +5,18 @@ use std::sync::Arc;
 use muster_model::ids::{HostId, Name};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::TaskKind;
+use muster_model::reason::Reason;
 use muster_model::spec::ServiceSpec;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::HealthWord;
 use serde_json::json;
 
+use super::reason::drill as reason;
+use super::reason::step::cancelled;
 use super::step::Turn;
 use crate::facts::drill::{fits, refusal, target_of};
 use crate::facts::service_facts;
+use crate::kind::parts::title;
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
 use crate::model::drill::{DrillProgress, DrillSpec, DrillStep, Fault, Hand};
 use crate::reconcile::operations::drill_report::report;
@@ -30,9 +34,6 @@ const VERIFY_SPAN: Millis = Millis::seconds(540);
 /// Time for the writer to go.
 const CLEAN_UP_SPAN: Millis = Millis::seconds(60);
 
-/// What a drill waits for when nothing is said against its service.
-const TOO_EARLY: &str = "healthy: that counts once the fault is over and writes are steady";
-
 /// The next step of a drill.
 pub fn drill(
     turn: &Turn<'_>,
@@ -47,7 +48,7 @@ pub fn drill(
         _ => DrillStep::Observe,
     };
     if turn.operation.cancel && step != DrillStep::CleanUp {
-        return Some(clean_up(turn, progress, Some("cancelled by an operator".to_owned())));
+        return Some(clean_up(turn, progress, Some(cancelled())));
     }
     let drill = Drill { turn, spec, facts, kind, progress };
     match step {
@@ -63,8 +64,8 @@ pub fn drill(
 }
 
 /// Gives the writer back, and remembers why if the drill failed.
-fn clean_up(turn: &Turn<'_>, progress: DrillProgress, failure: Option<String>) -> Advance {
-    let status = failure.clone().unwrap_or_else(|| "the writer is removed".to_owned());
+fn clean_up(turn: &Turn<'_>, progress: DrillProgress, failure: Option<Reason>) -> Advance {
+    let status = failure.clone().unwrap_or_else(reason::removing_writer);
     let progress = DrillProgress { failure: progress.failure.clone().or(failure), ..progress };
     let writer = progress.writer.clone();
     let next = turn.to(Step::Drill(DrillStep::CleanUp), Some(CLEAN_UP_SPAN), status);
@@ -88,39 +89,44 @@ impl Drill<'_> {
         &self,
         step: DrillStep,
         span: Millis,
-        status: impl Into<String>,
+        status: Reason,
         progress: DrillProgress,
     ) -> Advance {
         let next = self.turn.to(Step::Drill(step), Some(span), status);
         Advance { drill: Some(Box::new(progress)), ..next }
     }
 
-    fn fail(&self, why: impl Into<String>) -> Advance {
-        clean_up(self.turn, self.progress.clone(), Some(why.into()))
+    fn fail(&self, why: Reason) -> Advance {
+        clean_up(self.turn, self.progress.clone(), Some(why))
     }
 
     /// Waits in this step; a passed deadline ends the drill instead of asking an operator: it is always undone.
-    fn wait(&self, why: &str) -> Option<Advance> {
+    fn wait(&self, why: &Reason) -> Option<Advance> {
         let late = self.turn.operation.deadline.is_some_and(|deadline| self.turn.now >= deadline);
         if late {
-            return Some(self.fail(format!("gave up: {why}")));
+            return Some(self.fail(reason::timed_out(why)));
         }
-        let status = why.to_owned();
-        (status != self.turn.operation.status).then(|| Advance { status, ..self.turn.same() })
+        self.show(why)
+    }
+
+    /// Changes the status, unless it says this already.
+    fn show(&self, status: &Reason) -> Option<Advance> {
+        let changed = !self.turn.operation.status.is_same(status);
+        changed.then(|| Advance { status: status.clone(), ..self.turn.same() })
     }
 
     fn place_writer(&self) -> Advance {
         if let Some(why) = refusal(self.turn.state, self.spec, self.turn.now) {
-            return self.turn.end(Outcome::Failed, format!("refused: {why}"));
+            return self.turn.end(Outcome::Failed, reason::refused(&why));
         }
         let Some(target) = target_of(self.facts, self.kind, self.spec.target) else {
-            return self.turn.end(Outcome::Failed, "refused: no member has the target's role");
+            return self.turn.end(Outcome::Failed, reason::refused(&reason::target_missing()));
         };
         let Ok(writer) = Name::new(format!("drill-{}", self.turn.id)) else {
-            return self.turn.end(Outcome::Failed, "the writer cannot be named");
+            return self.turn.end(Outcome::Failed, reason::writer_name_invalid());
         };
         let Some(service) = self.writer_spec(target) else {
-            return self.turn.end(Outcome::Failed, "refused: there is no other host for the writer");
+            return self.turn.end(Outcome::Failed, reason::refused(&reason::no_writer_host()));
         };
         let create = Act::Create { spec: Arc::new(service), parent: None, internal: Some(self.turn.id) };
         let progress = DrillProgress {
@@ -129,10 +135,7 @@ impl Drill<'_> {
             target_host: Some(target.host.clone()),
             ..DrillProgress::default()
         };
-        let status = format!(
-            "places the writer; the target is {}/{} on {}",
-            self.facts.name, target.slot, target.host_name
-        );
+        let status = reason::placing_writer(&title(self.facts, target));
         self.to(DrillStep::Writer, WRITER_SPAN, status, progress).with_acts(&writer, vec![create])
     }
 
@@ -169,13 +172,16 @@ impl Drill<'_> {
         match self.writer() {
             Some((_, true)) => {
                 let span = Millis(self.spec.warmup.0.0 + WRITER_SPAN.0);
-                Some(self.to(DrillStep::WarmUp, span, "the writer writes steadily", self.progress.clone()))
+                Some(self.to(DrillStep::WarmUp, span, reason::warming_up(), self.progress.clone()))
             }
             Some((member, false)) => {
                 let detail = member.seen.map(|seen| seen.detail).unwrap_or_default();
-                self.wait(format!("waits for the writer on {} {detail}", member.host_name).trim_end())
+                self.wait(&match detail.is_empty() {
+                    true => reason::awaiting_writer(&member.host_name),
+                    false => reason::writer_not_ready(&member.host_name, &detail),
+                })
             }
-            None => self.wait("waits until the writer is placed"),
+            None => self.wait(&reason::awaiting_placement()),
         }
     }
 
@@ -185,14 +191,14 @@ impl Drill<'_> {
             return None;
         }
         if !self.writer().is_some_and(|(_, steady)| steady) {
-            return self.wait("waits until writes are steady again");
+            return self.wait(&reason::awaiting_steady_writes());
         }
         if let Some(why) = refusal(self.turn.state, self.spec, self.turn.now) {
-            return Some(self.fail(format!("refused: {why}")));
+            return Some(self.fail(reason::refused(&why)));
         }
         let target = self.facts.members.iter().find(|member| Some(member.member) == self.progress.target);
         let Some(target) = target.filter(|t| fits(self.facts, self.kind, t, self.spec.target)) else {
-            return Some(self.fail("refused: the target's role moved during the warm-up"));
+            return Some(self.fail(reason::refused(&reason::target_moved())));
         };
         Some(self.begin_fault(target))
     }
@@ -208,32 +214,29 @@ impl Drill<'_> {
         };
         match self.spec.fault {
             Fault::KillContainer => {
-                let status = format!("kills the container of {}/{}", self.facts.name, target.slot);
+                let status = reason::killing_container(self.facts.name, target.slot);
                 self.to(DrillStep::Fault, FAULT_SPAN, status, progress).with_task(kill(target))
             }
             Fault::FullOutage => {
-                let status = format!("kills every container of {}", self.facts.name);
+                let status = reason::killing_service(self.facts.name);
                 let others = self.facts.members.iter().filter(|member| member.member != target.member);
                 let next = self.to(DrillStep::Fault, FAULT_SPAN, status, progress).with_task(kill(target));
                 Advance { more_tasks: others.map(kill).collect(), ..next }
             }
             Fault::Freeze => {
-                let status = format!("freezes {}/{}", self.facts.name, target.slot);
+                let status = reason::freezing(self.facts.name, target.slot);
                 let what = TaskKind::Freeze { for_ms: self.spec.hold.0.0 };
                 let task = TaskDraft { what, ..kill(target) };
                 self.to(DrillStep::Fault, FAULT_SPAN, status, progress).with_task(task)
             }
             Fault::KillHost if self.spec.by == Hand::Agent => {
-                let status = format!("kills and cuts off everything on {}", target.host_name);
+                let status = reason::killing_host(&target.host_name);
                 let what = TaskKind::KillHost { for_ms: self.spec.hold.0.0 };
                 let task = TaskDraft { what, ..kill(target) };
                 self.to(DrillStep::Fault, FAULT_SPAN, status, progress).with_task(task)
             }
             Fault::KillHost => {
-                let status = format!(
-                    "cut the power of host {} now, then say `fault-done` to operation {}",
-                    target.host_name, self.turn.id
-                );
+                let status = reason::awaiting_fault(&target.host_name, self.turn.id);
                 self.to(DrillStep::AwaitFault, OUTSIDE_SPAN, status, progress)
             }
         }
@@ -247,17 +250,17 @@ impl Drill<'_> {
             match &row.answer {
                 Some((at, TaskOutcome::Done { .. })) => done_at = done_at.map(|last| last.max(*at)),
                 Some((_, TaskOutcome::Refused { why } | TaskOutcome::Failed { why })) => {
-                    return Some(self.fail(format!("the fault was not done: {why}")));
+                    return Some(self.fail(reason::fault_failed(why)));
                 }
                 Some((_, TaskOutcome::Interrupted)) => {
-                    return Some(self.fail("the agent went away during the fault"));
+                    return Some(self.fail(reason::fault_interrupted()));
                 }
                 None => done_at = None,
             }
         }
         match done_at {
             Some(at) => Some(self.fault_done(at)),
-            None => self.wait("waits for the agents' answers to the fault"),
+            None => self.wait(&reason::awaiting_agents()),
         }
     }
 
@@ -270,7 +273,7 @@ impl Drill<'_> {
 
     fn fault_done(&self, at: Timestamp) -> Advance {
         let progress = DrillProgress { fault_at: Some(at), ..self.progress.clone() };
-        self.to(DrillStep::Observe, self.spec.observe.0, "the fault is done; observes", progress)
+        self.to(DrillStep::Observe, self.spec.observe.0, reason::observing(), progress)
     }
 
     fn observe(&self) -> Option<Advance> {
@@ -282,22 +285,18 @@ impl Drill<'_> {
         let healthy = health.word == HealthWord::Healthy && steady && counts;
         if !healthy && since < self.spec.observe.0 {
             let status = match health.word {
-                HealthWord::Healthy => TOO_EARLY.to_owned(),
-                word => format!("{word}: {}", health.reasons.join("; ")),
+                HealthWord::Healthy => reason::too_early(),
+                word => reason::unhealthy(word, &muster_model::reason::join(&health.reasons)),
             };
-            return (status != self.turn.operation.status).then(|| Advance { status, ..self.turn.same() });
+            return self.show(&status);
         }
         let healthy_at = healthy.then_some(self.turn.now);
         let progress = DrillProgress { healthy_at, ..self.progress.clone() };
-        let status = if healthy {
-            "healthy again; the writer compares"
-        } else {
-            "not healthy in time; the writer compares"
-        };
+        let status = if healthy { reason::verifying() } else { reason::verifying_unhealthy() };
         let next = self.to(DrillStep::Verify, VERIFY_SPAN, status, progress);
         Some(match self.verify_task() {
             Some(task) => next.with_task(task),
-            None => self.fail("the writer is gone"),
+            None => self.fail(reason::writer_gone()),
         })
     }
 
@@ -314,13 +313,13 @@ impl Drill<'_> {
                     let progress = DrillProgress { summary: Some(summary), ..self.progress.clone() };
                     Some(clean_up(self.turn, progress, None))
                 }
-                Err(_) => Some(self.fail("the writer's answer cannot be read")),
+                Err(_) => Some(self.fail(reason::result_unreadable())),
             },
             Some(Some(TaskOutcome::Refused { why } | TaskOutcome::Failed { why })) => {
-                Some(self.fail(format!("the writer could not compare: {why}")))
+                Some(self.fail(reason::verification_failed(why)))
             }
-            Some(Some(TaskOutcome::Interrupted)) => Some(self.fail("the writer's agent went away")),
-            Some(None) | None => self.wait("waits for the writer's answer"),
+            Some(Some(TaskOutcome::Interrupted)) => Some(self.fail(reason::verification_interrupted())),
+            Some(None) | None => self.wait(&reason::awaiting_verification()),
         }
     }
 
@@ -340,8 +339,8 @@ impl Drill<'_> {
         };
         let status = match &self.progress.failure {
             Some(why) => why.clone(),
-            None if passed => "passed".to_owned(),
-            None => "a threshold was missed".to_owned(),
+            None if passed => reason::passed(),
+            None => reason::threshold_missed(),
         };
         Some(Advance { result: Some(report), ..self.turn.end(outcome, status) })
     }

@@ -1,6 +1,7 @@
 //! What a drill measured, as the report that is stored and printed.
 
 use muster_model::ids::Name;
+use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use serde_json::{Value, json};
 
@@ -25,21 +26,21 @@ pub fn report(
     let mut missed = Vec::new();
     let limit = spec.thresholds.rto.zip(rto_ms).filter(|(limit, rto)| *rto > limit.0.0);
     if let Some((limit, rto)) = limit {
-        missed.push(format!("rto {} is more than {limit}", Millis(rto)));
+        missed.push(format!("RTO of {} exceeds {limit}", Millis(rto)));
     }
     match lost {
         Some(lost) if lost > spec.thresholds.lost => {
-            missed.push(format!("{lost} acknowledged writes are lost"));
+            missed.push(format!("{lost} acknowledged writes were lost"));
         }
         Some(_) => {}
-        None => missed.push("the writer's ledger was not compared".to_owned()),
+        None => missed.push("the writes were not verified".to_owned()),
     }
     if progress.fault_at.is_some() && progress.healthy_at.is_none() {
         missed.push(format!("not healthy within {}", spec.observe));
     }
     let passed = missed.is_empty() && progress.failure.is_none();
     let target = progress.target.and_then(|id| state.members.get(&id)).map(|m| m.slot.to_string());
-    let value = json!({
+    let mut value = json!({
         "drill": spec.name,
         "service": spec.service,
         "fault": spec.fault,
@@ -57,8 +58,12 @@ pub fn report(
         "timeline": timeline(state, operation, progress),
         "passed": passed,
         "missed": missed,
-        "failure": progress.failure,
+        "failure": progress.failure.as_ref().map(Reason::text),
     });
+    if let Some(failure) = &progress.failure {
+        value["code"] = failure.code().into();
+        value["signals"] = json!(failure.signals());
+    }
     (value, passed)
 }
 

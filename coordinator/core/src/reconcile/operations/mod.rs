@@ -5,6 +5,7 @@ pub(super) mod drill_report;
 pub(super) mod operate;
 pub(super) mod pending_restart;
 pub(super) mod procedure;
+mod reason;
 pub(super) mod redundancy;
 pub(super) mod replace;
 pub(super) mod restart;

@@ -1,24 +1,26 @@
 //! Advances operations: update and rollback here, the other kinds in files of their own.
 
 use muster_model::ids::{MemberId, Name, OperationId};
+use muster_model::reason::{Reason, Signal};
 use muster_model::time::{Millis, Timestamp};
+use muster_model::view::Scheduling;
 
+use super::reason::{step as reason, update};
 use super::replace::COPY_SPAN;
 use super::step::{Turn, gets_revision};
 use super::{drill, procedure, redundancy, replace, restart, rollout, switchover};
 use crate::apply::apply;
 use crate::facts::{kind_of, service_facts};
-use crate::kind::{HOST_DOWN, HOST_RESTS, Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell};
+use crate::kind::parts::title;
+use crate::kind::reason::{host_down, host_in_maintenance, not_caught_up, not_ready, not_running};
+use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell};
 use crate::plan::draft::Source;
 use crate::reconcile::members::unguard::order;
+use crate::reconcile::reason::{service_being_removed, stop_guard_failed};
 use crate::state::command::{Act, Advance, Command, LogMeta};
 use crate::state::{
-    Host, Member, NOT_HELD, Operation, OperationKind, Outcome, Rendering, SERVED_IMAGE, State, Step,
+    Host, Member,  Operation, OperationKind, Outcome, Rendering, SERVED_IMAGE, State, Step,
 };
-use muster_model::reason::Reason;
-
-/// Ends what an operator is told of an update that its kind stopped before any member was touched.
-const UNTOUCHED: &str = "goes on by itself once that is mended";
 
 /// At most one command per running operation.
 ///
@@ -75,29 +77,26 @@ pub fn woken(before: &State, state: &State, now: Timestamp) -> Vec<Command> {
             Step::Switching { .. } => Step::Choose,
             step => step.clone(),
         };
-        turn.to(step, None, "its spec changed: goes on with that").command()
+        turn.to(step, None, reason::resumed_spec_changed()).command()
     };
     found.map(go_on).collect()
 }
 
-/// What it waited for came after all: a copy that took longer than expected, a host that was down, a guard that did not hold, a
-/// role that moved late, or a member that a newer revision mends.
-///
-/// Which of these it was is told by the end of the reason, a constant that whoever gives the reason uses too.
-/// State keeps nothing else of it, and a field for it would be empty in what an earlier version paused.
+/// Resumes a paused operation once its cause is gone: a slow copy finished, a host returned, a guard passed, a switchover
+/// completed late, or a newer revision can fix the member. The signals of the pause say what the cause was.
 fn resumed(turn: &Turn<'_>) -> Option<Advance> {
     let operation = turn.operation;
     let asked = operation.needs_operator.as_ref()?;
     let facts = service_facts(turn.state, &operation.service, turn.now)?;
     let kind = kind_of(turn.state.services.get(&operation.service)?)?;
-    let missed_host = [HOST_DOWN, HOST_RESTS].iter().any(|end| asked.reason.ends_with(end));
+    let missed_host = asked.reason.has(Signal::HostUnavailable);
     // The order stands: an agent carries it out as soon as the guard holds. How that went is judged then.
-    let not_held = asked.reason.ends_with(NOT_HELD);
+    let not_held = asked.reason.has(Signal::StopGuardFailed);
     let carried_out = |id: &MemberId| not_held && turn.state.members.get(id).is_some_and(is_as_ordered);
     let is_there = |id: &MemberId| facts.members.iter().any(|member| member.member == *id);
     match &operation.step {
         Step::Settle { member, .. } if !is_there(member) => {
-            Some(turn.to(Step::Choose, None, format!("member {member} was taken away: goes on by itself")))
+            Some(turn.to(Step::Choose, None, reason::resumed_member_removed(*member)))
         }
         Step::Settle { member, .. } => {
             let replaces = matches!(operation.kind, OperationKind::Replace { .. });
@@ -105,29 +104,29 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
             let goes_on = came || operation.kind.is_rollout() && is_mended(turn, &facts, kind, *member);
             goes_on.then(|| {
                 let step = Step::Settle { member: *member, good_since: None };
-                turn.to(step, Some(turn.policy().deadline.0), "goes on by itself")
+                turn.to(step, Some(turn.policy().deadline.0), reason::resumed())
             })
         }
-        Step::Choose if asked.reason.ends_with(UNTOUCHED) => {
+        Step::Choose if asked.reason.has(Signal::UpdateRejected) => {
             let waits = matches!(kind.next_update(&facts), UpdateStep::Fail(_) | UpdateStep::Wait(_));
             (!waits)
-                .then(|| turn.to(Step::Choose, None, "what spoke against it is mended: goes on by itself"))
+                .then(|| turn.to(Step::Choose, None, reason::resumed_update_accepted()))
         }
         Step::Choose if not_held && others_are_as_ordered(turn) => {
-            Some(turn.to(Step::Choose, None, "no other member is to be stopped any more: goes on by itself"))
+            Some(turn.to(Step::Choose, None, reason::resumed_stops_completed()))
         }
         Step::Choose if missed_host && family_serves(turn) => {
-            Some(turn.to(Step::Choose, None, "no host is missing any more: goes on by itself"))
+            Some(turn.to(Step::Choose, None, reason::resumed_hosts_up()))
         }
         Step::Choose => {
             let OperationKind::Replace { slot, .. } = &operation.kind else { return None };
             let came = operation.todo.is_empty() && replace::is_refilled(turn.state, &facts, kind, *slot);
-            let goes_on = || turn.to(Step::Choose, None, "the new member serves: goes on by itself");
+            let goes_on = || turn.to(Step::Choose, None, reason::resumed_replacement_ready());
             came.then(goes_on).or_else(|| replace::resumed(turn, &facts, kind))
         }
         Step::Switching { from, to } => {
             let leader = switchover::moved(&facts, kind, *from, *to)?;
-            let status = format!("{}/{leader} leads: goes on by itself", facts.name);
+            let status = reason::resumed_primary_changed(facts.name, leader);
             Some(turn.to(operation.step.clone(), None, status))
         }
         _ => None,
@@ -164,7 +163,7 @@ fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
     }
     let facts = service_facts(turn.state, &turn.operation.service, turn.now);
     let (Some(facts), Some(kind)) = (facts, service.and_then(kind_of)) else {
-        return Some(turn.end(Outcome::Failed, "the service is gone"));
+        return Some(turn.end(Outcome::Failed, reason::service_gone()));
     };
     if let (Step::Procedure { .. }, false) = (&turn.operation.step, turn.operation.cancel) {
         return procedure::procedure(turn);
@@ -173,7 +172,7 @@ fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
         return drill::drill(turn, spec, &facts, kind);
     }
     if service.is_some_and(|service| service.removing.is_some()) {
-        return Some(turn.end(Outcome::Failed, "the service is being removed"));
+        return Some(turn.end(Outcome::Failed, service_being_removed()));
     }
     if turn.operation.cancel {
         return Some(cancelled(turn));
@@ -197,7 +196,7 @@ fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
 
 /// An operator ended it: what is done stays done, and an update does not begin again by itself.
 fn cancelled(turn: &Turn<'_>) -> Advance {
-    let end = turn.end(Outcome::Cancelled, "cancelled by an operator");
+    let end = turn.end(Outcome::Cancelled, reason::cancelled());
     let revision = turn.state.services.get(&turn.operation.service).map(|service| service.revision);
     if turn.operation.kind.is_rollout() {
         return end.with_acts(&turn.operation.service, vec![Act::Hold { revision }]);
@@ -241,30 +240,30 @@ fn in_turn(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, chosen: Mem
 fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
     let policy = turn.policy();
     if !rendered(turn.state, facts) {
-        return turn.wait(policy.deadline.0, "members are being rendered");
+        return turn.wait(policy.deadline.0, &update::awaiting_configuration());
     }
     let crossed = crossed(turn.state, facts, kind);
     if let Some(why) = crossed.filter(|_| turn.operation.kind == OperationKind::Update) {
-        return Some(turn.fail(&why));
+        return Some(turn.fail(&update::version_refused(why)));
     }
     let next = match kind.next_update(facts) {
         UpdateStep::Recreate(chosen) => UpdateStep::Recreate(in_turn(turn.state, facts, kind, chosen)),
         other => other,
     };
     match next {
-        UpdateStep::Done => Some(turn.end(Outcome::Done, "every member is at the newest revision")),
+        UpdateStep::Done => Some(turn.end(Outcome::Done, update::done())),
         UpdateStep::Wait(why) => held_up(turn, facts, &why),
         UpdateStep::Fail(why) => {
             let mut next = turn.fail(&why);
             if let Some(asked) = &mut next.needs_operator {
-                asked.reason = format!("{why}; {UNTOUCHED}");
+                asked.reason = update::rejected(&why);
             }
             Some(next)
         }
         UpdateStep::Recreate(member) => match kind.may_stop(facts, member) {
-            Err(why) if !serves_not(turn.state, facts, member) => held_up(turn, facts, &why.0),
+            Err(why) if !serves_not(turn.state, facts, member) => held_up(turn, facts, &why),
             Ok(()) => match may_take(turn, facts, kind, member) {
-                Err(why) => turn.wait(policy.deadline.0, &why.0),
+                Err(why) => turn.wait(policy.deadline.0, &why),
                 Ok(()) => recreate(turn, facts, kind, member, policy.deadline.0),
             },
             Err(_) => recreate(turn, facts, kind, member, policy.deadline.0),
@@ -309,13 +308,13 @@ pub fn crossed(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Opti
 }
 
 /// Waits, unless a newer spec gave something to one of the family that comes first: that may be what this one waits for.
-fn held_up(turn: &Turn<'_>, facts: &ServiceFacts<'_>, why: &str) -> Option<Advance> {
+fn held_up(turn: &Turn<'_>, facts: &ServiceFacts<'_>, why: &Reason) -> Option<Advance> {
     let place = |name: &Name| turn.state.services.get(name).map(rollout::turn_of);
     let first =
         rollout::next_in_family(turn.state, turn.root()).filter(|first| place(first) < place(facts.name));
     match first.filter(|_| turn.operation.kind == OperationKind::Update) {
         Some(first) => {
-            Some(turn.end(Outcome::Done, format!("begins again after {first}, which comes first: {why}")))
+            Some(turn.end(Outcome::Done, update::deferred(first, why)))
         }
         None => turn.wait(turn.policy().deadline.0, why),
     }
@@ -339,7 +338,7 @@ fn recreate(
     let slot = facts.members.iter().find(|m| m.member == member)?.slot;
     let row = turn.state.members.get(&member)?;
     let step = Step::Settle { member, good_since: None };
-    let next = turn.to(step, Some(span), format!("{}/{slot} is re-created", facts.name));
+    let next = turn.to(step, Some(span), update::recreating(facts.name, slot));
     // Refused so far by its guard: its agent is to do it already.
     let under_way =
         row.pending.is_none() && row.observed.as_ref().is_some_and(|seen| !seen.refused.is_empty());
@@ -373,19 +372,19 @@ fn settle(
 ) -> Option<Advance> {
     let policy = turn.policy();
     let Some(row) = facts.members.iter().find(|m| m.member == member) else {
-        return Some(turn.to(Step::Choose, None, format!("member {member} was taken away")));
+        return Some(turn.to(Step::Choose, None, reason::member_removed(member)));
     };
-    if let Some(why) = turn.state.members.get(&member).and_then(Member::refused) {
-        return refused(turn, facts, kind, row, &why);
+    if let Some(guard) = turn.state.members.get(&member).and_then(Member::refused) {
+        return refused(turn, facts, kind, row, guard);
     }
-    let title = format!("{}/{} on {}", facts.name, row.slot, row.host_name);
+    let title = title(facts, row);
     let good = kind.settled(facts, member);
     match (good, good_since) {
         (true, Some(since)) if turn.now.since(since) >= policy.soak.0 => {
-            Some(turn.to(Step::Choose, None, format!("{title} is ready")))
+            Some(turn.to(Step::Choose, None, reason::member_settled(&title)))
         }
         (true, Some(_)) => None,
-        (true, None) => Some(mark(turn, member, Some(turn.now), format!("{title} is ready, soaks"))),
+        (true, None) => Some(mark(turn, member, Some(turn.now), reason::member_soaking(&title))),
         (false, Some(_)) => Some(mark(turn, member, None, waits_for(&title, row))),
         (false, None) if is_mended(turn, facts, kind, member) => {
             let copies = matches!(turn.operation.kind, OperationKind::Replace { .. });
@@ -394,7 +393,7 @@ fn settle(
         (false, None) => {
             let observed = turn.state.members.get(&member).and_then(|m| m.observed.as_ref());
             let successor = observed.map(|seen| seen.successor.as_str()).filter(|why| !why.is_empty());
-            let kept = successor.map(|why| format!("waits for {title}: {why}; it serves as before"));
+            let kept = successor.map(|why| reason::waiting_for_new_container(&title, why));
             turn.wait(policy.deadline.0, &kept.unwrap_or_else(|| waits_for(&title, row)))
         }
     }
@@ -430,12 +429,12 @@ fn refused(
     facts: &ServiceFacts<'_>,
     kind: &dyn Kind,
     row: &MemberFacts,
-    why: &str,
+    guard: &str,
 ) -> Option<Advance> {
     if kind.leads(facts, row.slot) {
         return switchover::begin(turn, facts, kind, kind.heir(facts, row.slot));
     }
-    let why = format!("{}/{} is {why}", facts.name, row.slot);
+    let why = stop_guard_failed(format!("{}/{}", facts.name, row.slot), guard);
     let updates = turn.operation.kind.is_rollout();
     match kind.next_update(facts) {
         UpdateStep::Recreate(other)
@@ -447,35 +446,36 @@ fn refused(
     }
 }
 
-fn mark(turn: &Turn<'_>, member: MemberId, good_since: Option<Timestamp>, status: String) -> Advance {
+fn mark(turn: &Turn<'_>, member: MemberId, good_since: Option<Timestamp>, status: Reason) -> Advance {
     Advance { step: Some(Step::Settle { member, good_since }), status, ..turn.same() }
 }
 
-/// What a member is waited for, in words.
-fn waits_for(title: &str, row: &MemberFacts) -> String {
+/// Why the operation is waiting for this member.
+fn waits_for(title: &str, row: &MemberFacts) -> Reason {
     let what = match &row.seen {
-        _ if !row.host_up => format!("its {HOST_DOWN}"),
-        None => "its container is not there yet, or was not seen yet".to_owned(),
-        Some(seen) if !seen.running => because("it does not run", &seen.detail),
-        Some(seen) if !seen.ready => because("it is not ready", &seen.detail),
-        Some(seen) => because("it has not caught up", &seen.detail),
+        _ if !row.host_up && row.scheduling == Scheduling::Maintenance => host_in_maintenance(),
+        _ if !row.host_up => host_down(),
+        None => reason::container_not_reported(),
+        Some(seen) if !seen.running => because(not_running(), &seen.detail),
+        Some(seen) if !seen.ready => because(not_ready(), &seen.detail),
+        Some(seen) => because(not_caught_up(), &seen.detail),
     };
-    format!("waits for {title}: {what}")
+    reason::waiting_for_member(title, &what)
 }
 
-fn because(what: &str, detail: &str) -> String {
-    if detail.is_empty() { what.to_owned() } else { format!("{what} ({detail})") }
+fn because(what: Reason, detail: &str) -> Reason {
+    if detail.is_empty() { what } else { reason::with_detail(&what, detail) }
 }
 
 /// A removal only watches: `retire` takes the members away.
 fn removal(turn: &Turn<'_>) -> Option<Advance> {
     if !turn.state.services.contains_key(&turn.operation.service) {
-        return Some(turn.end(Outcome::Done, "removed"));
+        return Some(turn.end(Outcome::Done, reason::removed()));
     }
     let family: Vec<_> = turn.state.family(&turn.operation.service).map(|(name, _)| name).collect();
     let left = family.iter().flat_map(|name| turn.state.members.of(name)).map(|(_, m)| m);
     let places: Vec<String> =
         left.map(|m| format!("{} on {}", m.slot, turn.state.host_name(&m.host))).collect();
-    let status = format!("waits until these are gone: {}", places.join(", "));
-    (status != turn.operation.status).then(|| Advance { status, ..turn.same() })
+    let status = reason::removal_waiting(&places.join(", "));
+    (!turn.operation.status.is_same(&status)).then(|| Advance { status, ..turn.same() })
 }

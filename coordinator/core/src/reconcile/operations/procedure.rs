@@ -1,11 +1,12 @@
-//! Begins and advances the procedures of kinds: on their own, or in the middle of an operation that cannot go on
-//! without them. Knows no kind.
+//! Starts and advances the procedures of kinds, as operations of their own or inside an operation that depends on them.
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::TaskOutcome;
+use muster_model::reason::{Reason, Signal};
 use muster_model::time::{Millis, Timestamp};
-use muster_model::view::IS_A_WORD;
 
+use super::reason::procedure as reason;
+use super::reason::step::service_gone;
 use super::step::Turn;
 use crate::facts::{kind_of, service_facts};
 use crate::kind::{Kind, ProcedureStep, ServiceFacts, rotate};
@@ -87,7 +88,7 @@ pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
     let halfway = operation.todo.iter().filter_map(member).any(|member| member.shut_out.is_some());
     let (service, procedure) =
         due_in_family(turn.state, turn.root(), turn.now, |procedure| !procedure.can_wait || halfway)?;
-    let status = format!("{}: {}", procedure.name, procedure.why);
+    let status = reason::started(&procedure.name, &procedure.why);
     let then = Box::new(operation.step.clone());
     let (until, paused) = (operation.deadline, operation.needs_operator.clone());
     let step = Step::Procedure { service: service.clone(), procedure, then, until, paused };
@@ -100,11 +101,11 @@ pub fn procedure(turn: &Turn<'_>) -> Option<Advance> {
     let Step::Procedure { service, procedure, .. } = &turn.operation.step else { return None };
     let row = turn.state.services.get(service);
     let known = service_facts(turn.state, service, turn.now).zip(row.and_then(kind_of));
-    let Some((facts, kind)) = known else { return Some(over(turn, Outcome::Failed, "the service is gone")) };
+    let Some((facts, kind)) = known else { return Some(over(turn, Outcome::Failed, service_gone())) };
     let mut progress = turn.operation.procedure.as_deref().cloned().unwrap_or_default();
     if let Some(label) = progress.asked.take() {
         let Some(outcome) = answer(turn) else {
-            return waits(turn, &format!("{}: waits for the answer", told(&label)));
+            return waits(turn, &turn.operation.status);
         };
         progress.answers.push((label, outcome));
         keep_telling(&mut progress.answers);
@@ -127,16 +128,15 @@ fn keep_telling(answers: &mut Vec<(String, TaskOutcome)>) {
 /// New passwords can wait; a failover that they hold up cannot, and neither can what mends the member that they wait for. Nor does
 /// that wait until an operator has answered housekeeping.
 fn gives_way(turn: &Turn<'_>, procedure: &Procedure) -> Option<Advance> {
-    let (outcome, afterwards) = match procedure.name == rotate::NAME {
-        true => (Outcome::Failed, "ask for new passwords again afterwards"),
+    let (outcome, status): (_, fn(&str, &str) -> Reason) = match procedure.name == rotate::NAME {
+        true => (Outcome::Failed, reason::rotation_preempted),
         false if procedure.can_wait && turn.operation.needs_operator.is_some() => {
-            (Outcome::Cancelled, "begins again by itself afterwards")
+            (Outcome::Cancelled, reason::preempted)
         }
         false => return None,
     };
     let (_, urgent) = due_in_family(turn.state, turn.root(), turn.now, |other| !other.can_wait)?;
-    let Procedure { name, why, .. } = urgent;
-    Some(over(turn, outcome, &format!("given up for `{name}`, which cannot wait: {why}; {afterwards}")))
+    Some(over(turn, outcome, status(&urgent.name, &urgent.why)))
 }
 
 /// What comes next, as the kind says, or as all kinds have in common.
@@ -151,9 +151,7 @@ fn next(
     } else {
         kind.procedures().map(|kind| kind.proceed(facts, procedure, &progress.answers))
     };
-    step.unwrap_or_else(|| {
-        ProcedureStep::Done(format!("this version does not know the procedure {}", procedure.name))
-    })
+    step.unwrap_or_else(|| ProcedureStep::Done(reason::unsupported(&procedure.name)))
 }
 
 /// One that waits for an operator goes on, if its kind says that what it waited for has changed.
@@ -171,12 +169,14 @@ pub fn changed(turn: &Turn<'_>) -> Option<Advance> {
     let kind = kind_of(turn.state.services.get(service)?)?;
     let progress = turn.operation.procedure.as_deref().cloned().unwrap_or_default();
     // Time was up, as in any other step. Otherwise it was its kind that asked, for what only an operator knows.
-    let late = asked.remedy.starts_with(&turn.again());
+    let late = asked.signal(turn.id) == Some(Signal::StepFailed);
     // Otherwise it would only wait on for what it has ordered.
     let goes_on =
-        |next: &Advance| next.step.is_some() || next.outcome.is_some() || next.status != asked.reason;
+        |next: &Advance| next.step.is_some() || next.outcome.is_some() || !asked.reason.is_same(&next.status);
+    // Format 2 may append a phrase to the stored text, which hides the subject of a reason without details.
+    let same_subject = |why: &Reason| asked.reason.has_same_subject(why) || asked.reason.is_same(why);
     match next(kind, &facts, procedure, &progress) {
-        ProcedureStep::Wait(why) if late && awaited(&why) == awaited(&asked.reason) => {
+        ProcedureStep::Wait(why) if late && same_subject(&why) => {
             asks_on(turn, asked, why)
         }
         _ if !kind.procedures()?.resumes_automatically(&facts, procedure) => None,
@@ -188,17 +188,11 @@ pub fn changed(turn: &Turn<'_>) -> Option<Advance> {
     }
 }
 
-/// What a reason names first. How that is at the moment follows after a colon, and is something else at each
-/// start of a server that ends again and again.
-fn awaited(reason: &str) -> &str {
-    reason.split_once(": ").map_or(reason, |(what, _)| what)
-}
-
 /// The same question, with how it is now.
-fn asks_on(turn: &Turn<'_>, asked: &NeedsOperator, why: String) -> Option<Advance> {
-    (why != asked.reason).then(|| Advance {
+fn asks_on(turn: &Turn<'_>, asked: &NeedsOperator, why: Reason) -> Option<Advance> {
+    (!asked.reason.is_same(&why)).then(|| Advance {
         status: why.clone(),
-        needs_operator: Some(NeedsOperator { reason: why, remedy: asked.remedy.clone() }),
+        needs_operator: Some(NeedsOperator { reason: why, remedy: asked.remedy.clone(), signal: asked.signal(turn.id) }),
         ..turn.same()
     })
 }
@@ -207,16 +201,16 @@ fn asks_on(turn: &Turn<'_>, asked: &NeedsOperator, why: String) -> Option<Advanc
 pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress) -> Option<Advance> {
     let Step::Procedure { service, .. } = &turn.operation.step else { return None };
     let same = turn.operation.procedure.as_deref() == Some(&progress);
-    let go = |status: String| {
+    let go = |status: Reason| {
         let next = turn.to(turn.operation.step.clone(), Some(WAIT_SPAN), status);
         Advance { procedure: Some(Box::new(progress.clone())), ..next }
     };
     // The deadline of a task that was just answered is none for what is waited for now.
-    let wait = |why: &str| if same { waits(turn, why) } else { Some(go(why.to_owned())) };
+    let wait = |why: Reason| if same { waits(turn, &why) } else { Some(go(why)) };
     match step {
-        ProcedureStep::Task { label, task } => {
+        ProcedureStep::Task { label, status, task } => {
             let span = Millis(task.timeout_ms + ANSWER_SPAN.0);
-            let next = turn.to(turn.operation.step.clone(), Some(span), told(&label)).with_task(*task);
+            let next = turn.to(turn.operation.step.clone(), Some(span), status).with_task(*task);
             let note = next.note.clone().filter(|_| is_news(&progress.answers, &label));
             let progress = ProcedureProgress { asked: Some(label), ..progress };
             Some(Advance { note, procedure: Some(Box::new(progress)), ..next })
@@ -224,41 +218,41 @@ pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress
         ProcedureStep::Stop(members) => {
             let acts = acts(turn.state, &members, |row| row.started, |member| Act::Stop { member });
             if acts.is_empty() {
-                return wait("waits until the members have stopped");
+                return wait(reason::awaiting_stop());
             }
-            Some(Advance { acts, ..go("members are stopped".to_owned()) })
+            Some(Advance { acts, ..go(reason::stopping()) })
         }
         ProcedureStep::Start(members) => {
             let acts = acts(turn.state, &members, |row| !row.started, |member| Act::Start { member });
             if acts.is_empty() {
-                return wait("waits until the members have started");
+                return wait(reason::awaiting_start());
             }
-            Some(Advance { acts, ..go("members are started".to_owned()) })
+            Some(Advance { acts, ..go(reason::starting()) })
         }
         ProcedureStep::GiveUp(members) => {
-            let why = "an operator said that its host is gone for good".to_owned();
+            let why = "an operator confirmed that its host is permanently lost".to_owned();
             let retire =
                 |member: MemberId| Act::Retire { member, why: why.clone(), destroy: false, lost: true };
             let acts = acts(turn.state, &members, Member::is_planned, retire);
-            Some(Advance { acts, ..go("members are given up".to_owned()) })
+            Some(Advance { acts, ..go(reason::retiring()) })
         }
         ProcedureStep::Renew(member) => {
             let Some(row) = turn.state.members.get(&member).filter(|row| row.pending.is_some()) else {
-                return wait("waits for a newer revision of a member");
+                return wait(reason::awaiting_revision());
             };
             let acts = vec![Act::Stop { member }, Act::Adopt { member }];
-            Some(go("a member gets its newest revision".to_owned()).with_acts(&row.slot.service, acts))
+            Some(go(reason::updating()).with_acts(&row.slot.service, acts))
         }
         ProcedureStep::Record { key, value } => {
             let row = turn.state.services.get(service)?;
             if row.records.get(&key) == Some(&value) {
-                return wait(&format!("{key} is recorded already"));
+                return wait(reason::already_recorded(&key));
             }
-            let status = format!("recorded: {key} is {value}");
+            let status = reason::recorded(&key, &value);
             Some(go(status).with_acts(service, vec![Act::Record { key, value }]))
         }
         ProcedureStep::Promote(names) => {
-            let status = format!("{} changed", names.join(", "));
+            let status = reason::secrets_changed(&names.join(", "));
             // One whose host was lost before it stopped may run on with the old value.
             let members = turn.state.members_of(service).into_values();
             let unsure = members.filter(|(_, row)| !row.started && !row.is_halted());
@@ -267,19 +261,19 @@ pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress
             Some(go(status).with_acts(service, acts))
         }
         ProcedureStep::ForgetPrevious(names) => {
-            let status = "the values before are forgotten".to_owned();
+            let status = reason::old_secrets_deleted();
             Some(go(status).with_acts(service, vec![Act::ForgetPrevious { names }]))
         }
-        ProcedureStep::Wait(why) => wait(&why),
-        ProcedureStep::Done(text) => Some(over(turn, Outcome::Done, &text)),
-        ProcedureStep::Failed(why) => Some(over(turn, Outcome::Failed, &why)),
-        ProcedureStep::NeedsOperator { reason, remedy, word } => {
-            Some(stuck(turn, reason, remedy, word, progress))
+        ProcedureStep::Wait(why) => wait(why),
+        ProcedureStep::Done(text) => Some(over(turn, Outcome::Done, text)),
+        ProcedureStep::Failed(why) => Some(over(turn, Outcome::Failed, why)),
+        ProcedureStep::NeedsOperator { reason, remedy, confirms } => {
+            Some(stuck(turn, reason, &remedy, confirms, progress))
         }
     }
 }
 
-/// A label without what its kind keeps in it for itself, after ` @`.
+/// A label without the data that its kind keeps after ` @`. Labels are stored identifiers and are never shown.
 fn told(label: &str) -> &str {
     label.split_once(" @").map_or(label, |(told, _)| told)
 }
@@ -313,16 +307,16 @@ fn acts(
 }
 
 /// Waits; a drill goes on without the procedure once it took too long, other operations ask an operator.
-fn waits(turn: &Turn<'_>, why: &str) -> Option<Advance> {
+fn waits(turn: &Turn<'_>, why: &Reason) -> Option<Advance> {
     let late = turn.operation.deadline.is_some_and(|deadline| turn.now >= deadline);
     match &turn.operation.kind {
-        OperationKind::Drill(_) if late => Some(over(turn, Outcome::Failed, why)),
+        OperationKind::Drill(_) if late => Some(over(turn, Outcome::Failed, why.clone())),
         _ => turn.wait(WAIT_SPAN, why),
     }
 }
 
 /// The operation goes on where it was, or waits for its operator as before; one that was nothing else ends.
-fn over(turn: &Turn<'_>, outcome: Outcome, text: &str) -> Advance {
+fn over(turn: &Turn<'_>, outcome: Outcome, text: Reason) -> Advance {
     let Step::Procedure { then, until, paused, .. } = &turn.operation.step else {
         return turn.end(outcome, text);
     };
@@ -333,7 +327,7 @@ fn over(turn: &Turn<'_>, outcome: Outcome, text: &str) -> Advance {
         Step::Settle { member, .. } => Step::Settle { member: *member, good_since: None },
         other => other.clone(),
     };
-    let status = paused.as_ref().map_or_else(|| text.to_owned(), |paused| paused.reason.clone());
+    let status = paused.as_ref().map_or_else(|| text.clone(), |paused| paused.reason.clone());
     // The time that this took is not the step's.
     let took = turn.now.since(turn.operation.step_since);
     let deadline = until.map(|until| until.after(took));
@@ -344,23 +338,24 @@ fn over(turn: &Turn<'_>, outcome: Outcome, text: &str) -> Advance {
 /// anew without it, the procedure would ask for it again and take its question back.
 fn stuck(
     turn: &Turn<'_>,
-    reason: String,
-    remedy: String,
-    word: bool,
+    why: Reason,
+    remedy: &str,
+    confirms: bool,
     progress: ProcedureProgress,
 ) -> Advance {
     if matches!(turn.operation.kind, OperationKind::Drill(_)) {
-        return over(turn, Outcome::Failed, &reason);
+        return over(turn, Outcome::Failed, why);
     }
     let id = turn.id;
-    let continues = if word { IS_A_WORD } else { "looks again" };
+    let continues = if confirms { "confirm" } else { "retry" };
     let remedy =
-        format!("{remedy}; `muster op continue {id}` {continues}, `muster op cancel {id}` leaves it");
+        format!("{remedy}; {continues} with `muster op continue {id}`, or cancel with `muster op cancel {id}`");
+    let signal = confirms.then_some(Signal::NeedsConfirmation);
     Advance {
         deadline: None,
-        note: Some(format!("needs an operator: {reason}")),
-        status: reason.clone(),
-        needs_operator: Some(NeedsOperator { reason, remedy }),
+        note: Some(reason::needs_operator(&why)),
+        status: why.clone(),
+        needs_operator: Some(NeedsOperator { reason: why, remedy, signal }),
         clear_tasks: true,
         procedure: Some(Box::new(progress)),
         ..turn.same()
@@ -406,7 +401,7 @@ mod tests {
             Step::Procedure { service, procedure, then: Box::new(Step::Choose), until, paused: None };
         let now = world.now.after(Millis::seconds(600));
         let turn = Turn { state: &world.state, id: id.unwrap(), operation: &operation, now };
-        let next = over(&turn, Outcome::Done, "done");
+        let next = over(&turn, Outcome::Done, reason::starting());
         assert_eq!((next.step, next.deadline), (Some(Step::Choose), Some(now.after(Millis::seconds(10)))));
     }
 

@@ -2,13 +2,15 @@
 //! One lost host would then stop both.
 
 use muster_model::ids::{MemberId, Name};
+use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 use muster_model::view::HealthWord;
 
+use super::reason::step as reason;
 use super::step::Turn;
 use crate::facts::{kind_of, service_facts};
+use crate::reconcile::reason::stop_guard_failed;
 use crate::state::{Member, Operation, OperationKind, State, Step};
-use muster_model::reason::Reason;
 
 /// Whether `member` may be taken away for a moment although operations of other services have members away. Not while another one
 /// of its own service is about to go, as soon as its agent finds that the rest bears it.
@@ -17,9 +19,9 @@ pub fn may_take(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(),
     let serves = |row: &Member| row.observed.as_ref().is_none_or(|seen| seen.ready);
     let mut others = turn.state.members_of(service).into_values().filter(|(id, _)| *id != member);
     if turn.state.members.get(&member).is_some_and(serves)
-        && let Some(ordered) = others.find_map(|(_, row)| Some(format!("{} is {}", row.slot, row.refused()?)))
+        && let Some(ordered) = others.find_map(|(_, row)| Some(stop_guard_failed(&row.slot, row.refused()?)))
     {
-        return Err(Wait(ordered));
+        return Err(ordered);
     }
     may_take_last(turn, service, member)
 }
@@ -38,11 +40,7 @@ pub fn may_take_last(turn: &Turn<'_>, service: &Name, member: MemberId) -> Resul
         if let Some(away) = away(turn.state, other)
             && is_last(turn.state, &other.service, away, turn.now)
         {
-            return Err(Wait(format!(
-                "operation {id} ({}) has taken the last spare of {}: one at a time",
-                other.kind.name(),
-                other.service
-            )));
+            return Err(reason::redundancy_in_use(*id, other.kind.name(), &other.service));
         }
     }
     Ok(())

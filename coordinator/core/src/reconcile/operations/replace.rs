@@ -1,20 +1,23 @@
-//! Replaces one member: takes it away when that is safe, and waits until the new one in its slot serves.
+//! Replaces one member: removes it when that is safe, and waits until the new member in its slot is ready.
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::Guard;
+use muster_model::reason::{Reason, Signal};
 use muster_model::time::{Millis, Timestamp};
 
+use super::reason::replace as reason;
 use super::step::Turn;
 use super::{redundancy, switchover};
 use crate::facts::{brake, kind_of, layout_of, service_facts};
+use crate::kind::parts::title;
 use crate::kind::{Kind, Layout, MemberFacts, ServiceFacts, rotate};
 use crate::placement::scheduler::choose;
 use crate::reconcile::members::place::filled;
 use crate::reconcile::members::retire::{give_up, relieved};
+use crate::reconcile::reason::unplaceable;
 use crate::state::command::{Act, Advance};
 use crate::state::{Host, Member, Outcome, Phase, State, Step};
-use muster_model::reason::Reason;
 
 /// Time for a new member to copy its data and to catch up.
 pub(crate) const COPY_SPAN: Millis = Millis::seconds(3_600);
@@ -24,9 +27,6 @@ const ASKED_SPAN: Millis = Millis::seconds(60);
 
 /// Between two looks at a guard that did not hold, once an operator was asked.
 const LOOK_AGAIN: Millis = Millis::seconds(60);
-
-/// Tells in the question to an operator that it is about such a guard.
-const NOT_TAKEN: &str = "is not taken away";
 
 /// The operation `replace`. What is still to be taken away is in `todo`.
 pub fn replace(
@@ -49,8 +49,9 @@ pub fn replace(
         let asked = turn.answer().is_some();
         return if asked { Some(turn.to(Step::Choose, Some(span), why)) } else { turn.wait(span, &why) };
     }
+    let title = format!("{}/{slot}", facts.name);
     if runs_on(turn.state, facts, kind, old) {
-        let status = format!("{}/{slot} on {} runs on until a new one serves", facts.name, old.host_name);
+        let status = reason::keeping_old(&title, &old.host_name);
         let next = turn.to(Step::Choose, Some(span), status);
         let act = Act::Relieve { member: old.member };
         return Some(Advance { todo: Some(Vec::new()), ..next.with_acts(facts.name, vec![act]) });
@@ -63,10 +64,12 @@ pub fn replace(
     }
     let (service, row) = (turn.state.services.get(facts.name)?, turn.state.members.get(&old.member)?);
     let lost = confirm_lost && !old.host_up;
-    let act = give_up(service, old.member, row, "it is replaced".to_owned(), lost);
+    let act = give_up(service, old.member, row, "it is being replaced".to_owned(), lost);
     let gone = matches!(act, Act::Retire { .. });
-    let what = if gone { "taken away" } else { "shut out by its peers" };
-    let status = format!("{}/{slot} on {} is {what}", facts.name, old.host_name);
+    let status = match gone {
+        true => reason::removing(&title, &old.host_name),
+        false => reason::fencing(&title, &old.host_name),
+    };
     let next = turn.to(Step::Choose, Some(span), status).with_acts(facts.name, vec![act]);
     Some(Advance { todo: gone.then(Vec::new), ..next })
 }
@@ -104,15 +107,15 @@ fn ask(
     let title = format!("{}/{}", facts.name, old.slot);
     match answer {
         Some(TaskOutcome::Refused { why } | TaskOutcome::Failed { why }) => {
-            Some(turn.retry(Step::Choose, &format!("{title} {NOT_TAKEN}: {why}")))
+            Some(turn.retry(Step::Choose, &reason::guard_failed(&title, why)))
         }
         Some(TaskOutcome::Interrupted | TaskOutcome::Done { .. }) => {
-            Some(turn.retry(Step::Choose, &format!("whether {title} may be taken away was not told")))
+            Some(turn.retry(Step::Choose, &reason::guard_interrupted(&title)))
         }
-        None if turn.answer().is_some() => turn.wait(ASKED_SPAN, &format!("waits for the agent of {title}")),
+        None if turn.answer().is_some() => turn.wait(ASKED_SPAN, &reason::awaiting_agent(&title)),
         None if !turn.rested() => None,
         None => {
-            let status = format!("asks whether {title} may be taken away: {}", guard.name);
+            let status = reason::checking_guard(&title, &guard.name);
             let next = turn.to(Step::Choose, Some(ASKED_SPAN), status);
             let next = next.with_task(rotate::check(old.member, guard));
             Some(Advance { attempts: turn.operation.attempts, ..next })
@@ -123,9 +126,9 @@ fn ask(
 /// An operator was asked because a guard did not hold. The agent looks again from time to time, and the
 /// question stands until it holds: an operation that went on only to look would soon ask the same again.
 pub fn resumed(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
-    let asked = turn.operation.needs_operator.as_ref().filter(|asked| asked.reason.contains(NOT_TAKEN))?;
+    let asked = turn.operation.needs_operator.as_ref().filter(|asked| asked.reason.has(Signal::RemovalGuardFailed))?;
     let old = facts.members.iter().find(|member| turn.operation.todo.contains(&member.member))?;
-    let status = format!("{}/{} may be taken away now: goes on by itself", facts.name, old.slot);
+    let status = reason::resumed(facts.name, old.slot);
     let goes_on = turn.to(Step::Choose, None, status);
     let Some(guard) = guard(turn.state, old).filter(|_| !must_switch(facts, kind, old)) else {
         return Some(goes_on);
@@ -153,20 +156,17 @@ fn refilled(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u3
     let runs = new.seen.as_ref().is_some_and(|seen| seen.running);
     if is_made && runs || kind.settled(facts, new.member) {
         let Some(old) = facts.outgoing.iter().find(|old| old.slot == slot) else {
-            let status = format!("{title} is member {} on {}", new.member, new.host_name);
+            let status = reason::done(&title, new.member, &new.host_name);
             return Some(turn.end(Outcome::Done, status));
         };
         let span = turn.policy().deadline.0;
         let Some(act) = relieved(turn.state, facts.name, turn.now) else {
-            return turn.wait(
-                span,
-                &format!("{title} serves; the old one leaves {} once all are in step", old.host_name),
-            );
+            return turn.wait(span, &reason::awaiting_catch_up(&title, &old.host_name));
         };
-        let status = format!("{title} serves, the old one leaves {}", old.host_name);
+        let status = reason::removing_old(&title, &old.host_name);
         return Some(turn.to(Step::Choose, Some(span), status).with_acts(facts.name, vec![act]));
     }
-    let status = format!("{title} comes up on {}", new.host_name);
+    let status = reason::starting(&title, &new.host_name);
     if is_made {
         return turn.wait(COPY_SPAN, &status);
     }
@@ -182,16 +182,17 @@ pub fn is_refilled(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, slo
     new.is_some_and(|new| kind.settled(facts, new.member)) && leaves
 }
 
-fn why_empty(state: &State, name: &Name, kind: &dyn Kind, slot: u32, now: Timestamp) -> String {
+fn why_empty(state: &State, name: &Name, kind: &dyn Kind, slot: u32, now: Timestamp) -> Reason {
     let title = format!("{name}/{slot}");
     let row = state.services.get(name);
     let layout = row.map(|row| kind.layout(name, &row.spec));
     let why = layout.and_then(|layout| choose(state, name, &layout, slot).err());
     let order = || service_facts(state, name, now).and_then(|facts| kind.may_place(&facts).err());
-    match brake(state).or_else(|| why.map(|why| why.to_string())).or_else(|| order().map(|wait| wait.0)) {
-        Some(why) => format!("waits for a place for {title}: {why}"),
-        None => format!("waits until {title} is placed"),
-    }
+    brake(state)
+        .map(|hold| reason::awaiting_host(&title, hold))
+        .or_else(|| Some(reason::awaiting_host(&title, why?)))
+        .or_else(|| Some(reason::placement_blocked(&title, &order()?)))
+        .unwrap_or_else(|| reason::awaiting_placement(&title))
 }
 
 /// It leads, and another one can: the role moves before the member goes.
@@ -201,16 +202,16 @@ fn must_switch(facts: &ServiceFacts<'_>, kind: &dyn Kind, member: &MemberFacts) 
 
 /// Why an operator's wish to replace this slot is refused now; asked before the operation is started.
 #[must_use]
-pub fn refusal(state: &State, name: &Name, slot: u32, confirm_lost: bool, now: Timestamp) -> Option<String> {
+pub fn refusal(state: &State, name: &Name, slot: u32, confirm_lost: bool, now: Timestamp) -> Option<Reason> {
     let kind = kind_of(state.services.get(name)?)?;
     let facts = service_facts(state, name, now)?;
     let Some(old) = facts.members.iter().find(|member| member.slot == slot) else {
-        return Some(format!("`{name}` has no member in slot {slot}"));
+        return Some(reason::slot_empty(name, slot));
     };
     if must_switch(&facts, kind, old) {
         return None;
     }
-    may_replace(state, &facts, kind, old.member, confirm_lost).err().map(|wait| wait.0)
+    may_replace(state, &facts, kind, old.member, confirm_lost).err()
 }
 
 /// Whether a member may be taken away for a new one: there is a place for that, and the others carry the service.
@@ -221,23 +222,18 @@ fn may_replace(
     id: MemberId,
     confirm_lost: bool,
 ) -> Result<(), Reason> {
-    let wait = |why: String| Err(why);
-    if let Some(why) = brake(state) {
-        return wait(why);
+    if let Some(hold) = brake(state) {
+        return Err(reason::on_hold(hold));
     }
     let layout = state.services.get(facts.name).and_then(|row| layout_of(facts.name, row));
     let (Some(layout), Some(row)) = (layout, state.members.get(&id)) else {
-        return wait("it is gone".to_owned());
+        return Err(reason::member_gone());
     };
     if facts.members.iter().any(|member| member.member == id && member.lost) {
         // Nothing is taken away with it, and what else does not serve may be waiting for the new one.
         let agreed = kind_agrees(facts, kind, id, confirm_lost);
         if layout.exclusive && agreed.is_err() && facts.slots == 1 {
-            return wait(format!(
-                "{} had the only copy of its data: mount or restore its directory; if that is gone, remove the service and \
-                 apply your file again",
-                row.slot
-            ));
+            return Err(reason::only_copy_lost(&row.slot));
         }
         return agreed.and_then(|()| has_room(state, facts, &layout, row, id));
     }
@@ -245,23 +241,16 @@ fn may_replace(
     let host = state.host_name(&row.host);
     // At rest nothing of it serves, and all of it is there.
     if layout.exclusive && state.hosts.get(&row.host).is_some_and(Host::is_up) {
-        let way = match host_up {
-            true => String::new(),
-            false => format!("; `muster host uncordon {host}` starts it again"),
-        };
-        return wait(format!(
-            "{} keeps data that is nowhere else: it stays while host {host} is up{way}",
-            row.slot
-        ));
+        return Err(match host_up {
+            true => reason::only_copy(&row.slot, &host),
+            false => reason::only_copy_stopped(&row.slot, &host),
+        });
     }
     if layout.exclusive && !confirm_lost {
-        return wait(format!(
-            "{} may still run on host {host}, which is silent: say --confirm-lost if it never comes back",
-            row.slot
-        ));
+        return Err(reason::may_still_run(&row.slot, &host));
     }
     if layout.has_data && !layout.exclusive && !facts.formed {
-        return wait(format!("{} is not formed yet", facts.name));
+        return Err(reason::not_bootstrapped(facts.name));
     }
     // Members that are gone with their hosts do not hold each other up, and a leader may be waiting for the new copy. With an operator's
     // word nothing is taken away at all.
@@ -273,11 +262,10 @@ fn may_replace(
     let ready = |m: &MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.ready);
     let other = facts.members.iter().find(|m| m.member != id && !ready(m) && !excused(m));
     if let Some(other) = other {
-        let way = match gone && !confirm_lost {
-            true => format!("; if host {host} never comes back, say --confirm-lost"),
-            false => String::new(),
-        };
-        return wait(format!("{}/{} on {} is not ready{way}", facts.name, other.slot, other.host_name));
+        return Err(match gone && !confirm_lost {
+            true => reason::peer_not_ready_host_lost(&title(facts, other), &host),
+            false => reason::peer_not_ready(&title(facts, other)),
+        });
     }
     has_room(state, facts, &layout, row, id)?;
     let serves = facts.members.iter().any(|m| m.member == id && m.seen.as_ref().is_some_and(|s| s.ready));
@@ -297,10 +285,7 @@ fn kind_agrees(
     let Err(why) = kind.may_replace(facts, id) else { return Ok(()) };
     match kind.replaced_on_confirmation(facts, id) {
         true if confirm_lost => Ok(()),
-        // The reason stays last: by its end an operation knows that it waits for a host, and goes on when that is back.
-        true => Err(Wait(format!(
-            "say --confirm-lost if its data never comes back; without your word it waits: {why}"
-        ))),
+        true => Err(reason::needs_confirm_lost(&why)),
         false => Err(why),
     }
 }
@@ -315,7 +300,7 @@ fn has_room(
 ) -> Result<(), Reason> {
     let slot = old.slot.index;
     let fits = |state: &State| {
-        choose(state, facts.name, layout, slot).map(drop).map_err(|why| Wait(why.to_string()))
+        choose(state, facts.name, layout, slot).map(drop).map_err(|why| unplaceable(&old.slot, why))
     };
     fits(state)?;
     let mut after = state.clone();

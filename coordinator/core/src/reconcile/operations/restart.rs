@@ -2,6 +2,7 @@
 
 use muster_model::ids::MemberId;
 
+use super::reason::update as reason;
 use super::step::Turn;
 use super::{redundancy, switchover};
 use crate::kind::{Kind, ServiceFacts, why_not_ready};
@@ -25,7 +26,7 @@ pub fn restart(
         let mut asked =
             facts.members.iter().filter(|m| slot.is_none_or(|slot| slot == m.slot) && told(m.member));
         let Some(away) = asked.find(|m| !kind.settled(facts, m.member)) else {
-            return Some(turn.end(Outcome::Done, "every member was restarted"));
+            return Some(turn.end(Outcome::Done, reason::restart_done()));
         };
         let step = Step::Settle { member: away.member, good_since: None };
         return Some(turn.to(step, Some(policy.deadline.0), why_not_ready(facts, away)));
@@ -39,26 +40,20 @@ pub fn restart(
         return if turn.rested() { switchover::begin(turn, facts, kind, heir) } else { None };
     }
     if let Err(why) = kind.may_stop(facts, next.member) {
-        return turn.wait(policy.deadline.0, &why.0);
+        return turn.wait(policy.deadline.0, &why);
     }
     if kind.stops_on_purpose(facts, next.member) {
         // Others wait until it is updated. A restart does not do that, and no update begins before this operation has ended.
-        let why = format!(
-            "{}/{} is not restarted: an update was begun and not finished, and too few members would serve meanwhile; \
-             `muster service update {}` goes on with it",
-            facts.name,
-            next.slot,
-            turn.root()
-        );
+        let why = reason::restart_blocked(facts.name, next.slot, turn.root());
         return Some(turn.end(Outcome::Failed, why));
     }
     if let Err(why) = redundancy::may_take(turn, facts.name, next.member) {
-        return turn.wait(policy.deadline.0, &why.0);
+        return turn.wait(policy.deadline.0, &why);
     }
     let todo: Vec<MemberId> =
         turn.operation.todo.iter().copied().filter(|member| *member != next.member).collect();
     let step = Step::Settle { member: next.member, good_since: None };
-    let status = format!("{}/{} is restarted", facts.name, next.slot);
+    let status = reason::restarting(facts.name, next.slot);
     let advance = turn.to(step, Some(policy.deadline.0), status);
     let acts = order(turn, facts, kind, next.member, Some(Act::Restart { member: next.member }));
     Some(Advance { todo: Some(todo), ..advance.with_acts(facts.name, acts) })
@@ -118,6 +113,7 @@ mod tests {
         assert_eq!(kind.may_stop(&facts, third), Ok(()), "an update takes it next");
         let next = restart(&turn, &facts, kind, Some(3)).expect("it ends");
         assert_eq!((next.outcome, next.acts), (Some(Outcome::Failed), Vec::new()));
-        assert!(next.status.contains("`muster service update files`"), "{}", next.status);
+        assert_eq!(next.status.code(), "restart-blocked-by-update");
+        assert!(next.status.text().contains("`muster service update files`"), "{}", next.status);
     }
 }

@@ -2,9 +2,11 @@
 
 use muster_model::ids::{Name, OperationId};
 use muster_model::observed::TaskOutcome;
+use muster_model::reason::{Reason, Signal};
 use muster_model::spec::{OnFailure, UpdateSpec};
 use muster_model::time::{Millis, Timestamp};
 
+use super::reason::{step as reason, update};
 use super::rollback::{rollback_of, rollback_refusal};
 use crate::reconcile::members::retire::only_hosts_miss;
 use crate::state::command::{Act, Advance, Command, CommandKind, TaskDraft};
@@ -91,8 +93,7 @@ impl<'a> Turn<'a> {
     }
 
     /// The next step, with a fresh deadline and no tries.
-    pub fn to(&self, step: Step, span: Option<Millis>, status: impl Into<String>) -> Advance {
-        let status = status.into();
+    pub fn to(&self, step: Step, span: Option<Millis>, status: Reason) -> Advance {
         Advance {
             step: Some(step),
             deadline: span.map(|span| self.now.after(span)),
@@ -105,14 +106,14 @@ impl<'a> Turn<'a> {
     }
 
     /// Stays in this step and says why; sets the deadline if there is none; fails once it has passed.
-    pub fn wait(&self, span: Millis, why: &str) -> Option<Advance> {
+    pub fn wait(&self, span: Millis, why: &Reason) -> Option<Advance> {
         match self.operation.deadline.filter(|deadline| !self.is_unwatched(*deadline)) {
             Some(deadline) if self.now >= deadline => Some(self.fail(why)),
             None => {
-                Some(Advance { deadline: Some(self.now.after(span)), status: why.to_owned(), ..self.same() })
+                Some(Advance { deadline: Some(self.now.after(span)), status: why.clone(), ..self.same() })
             }
-            Some(_) if self.operation.status == why => None,
-            Some(_) => Some(Advance { status: why.to_owned(), ..self.same() }),
+            Some(_) if self.operation.status.is_same(why) => None,
+            Some(_) => Some(Advance { status: why.clone(), ..self.same() }),
         }
     }
 
@@ -123,7 +124,7 @@ impl<'a> Turn<'a> {
     }
 
     /// The step failed for good: an update goes back by itself if its spec says so; otherwise an operator is asked.
-    pub fn fail(&self, why: &str) -> Advance {
+    pub fn fail(&self, why: &Reason) -> Advance {
         let may_go_back = self.operation.kind == OperationKind::Update
             && self.policy().on_failure == OnFailure::Rollback
             && self.brings_revision()
@@ -133,14 +134,14 @@ impl<'a> Turn<'a> {
             && !only_hosts_miss(self.state, self.root());
         if may_go_back {
             let acts = vec![(self.root().clone(), vec![Act::GoBack])];
-            return Advance { acts, ..self.end(Outcome::RolledBack, format!("{why}: goes back")) };
+            return Advance { acts, ..self.end(Outcome::RolledBack, update::rolling_back(why)) };
         }
-        let remedy = self.remedy();
+        let paused = NeedsOperator { reason: why.clone(), remedy: self.remedy(), signal: Some(Signal::StepFailed) };
         Advance {
             deadline: None,
-            needs_operator: Some(NeedsOperator { reason: why.to_owned(), remedy }),
-            note: Some(format!("paused: {why}")),
-            status: why.to_owned(),
+            needs_operator: Some(paused),
+            note: Some(reason::paused(why)),
+            status: why.clone(),
             clear_tasks: true,
             ..self.same()
         }
@@ -148,19 +149,14 @@ impl<'a> Turn<'a> {
 
     /// What an operator can do about a step that failed.
     fn remedy(&self) -> String {
-        let again = self.again();
+        let id = self.id;
+        let again = format!("retry with `muster op continue {id}`, or cancel with `muster op cancel {id}`");
         match self.operation.kind {
             OperationKind::Update if self.has_way_back() => {
-                format!("{again}, `muster service rollback {}` goes back", self.root())
+                format!("{again}; to roll back, run `muster service rollback {}`", self.root())
             }
             _ => again,
         }
-    }
-
-    /// How each such remedy begins, and none that a kind gives.
-    pub(crate) fn again(&self) -> String {
-        let id = self.id;
-        format!("`muster op continue {id}` tries again, `muster op cancel {id}` leaves it as it is")
     }
 
     /// An operator's rollback would not be refused.
@@ -170,12 +166,15 @@ impl<'a> Turn<'a> {
     }
 
     /// A refused or failed try: again after a pause, a bounded number of times.
-    pub fn retry(&self, step: Step, why: &str) -> Advance {
+    pub fn retry(&self, step: Step, why: &Reason) -> Advance {
         let attempts = self.operation.attempts + 1;
         if attempts >= ATTEMPTS_MAX {
-            return self.fail(&format!("{why} ({attempts} tries)"));
+            return self.fail(&match why.has(Signal::RemovalGuardFailed) {
+                true => reason::removal_attempts_exhausted(why, attempts),
+                false => reason::attempts_exhausted(why, attempts),
+            });
         }
-        Advance { attempts, ..self.to(step, None, format!("try {attempts}: {why}")) }
+        Advance { attempts, ..self.to(step, None, reason::attempt_failed(attempts, why)) }
     }
 
     /// Whether the pause after a failed try is over. One that failed in the step in which it began is a line in the log, and no
@@ -187,11 +186,11 @@ impl<'a> Turn<'a> {
     }
 
     /// The end.
-    pub fn end(&self, outcome: Outcome, status: impl Into<String>) -> Advance {
+    pub fn end(&self, outcome: Outcome, status: Reason) -> Advance {
         Advance {
             outcome: Some(outcome),
             deadline: None,
-            status: status.into(),
+            status,
             clear_tasks: true,
             ..self.same()
         }
@@ -279,7 +278,7 @@ mod tests {
             });
             let (id, operation) = world.state.holder(&name("shop")).unwrap();
             let turn = Turn { state: &world.state, id, operation, now: world.now };
-            let failed = turn.fail("it does not serve");
+            let failed = turn.fail(&crate::kind::reason::not_ready());
             assert_eq!((failed.outcome.is_some(), failed.needs_operator.is_none()), (goes_back, goes_back));
         }
     }

@@ -1,9 +1,11 @@
-//! Moves the leading role by a guarded task, and believes it only when the new leader was seen.
+//! Performs a switchover with a guarded task. It is complete only once the new primary is reported.
 
 use muster_model::ids::Name;
 use muster_model::observed::TaskOutcome;
+use muster_model::reason::Reason;
 use muster_model::time::Millis;
 
+use super::reason::switchover as reason;
 use super::step::Turn;
 use crate::apply::PLATFORM;
 use crate::facts::kind_of;
@@ -16,9 +18,9 @@ const SWITCH_SPAN: Millis = Millis::seconds(60);
 
 /// Why no role of this service can ever be moved; absent = there is one.
 #[must_use]
-pub fn refusal(state: &State, service: &Name) -> Option<String> {
+pub fn refusal(state: &State, service: &Name) -> Option<Reason> {
     let row = state.services.get(service)?;
-    kind_of(row)?.role_moves(&row.spec).err().map(|why| why.0)
+    kind_of(row)?.role_moves(&row.spec).err()
 }
 
 /// The operation `switchover`.
@@ -29,14 +31,14 @@ pub fn switchover(
     to: Option<u32>,
 ) -> Option<Advance> {
     if let Some(slot) = to.filter(|slot| kind.leads(facts, *slot)) {
-        return Some(turn.end(Outcome::Done, format!("{}/{slot} leads", facts.name)));
+        return Some(turn.end(Outcome::Done, reason::done(facts.name, slot)));
     }
     let leading = facts.members.iter().filter(|member| kind.leads(facts, member.slot)).count();
     if to.is_none()
         && leading > 1
         && let Err(why) = kind.switchover(facts, None)
     {
-        return Some(turn.end(Outcome::Failed, why.0));
+        return Some(turn.end(Outcome::Failed, why));
     }
     if turn.rested() { begin(turn, facts, kind, to) } else { None }
 }
@@ -44,12 +46,10 @@ pub fn switchover(
 /// Gives the task to the agent.
 pub fn begin(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, to: Option<u32>) -> Option<Advance> {
     match kind.switchover(facts, to) {
-        Err(why) => turn.wait(SWITCH_SPAN, &why.0),
+        Err(why) => turn.wait(SWITCH_SPAN, &why),
         Ok(task) => {
             let from = kind.leader(facts);
-            let target =
-                to.map_or_else(|| "the best member".to_owned(), |slot| format!("{}/{slot}", facts.name));
-            let status = format!("switchover to {target}");
+            let status = to.map_or_else(reason::started_to_best, |slot| reason::started(facts.name, slot));
             let next = turn.to(Step::Switching { from, to }, Some(SWITCH_SPAN), status);
             let draft = TaskDraft {
                 member: task.member,
@@ -75,14 +75,14 @@ pub fn switching(
     }
     match turn.answer() {
         Some(Some(TaskOutcome::Refused { why })) => {
-            Some(turn.retry(Step::Choose, &format!("refused: {why}")))
+            Some(turn.retry(Step::Choose, &reason::refused(why)))
         }
-        Some(Some(TaskOutcome::Failed { why })) => Some(turn.retry(Step::Choose, &format!("failed: {why}"))),
+        Some(Some(TaskOutcome::Failed { why })) => Some(turn.retry(Step::Choose, &reason::failed(why))),
         Some(Some(TaskOutcome::Interrupted)) => {
-            Some(turn.retry(Step::Choose, "interrupted, whether it took effect is not known"))
+            Some(turn.retry(Step::Choose, &reason::interrupted()))
         }
-        Some(Some(TaskOutcome::Done { .. })) => turn.wait(SWITCH_SPAN, "waits until the new leader is seen"),
-        Some(None) | None => turn.wait(SWITCH_SPAN, "waits for the agent's answer to the switchover"),
+        Some(Some(TaskOutcome::Done { .. })) => turn.wait(SWITCH_SPAN, &reason::awaiting_primary()),
+        Some(None) | None => turn.wait(SWITCH_SPAN, &reason::awaiting_agent()),
     }
 }
 
@@ -95,7 +95,7 @@ pub fn moved(facts: &ServiceFacts<'_>, kind: &dyn Kind, from: Option<u32>, to: O
 }
 
 fn arrived(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, leader: u32) -> Advance {
-    let status = format!("{}/{leader} leads", facts.name);
+    let status = reason::done(facts.name, leader);
     if matches!(turn.operation.kind, OperationKind::Switchover { .. }) {
         // What the platform itself moved out of the way may move back.
         let asked = turn.operation.actor != PLATFORM;
@@ -152,8 +152,8 @@ mod tests {
         })));
         let why = |service| refusal(&world.state, &name(service));
         assert_eq!(why("cluster"), None);
-        assert_eq!(why("single").as_deref(), Some("it has one member, and nobody to take its role"));
-        assert_eq!(why("web").as_deref(), Some("a service of kind `app` has no leading role"));
+        assert_eq!(why("single"), Some(crate::kind::reason::single_member()));
+        assert_eq!(why("web"), Some(crate::kind::reason::no_primary_role("app")));
     }
 
     #[test]

@@ -1,0 +1,14 @@
+//! Reasons that several reconcilers share.
+
+use std::fmt::Display;
+
+muster_model::reasons! {
+    "unsupported-service-kind" fn unknown_kind() => "this version of Muster does not support the service's kind";
+    "service-being-removed" fn service_being_removed() => "the service is being removed";
+    "no-other-eligible-host" fn no_other_host() => "no other host is eligible";
+    /// `error` is the scheduler's list of rejected hosts.
+    "member-unplaceable" fn unplaceable(member: impl Display, error: impl Display) =>
+        "cannot place a replacement for {member}: {error}";
+    "stop-guard-failed" fn stop_guard_failed(member: impl Display, guard: &str) [StopGuardFailed] =>
+        "{member} cannot be stopped: guard `{guard}` failed";
+}
