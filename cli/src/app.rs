@@ -24,7 +24,7 @@ impl App {
     /// # Errors
     /// As [`confirm`].
     pub fn agree(&self, care: Care<'_>, question: &str) -> Result<()> {
-        let remedy = "pass --yes to go on without being asked";
+        let remedy = "pass --yes to confirm";
         confirm(&self.console, self.globals.yes, care, question, remedy)
     }
 

@@ -102,7 +102,7 @@ impl Archive {
     pub fn saved(name: &str) -> Result<Self> {
         let mut docker = Command::new("docker");
         docker.args(["save", name]).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let hint = "name a file as `docker save` writes it, or an image that `docker image ls` shows here";
+        let hint = "pass a file written by `docker save`, or an image that `docker image ls` lists on this machine";
         let no_docker = |error: io::Error| {
             Failure::new(
                 Exit::Error,
@@ -111,7 +111,7 @@ impl Archive {
             .hint(hint)
         };
         let mut child = docker.spawn().map_err(no_docker)?;
-        let mut output = child.stdout.take().context("no output of docker save")?;
+        let mut output = child.stdout.take().context("cannot read the output of `docker save`")?;
         let read = copied(&mut output);
         // Not read to its end: it must not wait for us.
         drop(output);
@@ -159,14 +159,14 @@ impl Archive {
     pub fn part(&self, offset: u64) -> Result<Vec<u8>> {
         let left = self.size.saturating_sub(offset).min(IMAGE_PART as u64);
         let mut data = vec![0; usize::try_from(left)?];
-        self.file.read_exact_at(&mut data, offset).context("the archive changed while it was sent")?;
+        self.file.read_exact_at(&mut data, offset).context("the archive changed during the upload")?;
         Ok(data)
     }
 }
 
 fn too_large() -> anyhow::Error {
-    let message = format!("the archive has more than {} GiB", IMAGE_MAX >> 30);
-    Failure::new(Exit::Error, message).hint("push its images one by one, or make them smaller").into()
+    let message = format!("the archive is larger than {} GiB", IMAGE_MAX >> 30);
+    Failure::new(Exit::Error, message).hint("push its images separately, or reduce their size").into()
 }
 
 /// A file without a name, gone with the program: a push reads it more than once.
@@ -183,9 +183,9 @@ fn copied(input: &mut impl Read) -> Result<File> {
 
 fn not_copied(error: io::Error) -> Failure {
     let directory = std::env::temp_dir();
-    let message = format!("the archive was not copied to {}: {error}", directory.display());
+    let message = format!("cannot copy the archive to {}: {error}", directory.display());
     Failure::new(Exit::Error, message)
-        .hint("make room there, or name another place: `TMPDIR=DIRECTORY muster image push ...`")
+        .hint("free disk space there, or use another directory: `TMPDIR=DIRECTORY muster image push ...`")
 }
 
 fn digest(file: &mut File) -> Result<String> {
@@ -200,8 +200,8 @@ fn digest(file: &mut File) -> Result<String> {
 }
 
 fn no_archive(why: impl std::fmt::Display) -> anyhow::Error {
-    Failure::new(Exit::Error, format!("this is no image archive: {why}"))
-        .hint("`docker save NAME > FILE` writes one; unpack a compressed one first: `zcat FILE | muster image push -`")
+    Failure::new(Exit::Error, format!("not an image archive: {}", muster_spec::plain(&why.to_string())))
+        .hint("`docker save NAME > FILE` creates one; decompress a compressed archive first: `zcat FILE | muster image push -`")
         .into()
 }
 
@@ -230,10 +230,10 @@ fn contents(file: &mut File) -> Result<(Vec<String>, Vec<String>, Vec<String>)> 
         listed.into_iter().flat_map(|image| image.repo_tags.unwrap_or_default()).collect();
     if names.is_empty() || names.len() > IMAGE_NAMES_MAX {
         let message =
-            format!("the archive names {} images; 1 to {IMAGE_NAMES_MAX} can be pushed", names.len());
+            format!("the archive has {} tagged images; a push needs 1 to {IMAGE_NAMES_MAX}", names.len());
         let hint = match names.is_empty() {
             true => "save it by its name, not by its id: `docker save NAME > FILE`",
-            false => "save fewer of them at a time",
+            false => "save fewer images in one archive",
         };
         return Err(Failure::new(Exit::Error, message).hint(hint).into());
     }
@@ -300,7 +300,7 @@ mod tests {
         let mut text = tempfile::tempfile().unwrap();
         text.write_all(&[0x1f; 2000]).unwrap();
         text.rewind().unwrap();
-        assert!(Archive::of_file(text).unwrap_err().to_string().contains("no image archive"));
+        assert!(Archive::of_file(text).unwrap_err().to_string().contains("not an image archive"));
         for (data, why) in [(&b""[..], "it is empty"), (&b"\x1f\x8b\x08\x00"[..], "it is compressed")] {
             let mut file = tempfile::tempfile().unwrap();
             file.write_all(data).unwrap();
@@ -312,6 +312,6 @@ mod tests {
         assert!(other.to_string().contains("manifest.json"), "{other}");
         let unnamed = format!(r#"[{{"Config":"{}.json","RepoTags":null}}]"#, "1".repeat(64));
         let error = Archive::of_file(archive(&[("manifest.json", &unnamed)])).unwrap_err();
-        assert!(error.to_string().contains("names 0 images"), "{error}");
+        assert!(error.to_string().contains("has 0 tagged images"), "{error}");
     }
 }

@@ -82,6 +82,7 @@ Options
       --context NAME|FILE   Platform to use [env: MUSTER_CONTEXT]
   -o, --output FORMAT       table or json
   -y, --yes                 Do not ask for confirmation
+  -v, --verbose             While waiting, print every event
       --no-color            Disable colours (or set NO_COLOR=1)
   -h, --help                Print help; after a command, its help
   -V, --version             Print the version
@@ -126,6 +127,9 @@ pub struct Globals {
     /// Do not ask for confirmation
     #[arg(short, long, global = true)]
     pub yes: bool,
+    /// While waiting, print every event instead of only changes of phase
+    #[arg(short, long, global = true)]
+    pub verbose: bool,
     /// Disable colours
     #[arg(long, global = true)]
     pub no_color: bool,
@@ -264,7 +268,7 @@ The command is recorded in the audit log: keep secrets out of arguments.")]
         /// What the token is for
         role: TokenRole,
         /// How long the single-use token is valid
-        #[arg(long, default_value = "15m", value_name = "SPAN")]
+        #[arg(long = "ttl", alias = "life", default_value = "15m", value_name = "SPAN")]
         life: Span,
     },
     /// Import, list or select credentials for platforms
@@ -443,7 +447,7 @@ The file holds the private key: hand it over safely. There: muster context impor
         /// The operator's name
         name: Name,
         /// Reason, for the audit log
-        #[arg(long, default_value = "", value_name = "TEXT")]
+        #[arg(long = "reason", alias = "why", default_value = "", hide_default_value = true, value_name = "TEXT")]
         why: String,
     },
 }
@@ -566,7 +570,7 @@ impl FromStr for Target {
             let service = Name::new(text).map_err(|error| error.to_string())?;
             return Ok(Self { service, slot: None });
         }
-        let slot: Slot = text.parse().map_err(|_| "write SERVICE or SERVICE/SLOT, for example pg-main/2")?;
+        let slot: Slot = text.parse().map_err(|_| "expected SERVICE or SERVICE/SLOT, for example pg-main/2")?;
         Ok(Self { service: slot.service.clone(), slot: Some(slot) })
     }
 }
@@ -596,7 +600,7 @@ impl SlotOrIndex {
 impl FromStr for SlotOrIndex {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let refused = || "write a slot such as pg-main/2 or 2".to_owned();
+        let refused = || "expected a slot such as pg-main/2 or 2".to_owned();
         if let Ok(index) = text.parse() {
             return Ok(Self { service: None, index });
         }
@@ -606,14 +610,14 @@ impl FromStr for SlotOrIndex {
 }
 
 fn index(text: &str) -> Result<LogIndex, String> {
-    let index = text.parse().map_err(|_| "write the index that `muster plan` printed".to_owned())?;
-    if index == 0 { Err("0 is not an index".to_owned()) } else { Ok(LogIndex(index)) }
+    let index = text.parse().map_err(|_| "expected the index that `muster plan` printed".to_owned())?;
+    if index == 0 { Err("0 is not a valid index".to_owned()) } else { Ok(LogIndex(index)) }
 }
 
 fn operation(text: &str) -> Result<OperationId, String> {
     text.parse()
         .map(OperationId)
-        .map_err(|_| "write an operation's number; `muster op ls` lists them".to_owned())
+        .map_err(|_| "expected an operation's number; `muster op ls` lists them".to_owned())
 }
 
 #[cfg(test)]
@@ -643,6 +647,22 @@ mod tests {
         for line in ["muster --yes -o json apply f --context x", "muster apply f -y -o json --context x"] {
             let cli = Cli::try_parse_from(line.split(' ')).unwrap();
             assert!(cli.globals.yes && cli.globals.output == Format::Json && cli.globals.context.is_some());
+        }
+    }
+
+    #[test]
+    fn released_names_are_hidden_aliases() {
+        for (released, present) in [
+            ("host release-brake", "host release-hold"),
+            ("host settle h1", "host retire-orphans h1"),
+            ("host revoke h1 --why x", "host revoke h1 --reason x"),
+            ("operator revoke ada --why x", "operator revoke ada --reason x"),
+            ("upgrade --back", "upgrade --downgrade"),
+            ("token host --life 5m", "token host --ttl 5m"),
+            ("ca rotate --within 5m", "ca rotate --timeout 5m"),
+        ] {
+            let parse = |line| format!("{:?}", Cli::try_parse_from(format!("muster {line}").split(' ')).unwrap());
+            assert_eq!(parse(released), parse(present));
         }
     }
 

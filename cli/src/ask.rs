@@ -23,17 +23,18 @@ pub fn confirm(console: &Console, yes: bool, care: Care<'_>, question: &str, rem
         return Ok(());
     }
     if !console.can_ask {
-        let message = format!("{question} Nobody can be asked: this is not a terminal");
-        return Err(Failure::new(Exit::Usage, message).hint(remedy).into());
+        let message = format!("{question} Cannot prompt for confirmation without a terminal");
+        return Err(Failure::new(Exit::Usage, message).code("confirmation-required").hint(remedy).into());
     }
     let agreed = match care {
         Care::Disruptive => {
             let answer = console.ask(&format!("{question} [y/N] "))?;
             answer.eq_ignore_ascii_case("y") || answer.eq_ignore_ascii_case("yes")
         }
-        Care::Destructive(word) => console.ask(&format!("{question} Type `{word}` to go on: "))? == word,
+        Care::Destructive(word) => console.ask(&format!("{question} Type `{word}` to confirm: "))? == word,
     };
-    if agreed { Ok(()) } else { Err(Failure::new(Exit::Error, "nothing was done").into()) }
+    let declined = || Failure::new(Exit::Error, "not confirmed; nothing was changed").code("not-confirmed");
+    if agreed { Ok(()) } else { Err(declined().into()) }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Talks to the coordinators: any that answers, the leader where it must be, until the answer is there or time is up.
 //! Knows no command.
 
+use std::any::Any;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use muster_model::compat::view::{read_explanation, read_operation};
 use muster_model::ids::OperationId;
 use muster_model::time::Timestamp;
-use muster_model::view::OperationView;
-use muster_model::view::PlatformView;
+use muster_model::view::{ExplainView, OperationView, PlatformView};
 use muster_proto::control::control_client::ControlClient;
 use muster_proto::control::{Caller, OperationRequest, StatusRequest, View};
 use muster_proto::identity::identity_client::IdentityClient;
@@ -26,6 +27,8 @@ use muster_runtime::secret::Secret;
 use muster_runtime::state_dir::{PRIVATE, write_atomic};
 use muster_runtime::tls::{Credentials, Tls};
 use serde::de::DeserializeOwned;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
@@ -44,6 +47,24 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// otherwise use up the time in which another one answers.
 const RENEWAL: Duration = Duration::from_secs(3);
 const HINT: &str = "muster-leader";
+
+/// The RPC client that a call is given.
+pub type Control = ControlClient<InterceptedService<Channel, Announce>>;
+
+/// Announces on every request that this client reads codes and signals.
+#[derive(Debug, Clone, Copy)]
+pub struct Announce;
+
+impl Interceptor for Announce {
+    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
+        rpc::announce(request.metadata_mut());
+        Ok(request)
+    }
+}
+
+fn identity(channel: Channel) -> IdentityClient<InterceptedService<Channel, Announce>> {
+    IdentityClient::with_interceptor(channel, Announce)
+}
 
 /// A connection to a platform, made when needed and made again when broken.
 pub struct Client {
@@ -70,7 +91,7 @@ impl Client {
         let context = Context::load(path).with_context(|| format!("context {}", path.display()))?;
         let clock = SystemClock::shared();
         let tls = context.tls(Arc::clone(&clock)).with_context(|| format!("context {}", path.display()))?;
-        let random = Secret::random().context("no randomness")?;
+        let random = Secret::random().context("cannot generate random bytes")?;
         let tunnels = Tunnels::open(&Record::load(path)?)?;
         Ok(Self {
             path: path.to_owned(),
@@ -101,7 +122,7 @@ impl Client {
         let path = std::path::absolute(self.path.with_extension("ca.pem"))?;
         let pem = self.context().ca_pem;
         if std::fs::read(&path).ok().as_deref() != Some(pem.as_bytes()) {
-            let failed = || "`--ca FILE` names a file that you keep yourself, from `muster ca`";
+            let failed = || "cannot write the CA certificate; save it with `muster ca > FILE` and pass `--ca FILE`";
             write_atomic(&path, pem.as_bytes(), 0o644).with_context(failed)?;
         }
         Ok(path)
@@ -126,7 +147,7 @@ impl Client {
     pub async fn call<T>(
         &self,
         patience: Duration,
-        call: impl AsyncFn(ControlClient<Channel>) -> Result<tonic::Response<T>, Status>,
+        call: impl AsyncFn(Control) -> Result<tonic::Response<T>, Status>,
     ) -> Result<T, Status> {
         let give_up = Instant::now() + patience;
         loop {
@@ -144,10 +165,10 @@ impl Client {
 
     async fn attempt<T>(
         &self,
-        call: &impl AsyncFn(ControlClient<Channel>) -> Result<tonic::Response<T>, Status>,
+        call: &impl AsyncFn(Control) -> Result<tonic::Response<T>, Status>,
     ) -> Result<T, Status> {
         let channel = self.connected().await?;
-        let client = ControlClient::new(channel)
+        let client = ControlClient::with_interceptor(channel, Announce)
             .max_decoding_message_size(rpc::MESSAGE_MAX)
             .max_encoding_message_size(rpc::MESSAGE_MAX);
         rpc::within(rpc::CALL, call(client)).await.map(tonic::Response::into_inner)
@@ -159,7 +180,7 @@ impl Client {
             return Ok(channel);
         }
         let channel = self.dial()?;
-        let said = rpc::within(rpc::CALL, IdentityClient::new(channel.clone()).hello(hello())).await;
+        let said = rpc::within(rpc::CALL, identity(channel.clone()).hello(hello())).await;
         let hello = said.map_err(|status| match status.code() {
             // Not a safety gate: the versions do not fit.
             Code::FailedPrecondition => Status::failed_hello(&status),
@@ -175,7 +196,7 @@ impl Client {
     /// # Errors
     /// No coordinator responded.
     pub async fn platform_id(&self) -> Result<String, Status> {
-        let mut client = IdentityClient::new(self.connected().await?);
+        let mut client = identity(self.connected().await?);
         Ok(rpc::within(rpc::CALL, client.hello(hello())).await?.into_inner().platform_id)
     }
 
@@ -249,8 +270,9 @@ impl Client {
             let own = self.tls.credentials();
             let until = own.map_or(0, |own| own.certificate().not_after.saturating_mul(1000));
             self.console.note(format!(
-                "the context's file cannot be written: it learns nothing new, and expires at {} UTC ({error}); \
-                 `muster context import FILE` keeps a copy that can",
+                "warning: the context file cannot be written ({error}), so its coordinator list and its \
+                 certificate, which expires at {} UTC, are not updated; store a writable copy with `muster \
+                 context import FILE`",
                 utc(Timestamp(until))
             ));
         }
@@ -259,11 +281,11 @@ impl Client {
 
     /// A new certificate for the same key, and all coordinators with their keys; both go into the context file.
     async fn renew(&self, channel: &Channel) -> Result<()> {
-        let own = self.tls.credentials().context("no certificate")?;
+        let own = self.tls.credentials().context("the context has no certificate")?;
         let mut context = lock(&self.context).clone();
         let key = NodeKey::from_pem(context.key_pem.expose())?;
         let request = RenewRequest { csr_pem: key.csr(&own.certificate().identity.name)? };
-        let mut client = IdentityClient::new(channel.clone());
+        let mut client = identity(channel.clone());
         let reply = rpc::within(rpc::CALL, client.renew(request)).await?.into_inner();
         let credentials = Credentials::new(&key, &reply.certificate_pem, &reply.ca_pem)?;
         context.certificate_pem = reply.certificate_pem;
@@ -327,6 +349,7 @@ fn hello() -> HelloRequest {
         protocol_min: PROTOCOL_MIN,
         protocol_max: PROTOCOL_MAX,
         features: Vec::new(),
+        checks: None,
         program: concat!("muster ", env!("CARGO_PKG_VERSION")).to_owned(),
     }
 }
@@ -351,7 +374,7 @@ trait FailedHello {
 impl FailedHello for Status {
     fn failed_hello(answer: &Self) -> Self {
         Self::unimplemented(format!(
-            "this `muster` and the coordinator do not understand each other: {}",
+            "this `muster` and the coordinator have incompatible versions: {}",
             answer.message()
         ))
     }
@@ -369,7 +392,7 @@ pub fn is_passing(status: &Status) -> bool {
 ///
 /// # Errors
 /// It is of another shape: the coordinator is of another version.
-pub fn decode<T: DeserializeOwned>(view: &View) -> Result<T> {
+pub fn decode<T: DeserializeOwned + Any>(view: &View) -> Result<T> {
     decode_json(&view.json)
 }
 
@@ -377,12 +400,26 @@ pub fn decode<T: DeserializeOwned>(view: &View) -> Result<T> {
 ///
 /// # Errors
 /// As [`decode`].
-pub fn decode_json<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
-    serde_json::from_slice(json).map_err(|error| {
-        Failure::new(Exit::Error, format!("the coordinator's answer cannot be read: {error}"))
-            .hint("use a `muster` of the coordinators' version")
-            .into()
-    })
+pub fn decode_json<T: DeserializeOwned + Any>(json: &[u8]) -> Result<T> {
+    let mut view: T = serde_json::from_slice(json).map_err(|error| {
+        let message = format!("cannot read the coordinator's response: {}", muster_spec::plain(&error.to_string()));
+        Failure::new(Exit::Error, message).code("invalid-response").hint("use the same version of `muster` as the coordinators")
+    })?;
+    translate(&mut view);
+    Ok(view)
+}
+
+/// Fills in the typed fields that a coordinator of 0.1 sends only as text.
+fn translate(view: &mut dyn Any) {
+    if let Some(operation) = view.downcast_mut::<OperationView>() {
+        read_operation(operation);
+    } else if let Some(operations) = view.downcast_mut::<Vec<OperationView>>() {
+        operations.iter_mut().for_each(read_operation);
+    } else if let Some(platform) = view.downcast_mut::<PlatformView>() {
+        platform.operations.iter_mut().for_each(read_operation);
+    } else if let Some(explanation) = view.downcast_mut::<ExplainView>() {
+        read_explanation(explanation);
+    }
 }
 
 /// All messages of a stream that ends by itself.
@@ -404,6 +441,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn views_of_0_1_get_their_typed_fields_wherever_they_are_decoded() {
+        use muster_model::reason::Signal;
+        fn sent<T: serde::Serialize + DeserializeOwned + Any>(view: &T) -> T {
+            decode_json(&serde_json::to_vec(view).unwrap()).unwrap()
+        }
+        let remedy = Some("`muster op continue 9` is that word".to_owned());
+        let old = OperationView { code: String::new(), remedy, ..crate::pages::sample::operation() };
+        let platform = PlatformView { operations: vec![old.clone()], ..crate::pages::sample::platform() };
+        for read in [sent(&old), sent(&vec![old]).remove(0), sent(&platform).operations.remove(0)] {
+            assert!(read.has(Signal::NeedsConfirmation));
+        }
+        let host = br#"{"about":"h1","sections":[{"title":"Members","lines":["pg/1 stays: pinned"]}],"events":[]}"#;
+        assert!(decode_json::<ExplainView>(host).unwrap().members[0].stays);
+    }
 
     #[test]
     fn ways_through_this_machine_stay_and_coordinators_that_are_gone_do_not() {

@@ -37,6 +37,8 @@ pub struct Console {
     pub out_is_terminal: bool,
     /// Standard error is a terminal: progress may redraw itself.
     pub err_is_terminal: bool,
+    /// Waiting commands print every event (`--verbose`).
+    pub verbose: bool,
     /// Colours for standard output.
     pub paint: Paint,
     /// Colours for standard error.
@@ -59,6 +61,7 @@ impl Console {
             format,
             out_is_terminal: out_tty,
             err_is_terminal: err_tty,
+            verbose: false,
             paint: Paint::new(wanted && out_tty),
             err_paint: Paint::new(wanted && err_tty),
         }
@@ -76,6 +79,7 @@ impl Console {
             can_ask: false,
             out_is_terminal: false,
             err_is_terminal: false,
+            verbose: false,
             paint: Paint::new(false),
             err_paint: Paint::new(false),
         };

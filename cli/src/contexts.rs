@@ -123,28 +123,28 @@ impl Contexts {
         }
         let (message, hint) = if names.is_empty() {
             (
-                "no context: this program does not know which platform to talk to",
+                "no context is configured, so there is no platform to connect to",
                 "`muster platform create` creates a platform; `muster context import FILE` stores the context of an \
-                 existing one. If that is lost, root on a coordinator makes one: `muster-coordinator admin issue --name NAME --out \
-                 FILE`",
+                 existing one. If it is lost, root on a coordinator can issue a new one: \
+                 `muster-coordinator admin issue --name NAME --out FILE`",
             )
         } else {
             (
-                "several contexts and none in use",
-                "`muster context ls` lists them, `muster context use NAME` chooses one",
+                "several contexts are stored, but none is selected",
+                "list them with `muster context ls`, and select one with `muster context use NAME`",
             )
         };
-        Err(Failure::new(Exit::Error, message).hint(hint).into())
+        Err(Failure::new(Exit::Error, message).code("no-context").hint(hint).into())
     }
 
     fn unknown(&self, name: &str) -> anyhow::Error {
         let known: Vec<String> = self.names().unwrap_or_default().iter().map(ToString::to_string).collect();
         let hint = match muster_spec::nearest(name, known.iter().map(String::as_str)) {
             Some(near) => format!("did you mean `{near}`?"),
-            None if known.is_empty() => "`muster context import FILE` stores one".to_owned(),
-            None => format!("there are: {}", known.join(", ")),
+            None if known.is_empty() => "import one with `muster context import FILE`".to_owned(),
+            None => format!("stored contexts: {}", known.join(", ")),
         };
-        Failure::new(Exit::Error, format!("no context `{name}`")).hint(hint).into()
+        Failure::new(Exit::Error, format!("no context `{name}`")).code("no-context").hint(hint).into()
     }
 }
 

@@ -12,7 +12,7 @@ const LINE_SHOWN: usize = 160;
 /// All mistakes, in the order given.
 #[must_use]
 pub fn render(file: &SpecFile, found: &[Diagnostic], paint: Paint) -> String {
-    all(file, found, ("error:", "mistake"), paint)
+    all(file, found, ("error:", "error"), paint)
 }
 
 /// What a plan refuses, in the order given.
@@ -83,7 +83,7 @@ error: unknown field `platfrom`
   | ^^^^^^^^
   = help: did you mean `platform`?
 
-shop.yaml: 1 mistake, nothing was changed";
+shop.yaml: 1 error, nothing was changed";
         assert_eq!(render(&file, &wrong, Paint::new(false)), expected);
     }
 

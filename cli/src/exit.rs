@@ -7,14 +7,16 @@ use std::process::ExitCode;
 
 use muster_runtime::context::ContextError;
 use muster_runtime::dial;
+use muster_runtime::error_code::{self, ErrorCode};
+use muster_runtime::state_dir::StateError;
 use tonic::{Code, Status};
 
 use crate::output::visible;
 
-/// Said of a coordinator whose CA the context does not have.
-const OTHER_CA: &str = "CA that is not known here";
-/// Said of the coordinator that leads, without its name.
-const OF_THE_LEADER: [&str; 2] = ["the leading coordinator", "the coordinator cannot keep"];
+/// The code of a spec or drill file with errors.
+pub const INVALID_SPEC: &str = "invalid-spec";
+/// The code of a plan with refusals.
+pub const PLAN_REFUSED: &str = "plan-refused";
 const NEW_CONTEXT: &str = "root on a coordinator can issue a new context: \
                            `muster-coordinator admin issue --name NAME --role admin --out FILE`";
 
@@ -68,13 +70,34 @@ pub struct Failure {
     exit: Exit,
     message: String,
     hint: Option<String>,
+    code: Option<String>,
+    has_heading: bool,
 }
 
 impl Failure {
     /// With this code.
     #[must_use]
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into(), hint: None }
+        Self { exit, message: message.into(), hint: None, code: None, has_heading: false }
+    }
+
+    /// Errors in a file, rendered with their own headings.
+    #[must_use]
+    pub fn invalid_file(rendered: String) -> Self {
+        Self { has_heading: true, ..Self::new(Exit::Error, rendered).code(INVALID_SPEC) }
+    }
+
+    /// The refusals of a plan, rendered with their own headings.
+    #[must_use]
+    pub fn refused_plan(rendered: String) -> Self {
+        Self { has_heading: true, ..Self::new(Exit::Refused, rendered).code(PLAN_REFUSED) }
+    }
+
+    /// Sets the stable code for JSON output. Without one, it follows from the exit code.
+    #[must_use]
+    pub fn code(mut self, code: impl Into<String>) -> Self {
+        self.code = Some(code.into());
+        self
     }
 
     /// Says what to do.
@@ -107,6 +130,31 @@ pub fn of(error: &anyhow::Error) -> Exit {
     Exit::Error
 }
 
+/// The stable code of an error, for JSON output.
+#[must_use]
+pub fn code(error: &anyhow::Error) -> String {
+    let own = error.chain().find_map(|cause| {
+        let of_failure = cause.downcast_ref::<Failure>().and_then(|failure| failure.code.clone());
+        let of_context = cause.is::<ContextError>().then(|| "invalid-context".to_owned());
+        of_failure.or(of_context).or_else(|| cause.downcast_ref::<Status>().map(error_code::name))
+    });
+    let general = match of(error) {
+        Exit::Ok | Exit::Error | Exit::Changes => "error",
+        Exit::Refused => "refused",
+        Exit::Paused => "incomplete",
+        Exit::Missed => "threshold-missed",
+        Exit::Unreachable => "unreachable",
+        Exit::Usage => "usage",
+    };
+    own.unwrap_or_else(|| general.to_owned())
+}
+
+/// Whether the description of an error already starts with a heading such as `error:`.
+#[must_use]
+pub fn has_heading(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Failure>().is_some_and(|failure| failure.has_heading)
+}
+
 fn of_status(status: &Status) -> Exit {
     match status.code() {
         Code::Unavailable | Code::DeadlineExceeded => Exit::Unreachable,
@@ -136,7 +184,7 @@ pub fn describe(error: &anyhow::Error) -> String {
                 Some(unreachable) => unreachable.to_string(),
                 None => status_text(status),
             },
-            None => cause.to_string(),
+            None => cause_text(cause),
         };
         if !lines.iter().any(|line| line.contains(&text)) {
             lines.push(text);
@@ -148,9 +196,20 @@ pub fn describe(error: &anyhow::Error) -> String {
     lines.join("\n  because: ")
 }
 
+/// The text of an error, with serde's wording translated.
+fn cause_text(cause: &(dyn Error + 'static)) -> String {
+    match cause.downcast_ref::<ContextError>() {
+        Some(ContextError::File(StateError::Invalid { path, reason })) => {
+            format!("{}: {}", path.display(), muster_spec::plain(reason))
+        }
+        _ if cause.is::<serde_json::Error>() => muster_spec::plain(&cause.to_string()),
+        _ => cause.to_string(),
+    }
+}
+
 fn status_text(status: &Status) -> String {
     match (status.code(), status.message()) {
-        (Code::Aborted, _) => "somebody changed the platform since; run the same command again".to_owned(),
+        (Code::Aborted, _) => "the platform was changed concurrently; run the same command again".to_owned(),
         (code, "") => code.description().to_owned(),
         (_, message) => visible(message),
     }
@@ -177,26 +236,20 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
 }
 
 fn status_hint(status: &Status) -> Option<&'static str> {
-    let other_ca = dial::unreachable(status).is_some_and(|why| why.to_string().contains(OTHER_CA));
-    match status.code() {
-        // Somebody answers, and the error says what to do.
-        _ if other_ca => None,
-        _ if OF_THE_LEADER.iter().any(|words| status.message().contains(words)) => {
-            Some("`muster coordinator ls` shows which one leads, and its host")
-        }
-        Code::Unavailable | Code::DeadlineExceeded => Some(
-            "check that a majority of coordinators runs (`systemctl status muster-coordinator`) and that this \
-             machine reaches one of the addresses in `muster context ls`",
+    match (error_code::of(status), status.code()) {
+        // The message already says what to do.
+        (Some(ErrorCode::OtherCa | ErrorCode::NewContextRequired), _) => None,
+        (Some(ErrorCode::LeaderFault), _) => Some("`muster coordinator ls` shows the leader and its host"),
+        (Some(ErrorCode::UnknownMethod), _) => Some(
+            "the coordinator is probably older than this `muster`; compare the versions in `muster coordinator ls`",
         ),
-        Code::Unauthenticated => Some(NEW_CONTEXT),
-        Code::PermissionDenied if status.message().ends_with("was revoked") => Some(NEW_CONTEXT),
-        Code::PermissionDenied if status.message().contains("admin issue") => None,
-        Code::PermissionDenied if status.message().ends_with("no such method") => Some(
-            "a coordinator that is older than this `muster` does not know the command: see the versions in \
-             `muster coordinator ls`",
+        (Some(ErrorCode::Revoked), _) | (None, Code::Unauthenticated) => Some(NEW_CONTEXT),
+        (None, Code::Unavailable | Code::DeadlineExceeded) => Some(
+            "check that a majority of the coordinators is running (`systemctl status muster-coordinator`) and that \
+             this machine can reach one of the addresses in `muster context ls`",
         ),
-        Code::PermissionDenied => Some("ask an admin of this platform, or use a context with that role"),
-        _ => None,
+        (None, Code::PermissionDenied) => Some("ask an admin of this platform, or use a context with that role"),
+        (None, _) => None,
     }
 }
 
@@ -240,7 +293,7 @@ mod tests {
         let error = anyhow::Error::from(Status::aborted("stale: the spec 7 9")).context("scale");
         assert_eq!(
             describe(&error),
-            "scale\n  because: somebody changed the platform since; run the same command again"
+            "scale\n  because: the platform was changed concurrently; run the same command again"
         );
         let unsure = anyhow::Error::from(Status::unknown("whether the program ran is not known"));
         assert_eq!(describe(&unsure), "whether the program ran is not known");
@@ -257,9 +310,28 @@ mod tests {
     fn a_coordinator_that_is_not_named_can_be_found() {
         let hint_of = |status: Status| hint(&anyhow::Error::from(status)).unwrap();
         let full = "on the leading coordinator the disk of /x has 9 MiB free: make room there";
-        assert!(hint_of(Status::failed_precondition(full)).contains("shows which one leads"));
+        assert!(hint_of(Status::failed_precondition(full)).contains("shows the leader"));
         let older = "/muster.control.v1.Control/BeginImage: no such method";
-        assert!(hint_of(Status::permission_denied(older)).contains("see the versions"));
+        assert!(hint_of(Status::permission_denied(older)).contains("compare the versions"));
+    }
+
+    #[test]
+    fn hints_and_codes_do_not_depend_on_wording() {
+        let revoked = error_code::attach(Status::permission_denied("any wording"), ErrorCode::Revoked.as_str());
+        let revoked = anyhow::Error::from(revoked).context("listing");
+        assert_eq!((hint(&revoked).unwrap().as_str(), code(&revoked).as_str()), (NEW_CONTEXT, "certificate-revoked"));
+        assert_eq!(code(&Failure::new(Exit::Refused, "x").into()), "refused");
+        assert_eq!(code(&Failure::new(Exit::Paused, "x").code("timeout").into()), "timeout");
+        assert!(!has_heading(&anyhow!("a --> b")) && has_heading(&Failure::invalid_file("x".to_owned()).into()));
+    }
+
+    #[test]
+    fn a_malformed_context_file_is_described_without_serde_wording() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), r#"{"format": "one"}"#).unwrap();
+        let error = anyhow::Error::from(muster_runtime::context::Context::load(file.path()).err().unwrap());
+        assert!(describe(&error).contains(r#"but found the text "one" at line 1"#), "{}", describe(&error));
+        assert_eq!(code(&error), "invalid-context");
     }
 
     #[test]

@@ -30,7 +30,8 @@ use exit::Exit;
 use output::Tone;
 
 /// Runs one command and says what went wrong.
-pub async fn run(cli: Cli, console: Console) -> Exit {
+pub async fn run(cli: Cli, mut console: Console) -> Exit {
+    console.verbose = cli.globals.verbose;
     let app = App { console: console.clone(), globals: cli.globals };
     let error = match commands::run(&app, cli.command).await {
         Ok(exit) => return exit,
@@ -41,8 +42,7 @@ pub async fn run(cli: Cli, console: Console) -> Exit {
     }
     let paint = console.err_paint;
     let mut text = exit::describe(&error);
-    // Mistakes in a file bring their own heading.
-    if !text.contains("-->") {
+    if !exit::has_heading(&error) {
         text = format!("{} {text}", paint.tone(Tone::Bad, "error:"));
     }
     if let Some(hint) = exit::hint(&error) {
@@ -50,5 +50,10 @@ pub async fn run(cli: Cli, console: Console) -> Exit {
     }
     // If nobody reads the message either, the exit code still tells.
     console.note(text);
+    if console.is_json() {
+        // Standard output is for results only, so this is the last line of standard error.
+        let (code, hint) = (exit::code(&error), exit::hint(&error));
+        console.note(serde_json::json!({ "code": code, "error": exit::describe(&error), "hint": hint }).to_string());
+    }
     exit::of(&error)
 }

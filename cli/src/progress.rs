@@ -1,6 +1,6 @@
 //! Shows what goes on while a command waits: live lines on a terminal, timestamped lines elsewhere. Waits for nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
@@ -12,6 +12,8 @@ use crate::output::{Tone, clean};
 
 const TICK: Duration = Duration::from_millis(120);
 const UPDATES: Millis = Millis::seconds(15);
+/// After this long without progress, the reasons are printed.
+const STALL: Millis = Millis::seconds(30);
 
 /// The lines of one wait.
 pub struct Progress {
@@ -21,6 +23,11 @@ pub struct Progress {
     last: BTreeMap<String, String>,
     /// When [`Self::update`] last printed a line.
     updated: Option<Timestamp>,
+    phases: BTreeMap<String, String>,
+    /// For [`Self::is_stalled`]: the last mark of each subject, and since when it counts.
+    marks: BTreeMap<String, (String, Timestamp)>,
+    /// Subject and text of the lines that [`Self::say_once`] does not repeat.
+    said: BTreeSet<(String, String)>,
 }
 
 impl Progress {
@@ -28,7 +35,27 @@ impl Progress {
     #[must_use]
     pub fn new(console: &Console) -> Self {
         let bars = console.err_is_terminal.then(MultiProgress::new);
-        Self { console: console.clone(), bars, live: BTreeMap::new(), last: BTreeMap::new(), updated: None }
+        Self {
+            console: console.clone(),
+            bars,
+            live: BTreeMap::new(),
+            last: BTreeMap::new(),
+            updated: None,
+            phases: BTreeMap::new(),
+            marks: BTreeMap::new(),
+            said: BTreeSet::new(),
+        }
+    }
+
+    /// Whether lines are redrawn in place, as on a terminal.
+    #[must_use]
+    pub const fn is_live(&self) -> bool {
+        self.bars.is_some()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn live_lines(&self) -> Vec<String> {
+        self.live.values().map(ProgressBar::message).collect()
     }
 
     /// A line that stays.
@@ -67,6 +94,49 @@ impl Progress {
             self.updated = Some(at);
         }
         self.show(at, about, tone, text);
+    }
+
+    /// As [`Self::say`], and [`Self::say_once`] does not repeat it.
+    pub fn say_and_remember(&mut self, at: Timestamp, about: &str, text: &str) {
+        self.said.insert((about.to_owned(), text.to_owned()));
+        self.say(at, about, text);
+    }
+
+    /// As [`Self::say`], unless the same line was printed before.
+    pub fn say_once(&mut self, at: Timestamp, about: &str, text: &str) {
+        if self.said.insert((about.to_owned(), text.to_owned())) {
+            self.say(at, about, text);
+        }
+    }
+
+    /// As [`Self::show`], but outside a terminal and without `--verbose` it is printed only when `phase` changes.
+    pub fn phase(&mut self, at: Timestamp, about: &str, phase: &str, tone: Tone, text: &str) {
+        let is_new = self.phases.insert(about.to_owned(), phase.to_owned()).is_none_or(|last| last != phase);
+        if self.is_live() {
+            self.show(at, about, tone, text);
+        } else if is_new || self.console.verbose {
+            self.said.insert((about.to_owned(), text.to_owned()));
+            self.show(at, about, tone, text);
+        }
+    }
+
+    /// As [`Self::phase`], for a text that gives the reason of a wait: it is also printed when a phase lasts long.
+    pub fn waiting(&mut self, at: Timestamp, about: &str, phase: &str, text: &str) {
+        self.phase(at, about, phase, Tone::Plain, text);
+        if self.is_stalled(at, about, phase) {
+            self.say_once(at, about, text);
+        }
+    }
+
+    /// True once every 30 s for as long as the `mark` of a subject's progress stays the same.
+    pub fn is_stalled(&mut self, at: Timestamp, about: &str, mark: &str) -> bool {
+        let (last, since) = self.marks.entry(about.to_owned()).or_insert_with(|| (mark.to_owned(), at));
+        let is_same = *last == mark;
+        let is_stalled = is_same && at.since(*since) >= STALL;
+        if is_stalled || !is_same {
+            (*last, *since) = (mark.to_owned(), at);
+        }
+        is_stalled
     }
 
     /// Takes a live line away.

@@ -30,12 +30,12 @@ pub async fn run_to_its_end(console: &Console, command: &str) -> Result<()> {
 }
 
 async fn carry_out(console: &Console, command: &str, script: &str) -> Result<()> {
-    console.note(format!("runs: {command}"));
+    console.note(format!("running: {command}"));
     let mut shell = Command::new("sh");
     shell.arg("-c").arg(script).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(COMMAND, shell.output())
         .await
-        .with_context(|| format!("`{command}` took more than {COMMAND:?}"))?
+        .with_context(|| format!("`{command}` timed out after {COMMAND:?}"))?
         .with_context(|| format!("running `{command}`"))?;
     for text in [&output.stdout, &output.stderr] {
         if !text.is_empty() {

@@ -57,7 +57,7 @@ impl SpecFile {
         let lookup = |variable: &str| std::env::var(variable).ok();
         Self::fill(name, text, lookup).map_err(|(text, wrong)| {
             let file = Self::unfilled(name, text);
-            Failure::new(Exit::Error, diagnostics::render(&file, &wrong, paint)).into()
+            Failure::invalid_file(diagnostics::render(&file, &wrong, paint)).into()
         })
     }
 
@@ -168,11 +168,11 @@ fn fill_line(
 fn value(name: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<String, (&'static str, String)> {
     match lookup(name) {
         Some(value) if value.contains(['\n', '\r']) => {
-            Err(("holds more than one line", "set it to one line".to_owned()))
+            Err(("contains more than one line", "set it to a single line".to_owned()))
         }
         Some(value) => Ok(value),
         None => {
-            let literal = format!("`$${{{name}}}` stays as `${{{name}}}`");
+            let literal = format!("use `$${{{name}}}` for a literal `${{{name}}}`");
             Err(("is not set", format!("set it in the environment, or write the value; {literal}")))
         }
     }
@@ -209,7 +209,8 @@ mod tests {
     fn variables_are_filled_outside_of_comments_only() {
         let text =
             "# ${NOT_SET}\na: ${HOST}:80 # ${HOST}\nb: \"# ${HOST}\"\nc: it's ${EMPTY}# x\nd: x#${HOST}\n";
-        let expected = "# ${NOT_SET}\na: h1.example.org:80 # ${HOST}\nb: \"# h1.example.org\"\nc: it's # x\nd: x#h1.example.org\n";
+        let expected = "# ${NOT_SET}\na: h1.example.org:80 # ${HOST}\nb: \"# h1.example.org\"\nc: it's # x\nd: \
+            x#h1.example.org\n";
         assert_eq!(fill(text).unwrap().filled, expected);
     }
 
@@ -218,7 +219,7 @@ mod tests {
         let wrong = fill("a: 1\nb: ${EMPTY}${GONE} ${ALSO_GONE}\n").unwrap_err();
         let places: Vec<_> = wrong.iter().map(|w| (w.line, w.column, w.message.as_str())).collect();
         assert_eq!(places, [(2, 12, "variable GONE is not set"), (2, 20, "variable ALSO_GONE is not set")]);
-        assert!(wrong[0].help.contains("`$${GONE}` stays as `${GONE}`"), "{}", wrong[0].help);
+        assert!(wrong[0].help.contains("`$${GONE}` for a literal `${GONE}`"), "{}", wrong[0].help);
     }
 
     #[test]

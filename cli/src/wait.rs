@@ -1,10 +1,13 @@
 //! Waits for operations and for a platform that is as its spec says, with live progress. Starts nothing.
 
+mod display;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
 use muster_model::ids::{LogIndex, Name, OperationId};
+use muster_model::reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{
     EventView, HealthWord, MemberView, OperationState, OperationView, PlatformView, ServiceView,
@@ -14,9 +17,8 @@ use muster_proto::control::{EventsRequest, OperationsRequest};
 use crate::client::{Client, PATIENCE, WATCHING, collect, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
-use crate::output::Tone;
-use crate::pages::{operation_word, tone_of};
-use crate::progress::Progress;
+use crate::output::clean;
+use crate::pages::{health_word, operation_title, operation_word};
 
 const POLL: Duration = Duration::from_millis(500);
 /// A platform counts as settled when nothing is to be done for this long: the coordinator may be about to begin.
@@ -34,32 +36,16 @@ pub async fn operation(
     id: OperationId,
     mut on_change: impl AsyncFnMut(&OperationView) -> Result<()>,
 ) -> Result<OperationView> {
-    let mut progress = Progress::new(console);
-    let mut seen = None;
-    let key = |view: &OperationView| format!("{} {}", view.kind, view.id);
+    let mut display = display::Operation::new(console);
     loop {
         let view = client.operation(id, WATCHING).await?;
-        for (at, text) in new_lines(&view.log, seen.as_ref()) {
-            progress.say(*at, view.service.as_str(), text);
-        }
-        seen = view.log.last().cloned().or(seen);
+        display.show(Timestamp(client.now_ms()), &view);
         if view.state != OperationState::Running {
-            progress.end(&key(&view));
             return Ok(view);
         }
-        progress.show(Timestamp(client.now_ms()), &key(&view), Tone::Plain, &view.step);
         on_change(&view).await?;
         tokio::time::sleep(POLL).await;
     }
-}
-
-/// The lines after the last one that was seen; old ones may have been dropped meanwhile.
-fn new_lines<'a>(
-    log: &'a [(Timestamp, String)],
-    seen: Option<&(Timestamp, String)>,
-) -> &'a [(Timestamp, String)] {
-    let after = seen.and_then(|seen| log.iter().rposition(|line| line == seen));
-    &log[after.map_or(0, |at| at + 1)..]
 }
 
 /// The exit code of an operation that is no longer running.
@@ -84,15 +70,27 @@ pub fn judge(view: &OperationView) -> Result<()> {
         return Ok(());
     }
     let word = operation_word(view.state);
-    let message = format!("{} {} of {} {word}: {}", view.kind, view.id, view.service, view.step);
+    let message = format!("{} {word}: {}", operation_title(view), view.step);
     let hint = match (&view.remedy, view.state) {
         (Some(remedy), _) => remedy.clone(),
         (None, OperationState::NeedsOperator) => {
-            format!("`muster op continue {0}` goes on, `muster op cancel {0}` ends it", view.id)
+            format!("resume it with `muster op continue {0}`, or cancel it with `muster op cancel {0}`", view.id)
         }
-        _ => format!("`muster op watch {}` shows what it did", view.id),
+        _ => format!("`muster op watch {}` shows its log", view.id),
     };
-    Err(Failure::new(exit, message).hint(hint).into())
+    Err(Failure::new(exit, message).code(operation_code(view)).hint(hint).into())
+}
+
+/// The stable code of an operation that did not succeed: that of its step, if the coordinator sent one.
+#[must_use]
+pub fn operation_code(view: &OperationView) -> &str {
+    match view.state {
+        _ if !view.code.is_empty() && view.code != reason::UNTYPED => &view.code,
+        OperationState::NeedsOperator => "operation-paused",
+        OperationState::Cancelled => "operation-cancelled",
+        OperationState::RolledBack => "operation-rolled-back",
+        OperationState::Failed | OperationState::Running | OperationState::Done => "operation-failed",
+    }
 }
 
 /// What was known before an apply, so that what comes after can be told apart.
@@ -140,17 +138,20 @@ pub async fn settled(
     timeout: Duration,
 ) -> Result<PlatformView> {
     let deadline = tokio::time::Instant::now() + timeout;
-    let mut progress = Progress::new(console);
+    let mut display = display::Services::new(console);
     let mut next_event = applied.0;
     let mut paused = before.paused.clone();
     let mut calm_since: Option<Timestamp> = None;
     loop {
         let view = client.status(WATCHING).await?;
-        for event in events_from(client, next_event).await? {
-            next_event = next_event.max(event.index.0 + 1);
-            tell(&progress, &event, &view, services);
+        if console.verbose {
+            for event in events_from(client, next_event).await? {
+                next_event = next_event.max(event.index.0 + 1);
+                if concerns(&event.about, services, &view) {
+                    display.event(&event);
+                }
+            }
         }
-        show(&mut progress, &view, services);
         let ours = view.operations.iter().filter(|one| belongs(&one.service, services, &view.services));
         let (still, moving): (Vec<_>, Vec<_>) =
             ours.partition(|one| paused.contains(&one.id) && one.state == OperationState::NeedsOperator);
@@ -159,12 +160,13 @@ pub async fn settled(
         for one in &moving {
             judge(one)?;
         }
+        display.show(&view, services);
         if moving.is_empty() && unhealthy(&view, &without(services, &still, &view)).is_empty() {
             let calm = view.at.since(*calm_since.get_or_insert(view.at));
             let all_done = still.is_empty() && outdated(&view, services).is_empty();
             let enough = if all_done { SETTLED } else { GIVEN_UP };
             if calm >= enough {
-                drop(progress);
+                drop(display);
                 still.first().map_or(Ok(()), |one| judge(one))?;
                 judge_ended(client, services, before, &view).await?;
                 return judge_revisions(&view, services).map(|()| view);
@@ -173,7 +175,7 @@ pub async fn settled(
             calm_since = None;
         }
         if tokio::time::Instant::now() >= deadline {
-            drop(progress);
+            drop(display);
             return Err(too_late(&view, services, timeout));
         }
         tokio::time::sleep(POLL).await;
@@ -206,35 +208,10 @@ fn without(services: &BTreeSet<Name>, held_by: &[&OperationView], view: &Platfor
     services.iter().filter(|name| !held.contains(name)).cloned().collect()
 }
 
-fn tell(progress: &Progress, event: &EventView, view: &PlatformView, services: &BTreeSet<Name>) {
-    if concerns(&event.about, services, view) {
-        progress.say(event.at, &event.about, &event.text);
-    }
-}
-
 /// An event is about a slot, a service or a host.
 fn concerns(about: &str, services: &BTreeSet<Name>, view: &PlatformView) -> bool {
     let service = about.split('/').next().unwrap_or(about);
     Name::new(service).is_ok_and(|name| belongs(&name, services, &view.services))
-}
-
-fn show(progress: &mut Progress, view: &PlatformView, services: &BTreeSet<Name>) {
-    for one in view.services.iter().filter(|one| belongs(&one.name, services, &view.services)) {
-        let ready = one.members.iter().filter(|member| member.ready).count();
-        let why = one.health.reasons.first().map(|reason| format!(": {reason}")).unwrap_or_default();
-        let text = format!("{} {ready}/{} ready{why}", one.health.word, one.members.len());
-        progress.show(view.at, one.name.as_str(), tone_of(one.health.word), &text);
-    }
-    for one in &view.operations {
-        if belongs(&one.service, services, &view.services) {
-            progress.show(
-                view.at,
-                &format!("{} {} of {}", one.kind, one.id, one.service),
-                Tone::Plain,
-                &one.step,
-            );
-        }
-    }
 }
 
 /// What is not as it should be yet, one line each.
@@ -247,11 +224,11 @@ fn waiting_for(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
 fn unhealthy(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     let mut lines = Vec::new();
     for name in services.iter().filter(|name| !view.services.iter().any(|one| one.name == **name)) {
-        lines.push(format!("{name} is not there yet"));
+        lines.push(format!("{name} does not exist yet"));
     }
     for one in view.services.iter().filter(|one| belongs(&one.name, services, &view.services)) {
         if one.health.word != HealthWord::Healthy {
-            lines.push(format!("{} is {}: {}", one.name, one.health.word, one.health.reasons.join("; ")));
+            lines.push(format!("{} is {}: {}", one.name, health_word(one).0, reason::join(&one.health.reasons)));
         }
     }
     lines
@@ -273,7 +250,7 @@ fn outdated(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     let line = |(name, slots): (&Name, &String)| {
         // Its parts follow an owner by themselves; updated before it, they may wait for it.
         let first = Some(root(name, &view.services)).filter(|owner| left.contains_key(*owner));
-        format!("{slots} at an older revision: `muster service update {}` goes on", first.unwrap_or(name))
+        format!("{slots} at an older revision: resume the update with `muster service update {}`", first.unwrap_or(name))
     };
     left.iter().map(line).collect()
 }
@@ -283,18 +260,24 @@ fn judge_revisions(view: &PlatformView, services: &BTreeSet<Name>) -> Result<()>
     if left.is_empty() {
         return Ok(());
     }
-    let message = format!("all are healthy, but not all as the spec says:\n  {}", left.join("\n  "));
-    Err(Failure::new(Exit::Paused, message).into())
+    let message = format!("all services are healthy, but some members are outdated:\n  {}", left.join("\n  "));
+    Err(Failure::new(Exit::Paused, message).code("members-outdated").into())
 }
 
 fn too_late(view: &PlatformView, services: &BTreeSet<Name>, timeout: Duration) -> anyhow::Error {
     let mut lines = waiting_for(view, services);
+    let ours = view.services.iter().filter(|one| belongs(&one.name, services, &view.services));
+    let stuck = ours.flat_map(|one| &one.members).filter(|member| !member.ready && !member.detail.is_empty());
+    lines.extend(stuck.map(|member| format!("{} on {}: {}", member.slot, member.host, clean(&member.detail))));
     for one in &view.operations {
-        lines.push(format!("{} {} of {}: {}", one.kind, one.id, one.service, one.step));
+        lines.push(format!("{}: {}", operation_title(one), one.step));
     }
     let message =
-        format!("not reached within {timeout:?}; it still goes on. Waits for:\n  {}", lines.join("\n  "));
-    Failure::new(Exit::Paused, message).hint("`muster status --watch` shows how it goes on").into()
+        format!(
+        "timed out after {timeout:?}; the change continues in the background. Still waiting for:\n  {}",
+        lines.join("\n  ")
+    );
+    Failure::new(Exit::Paused, message).code("timeout").hint("follow it with `muster status --watch`").into()
 }
 
 /// Everything is healthy, but perhaps because an update went back.
@@ -331,15 +314,6 @@ mod tests {
     use muster_model::ids::{MemberId, Revision};
 
     #[test]
-    fn only_new_lines_of_a_log_are_shown() {
-        let log: Vec<_> = (0..5).map(|at| (Timestamp(at), at.to_string())).collect();
-        assert_eq!(new_lines(&log, None).len(), 5);
-        assert_eq!(new_lines(&log, Some(&log[3])), &log[4..]);
-        assert_eq!(new_lines(&log, Some(&log[4])), &[]);
-        assert_eq!(new_lines(&log, Some(&(Timestamp(9), "dropped".to_owned()))).len(), 5);
-    }
-
-    #[test]
     fn events_of_children_and_slots_concern_their_service() {
         let view = sample::platform();
         let services = BTreeSet::from([sample::name("pg-main")]);
@@ -356,7 +330,7 @@ mod tests {
         let view = sample::platform();
         let services = BTreeSet::from([sample::name("pg-main"), sample::name("cache"), sample::name("web")]);
         let expected = [
-            "cache is not there yet",
+            "cache does not exist yet",
             "pg-main is degraded: pg-main/3 on h3: host is down",
             "pg-main-etcd is degraded: 2 of 3 members are healthy",
         ];
@@ -388,7 +362,7 @@ mod tests {
         let error = judge_revisions(&view, &services).unwrap_err();
         assert_eq!(exit::of(&error), Exit::Paused);
         assert!(
-            error.to_string().contains("web/1 at an older revision: `muster service update web`"),
+            error.to_string().contains("web/1 at an older revision: resume the update with `muster service update web`"),
             "{error}"
         );
 

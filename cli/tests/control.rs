@@ -2,12 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod fake;
+mod output;
 
 use clap::Parser as _;
 use fake::{World, name, plan_reply};
 use muster_cli::args::Cli;
 use muster_cli::exit::Exit;
 use muster_model::ids::{HostId, LogIndex, OperationId, Revision};
+use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 use muster_model::view::{
     ChangeView, CoordinatorDetail, CoordinatorView, Diagnostic, EventView, Health, HealthWord, HostView,
@@ -38,7 +40,7 @@ fn refusal(message: &str, help: &str) -> Diagnostic {
 }
 
 fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> PlatformView {
-    let reasons = if word == HealthWord::Healthy { vec![] } else { vec!["web/1 starts".to_owned()] };
+    let reasons = if word == HealthWord::Healthy { vec![] } else { vec![Reason::untyped("web/1 starts")] };
     PlatformView {
         platform: name("shop"),
         index: LogIndex(820),
@@ -52,6 +54,7 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
             owner: None,
             revision: Revision(1),
             health: Health { word, reasons },
+            creating: false,
             members: Vec::new(),
             promises: Vec::new(),
             operation: None,
@@ -69,6 +72,9 @@ fn operation(kind: &str, state: OperationState, step: &str) -> OperationView {
         service: name("web"),
         state,
         step: step.to_owned(),
+        code: String::new(),
+        data: Default::default(),
+        signals: Vec::new(),
         remedy: None,
         started: Timestamp(0),
         ended: None,
@@ -171,10 +177,12 @@ async fn apply_waits_until_all_is_healthy_and_shows_what_happens() {
         at: Timestamp(0),
         about: about.to_owned(),
         text: "placed".to_owned(),
+        code: String::new(),
+        signals: Vec::new(),
     };
     world.script().events = vec![event(700, "web/1"), event(815, "web/1"), event(816, "other/1")];
-    let (exit, out, err) = world.run(&["apply", &file, "--at", "811"]).await;
-    assert_eq!((exit, out.contains("all healthy")), (Exit::Ok, true), "{out}{err}");
+    let (exit, out, err) = world.run(&["apply", &file, "--at", "811", "--verbose"]).await;
+    assert_eq!((exit, out.contains("All services are healthy")), (Exit::Ok, true), "{out}{err}");
     assert_eq!(err.matches("web/1  placed").count(), 1, "{err}");
     assert!(!err.contains("other/1") && err.contains("starts web/1"), "{err}");
     let changes = world.script().changes.clone();
@@ -200,7 +208,7 @@ async fn somebody_elses_change_and_a_gate_stop_an_apply() {
     world.script().apply = [Err(Status::aborted("the spec: 811 813"))].into();
     let (exit, _, err) = world.run(&["apply", &file, "--at", "811"]).await;
     assert_eq!(exit, Exit::Error);
-    assert!(err.contains("somebody changed the platform since; run `muster plan` again"), "{err}");
+    assert!(err.contains("the platform has changed since the plan; run `muster plan` again"), "{err}");
 
     let refusals = vec![refusal("pg-main is missing", "say what becomes of pg-main")];
     world.script().apply = [Ok(plan_reply(&PlanView { refusals, ..plan() }, 0))].into();
@@ -360,7 +368,7 @@ async fn one_that_is_cut_off_does_not_speak_for_the_others() {
     world.script().status = [status(0, HealthWord::Healthy, vec![])].into();
     world.script().cut_off = Some(world.addresses[0].clone());
     let (exit, _, err) = world.run(&["coordinator", "ls"]).await;
-    assert_eq!((exit, err.contains("no majority")), (Exit::Ok, false), "{err}");
+    assert_eq!((exit, err.contains("no quorum")), (Exit::Ok, false), "{err}");
     // Nor does an expired certificate end at the one that cannot renew it.
     world.expire();
     let (exit, _, err) = world.run(&["status"]).await;
@@ -442,7 +450,7 @@ async fn every_list_calls_a_coordinator_that_does_not_vote_the_same() {
     world.script().status = [view].into();
     for words in [&["coordinator", "ls"][..], &["status"]] {
         let (_, out, err) = world.run(words).await;
-        assert!(out.contains("no vote yet"), "{words:?}: {out}{err}");
+        assert!(out.contains("non-voting"), "{words:?}: {out}{err}");
     }
 }
 
@@ -468,7 +476,7 @@ async fn a_service_that_was_found_is_taken_back_without_a_question() {
     let world = World::new(1, 1).await;
     let (exit, out, err) = world.run(&["service", "adopt", "files"]).await;
     assert_eq!(exit, Exit::Ok, "{err}");
-    assert!(out.contains("files is a part of the platform again"), "{out}");
+    assert!(out.contains("adopted files"), "{out}");
     assert!(err.contains("`muster secret rotate files/user-app`"), "{err}");
     assert_eq!(world.script().changes[0].0, "adopt files");
 }
@@ -480,7 +488,7 @@ async fn what_the_file_must_say_after_scaling_is_told_also_if_the_new_members_do
     world.script().status = [status(0, HealthWord::Degraded, vec![paused])].into();
     let (exit, out, err) = world.run(&["service", "scale", "web", "3", "-y"]).await;
     assert_eq!(exit, Exit::Paused, "{err}");
-    assert!(out.starts_with("web is to have 3 members. In your file: "), "{out}");
+    assert!(out.starts_with("web is scaling to 3 members. Update your spec file ("), "{out}");
 }
 
 #[tokio::test]
@@ -573,19 +581,19 @@ async fn operators_are_listed_and_a_key_is_taken_back_only_when_that_is_said() {
     let (exit, out, _) = world.run(&["operator", "ls"]).await;
     assert_eq!(exit, Exit::Ok);
     assert!(
-        out.contains("ada") && out.contains("good until 2100-01-01") && out.contains("revoked: stolen"),
+        out.contains("ada") && out.contains("valid until 2100-01-01") && out.contains("revoked: stolen"),
         "{out}"
     );
     let words = ["operator", "revoke", "ada", "--why", "left"];
     assert_eq!(world.run(&words).await.0, Exit::Usage, "nobody can be asked");
     let (exit, out, _) = world.run(&[&words[..], &["--yes"]].concat()).await;
-    assert_eq!((exit, out.as_str()), (Exit::Ok, "ada is revoked: 1 key\n"));
+    assert_eq!((exit, out.as_str()), (Exit::Ok, "revoked 1 key of ada\n"));
     let (_, out, _) = world.run(&["operator", "revoke", "eve", "-y"]).await;
-    assert_eq!(out, "eve was revoked already\n");
-    assert_eq!(world.run(&["host", "revoke", "h1", "-y"]).await.1, "h1 is revoked: 1 key\n");
+    assert_eq!(out, "eve was already revoked\n");
+    assert_eq!(world.run(&["host", "revoke", "h1", "-y"]).await.1, "revoked 1 key of h1\n");
     let there = world.file("there.json", "");
     let (exit, _, err) = world.run(&["operator", "add", "bob", "--role", "viewer", "--out", &there]).await;
-    assert!(exit == Exit::Error && err.contains("is there already"), "{err}");
+    assert!(exit == Exit::Error && err.contains("already exists"), "{err}");
 }
 
 #[tokio::test]
@@ -594,7 +602,7 @@ async fn images_are_listed_by_host_and_a_silent_host_is_not_an_empty_one() {
     let (exit, out, err) = world.run(&["image", "ls"]).await;
     assert_eq!(exit, Exit::Ok, "{err}");
     assert!(out.contains("h1     app:1") && out.contains("3 MiB   yes"), "{out}");
-    assert!(out.contains("h2     not known"), "{out}");
+    assert!(out.contains("h2     unknown"), "{out}");
 }
 
 #[tokio::test]

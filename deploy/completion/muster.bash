@@ -1,3 +1,3 @@
-# Completion of `muster` for bash: copy to /usr/share/bash-completion/completions/muster. Always fits the installed
-# version, because the program itself prints it.
+# Completion of `muster` for bash: copy to /usr/share/bash-completion/completions/muster. Always matches the installed
+# version, because `muster` itself prints it.
 source <(muster completion bash)

@@ -53,7 +53,7 @@ fn ports(text: &str) -> Result<RangeInclusive<u16>, String> {
     let port = |text: &str| text.trim().parse().ok().filter(|port| *port > 0);
     match (port(first), port(last)) {
         (Some(first), Some(last)) if first <= last => Ok(first..=last),
-        _ => Err("write a port or a range of ports, for example 8000-8999".to_owned()),
+        _ => Err("expected a port or a range of ports, for example 8000-8999".to_owned()),
     }
 }
 

@@ -18,7 +18,7 @@ pub enum CaCommand {
         #[arg(long, value_name = "HOST")]
         finish_without: Vec<Name>,
         /// How long to watch; the rotation continues afterwards
-        #[arg(long, default_value = "2m", value_name = "SPAN")]
+        #[arg(long = "timeout", alias = "within", default_value = "2m", value_name = "SPAN")]
         within: Span,
     },
 }

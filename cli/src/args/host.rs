@@ -56,7 +56,7 @@ If a host does not return or a service does not recover, no further host is rebo
         /// The host's name or id
         host: Name,
         /// Reason, for the audit log
-        #[arg(long, default_value = "", value_name = "TEXT")]
+        #[arg(long = "reason", alias = "why", default_value = "", hide_default_value = true, value_name = "TEXT")]
         why: String,
     },
     /// Remove a host permanently; it must have no members that are still needed
@@ -69,6 +69,7 @@ If a host does not return or a service does not recover, no further host is rebo
     /// After a control plane recovery, retire the members on a host that are not in the spec
     ///
     /// They are stopped, and their data is quarantined on the host. `muster status` lists them.
+    #[command(name = "retire-orphans", alias = "settle")]
     Settle {
         /// The host's name or id
         host: Name,
@@ -77,6 +78,7 @@ If a host does not return or a service does not recover, no further host is rebo
     ///
     /// When more than a third of all hosts go down within a minute, nothing is retired or replaced: a network failure is
     /// more likely than so many losses. Run this only if the hosts will not return.
+    #[command(name = "release-hold", alias = "release-brake")]
     ReleaseBrake,
     /// End a cordon, drain or maintenance
     Uncordon {

@@ -67,7 +67,7 @@ pub struct BuildArgs {
 }
 
 fn build_argument(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     let (name, value) = (name.to_owned(), value.to_owned());
     muster_model::image::check_build_arguments([(&name, &value)])?;
     Ok((name, value))

@@ -103,7 +103,7 @@ pub struct UpgradeArgs {
     #[arg(long, value_name = "VERSION", default_value = env!("CARGO_PKG_VERSION"), conflicts_with = "ssh")]
     pub to: String,
     /// The target version is older, so coordinators come first
-    #[arg(long)]
+    #[arg(long = "downgrade", alias = "back")]
     pub back: bool,
     /// Install this installation's binaries and units over SSH, with health checks between the steps
     #[arg(long)]
@@ -122,12 +122,12 @@ fn coordinators(text: &str) -> Result<usize, String> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),
-        _ => Err("write 1 or 3; `muster host add --coordinator` adds more later".to_owned()),
+        _ => Err("expected 1 or 3; `muster host add --coordinator` adds more later".to_owned()),
     }
 }
 
 fn timings(text: &str) -> Result<Detection, String> {
-    serde_json::from_value(text.into()).map_err(|_| "write lan, vps or wan".to_owned())
+    serde_json::from_value(text.into()).map_err(|_| "expected lan, vps or wan".to_owned())
 }
 
 #[cfg(test)]

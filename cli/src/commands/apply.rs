@@ -16,7 +16,7 @@ use crate::app::App;
 use crate::args::ApplyArgs;
 use crate::ask::{Care, confirm};
 use crate::client::{Client, PATIENCE};
-use crate::exit::{Exit, Failure};
+use crate::exit::{self, Exit, Failure};
 use crate::images::build;
 use crate::pages;
 use crate::spec_file::SpecFile;
@@ -25,9 +25,9 @@ use crate::wait::{self, Before};
 pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     let console = &app.console;
     if args.at.is_none() && !app.globals.yes && (!console.can_ask || args.file == "-") {
-        let message = "nobody can be asked whether the plan is right: this is not a terminal";
-        let hint = "run `muster plan` first and pass its index as --at INDEX, or pass --yes to apply whatever it says";
-        return Err(Failure::new(Exit::Usage, message).hint(hint).into());
+        let message = "cannot prompt for confirmation of the plan without a terminal";
+        let hint = "run `muster plan` first and pass its index as --at INDEX, or pass --yes to apply without confirmation";
+        return Err(Failure::new(Exit::Usage, message).code("confirmation-required").hint(hint).into());
     }
     let file = SpecFile::read(&args.file, console.err_paint)?;
     let client = app.client()?;
@@ -55,7 +55,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
         reach(app, &client, &file, &before, applied, args).await.map(Some)
     };
     // It is applied, reached or not.
-    let told = report(app, &plan, applied, reached.as_ref().ok().and_then(Option::as_ref));
+    let told = report(app, &plan, applied, &reached);
     reached?;
     told.map(|()| Exit::Ok)
 }
@@ -63,7 +63,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
 fn refuse(app: &App, file: &SpecFile, plan: &PlanView) -> anyhow::Error {
     if app.console.is_json() {
         // The refusal counts, whether anybody reads it or not.
-        app.console.json(&json!({ "index": 0, "plan": plan })).ok();
+        app.console.json(&json!({ "code": exit::PLAN_REFUSED, "index": 0, "plan": plan })).ok();
     }
     refused(&app.console, file, plan)
 }
@@ -95,8 +95,8 @@ async fn apply(
 /// Whoever agreed to a plan must see the new one first: the same `--at` would be refused again.
 fn outdated(status: Status) -> anyhow::Error {
     if status.code() == Code::Aborted {
-        let message = "somebody changed the platform since; run `muster plan` again";
-        return Failure::new(Exit::Error, message).into();
+        let message = "the platform has changed since the plan; run `muster plan` again";
+        return Failure::new(Exit::Error, message).code("aborted").into();
     }
     status.into()
 }
@@ -123,18 +123,22 @@ async fn services(client: &Client, file: &SpecFile) -> Result<BTreeSet<Name>> {
     Ok(view.services.into_iter().filter(|one| one.owner.is_none()).map(|one| one.name).collect())
 }
 
-fn report(app: &App, plan: &PlanView, applied: LogIndex, view: Option<&PlatformView>) -> Result<()> {
-    let console = &app.console;
+fn report(app: &App, plan: &PlanView, applied: LogIndex, reached: &Result<Option<PlatformView>>) -> Result<()> {
+    let (console, view) = (&app.console, reached.as_ref().ok().and_then(Option::as_ref));
     if console.is_json() {
-        return console.json(&json!({ "index": applied, "plan": plan, "reached": view.is_some() }));
+        let mut result = json!({ "index": applied, "plan": plan, "reached": view.is_some() });
+        if let Err(error) = reached {
+            result["code"] = exit::code(error).into();
+        }
+        return console.json(&result);
     }
     match view {
         Some(view) => console.say(format!(
-            "Applied at index {applied}, and reached: all healthy.\n\n{}",
+            "Applied at index {applied}. All services are healthy.\n\n{}",
             pages::platform(view, console.paint)
         )),
         None => {
-            console.say(format!("Applied at index {applied}. `muster status --watch` shows how it goes on."))
+            console.say(format!("Applied at index {applied}. Follow the progress with `muster status --watch`."))
         }
     }
 }

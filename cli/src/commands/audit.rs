@@ -23,7 +23,7 @@ pub async fn run(app: &App, args: &AuditArgs) -> Result<Exit> {
         app.console.json(&entries)?;
         return Ok(Exit::Ok);
     }
-    let mut table = Table::new(&["INDEX", "WHEN (UTC)", "WHO", "WHAT"]);
+    let mut table = Table::new(&["INDEX", "TIME (UTC)", "ACTOR", "ACTION"]);
     for entry in entries {
         table.row(Tone::Plain, [entry.index.to_string(), utc(entry.at), entry.actor, entry.action]);
     }

@@ -17,6 +17,7 @@ use crate::ask::Care;
 use crate::client::{Client, PATIENCE, WATCHING, decode};
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone, clean};
+use crate::progress::Progress;
 
 const POLL: Duration = Duration::from_millis(500);
 /// Digits of a digest that are shown.
@@ -65,15 +66,15 @@ async fn show(app: &App) -> Result<Exit> {
         return Ok(Exit::Ok);
     }
     let now = Timestamp(client.now_ms());
-    let mut table = Table::new(&["CA", "STATE", "AGE", "UNTIL"]);
+    let mut table = Table::new(&["CA", "STATE", "AGE", "EXPIRES (UTC)"]);
     for ca in &view.cas {
-        let state = if ca.signs { "signs" } else { "trusted until the rotation is done" };
+        let state = if ca.signs { "active" } else { "trusted until the rotation completes" };
         let digest: String = ca.digest.chars().take(SHORT).collect();
         table.row(Tone::Plain, [digest, state.to_owned(), age(now, ca.made), utc(ca.expires)]);
     }
     app.console.say(table.render(app.console.paint))?;
     if let Some(begun) = view.begun {
-        app.console.say(format!("\nA rotation is under way for {}. It waits for:", age(now, begun)))?;
+        app.console.say(format!("\nA rotation has been running for {}. Waiting for:", age(now, begun)))?;
         for wait in &view.waits {
             app.console.say(format!("  {}", line(wait)))?;
         }
@@ -89,7 +90,7 @@ async fn rotate(app: &App, without: &[Name], within: Span) -> Result<Exit> {
     let client = app.client()?;
     let before = fetch(&client, PATIENCE).await?;
     if before.begun.is_some() && without.is_empty() {
-        app.console.note("a rotation is under way already: watching it");
+        app.console.note("a CA rotation is already running; watching it");
     } else {
         begin(app, &client, without).await?;
     }
@@ -99,9 +100,9 @@ async fn rotate(app: &App, without: &[Name], within: Span) -> Result<Exit> {
 async fn begin(app: &App, client: &Client, without: &[Name]) -> Result<()> {
     let names: Vec<String> = without.iter().map(ToString::to_string).collect();
     let question = if names.is_empty() {
-        "Give the platform a new CA?".to_owned()
+        "Rotate the platform's CA?".to_owned()
     } else {
-        format!("Go on without {}? It is cut off, and must join again", names.join(", "))
+        format!("Finish the rotation without {}? A skipped host loses access and must join again.", names.join(", "))
     };
     let care = without.first().map_or(Care::Disruptive, |first| Care::Destructive(first.as_str()));
     app.agree(care, &question)?;
@@ -112,20 +113,21 @@ async fn begin(app: &App, client: &Client, without: &[Name]) -> Result<()> {
 
 /// Looks on new connections: each brings this operator's own certificate and CAs up to date.
 async fn watch(app: &App, client: &Client, within: Span) -> Result<Exit> {
-    let (began, mut said) = (Instant::now(), Vec::new());
+    let (began, mut progress) = (Instant::now(), Progress::new(&app.console));
     loop {
         client.hang_up();
         let view = fetch(client, WATCHING).await?;
         if view.begun.is_none() {
+            drop(progress);
             return done(app, &view, began.elapsed());
         }
         if began.elapsed() >= Duration::from_millis(within.0.0) {
             return Err(waits(&view.waits));
         }
-        if view.waits != said {
+        if !view.waits.is_empty() {
             let lines: Vec<String> = view.waits.iter().map(line).collect();
-            app.console.note(format!("waits for {}", lines.join("; ")));
-            said = view.waits;
+            let text = format!("waiting for {}", lines.join("; "));
+            progress.waiting(Timestamp(client.now_ms()), "CA rotation", &view.waits[0].what, &text);
         }
         tokio::time::sleep(POLL).await;
     }
@@ -138,20 +140,23 @@ fn done(app: &App, view: &CaView, took: Duration) -> Result<Exit> {
     }
     let digest = view.cas.first().map(|ca| ca.digest.chars().take(SHORT).collect::<String>());
     app.console.say(format!(
-        "the platform's CA is {} now, the one before is no longer trusted ({} s)",
+        "the platform's CA is now {}; the previous CA is no longer trusted ({} s)",
         digest.unwrap_or_default(),
         took.as_secs()
     ))?;
     app.console.note(
-        "join tokens from before are no longer good; applications elsewhere take the new certificate (`muster ca > FILE`) \
-         within 30 days; save a snapshot (`muster snapshot save FILE`): older ones have the old CA",
+        "earlier join tokens are invalid; give external clients the new CA certificate (`muster ca > FILE`) \
+         within 30 days; save a new snapshot (`muster snapshot save FILE`), because older \
+         snapshots contain the previous CA",
     );
     Ok(Exit::Ok)
 }
 
 fn waits(waits: &[CaWait]) -> anyhow::Error {
     let lines: Vec<String> = waits.iter().map(line).collect();
-    Failure::new(Exit::Paused, format!("the rotation goes on and waits for {}", lines.join("; ")))
-        .hint("`muster ca show`; a host that never comes back: `muster ca rotate --finish-without HOST`")
+    let message = format!("the CA rotation is still running, and is waiting for {}", lines.join("; "));
+    Failure::new(Exit::Paused, message)
+        .code("timeout")
+        .hint("check it with `muster ca show`; if a host is permanently lost, run `muster ca rotate --finish-without HOST`")
         .into()
 }

@@ -38,7 +38,7 @@ pub async fn run(app: &App, service: &Name, user: Option<String>, ca: Option<Str
         return Ok(Exit::Ok);
     }
     if found.is_empty() {
-        let message = format!("nothing connects to {service}: it has no endpoints, or no members yet");
+        let message = format!("{service} has no connection strings: it has no endpoints, or no members yet");
         return Err(Failure::new(Exit::Error, message)
             .hint(format!("`muster status {service}` shows its members"))
             .into());

@@ -35,17 +35,17 @@ fn import(app: &App, contexts: &Contexts, file: &Path, name: Option<&Name>) -> R
     contexts.prepare()?;
     let path = contexts.path(name);
     if !app.globals.yes && Context::load(&path).is_ok_and(|stored| loses_a_key(&stored, &context)) {
-        let message = format!("context {name} is there already, with another key: that key would be lost");
-        let hint = "give it a name with --name NAME, or pass --yes to replace the one that is there";
+        let message = format!("context {name} already exists with a different key, which would be lost");
+        let hint = "import it under another name with --name NAME, or pass --yes to replace the existing context";
         return Err(Failure::new(Exit::Refused, message).hint(hint).into());
     }
     context.store(&path)?;
     if contexts.current().is_none() {
         contexts.set_current(name)?;
-        return said(app, name, true, &format!("Stored context {name}, and using it"));
+        return said(app, name, true, &format!("Imported and selected context {name}"));
     }
     let in_use = contexts.current().as_ref() == Some(name);
-    said(app, name, in_use, &format!("Stored context {name}; `muster context use {name}` chooses it"))
+    said(app, name, in_use, &format!("Imported context {name}; select it with `muster context use {name}`"))
 }
 
 /// Whether the stored one is another operator, or another key, of the same platform. After a rebuild the CA is another
@@ -68,14 +68,14 @@ fn said(app: &App, name: &Name, in_use: bool, text: &str) -> Result<Exit> {
 
 fn list(app: &App, contexts: &Contexts) -> Result<Exit> {
     let current = contexts.current();
-    let mut table = Table::new(&["IN USE", "NAME", "PLATFORM", "AS", "ENDPOINTS", "EXPIRES (UTC)"]);
+    let mut table = Table::new(&["CURRENT", "NAME", "PLATFORM", "IDENTITY", "ENDPOINTS", "EXPIRES (UTC)"]);
     let mut all = Vec::new();
     for name in contexts.names()? {
         let in_use = current.as_ref() == Some(&name);
         let context = match Context::load(&contexts.path(&name)) {
             Ok(context) => context,
             Err(error) => {
-                app.console.note(format!("{name}: {error}"));
+                app.console.note(format!("{name}: {}", crate::exit::describe(&error.into())));
                 continue;
             }
         };
@@ -95,7 +95,8 @@ fn list(app: &App, contexts: &Contexts) -> Result<Exit> {
         app.console.json(&all)?;
     } else if table.is_empty() {
         app.console.say(
-            "No contexts: `muster platform create` creates a platform, `muster context import FILE` stores an existing one's.",
+            "No contexts. Create a platform with `muster platform create`, or import a context with `muster \
+             context import FILE`.",
         )?;
     } else {
         app.console.say(table.render(app.console.paint))?;
@@ -131,7 +132,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let contexts = Contexts::in_dir(&dir.path().join("muster"));
         let (console, out, _) = Console::buffered(Format::Json, "");
-        let globals = Globals { context: None, output: Format::Json, yes: false, no_color: true };
+        let globals = Globals { context: None, output: Format::Json, yes: false, verbose: false, no_color: true };
         let mut app = App { console, globals };
         let ca = |now| Ca::create(&Name::new("shop").unwrap(), now).unwrap();
         let (old, rebuilt) = (ca(1_000_000_000), ca(2_000_000_000));

@@ -4,15 +4,13 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::Result;
 use muster_model::view::{CoordinatorDetail, GroupView};
-use muster_proto::control::control_client::ControlClient;
 use muster_proto::control::{CoordinatorsRequest, RemoveCoordinatorRequest};
 use tonic::Status;
-use tonic::transport::Channel;
 
 use crate::app::App;
 use crate::args::CoordinatorCommand;
 use crate::ask::Care;
-use crate::client::{Client, PATIENCE, decode};
+use crate::client::{Client, Control, PATIENCE, decode};
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone, clean};
 use crate::provision::record::Record;
@@ -28,12 +26,12 @@ pub async fn run(app: &App, command: CoordinatorCommand) -> Result<Exit> {
 /// nobody knows better that is the answer.
 pub(crate) async fn fetch(client: &Client) -> Result<GroupView> {
     let alone = Mutex::new(None);
-    let ask = async |mut control: ControlClient<Channel>| {
+    let ask = async |mut control: Control| {
         let reply = control.coordinators(CoordinatorsRequest {}).await?;
         match decode::<GroupView>(reply.get_ref()) {
             Ok(group) if !group.agreed => {
                 *alone.lock().unwrap_or_else(PoisonError::into_inner) = Some(group);
-                Err(Status::unavailable("no majority of the coordinators answers"))
+                Err(Status::unavailable("the coordinators have no quorum"))
             }
             _ => Ok(reply),
         }
@@ -52,7 +50,7 @@ async fn list(app: &App) -> Result<Exit> {
         return Ok(Exit::Ok);
     }
     let mut table =
-        Table::new(&["NAME", "NUMBER", "ENDPOINT", "HOST", "ROLE", "LOG", "BEHIND", "VERSION", "ANSWERS"]);
+        Table::new(&["NAME", "NUMBER", "ENDPOINT", "HOST", "ROLE", "LOG", "LAG", "VERSION", "REACHABLE"]);
     for one in &group.coordinators {
         table.row(if one.reachable { Tone::Plain } else { Tone::Bad }, row(one));
     }
@@ -61,15 +59,15 @@ async fn list(app: &App) -> Result<Exit> {
     if !group.agreed {
         let majority = voters.len() / 2 + 1;
         app.console.note(format!(
-            "no majority answers ({majority} of {} are needed): this is what the asked coordinator knew last, log {}: \
-             docs/troubleshooting/control-plane-recovery.md",
+            "no quorum ({majority} of {} coordinators are needed); this is the last state known to one \
+             coordinator, at log index {}; see docs/troubleshooting/control-plane-recovery.md",
             voters.len(),
             group.last_log
         ));
     } else if voters.len() == 2 {
         app.console.note(
-            "two votes: the loss of either stops all changes. Let a third join (`muster token coordinator`), \
-             or remove one",
+            "only two coordinators vote, so losing either one blocks all changes; add a third (`muster host add \
+             --coordinator HOST` or `muster token coordinator`), or remove one",
         );
     }
     Ok(Exit::Ok)
@@ -80,7 +78,7 @@ fn row(one: &CoordinatorDetail) -> [String; 9] {
     let role = match (one.leader, one.voter) {
         (true, _) => "leader",
         (false, true) => "voter",
-        (false, false) => "no vote yet",
+        (false, false) => "non-voting",
     };
     [
         or_dash(one.name.as_ref().map(ToString::to_string)),
@@ -99,9 +97,9 @@ async fn remove(app: &App, wanted: &str) -> Result<Exit> {
     let client = app.client()?;
     let group = fetch(&client).await?;
     if !group.agreed {
-        let message = "no majority of the coordinators answers: nothing can be changed";
+        let message = "the coordinators have no quorum, so nothing can be changed";
         return Err(Failure::new(Exit::Refused, message)
-            .hint("start the others: docs/troubleshooting/control-plane-recovery.md")
+            .hint("start the other coordinators; see docs/troubleshooting/control-plane-recovery.md")
             .into());
     }
     let is_it = |one: &&CoordinatorDetail| {
@@ -112,11 +110,11 @@ async fn remove(app: &App, wanted: &str) -> Result<Exit> {
     // `muster status` calls it by its endpoint; the coordinators take a name or a number.
     let number = known.filter(|one| one.endpoint == wanted).map(|one| one.id.to_string());
     let state = match known {
-        Some(one) if one.reachable => "It runs: it stops by itself, and cannot return with its key.",
-        Some(_) => "It does not answer: say this only if it never comes back as it was.",
-        None => "None of the group is called so; if one was, its keys are revoked.",
+        Some(one) if one.reachable => "It is running; it will stop, and its key will be revoked.",
+        Some(_) => "It is unreachable; confirm only if it will not return with its current data.",
+        None => "No current coordinator has this name; the keys of a former one will be revoked.",
     };
-    app.agree(Care::Destructive(wanted), &format!("Remove coordinator {wanted} for good? {state}"))?;
+    app.agree(Care::Destructive(wanted), &format!("Permanently remove coordinator {wanted}? {state}"))?;
     let coordinator = number.unwrap_or_else(|| wanted.to_owned());
     let request = RemoveCoordinatorRequest { caller: client.caller(), coordinator };
     let changed =
@@ -132,12 +130,12 @@ async fn remove(app: &App, wanted: &str) -> Result<Exit> {
         app.console.json(&serde_json::json!({ "index": changed.index }))?;
         return Ok(Exit::Ok);
     }
-    app.console.say(format!("coordinator {wanted} is removed, its keys are revoked"))?;
+    app.console.say(format!("removed coordinator {wanted} and revoked its keys"))?;
     let left = group.coordinators.iter().filter(|one| one.voter && !is_it(one)).count();
     if left == 2 {
         app.console.note(
-            "two votes are left: the loss of either stops all changes. Let another join (`muster token coordinator`), or \
-             remove one more",
+            "only two coordinators vote now, so losing either one blocks all changes; add a third (`muster host \
+             add --coordinator HOST` or `muster token coordinator`), or remove one more",
         );
     }
     Ok(Exit::Ok)

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use muster_model::ids::{Name, OperationId};
+use muster_model::reason::Signal;
 use muster_model::time::Timestamp;
 use muster_model::view::{OperationState, OperationView};
-use muster_proto::control::StartOperationRequest;
+use muster_proto::control::start_operation_request::Parameter;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
@@ -33,20 +34,14 @@ pub async fn run(app: &App, command: DrillCommand) -> Result<Exit> {
 async fn run_file(app: &App, args: DrillArgs) -> Result<Exit> {
     let file = drills::read(&args.file, app.console.err_paint)?;
     let (yaml, service) = aim(&file.filled, args.service.as_ref())
-        .with_context(|| format!("{}: no top-level `service:`; write it, or pass --service", file.name))?;
+        .with_context(|| format!("{}: no top-level `service:`; add it, or pass --service", file.name))?;
     // Whoever brings a command for the fault is the hand that does it.
     let yaml = if args.fault_command.is_some() { replace(&yaml, "by", "outside") } else { yaml };
-    let question = format!("Run this drill on {service}? It breaks something on purpose.");
+    let question = format!("Run this drill on {service}? It injects a real fault.");
     app.agree(Care::Disruptive, &question)?;
     let client = app.client()?;
     crate::images::build::drill_writer(&client, &app.console).await?;
-    let request = StartOperationRequest {
-        caller: None,
-        kind: "drill".to_owned(),
-        service,
-        slot: String::new(),
-        argument: yaml,
-    };
+    let request = op::request("drill", &service, String::new(), Some(Parameter::DrillYaml(yaml)));
     let id = op::start(&client, request).await?;
     let mut outside = Outside::new(&app.console, args);
     let ended = until_interrupted(watch(&client, &app.console, id, &mut outside)).await;
@@ -67,7 +62,7 @@ async fn run_file(app: &App, args: DrillArgs) -> Result<Exit> {
 async fn cancelled(client: &Client, id: OperationId, error: anyhow::Error) -> anyhow::Error {
     match op::steer(client, id, "cancel").await {
         Ok(()) => error.context(format!("drill {id} was cancelled")),
-        Err(_) => error.context(format!("drill {id} may still run: `muster op cancel {id}` ends it")),
+        Err(_) => error.context(format!("drill {id} may still be running; cancel it with `muster op cancel {id}`")),
     }
 }
 
@@ -180,7 +175,7 @@ impl Outside {
             (Some(command), Some((host, _))) if !self.undone => {
                 shell::run_to_its_end(&self.console, &command.replace("{host}", host))
                     .await
-                    .context("the fault is NOT undone")?;
+                    .context("the undo command failed, so the fault MAY STILL BE ACTIVE")?;
                 self.undone = true;
                 Ok(())
             }
@@ -191,20 +186,19 @@ impl Outside {
 
 /// The host whose power is to be cut, if the drill waits for it.
 fn waiting_host(view: &OperationView) -> Option<String> {
-    let step = view.step.to_ascii_lowercase();
-    let waits = step.starts_with("waiting for the fault") || step.starts_with("cut the power of host ");
-    if view.state != OperationState::Running || !waits {
+    if view.state != OperationState::Running || !view.has(Signal::AwaitsFault) {
         return None;
     }
-    let told = view.result.as_ref().and_then(|result| result["host"].as_str());
-    let named = step.split("host ").nth(1)?.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').next();
     // Only a name may reach the shell.
-    Name::new(told.or(named)?).ok().map(String::from)
+    Name::new(view.data.get("host")?.as_str()).ok().map(String::from)
 }
 
 fn report(app: &App, view: &OperationView) -> Result<Exit> {
     let result = view.result.as_ref().filter(|result| result.is_object());
-    let parsed: Option<DrillReport> = result.and_then(|result| serde_json::from_value(result.clone()).ok());
+    let mut parsed: Option<DrillReport> = result.and_then(|result| serde_json::from_value(result.clone()).ok());
+    if let Some(report) = parsed.as_mut().filter(|_| app.console.verbose || !app.console.err_is_terminal) {
+        report.omit(&view.log);
+    }
     let shown = match (result, &parsed) {
         (Some(result), _) if app.console.is_json() => app.console.json(result),
         (None, _) if app.console.is_json() => app.console.json(view),
@@ -221,10 +215,10 @@ fn report(app: &App, view: &OperationView) -> Result<Exit> {
 /// The exit code of a drill that ended.
 fn verdict(view: &OperationView, report: Option<&DrillReport>) -> Result<Exit> {
     let why = report.and_then(|report| report.failure.as_deref()).unwrap_or(&view.step);
-    if why.starts_with("refused") {
-        return Err(Failure::new(Exit::Refused, why)
+    if view.has(Signal::DrillRefused) {
+        return Err(Failure::new(Exit::Refused, why).code("drill-refused")
             .hint(
-                "a drill runs only while all is well (`muster status`); every reason: docs/guides/drills.md",
+                "a drill needs a healthy platform (`muster status`); for all preconditions see docs/guides/drills.md",
             )
             .into());
     }
@@ -234,7 +228,7 @@ fn verdict(view: &OperationView, report: Option<&DrillReport>) -> Result<Exit> {
         }
         (_, Some(report)) if report.failure.is_none() && !report.passed => Ok(Exit::Missed),
         (OperationState::Done, _) => Ok(Exit::Ok),
-        _ => Err(Failure::new(Exit::Error, format!("the drill failed: {why}")).into()),
+        _ => Err(Failure::new(Exit::Error, format!("the drill failed: {why}")).code(wait::operation_code(view)).into()),
     }
 }
 
@@ -245,7 +239,7 @@ fn show(app: &App, name: Option<&str>) -> Result<Exit> {
         Some(drill) => console.say(drill.yaml)?,
         None if console.is_json() => console.json(&drills::ALL)?,
         None => {
-            let mut table = Table::new(&["NAME", "WHAT IT DOES"]);
+            let mut table = Table::new(&["NAME", "DESCRIPTION"]);
             for drill in drills::ALL {
                 table.row(Tone::Plain, [drill.name, drill.summary]);
             }
@@ -264,7 +258,7 @@ async fn list(app: &App) -> Result<Exit> {
         return Ok(Exit::Ok);
     }
     if drills.is_empty() {
-        app.console.say("No drills so far: `muster drill run kill-primary --service SERVICE` runs one.")?;
+        app.console.say("No drills yet. Run one with `muster drill run kill-primary --service SERVICE`.")?;
         return Ok(Exit::Ok);
     }
     let now = Timestamp(client.now_ms());
@@ -300,17 +294,17 @@ mod tests {
     }
 
     #[test]
-    fn the_host_is_found_in_the_step_and_nothing_else_reaches_the_shell() {
-        let at = |step: &str| OperationView {
-            step: step.to_owned(),
+    fn only_a_signal_starts_the_fault_and_only_a_name_reaches_the_shell() {
+        let at = |signals: &[Signal], host: &str| OperationView {
+            step: "cut the power of host h9 now".to_owned(),
             state: OperationState::Running,
+            signals: signals.to_vec(),
+            data: [("host".to_owned(), host.to_owned())].into(),
             ..sample::operation()
         };
-        assert_eq!(waiting_host(&at("waiting for the fault: cut power of host h-1")), Some("h-1".to_owned()));
-        let step = "cut the power of host h2 now, then say `fault-done` to operation 5";
-        assert_eq!(waiting_host(&at(step)), Some("h2".to_owned()));
-        assert_eq!(waiting_host(&at("waiting for the fault: cut power of host $(reboot)")), None);
-        assert_eq!(waiting_host(&at("the fault is done; observes")), None);
+        assert_eq!(waiting_host(&at(&[Signal::AwaitsFault], "h-1")), Some("h-1".to_owned()));
+        assert_eq!(waiting_host(&at(&[Signal::AwaitsFault], "$(reboot)")), None);
+        assert_eq!(waiting_host(&at(&[], "h2")), None);
     }
 
     #[test]
@@ -323,8 +317,10 @@ mod tests {
         let (done, failed) = (ended(OperationState::Done, "passed"), ended(OperationState::Failed, "x"));
         assert_eq!(code(&done, Some(&report(json!({"passed": true})))), Exit::Ok);
         assert_eq!(code(&failed, Some(&report(json!({"passed": false, "missed": ["rto"]})))), Exit::Missed);
-        assert_eq!(code(&failed, Some(&report(json!({"failure": "refused: h3 is down"})))), Exit::Refused);
-        assert_eq!(code(&ended(OperationState::Failed, "refused: h3 is down"), None), Exit::Refused);
+        let refused = OperationView { signals: vec![Signal::DrillRefused], ..failed.clone() };
+        assert_eq!(code(&refused, Some(&report(json!({"failure": "h3 is down"})))), Exit::Refused);
+        assert_eq!(code(&refused, None), Exit::Refused);
+        assert_eq!(code(&ended(OperationState::Failed, "refused: only a wording"), None), Exit::Error);
         assert_eq!(code(&failed, Some(&report(json!({"failure": "gave up"})))), Exit::Error);
         assert_eq!(code(&ended(OperationState::Cancelled, "x"), None), Exit::Paused);
     }

@@ -25,7 +25,7 @@ async fn list(app: &App, client: &Client, request: EventsRequest) -> Result<Exit
         app.console.json(&events)?;
         return Ok(Exit::Ok);
     }
-    let mut table = Table::new(&["WHEN (UTC)", "ABOUT", "WHAT"]);
+    let mut table = Table::new(&["TIME (UTC)", "OBJECT", "MESSAGE"]);
     for event in &events {
         table.row(Tone::Plain, [utc(event.at), event.about.clone(), event.text.clone()]);
     }

@@ -2,17 +2,15 @@
 
 use anyhow::Result;
 use muster_model::ids::Slot;
-use muster_proto::control::control_client::ControlClient;
 use muster_proto::control::{ExecBegin, ExecInput, ExecOutput};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use crate::app::App;
-use crate::client::PATIENCE;
+use crate::client::{Control, PATIENCE};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::terminal::{self, RawTerminal};
@@ -25,14 +23,14 @@ pub async fn run(app: &App, slot: &Slot, input: bool, argv: Vec<String>) -> Resu
     let size = interactive.then(terminal::size).flatten();
     let input = input || size.is_some();
     let begin = ExecBegin { slot: slot.to_string(), argv, terminal: size, input };
-    let call = async |mut control: ControlClient<Channel>| {
+    let call = async |mut control: Control| {
         let (to, words) = mpsc::channel(QUEUE);
         to.try_send(ExecInput { begin: Some(begin.clone()), ..ExecInput::default() }).ok();
         match control.exec(ReceiverStream::new(words)).await {
             Ok(said) => Ok(said.map(|said| (said, to))),
             // Never asked a second time when the answer is lost.
             Err(status) if std::error::Error::source(&status).is_some() => {
-                Err(Status::unknown("the connection broke; whether the program ran is not known"))
+                Err(Status::unknown("the connection was lost; the command may or may not have run"))
             }
             Err(status) => Err(status),
         }
@@ -48,7 +46,7 @@ pub async fn run(app: &App, slot: &Slot, input: bool, argv: Vec<String>) -> Resu
     drop(raw);
     match code? {
         0 => Ok(Exit::Ok),
-        code => Err(Failure::new(Exit::Error, format!("it ended with exit code {code}")).into()),
+        code => Err(Failure::new(Exit::Error, format!("the command failed with exit code {code}")).into()),
     }
 }
 
@@ -82,7 +80,7 @@ async fn converse(
         };
         let Some(ExecOutput { data, errors: wrong, end }) = message else {
             return Err(
-                Status::unknown("the connection broke; whether the program ended is not known").into()
+                Status::unknown("the connection was lost; the command may still be running").into()
             );
         };
         if app.console.is_json() {

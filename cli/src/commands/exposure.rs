@@ -86,7 +86,7 @@ struct Exposure {
 pub async fn run(app: &App, args: &ExposureArgs) -> Result<Exit> {
     let file = SpecFile::read(&args.file, app.console.err_paint)?;
     let parsed = muster_spec::parse(&file.filled).map_err(|wrong| {
-        Failure::new(Exit::Error, diagnostics::render(&file, &wrong, app.console.err_paint))
+        Failure::invalid_file(diagnostics::render(&file, &wrong, app.console.err_paint))
     })?;
     let client = app.client()?;
     let differs = !plan::of_spec(&client, &app.console, &file).await?.changes.is_empty();
@@ -94,16 +94,16 @@ pub async fn run(app: &App, args: &ExposureArgs) -> Result<Exit> {
     let timeout = Duration::from_millis(args.timeout.0.0).min(TIMEOUT_MAX);
     let mut exposure = scan(&parsed.spec, &status, args, timeout).await?;
     if differs {
-        exposure.notices.push(format!("{} differs from what is applied: `muster plan` says how", args.file));
+        exposure.notices.push(format!("{} differs from the applied spec; `muster plan` shows the differences", args.file));
     }
     let shown = show(app, &exposure);
     // An open port is one, whoever has read it.
     if exposure.exposed == 0 {
         return shown.map(|()| Exit::Ok);
     }
-    let message = format!("open, and not declared by the spec: {} TCP ports", exposure.exposed);
-    let hint = "stop what listens there or close it in the host's firewall (`ss -ltnp` on the host says who listens); \
-                if it is meant, publish it in the spec or name it with --allow";
+    let message = format!("open TCP ports that the spec does not declare: {}", exposure.exposed);
+    let hint = "stop the listening process (find it with `ss -ltnp` on the host) or close the port in the \
+        firewall; if the port is intended, publish it in the spec or pass --allow PORT";
     Err(Failure::new(Exit::Error, message).hint(hint).into())
 }
 
@@ -129,8 +129,8 @@ async fn scan(
             .collect();
         let answers = ask_all(address, &wanted, timeout).await?;
         if answers.values().all(|answer| *answer == Answer::Silent) {
-            let why = "it is off, or a firewall drops everything from here";
-            exposure.notices.push(format!("{} ({address}) did not answer on any port: {why}", host.name));
+            let why = "it is down, or a firewall drops all traffic from this machine";
+            exposure.notices.push(format!("{} ({address}) did not respond on any port: {why}", host.name));
         }
         exposure.tried += answers.len();
         for (port, answer) in answers {
@@ -208,12 +208,12 @@ async fn ask_all(address: IpAddr, ports: &BTreeSet<u16>, timeout: Duration) -> R
         running.spawn(async move {
             let _turn = turns.acquire_owned().await;
             let to = SocketAddr::new(address, port);
-            ask(to, timeout).await.map(|answer| (port, answer)).with_context(|| format!("trying {to}"))
+            ask(to, timeout).await.map(|answer| (port, answer)).with_context(|| format!("cannot scan {to}"))
         });
     }
     let mut answers = BTreeMap::new();
     while let Some(done) = running.join_next().await {
-        let (port, answer) = done.context("a try was stopped")??;
+        let (port, answer) = done.context("a port scan was interrupted")??;
         answers.insert(port, answer);
     }
     Ok(answers)
@@ -236,7 +236,7 @@ fn show(app: &App, exposure: &Exposure) -> Result<()> {
     if app.console.is_json() {
         return app.console.json(exposure);
     }
-    let mut table = Table::new(&["HOST", "PORT", "DECLARED", "OPEN", "VERDICT"]);
+    let mut table = Table::new(&["HOST", "PORT", "DECLARED", "OPEN", "RESULT"]);
     for row in &exposure.rows {
         let (tone, verdict) = match row.verdict {
             Verdict::Fine => (Tone::Plain, "ok"),
@@ -246,13 +246,13 @@ fn show(app: &App, exposure: &Exposure) -> Result<()> {
         let open = match row.answer {
             Answer::Open => "yes",
             Answer::Closed => "no",
-            Answer::Silent => "no answer",
+            Answer::Silent => "no response",
         };
         let declared = row.declared.clone().unwrap_or_else(|| "-".to_owned());
         table.row(tone, [row.host.clone(), row.port.to_string(), declared, open.into(), verdict.into()]);
     }
     app.console.say(table.render(app.console.paint))?;
-    app.console.say(format!("{} times a TCP port was tried", exposure.tried))?;
+    app.console.say(format!("scanned {} TCP ports", exposure.tried))?;
     for notice in &exposure.notices {
         app.console.say(app.console.paint.tone(Tone::Warn, notice))?;
     }

@@ -17,7 +17,7 @@ use crate::ask::Care;
 use crate::client::{Client, PATIENCE};
 use crate::commands::{explain, host_add, maintenance, operator};
 use crate::exit::{Exit, Failure};
-use crate::output::{Tone, clean};
+use crate::output::clean;
 use crate::pages;
 use crate::progress::Progress;
 
@@ -44,8 +44,8 @@ pub async fn run(app: &App, command: HostCommand) -> Result<Exit> {
         HostCommand::Revoke { host, why } => {
             let host = named(&app.client()?, &host).await?;
             let question = format!(
-                "Revoke {host}? Its agent is cut off within 2 s and can come back only with a new key; the host counts as \
-                 down, and its containers run on there."
+                "Revoke {host}? Its agent is disconnected within 2 s and needs a new key to reconnect. The host \
+                 counts as down, but its containers keep running."
             );
             let request = RevokeRequest { host: host.to_string(), why, ..RevokeRequest::default() };
             operator::revoke(app, &host, &question, request).await
@@ -64,7 +64,8 @@ async fn list(app: &App) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&view.hosts)?;
     } else if view.hosts.is_empty() {
-        app.console.say("No hosts yet: `muster host add USER@HOST` adds one over SSH; `muster token host` prints the manual commands.")?;
+        app.console.say("No hosts yet: `muster host add USER@HOST` adds one over SSH; `muster token host` \
+            prints the manual commands.")?;
     } else {
         app.console.say(pages::hosts(&view.hosts, view.at, app.console.paint))?;
     }
@@ -112,7 +113,7 @@ pub fn find<'a>(view: &'a PlatformView, name: &Name) -> Result<&'a HostView> {
             Some(near) => format!("did you mean `{near}`?"),
             None => "`muster host ls` lists the hosts".to_owned(),
         };
-        Failure::new(Exit::Error, format!("no host `{name}`")).hint(hint).into()
+        Failure::new(Exit::Error, format!("no host `{name}`")).code("not-found").hint(hint).into()
     })
 }
 
@@ -139,7 +140,7 @@ pub async fn set(client: &Client, name: &Name, word: &str, accept_outage: bool) 
 /// Lets the coordinators empty it, and says what stays and why.
 async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Exit> {
     let question = format!(
-        "Empty {name}? Its members are replaced on other hosts; writes stop for a moment when a leading role moves."
+        "Drain {name}? Its members are replaced on other hosts; writes pause briefly during each switchover."
     );
     app.agree(Care::Disruptive, &question)?;
     let client = app.client()?;
@@ -147,11 +148,11 @@ async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Ex
     let host = find(&status, name)?;
     let name = &host.name;
     if host.liveness == Liveness::Down {
-        let message = format!("{name} is down: nothing can be moved away from it");
+        let message = format!("cannot drain {name}: the host is down");
         let hint = format!(
-            "what it had is replaced by itself after a while where another host has room (`muster explain {name}`); if it \
-             never comes back: `muster service replace SLOT` for each member that is left (`muster host show {name}`), then \
-             `muster host remove {name}`"
+            "its members are replaced automatically after a delay if other hosts have capacity (`muster explain \
+             {name}`); if it is permanently lost, run `muster service replace SLOT` for each remaining member \
+             (`muster host show {name}`), then `muster host remove {name}`"
         );
         return Err(Failure::new(Exit::Refused, message).hint(hint).into());
     }
@@ -161,7 +162,7 @@ async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Ex
             app.console.json(&serde_json::json!({ "host": name, "stays": null }))?;
         } else {
             app.console
-                .note(format!("{name} is being emptied; `muster explain {name}` shows how it goes on"));
+                .note(format!("draining {name}; `muster explain {name}` shows the progress"));
         }
         return Ok(Exit::Ok);
     }
@@ -170,14 +171,15 @@ async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Ex
         app.console.json(&serde_json::json!({ "host": name, "stays": left }))?;
     } else if left.is_empty() {
         app.console
-            .say(format!("{name} is empty and takes nothing new; `muster host uncordon {name}` ends it"))?;
+            .say(format!("{name} is drained and accepts no new members until `muster host uncordon {name}`"))?;
     }
     if left.is_empty() {
         return Ok(Exit::Ok);
     }
-    let message = format!("{name} is not empty:\n  {}", left.join("\n  "));
+    let message = format!("{name} is not fully drained:\n  {}", left.join("\n  "));
     Err(Failure::new(Exit::Refused, message)
-        .hint(format!("`muster host uncordon {name}` gives it up"))
+        .code("drain-incomplete")
+        .hint(format!("to cancel the drain, run `muster host uncordon {name}`"))
         .into())
 }
 
@@ -188,9 +190,9 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
     let host = find(&status, name)?;
     let name = &host.name;
     let question = if host.liveness == Liveness::Down {
-        format!("Remove {name} for good? It is down: say this only if the server never comes back as it was.")
+        format!("Permanently remove {name}? It is down; confirm only if the server will not return with its current data.")
     } else {
-        format!("Remove {name} for good? Its agent is cut off and cannot return with its key.")
+        format!("Permanently remove {name}? Its agent is disconnected and its key is revoked.")
     };
     app.agree(Care::Destructive(name.as_str()), &question)?;
     let request = RemoveHostRequest { caller: client.caller(), host: name.to_string() };
@@ -199,17 +201,17 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "index": changed.index }))?;
     } else {
-        app.console.say(format!("{name} is no longer part of the platform"))?;
+        app.console.say(format!("removed host {name} from the platform"))?;
     }
     let on_it = |endpoint: &str| endpoint.rsplit_once(':').is_some_and(|(at, _)| at == host.address);
     if let Some(left) = status.coordinators.iter().find(|one| on_it(&one.endpoint)) {
         app.console.note(format!(
-            "its coordinator still counts towards the majority: `muster coordinator remove {}` takes it out",
+            "its coordinator still counts towards the quorum; remove it with `muster coordinator remove {}`",
             left.endpoint
         ));
     }
     if host.liveness != Liveness::Down {
-        app.console.note("the server itself is as it was; to take Muster off it: docs/guides/uninstall.md");
+        app.console.note("nothing was changed on the server; to uninstall Muster, see docs/guides/uninstall.md");
     }
     Ok(Exit::Ok)
 }
@@ -219,7 +221,8 @@ async fn settle(app: &App, name: &Name) -> Result<Exit> {
     let client = app.client()?;
     let name = &named(&client, name).await?;
     let question = format!(
-        "Settle {name}? What was found there and is not in the spec is stopped, and its data set aside on the host."
+        "Retire the orphaned members on {name}? Members that are not in the spec are stopped, and their data is \
+         quarantined on the host."
     );
     let care = Care::Destructive(name.as_str());
     app.agree(care, &question)?;
@@ -229,7 +232,7 @@ async fn settle(app: &App, name: &Name) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "index": changed.index }))?;
     } else {
-        app.console.say(format!("{name} is settled: its plans are whole again"))?;
+        app.console.say(format!("retiring the orphaned members on {name}; the host is fully managed again"))?;
     }
     Ok(Exit::Ok)
 }
@@ -241,8 +244,8 @@ async fn release_brake(app: &App) -> Result<Exit> {
     let down = status.hosts.iter().filter(|host| host.liveness == Liveness::Down);
     let down: Vec<&str> = down.map(|host| host.name.as_str()).collect();
     let question = format!(
-        "Release the brake? What was on {} is replaced on other hosts. Say this only if they are off: a host that is \
-         only silent may still run its members.",
+        "Release the mass-failure hold? The members on {} are replaced on other hosts. Confirm only if these \
+         hosts are powered off: an unreachable host may still be running its members.",
         down.join(", ")
     );
     // With all hosts there it is refused anyway, with the reason.
@@ -255,7 +258,7 @@ async fn release_brake(app: &App) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "index": changed.index, "down": down }))?;
     } else {
-        app.console.say("the brake is released: what can be replaced, is; `muster op ls` shows it")?;
+        app.console.say("released the mass-failure hold; `muster op ls` shows the replacements")?;
     }
     Ok(Exit::Ok)
 }
@@ -272,21 +275,21 @@ async fn emptied(app: &App, client: &Client, name: &Name, timeout: Duration) -> 
         if here == 0 {
             return Ok(Vec::new());
         }
-        let view = explain::fetch(client, name.as_str()).await?;
-        let members = view.sections.iter().find(|section| section.title == "Members");
-        let left = members.map(|section| section.lines.clone()).unwrap_or_default();
+        let left = explain::fetch(client, name.as_str()).await?.members;
         // One that waits for an operator may wait for days, and perhaps for another host.
         let runs = status.operations.iter().any(|one| one.state == OperationState::Running);
-        let moves = runs || left.iter().any(|line| !line.contains(" stays: "));
+        let moves = runs || left.iter().any(|member| !member.stays);
         quiet = if moves { 0 } else { quiet + 1 };
         if quiet >= QUIET_LOOKS || tokio::time::Instant::now() >= deadline {
             if left.is_empty() {
-                return Ok(vec![format!("{here} members are still on it")]);
+                return Ok(vec![format!("members still on the host: {here}")]);
             }
-            return Ok(left.iter().map(|line| clean(line)).collect());
+            return Ok(left.iter().map(|member| clean(&member.text)).collect());
         }
-        let doing = status.operations.first().map_or("", |one| one.step.as_str());
-        progress.show(status.at, name.as_str(), Tone::Plain, &format!("{here} members left; {doing}"));
+        let step = status.operations.first().map(|one| &one.step);
+        let doing = step.or_else(|| left.first().map(|member| &member.text)).map(|text| format!("; {text}"));
+        let phase = format!("draining, members left: {here}");
+        progress.waiting(status.at, name.as_str(), &phase, &format!("{phase}{}", doing.unwrap_or_default()));
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
@@ -301,9 +304,9 @@ async fn schedule(app: &App, name: &Name, scheduling: Scheduling) -> Result<Exit
         app.console.json(&serde_json::json!({ "index": index }))?;
     } else {
         let effect = if scheduling == Scheduling::Open {
-            "takes members again"
+            "accepts new members again"
         } else {
-            "takes nothing new; what it has stays"
+            "accepts no new members; existing members stay"
         };
         app.console.say(format!("{name} is {word}: it {effect}"))?;
     }

@@ -78,7 +78,7 @@ async fn list(app: &App) -> Result<Exit> {
     for host in &all {
         let name = host.host.as_str();
         match &host.images {
-            None => table.row(Tone::Warn, [name, "not known: its agent has not said", "", ""]),
+            None => table.row(Tone::Warn, [name, "unknown: not reported by its agent", "", ""]),
             Some(images) => {
                 for image in images {
                     let size = format!("{} MiB", image.bytes >> 20);

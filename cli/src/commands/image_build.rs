@@ -16,8 +16,8 @@ pub async fn run(app: &App, args: BuildArgs) -> Result<Exit> {
     let recipes = if args.names.is_empty() { recipes::ALL.iter().collect() } else { named? };
     let registry = args.push.as_deref().map(|registry| registry.trim_end_matches('/'));
     if let Some(wrong) = registry.filter(|registry| !is_registry_prefix(registry)) {
-        let hint = "write host[:port][/path] without https://, such as registry.example/muster";
-        return Err(Failure::new(Exit::Usage, format!("--push: `{wrong}` is not a registry"))
+        let hint = "use host[:port][/path] without https://, such as registry.example/muster";
+        return Err(Failure::new(Exit::Usage, format!("--push: `{wrong}` is not a valid registry"))
             .hint(hint)
             .into());
     }
@@ -62,7 +62,7 @@ async fn build_here(
 ) -> Result<Vec<String>> {
     let Some(architecture) = docker::architecture().await else {
         let hint = "start Docker, or build on a host of a platform with `--host HOST`";
-        return Err(Failure::new(Exit::Error, "no Docker Engine responds on this machine").hint(hint).into());
+        return Err(Failure::new(Exit::Error, "Docker is not responding on this machine").hint(hint).into());
     };
     let mut built = Vec::new();
     for (number, recipe) in (1..).zip(recipes) {

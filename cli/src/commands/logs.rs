@@ -30,16 +30,16 @@ pub async fn run(app: &App, slot: &Slot, tail: &TailArgs) -> Result<Exit> {
         match print(app, &mut stream, tail.follow).await? {
             None if !tail.follow => return Ok(Exit::Ok),
             None => {
-                app.console.note("-- the member stopped; once it runs again the last lines may repeat --");
+                app.console.note("-- the member stopped; the last lines may repeat when it restarts --");
                 until_it_runs(&client, slot).await?;
             }
             Some(status) if !is_passing(&status) => return Err(status.into()),
             Some(_) if tail.follow => {
-                app.console.note("-- the connection broke; the last lines may repeat --");
+                app.console.note("-- the connection was lost; the last lines may repeat --");
             }
             Some(status) => {
-                let message = format!("the output was cut off: {}", status.message());
-                return Err(Failure::new(Exit::Error, message).hint("call it again").into());
+                let message = format!("the log stream was interrupted: {}", status.message());
+                return Err(Failure::new(Exit::Error, message).hint("run the command again").into());
             }
         }
         request.tail = OVERLAP;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use muster_model::ids::Name;
-use muster_model::view::{HealthWord, HostView, Liveness, PlatformView, Scheduling};
+use muster_model::reason;
+use muster_model::view::{ExplainView, HealthWord, HostView, Liveness, PlatformView, Scheduling};
 use tokio::time::Instant;
 
 use super::{explain, host};
@@ -14,7 +15,8 @@ use crate::args::{MaintenanceArgs, RebootArgs};
 use crate::ask::Care;
 use crate::client::{Client, WATCHING};
 use crate::exit::{self, Exit, Failure};
-use crate::output::{Tone, clean};
+use crate::output::clean;
+use crate::pages::{health_word, operation_title};
 use crate::progress::Progress;
 use crate::shell;
 
@@ -28,8 +30,8 @@ const NOT_REBOOTED: Duration = Duration::from_secs(120);
 pub async fn maintenance(app: &App, args: &MaintenanceArgs) -> Result<Exit> {
     let name = &args.host;
     let question = format!(
-        "Prepare {name} for maintenance? Leading roles move away from it, then every member on it is stopped; nothing is \
-         replaced meanwhile."
+        "Prepare {name} for maintenance? Its primaries are switched over, then all its members are stopped. \
+         They are not replaced during maintenance."
     );
     let care = if args.accept_outage { Care::Destructive(name.as_str()) } else { Care::Disruptive };
     app.agree(care, &question)?;
@@ -42,7 +44,7 @@ pub async fn maintenance(app: &App, args: &MaintenanceArgs) -> Result<Exit> {
             app.console.json(&serde_json::json!({ "host": name, "rests": false }))?;
         } else {
             app.console
-                .note(format!("{name} is being prepared; `muster explain {name}` shows how it goes on"));
+                .note(format!("{name} is entering maintenance; `muster explain {name}` shows the progress"));
         }
         return Ok(Exit::Ok);
     }
@@ -51,7 +53,7 @@ pub async fn maintenance(app: &App, args: &MaintenanceArgs) -> Result<Exit> {
         app.console.json(&serde_json::json!({ "host": name, "rests": true }))?;
     } else {
         app.console.say(format!(
-            "{name} rests: nothing of the platform runs on it, and nothing is replaced because of it\n\
+            "{name} is in maintenance: all its members are stopped and will not be replaced\n\
              When you are done: muster host uncordon {name}"
         ))?;
     }
@@ -76,7 +78,7 @@ pub async fn reboot(app: &App, args: &RebootArgs) -> Result<Exit> {
     let names: Vec<Name> = hosts.iter().map(|host| host.name.clone()).collect();
     let list: Vec<&str> = names.iter().map(Name::as_str).collect();
     let question = format!(
-        "Reboot {} one by one? Leading roles move away from each before it is stopped, and all is well again before the next.",
+        "Reboot {} one at a time? Primaries are switched over first, and all services must be healthy before the next reboot.",
         list.join(", ")
     );
     let care = if args.accept_outage { Care::Destructive("reboot") } else { Care::Disruptive };
@@ -86,7 +88,7 @@ pub async fn reboot(app: &App, args: &RebootArgs) -> Result<Exit> {
         let begin = Instant::now();
         one(app, &client, name, args).await?;
         let seconds = begin.elapsed().as_secs();
-        app.console.note(format!("{name} was rebooted and all is well, after {seconds} s"));
+        app.console.note(format!("rebooted {name}; all services are healthy after {seconds} s"));
         took.push(serde_json::json!({ "host": name, "seconds": seconds }));
     }
     if app.console.is_json() {
@@ -111,9 +113,9 @@ fn is_here(address: &str) -> bool {
 }
 
 fn would_end_itself(name: &Name) -> anyhow::Error {
-    let message = format!("{name} is this machine: its reboot would end this command half way");
+    let message = format!("cannot reboot {name}: this command is running on it");
     let hint = format!(
-        "name the other hosts here, and reboot {name} from another machine, or by hand: `muster host maintenance \
+        "list only the other hosts, and reboot {name} from another machine or manually: `muster host maintenance \
          {name}`, `systemctl reboot`, `muster host uncordon {name}`"
     );
     Failure::new(Exit::Refused, message).hint(hint).into()
@@ -131,7 +133,7 @@ async fn one(app: &App, client: &Client, name: &Name, args: &RebootArgs) -> Resu
     // A connection that the reboot cuts looks like a failure: what counts is that its agent starts anew.
     let failed = shell::run(&app.console, &command).await.err();
     if let Some(error) = &failed {
-        app.console.note(format!("{error:#}; waiting for {name} all the same"));
+        app.console.note(format!("{error:#}; waiting for {name} anyway"));
     }
     back(app, client, before, span, failed).await?;
     // One that was to take nothing new is not filled because of a reboot.
@@ -154,22 +156,28 @@ async fn rest(app: &App, client: &Client, name: &Name, deadline: Instant) -> Res
             return Ok(());
         }
         let view = explain::fetch(client, name.as_str()).await?;
-        let section = view.sections.iter().find(|section| section.title == "Maintenance");
-        let lines: Vec<String> =
-            section.iter().flat_map(|section| &section.lines).map(|line| clean(line)).collect();
+        let lines = waits(&view);
         if Instant::now() >= deadline {
-            let message = format!("{name} cannot be stopped yet:\n  {}", lines.join("\n  "));
+            let message = format!("timed out waiting for the members on {name} to stop:\n  {}", lines.join("\n  "));
             let hint = format!(
-                "it is still being prepared (`muster explain {name}`); `muster host uncordon {name}` gives it up"
+                "it is still entering maintenance (`muster explain {name}`); to cancel, run `muster host uncordon {name}`"
             );
-            return Err(Failure::new(Exit::Paused, message).hint(hint).into());
+            return Err(Failure::new(Exit::Paused, message).code("timeout").hint(hint).into());
         }
-        progress.show(status.at, name.as_str(), Tone::Plain, &lines.join("; "));
+        progress.waiting(status.at, name.as_str(), "stopping", &format!("entering maintenance: {}", lines.join("; ")));
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// Waits until the host's agent was started anew; not for long if the command `failed` and the host never went away.
+/// What a host's maintenance waits for. Only shown: without a section of the released title, all sections are.
+fn waits(view: &ExplainView) -> Vec<String> {
+    const TITLE: &str = "Maintenance";
+    let found = view.sections.iter().find(|section| section.title == TITLE);
+    let sections = found.map_or(&view.sections[..], std::slice::from_ref);
+    sections.iter().flat_map(|section| &section.lines).map(|line| clean(line)).collect()
+}
+
+/// Waits until the host's agent has restarted; not for long if the command `failed` and the host never went away.
 async fn back(
     app: &App,
     client: &Client,
@@ -187,17 +195,17 @@ async fn back(
         }
         let untouched = now.run == before.run && now.liveness == Liveness::Ready;
         if let Some(error) = failed.as_ref().filter(|_| untouched && begin.elapsed() >= NOT_REBOOTED) {
-            let hint = format!("it stays in maintenance; to take it back: muster host uncordon {name}");
+            let hint = format!("it stays in maintenance; to end that, run `muster host uncordon {name}`");
             let message = format!("{name} was not rebooted: {error:#}");
             return Err(Failure::new(exit::of(error), message).hint(hint).into());
         }
         if begin.elapsed() >= span {
-            let hint = format!("it stays in maintenance; once it is up: muster host uncordon {name}");
-            return Err(Failure::new(Exit::Paused, format!("{name} did not come back in time"))
+            let hint = format!("it stays in maintenance; once it is up, run `muster host uncordon {name}`");
+            return Err(Failure::new(Exit::Paused, format!("{name} did not come back before the timeout")).code("timeout")
                 .hint(hint)
                 .into());
         }
-        progress.show(status.at, name.as_str(), Tone::Plain, "waits until its agent was started anew");
+        progress.waiting(status.at, name.as_str(), "rebooting", "waiting for the agent to restart");
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
@@ -219,10 +227,10 @@ async fn well(app: &App, client: &Client, name: &Name, deadline: Instant) -> Res
         };
         if Instant::now() >= deadline {
             let hint =
-                "no further host is touched; mend it, then call this again with the hosts that are left";
-            return Err(Failure::new(Exit::Paused, why).hint(hint).into());
+                "no further host is rebooted; fix the problem, then run the command again with the remaining hosts";
+            return Err(Failure::new(Exit::Paused, why).code("timeout").hint(hint).into());
         }
-        progress.show(status.at, name.as_str(), Tone::Plain, &format!("waits: {}", clean(&why)));
+        progress.waiting(status.at, name.as_str(), "recovering", &format!("waiting for a healthy platform: {why}"));
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
@@ -235,10 +243,10 @@ fn trouble(status: &PlatformView) -> Option<String> {
     host.map(|host| format!("host {} is not ready", host.name))
         .or_else(|| {
             service
-                .map(|one| format!("{} is {}: {}", one.name, one.health.word, one.health.reasons.join("; ")))
+                .map(|one| format!("{} is {}: {}", one.name, health_word(one).0, reason::join(&one.health.reasons)))
         })
         .or_else(|| {
-            operation.map(|one| format!("operation {} ({}) of {} runs", one.id, one.kind, one.service))
+            operation.map(|one| format!("{} has not finished: {}", operation_title(one), one.step))
         })
 }
 

@@ -44,8 +44,8 @@ pub async fn run(app: &App, service: Option<&Name>) -> Result<Exit> {
         if let Some(name) = service {
             status::find(&view, name)?;
         }
-        let message = "no member serves metrics";
-        let hint = "write `metrics: true` in a service of the spec and apply it";
+        let message = "no member exports metrics";
+        let hint = "set `metrics: true` on a service in the spec, and apply it";
         return Err(Failure::new(Exit::Error, message).hint(hint).into());
     }
     let mut table = Table::new(&["SLOT", "HOST", "ENGINE", "TARGET", "PATH"]);

@@ -53,14 +53,14 @@ fn page(net: &NetView, paint: Paint) -> String {
         wrong(format!("{} -> {}", cell.from, cell.to), &cell.wrong);
     }
     if net.is_good() {
-        lines.push("every host reaches every other one with full packets".to_owned());
+        lines.push("all hosts reach each other with full-size packets".to_owned());
     }
     lines.join("\n")
 }
 
 fn word(cell: Option<&CellView>) -> String {
     let Some(cell) = cell else { return "-".to_owned() };
-    let Some(took) = cell.round_trip_us else { return "NO ANSWER".to_owned() };
+    let Some(took) = cell.round_trip_us else { return "UNREACHABLE".to_owned() };
     let mark = if cell.wrong.is_empty() { "" } else { " !" };
     format!("{}.{:02} ms{mark}", took / 1_000, took % 1_000 / 10)
 }
@@ -92,7 +92,7 @@ mod tests {
             [
                 "FROM \\ TO h1 h2",
                 "h1 - 1.23 ms",
-                "h2 NO ANSWER -",
+                "h2 UNREACHABLE -",
                 "",
                 "h2: ip_forward",
                 "h2 -> h1: no answer"

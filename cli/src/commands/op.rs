@@ -2,8 +2,10 @@
 
 use anyhow::Result;
 use muster_model::ids::OperationId;
+use muster_model::reason::Signal;
 use muster_model::time::Timestamp;
-use muster_model::view::{IS_A_WORD, OperationState, OperationView};
+use muster_model::view::{OperationState, OperationView};
+use muster_proto::control::start_operation_request::Parameter;
 use muster_proto::control::{OperationsRequest, StartOperationRequest, SteerOperationRequest};
 use serde_json::json;
 
@@ -30,7 +32,7 @@ async fn list(app: &App, all: bool) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&found)?;
     } else if found.is_empty() {
-        app.console.say("No operation runs. `muster op ls --all` lists the ended ones.")?;
+        app.console.say("No operations are running. `muster op ls --all` includes finished ones.")?;
     } else {
         app.console.say(pages::operations(&found, Timestamp(client.now_ms()), app.console.paint))?;
     }
@@ -52,15 +54,20 @@ pub async fn watch(app: &App, client: &Client, id: OperationId) -> Result<Exit> 
     }
     wait::judge(&view)?;
     if !app.console.is_json() {
-        app.console.say(format!(
-            "{} {} of {}: {}",
-            view.kind,
-            view.id,
-            view.service,
-            pages::operation_word(view.state)
-        ))?;
+        app.console.say(format!("{}: {}", pages::operation_title(&view), pages::operation_word(view.state)))?;
     }
     Ok(Exit::Ok)
+}
+
+/// A request to start an operation. Its parameter is also written as the text that a coordinator of 0.1 reads.
+pub fn request(kind: &str, service: &str, slot: String, parameter: Option<Parameter>) -> StartOperationRequest {
+    let argument = match &parameter {
+        Some(Parameter::Image(text) | Parameter::DrillYaml(text) | Parameter::Secret(text)) => text.clone(),
+        Some(Parameter::Members(members)) => members.to_string(),
+        Some(Parameter::ConfirmLost(true)) => "confirm-lost".to_owned(),
+        Some(Parameter::ConfirmLost(false)) | None => String::new(),
+    };
+    StartOperationRequest { caller: None, kind: kind.to_owned(), service: service.to_owned(), slot, argument, parameter }
 }
 
 /// Starts an operation; 0 = there was nothing to do.
@@ -89,15 +96,15 @@ async fn answer(client: &Client, id: OperationId, verb: &str, question: String) 
     Ok(())
 }
 
-/// Where that is an operator's word for what nobody else can know, it is asked for once more. It counts for the question
-/// that was read: the operation may ask another one meanwhile.
+/// Resumes an operation, after a prompt if that confirms a fact. The request names the step that was shown, because the
+/// operation may pause for another reason meanwhile.
 async fn go_on(app: &App, id: OperationId) -> Result<Exit> {
     let view = app.client()?.operation(id, PATIENCE).await?;
-    let remedy = view.remedy.unwrap_or_default();
-    if remedy.contains(IS_A_WORD) {
-        let question = format!("{}.\n{remedy}.\nIs that so?", view.step);
+    if view.has(Signal::NeedsConfirmation) {
+        let remedy = view.remedy.as_deref().unwrap_or_default();
+        let question = format!("{}.\n{remedy}.\nConfirm and continue?", view.step);
         let care = Care::Disruptive;
-        confirm(&app.console, app.globals.yes, care, &question, "pass --yes to give that word")?;
+        confirm(&app.console, app.globals.yes, care, &question, "pass --yes to confirm")?;
     }
     steer_and_say(app, id, "continue", view.step).await
 }
@@ -108,7 +115,7 @@ async fn steer_and_say(app: &App, id: OperationId, verb: &str, question: String)
     if app.console.is_json() {
         app.console.json(&client.operation(id, PATIENCE).await?)?;
     } else {
-        app.console.say(format!("Operation {id} was told to {verb}. `muster op watch {id}` follows it."))?;
+        app.console.say(format!("Sent `{verb}` to operation {id}. Follow it with `muster op watch {id}`."))?;
     }
     Ok(Exit::Ok)
 }
@@ -116,7 +123,7 @@ async fn steer_and_say(app: &App, id: OperationId, verb: &str, question: String)
 /// Follows an operation that was just started, unless the operator does not want to wait.
 pub async fn follow(app: &App, client: &Client, id: OperationId, detach: bool) -> Result<Exit> {
     if id == OperationId(0) {
-        let step = "nothing to do: it is so already";
+        let step = "nothing to do: the service is already in the requested state";
         if app.console.is_json() {
             app.console.json(&json!({ "id": null, "state": OperationState::Done, "step": step }))?;
         } else {
@@ -130,7 +137,7 @@ pub async fn follow(app: &App, client: &Client, id: OperationId, detach: bool) -
     if app.console.is_json() {
         app.console.json(&client.operation(id, PATIENCE).await?)?;
     } else {
-        app.console.say(format!("Operation {id} started. `muster op watch {id}` follows it."))?;
+        app.console.say(format!("Operation {id} started. Follow it with `muster op watch {id}`."))?;
     }
     Ok(Exit::Ok)
 }

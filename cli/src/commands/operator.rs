@@ -24,7 +24,7 @@ pub async fn run(app: &App, command: OperatorCommand) -> Result<Exit> {
         OperatorCommand::Add { name, role, out } => add(app, &name, role, &out).await,
         OperatorCommand::Revoke { name, why } => {
             let question = format!(
-                "Revoke {name}? All certificates of this operator end within 2 s, and cannot be made good again."
+                "Revoke {name}? All certificates of this operator become invalid within 2 s. This cannot be undone."
             );
             let request = RevokeRequest { operator: name.to_string(), why, ..RevokeRequest::default() };
             revoke(app, &name, &question, request).await
@@ -49,7 +49,7 @@ async fn list(app: &App) -> Result<Exit> {
             None if one.expires.0 <= now => {
                 (Tone::Dim, format!("expired {}; renewed at its next use", utc(one.expires)))
             }
-            None => (Tone::Plain, format!("good until {}", utc(one.expires))),
+            None => (Tone::Plain, format!("valid until {}", utc(one.expires))),
         };
         table.row(tone, [clean(&one.name), clean(&one.role), clean(&one.key), state]);
     }
@@ -59,11 +59,11 @@ async fn list(app: &App) -> Result<Exit> {
 
 async fn add(app: &App, name: &Name, role: OperatorRole, out: &Path) -> Result<Exit> {
     if out.exists() {
-        let message = format!("{} is there already", out.display());
-        return Err(Failure::new(Exit::Error, message).hint("name another file with --out").into());
+        let message = format!("{} already exists", out.display());
+        return Err(Failure::new(Exit::Error, message).hint("choose another file with --out").into());
     }
     let client = app.client()?;
-    let key = NodeKey::generate().context("making a key")?;
+    let key = NodeKey::generate().context("cannot generate a key")?;
     let role = match role {
         OperatorRole::Viewer => "viewer",
         OperatorRole::Operator => "operator",
@@ -86,8 +86,8 @@ async fn add(app: &App, name: &Name, role: OperatorRole, out: &Path) -> Result<E
     } else {
         let file = out.file_name().map_or(out, Path::new);
         app.console.say(format!(
-            "{} makes its holder {name}, {role}: hand it over safely, then delete it here. There: \
-             muster context import {}",
+            "{} holds the private key of {name} (role {role}). Transfer it securely, then delete this copy. To \
+             use it: muster context import {}",
             out.display(),
             file.display()
         ))?;
@@ -104,10 +104,10 @@ pub async fn revoke(app: &App, name: &Name, question: &str, request: RevokeReque
     if app.console.is_json() {
         app.console.json(&json!({ "revoked": name, "serials": done.serials }))?;
     } else if done.serials.is_empty() {
-        app.console.say(format!("{name} was revoked already"))?;
+        app.console.say(format!("{name} was already revoked"))?;
     } else {
         let keys = if done.serials.len() == 1 { "key" } else { "keys" };
-        app.console.say(format!("{name} is revoked: {} {keys}", done.serials.len()))?;
+        app.console.say(format!("revoked {} {keys} of {name}", done.serials.len()))?;
     }
     Ok(Exit::Ok)
 }

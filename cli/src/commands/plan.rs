@@ -8,7 +8,7 @@ use muster_proto::control::{PlanReply, SpecRequest};
 use crate::app::App;
 use crate::client::{Client, PATIENCE, decode_json};
 use crate::console::Console;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, INVALID_SPEC};
 use crate::output::Tone;
 use crate::spec_file::SpecFile;
 use crate::{diagnostics, images, pages};
@@ -76,12 +76,12 @@ pub fn judge(console: &Console, file: &SpecFile, reply: &PlanReply) -> Result<Pl
         return decode_json(&reply.plan);
     }
     if console.is_json() {
-        console.json(&serde_json::json!({ "diagnostics": found }))?;
+        console.json(&serde_json::json!({ "code": INVALID_SPEC, "diagnostics": found }))?;
     }
-    Err(Failure::new(Exit::Error, diagnostics::render(file, &found, console.err_paint)).into())
+    Err(Failure::invalid_file(diagnostics::render(file, &found, console.err_paint)).into())
 }
 
 /// A plan that must not be applied as it is.
 pub fn refused(console: &Console, file: &SpecFile, plan: &PlanView) -> anyhow::Error {
-    Failure::new(Exit::Refused, diagnostics::refused(file, &plan.refusals, console.err_paint)).into()
+    Failure::refused_plan(diagnostics::refused(file, &plan.refusals, console.err_paint)).into()
 }

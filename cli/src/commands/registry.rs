@@ -52,8 +52,8 @@ fn host_of(text: &str) -> Result<String> {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let host = rest.split('/').next().unwrap_or(rest).to_ascii_lowercase();
     if !is_registry_host(&host) {
-        let hint = "write its host name, such as registry.example:5000 or docker.io";
-        return Err(Failure::new(Exit::Usage, format!("`{text}` is not a registry")).hint(hint).into());
+        let hint = "use its host name, such as registry.example:5000 or docker.io";
+        return Err(Failure::new(Exit::Usage, format!("`{text}` is not a valid registry")).hint(hint).into());
     }
     Ok(canonical_registry(&host).to_owned())
 }

@@ -4,7 +4,8 @@ use anyhow::Result;
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
 use muster_model::view::SecretView;
-use muster_proto::control::{SecretsRequest, StartOperationRequest};
+use muster_proto::control::SecretsRequest;
+use muster_proto::control::start_operation_request::Parameter;
 
 use super::op;
 use crate::age::age;
@@ -40,8 +41,8 @@ async fn list(app: &App, service: Option<&Name>) -> Result<Exit> {
     let mut table = Table::new(&["SECRET", "VERSION", "AGE", "ROTATION"]);
     for one in found {
         let rotation = match (one.refused, one.stops) {
-            (true, _) => format!("refused: {}", one.rotation),
-            (_, true) => format!("interrupts: {}", one.rotation),
+            (true, _) => format!("not supported: {}", one.rotation),
+            (_, true) => format!("causes downtime: {}", one.rotation),
             _ => one.rotation,
         };
         let age = if one.changed.0 == 0 {
@@ -60,13 +61,7 @@ async fn rotate(app: &App, service: &Name, which: &str, detach: bool) -> Result<
     let found = fetch(&client, Some(service)).await?;
     let (care, question) = question(service, which, &found)?;
     app.agree(care, &question)?;
-    let request = StartOperationRequest {
-        caller: None,
-        kind: "rotate".to_owned(),
-        service: service.to_string(),
-        slot: String::new(),
-        argument: which.to_owned(),
-    };
+    let request = op::request("rotate", service.as_str(), String::new(), Some(Parameter::Secret(which.to_owned())));
     let id = op::start(&client, request).await?;
     op::follow(app, &client, id, detach).await
 }
@@ -88,15 +83,15 @@ fn question<'a>(service: &'a Name, which: &str, found: &[SecretView]) -> Result<
         wanted.truncate(1);
     }
     let Some(first) = wanted.first() else {
-        let message = format!("{service} has no password {which:?} that can be changed");
-        let hint = format!("`muster secret ls {service}` shows what there is");
+        let message = format!("{service} has no password {which:?} that can be rotated");
+        let hint = format!("`muster secret ls {service}` lists its secrets");
         return Err(Failure::new(Exit::Error, message).hint(hint));
     };
     if let Some(refused) = wanted.iter().find(|one| one.refused) {
         return Err(Failure::new(Exit::Refused, format!("{}: {}", refused.name, clean(&refused.rotation))));
     }
     let names: Vec<&str> = wanted.iter().map(|one| one.name.as_str()).collect();
-    let mut question = format!("Change {}?", names.join(", "));
+    let mut question = format!("Rotate {}?", names.join(", "));
     let mut said: Vec<&str> = wanted.iter().map(|one| one.rotation.as_str()).collect();
     said.dedup();
     for sentence in said {
@@ -132,9 +127,9 @@ mod tests {
         ];
         let asked = |which: &str| question(&service, which, &all);
         let (care, text) = asked("root").unwrap();
-        assert_eq!((care, text.as_str()), (Care::Destructive("s3"), "Change s3/root? about s3/root."));
+        assert_eq!((care, text.as_str()), (Care::Destructive("s3"), "Rotate s3/root? about s3/root."));
         let (care, text) = asked("").unwrap();
-        assert_eq!((care, text.as_str()), (Care::Disruptive, "Change s3/user-app? about s3/user-app."));
+        assert_eq!((care, text.as_str()), (Care::Disruptive, "Rotate s3/user-app? about s3/user-app."));
         assert!(asked("app").unwrap().1.contains("user-app"));
         assert!(asked("old").is_err());
         assert!(asked("nobody").is_err());

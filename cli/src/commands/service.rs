@@ -7,6 +7,7 @@ use anyhow::{Error, Result};
 use muster_model::ids::{Name, OperationId};
 use muster_model::time::Millis;
 use muster_model::view::{HostView, Liveness, OperationView, PlatformView};
+use muster_proto::control::start_operation_request::Parameter;
 use muster_proto::control::{
     AdoptServiceRequest, RemoveServiceRequest, StartOperationRequest, UpdateImageRequest,
 };
@@ -41,38 +42,39 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
                 to.map(|to| to.of(&service)).transpose().map_err(|error| Failure::new(Exit::Usage, error))?;
             let slot = slot.map(|slot| slot.to_string()).unwrap_or_default();
             let to = if slot.is_empty() { "its best replica".to_owned() } else { slot.clone() };
-            let question = format!("Move the lead of {service} to {to}? Writes stop for a moment.");
-            (question, request("switchover", &service, slot, String::new()), wait)
+            let question = format!("Switch the primary of {service} over to {to}? Writes pause briefly.");
+            (question, op::request("switchover", service.as_str(), slot, None), wait)
         }
         ServiceCommand::Restart { target, wait } => {
             let slot = target.slot.map(|slot| slot.to_string()).unwrap_or_default();
             let what = if slot.is_empty() {
-                format!("all members of {}, one by one", target.service)
+                format!("all members of {}, one at a time", target.service)
             } else {
                 slot.clone()
             };
-            (format!("Restart {what}?"), request("restart", &target.service, slot, String::new()), wait)
+            (format!("Restart {what}?"), op::request("restart", target.service.as_str(), slot, None), wait)
         }
         ServiceCommand::Replace { slot, confirm_lost, wait } => {
             let question = if confirm_lost {
-                format!("Replace {slot}? Its host must never come back; what only it had is lost.")
+                format!("Replace {slot}? Its host must be permanently off; data that exists only there is lost.")
             } else {
                 format!("Replace {slot}? The new member copies its data from the others.")
             };
-            let argument = if confirm_lost { "confirm-lost" } else { "" };
-            (question, request("replace", &slot.service, slot.to_string(), argument.to_owned()), wait)
+            let parameter = Some(Parameter::ConfirmLost(confirm_lost));
+            (question, op::request("replace", slot.service.as_str(), slot.to_string(), parameter), wait)
         }
         ServiceCommand::Update { service, image, wait } => {
             let to = match &image {
                 Some(image) => format!("image {image}"),
                 None => "its newest revision".to_owned(),
             };
-            let question = format!("Move {service} to {to}, one member after the other?");
-            (question, request("update", &service, String::new(), image.unwrap_or_default()), wait)
+            let question = format!("Update {service} to {to}, one member at a time?");
+            let image = image.filter(|image| !image.is_empty()).map(Parameter::Image);
+            (question, op::request("update", service.as_str(), String::new(), image), wait)
         }
         ServiceCommand::Rollback { service, wait } => {
-            let question = format!("Take {service} back to its previous revision?");
-            (question, request("rollback", &service, String::new(), String::new()), wait)
+            let question = format!("Roll {service} back to its previous revision?");
+            (question, op::request("rollback", service.as_str(), String::new(), None), wait)
         }
     };
     app.agree(Care::Disruptive, &question)?;
@@ -83,15 +85,15 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
     };
     if id == OperationId(0) && request.kind == "update" {
         // The spec has this image already, but an update to it may have been cancelled half way.
-        id = op::start(&client, StartOperationRequest { argument: String::new(), ..request }).await?;
+        id = op::start(&client, op::request("update", &request.service, String::new(), None)).await?;
     }
     op::follow(app, &client, id, wait.detach).await
 }
 
 /// An update to an image also looks up what the name stands for now, where the coordinators can.
 async fn start(client: &Client, request: &StartOperationRequest) -> Result<OperationId> {
-    if request.kind == "update" && !request.argument.is_empty() {
-        let (service, image) = (request.service.clone(), request.argument.clone());
+    if let Some(Parameter::Image(image)) = &request.parameter {
+        let (service, image) = (request.service.clone(), image.clone());
         let update = UpdateImageRequest { caller: client.caller(), service, image };
         match client.call(PATIENCE, async |mut control| control.update_image(update.clone()).await).await {
             Err(status) if lookup::is_unknown_call(&status) => {}
@@ -114,19 +116,9 @@ async fn explained(client: &Client, request: &StartOperationRequest, error: Erro
         }
         Some(Code::FailedPrecondition) if request.kind == "replace" && exit::hint(&error).is_none() => {
             let hint = format!("nothing was changed; `muster explain {service}` shows every member");
-            Failure::new(Exit::Refused, exit::describe(&error)).hint(hint).into()
+            Failure::new(Exit::Refused, exit::describe(&error)).code(exit::code(&error)).hint(hint).into()
         }
         _ => error,
-    }
-}
-
-fn request(kind: &str, service: &Name, slot: String, argument: String) -> StartOperationRequest {
-    StartOperationRequest {
-        caller: None,
-        kind: kind.to_owned(),
-        service: service.to_string(),
-        slot,
-        argument,
     }
 }
 
@@ -139,7 +131,7 @@ async fn scale(app: &App, service: &Name, members: u32, detach: bool) -> Result<
     let before = Before::read(&client).await?;
     let request = StartOperationRequest {
         caller: client.caller(),
-        ..request("scale", service, String::new(), members.to_string())
+        ..op::request("scale", service.as_str(), String::new(), Some(Parameter::Members(members)))
     };
     let started =
         client.call(PATIENCE, async |mut control| control.start_operation(request.clone()).await).await?;
@@ -163,10 +155,10 @@ fn scaled(app: &App, service: &Name, members: u32, advice: &str, reached: bool) 
         });
         return app.console.json(&told);
     }
-    let (is, now) = if reached { ("has", " now") } else { ("is to have", "") };
+    let (is, now) = if reached { ("has", " now") } else { ("is scaling to", "") };
     let file = clean(advice);
     app.console.say(format!(
-        "{service} {is} {members} members{now}. In your file: {file}, or the next apply takes it back."
+        "{service} {is} {members} members{now}. Update your spec file ({file}), or the next apply reverts this."
     ))
 }
 
@@ -182,12 +174,13 @@ async fn adopt(app: &App, service: &Name) -> Result<Exit> {
         return Ok(Exit::Ok);
     }
     app.console.say(format!(
-        "{service} is a part of the platform again, as it runs; the next apply wants it in your file"
+        "adopted {service} without a restart; add it to your spec file before the next apply"
     ))?;
     for secret in &adopted.made_anew {
         let secret = clean(secret);
         app.console.note(format!(
-            "{secret} was on no host and is made anew; the servers want it after `muster secret rotate {secret}`"
+            "{secret} was not found on any host and was regenerated; apply it to the service with `muster \
+             secret rotate {secret}`"
         ));
     }
     Ok(Exit::Ok)
@@ -195,9 +188,9 @@ async fn adopt(app: &App, service: &Name) -> Result<Exit> {
 
 async fn remove(app: &App, service: &Name, destroy_data: bool, detach: bool) -> Result<Exit> {
     let (care, question) = if destroy_data {
-        (Care::Destructive(service.as_str()), format!("Remove {service} and DELETE ITS DATA for good?"))
+        (Care::Destructive(service.as_str()), format!("Remove {service} and permanently DELETE ITS DATA?"))
     } else {
-        (Care::Disruptive, format!("Remove {service}? Its data is set aside."))
+        (Care::Disruptive, format!("Remove {service}? Its data is quarantined on its hosts."))
     };
     app.agree(care, &question)?;
     let client = app.client()?;
@@ -210,9 +203,9 @@ async fn remove(app: &App, service: &Name, destroy_data: bool, detach: bool) -> 
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "service": service, "removed": !detach }))?;
     } else if detach {
-        app.console.note(format!("{service} is being removed; `muster op ls` shows how it goes on"));
+        app.console.note(format!("removing {service}; `muster op ls` shows the progress"));
     } else {
-        app.console.say(format!("{service} is removed; take it out of the spec file too"))?;
+        app.console.say(format!("removed {service}; delete it from your spec file too"))?;
     }
     Ok(Exit::Ok)
 }
@@ -240,9 +233,9 @@ fn held_up(view: &PlatformView, service: &Name) -> Result<()> {
     if left.is_empty() || gone.len() < left.len() {
         return Ok(());
     }
-    let message = format!("{service} is stopped; what is left of it is on {}: down", gone.join(", "));
-    let hint = "it ends by itself when the host is back; if it never comes back: `muster host remove HOST`";
-    Err(Failure::new(Exit::Paused, message).hint(hint).into())
+    let message = format!("the removal of {service} is waiting for hosts that are down: {}", gone.join(", "));
+    let hint = "it completes automatically when they return; for a permanently lost host, run `muster host remove HOST`";
+    Err(Failure::new(Exit::Paused, message).code("host-down").hint(hint).into())
 }
 
 #[cfg(test)]

@@ -20,8 +20,8 @@ pub async fn run(app: &App, command: SnapshotCommand) -> Result<Exit> {
 
 async fn save(app: &App, file: &Path) -> Result<Exit> {
     if file.exists() {
-        let message = format!("{} is there already", file.display());
-        return Err(Failure::new(Exit::Error, message).hint("name another file").into());
+        let message = format!("{} already exists", file.display());
+        return Err(Failure::new(Exit::Error, message).hint("choose another file").into());
     }
     let request = SaveSnapshotRequest {};
     let mut stream =
@@ -30,10 +30,10 @@ async fn save(app: &App, file: &Path) -> Result<Exit> {
     while let Some(part) = rpc::within(rpc::CALL, stream.message()).await? {
         bytes.extend_from_slice(&part.data);
         if bytes.len() as u64 > STATE_MAX + 4096 {
-            return Err(Failure::new(Exit::Error, "the snapshot is larger than any may be").into());
+            return Err(Failure::new(Exit::Error, "the snapshot exceeds the size limit").into());
         }
     }
-    let (head, _) = decode(&bytes).context("what came from the coordinator")?;
+    let (head, _) = decode(&bytes).context("the coordinator sent an invalid snapshot")?;
     write_atomic(file, &bytes, PRIVATE).with_context(|| format!("writing {}", file.display()))?;
     if app.console.is_json() {
         app.console.json(&head)?;
@@ -49,8 +49,8 @@ async fn save(app: &App, file: &Path) -> Result<Exit> {
         head.sha256
     ))?;
     app.console.note(
-        "it holds the platform's secrets as they are stored, sealed, and is readable by you alone (0600); to restore it a \
-         coordinator's directory is needed, with its `seal.key`",
+        "the snapshot contains the platform's encrypted secrets and is readable only by you (0600); restoring \
+         it requires a coordinator's directory with its `seal.key`",
     );
     Ok(Exit::Ok)
 }

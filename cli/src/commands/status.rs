@@ -81,7 +81,7 @@ pub fn find<'a>(view: &'a PlatformView, name: &Name) -> Result<&'a ServiceView> 
         Some(near) => format!("did you mean `{near}`?"),
         None => "`muster status` lists the services".to_owned(),
     };
-    Err(Failure::new(Exit::Error, format!("no service `{name}`")).hint(hint).into())
+    Err(Failure::new(Exit::Error, format!("no service `{name}`")).code("not-found").hint(hint).into())
 }
 
 pub async fn ps(app: &App, service: Option<&Name>) -> Result<Exit> {

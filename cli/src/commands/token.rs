@@ -17,8 +17,8 @@ const PROGRAMS: &str = "/usr/local/lib/muster";
 pub async fn run(app: &App, role: TokenRole, life: Span) -> Result<Exit> {
     let seconds = u32::try_from(life.0.0 / 1000).ok().filter(|seconds| *seconds > 0);
     let Some(life_seconds) = seconds else {
-        return Err(Failure::new(Exit::Usage, format!("a token cannot live for {life}"))
-            .hint("15m is usual")
+        return Err(Failure::new(Exit::Usage, format!("a token lifetime of {life} is out of range"))
+            .hint("use at least 1s; the default is 15m")
             .into());
     };
     let client = app.client()?;
@@ -47,7 +47,7 @@ pub async fn run(app: &App, role: TokenRole, life: Span) -> Result<Exit> {
     let left = Timestamp(token.expires_at_ms).since(Timestamp(client.now_ms()));
     app.console.say(format!("On the new {word}, as root, with {own}:\n\n  {command}\n  {then}\n"))?;
     app.console.note(format!(
-        "Good for one {word} until {} UTC ({}).",
+        "Valid for one {word} until {} UTC ({}).",
         utc(Timestamp(token.expires_at_ms)),
         Millis(left.0)
     ));

@@ -27,7 +27,8 @@ pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
     let client = app.client()?;
     let group = coordinator::fetch(&client).await?;
     if let Some(why) = unsafe_now(&group) {
-        let hint = "`muster coordinator ls` until all answer; one that is lost: docs/guides/coordinators.md";
+        let hint = "wait until `muster coordinator ls` shows all as reachable; for a lost coordinator see \
+            docs/guides/coordinators.md";
         return Err(Failure::new(Exit::Refused, why).hint(hint).into());
     }
     let mut hosts = client.status(PATIENCE).await?.hosts;
@@ -39,7 +40,7 @@ pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
         app.console.say(page(&steps, to, app.console.paint))?;
     }
     for host in hosts.iter().filter(|host| host.liveness == Liveness::Down) {
-        app.console.note(format!("{} is down: its version is the one that it told last", host.name));
+        app.console.note(format!("{} is down; its last reported version is shown", host.name));
     }
     Ok(if steps.is_empty() { Exit::Ok } else { Exit::Changes })
 }
@@ -47,10 +48,10 @@ pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
 /// Each coordinator is away for a moment: all others must be there meanwhile.
 pub(super) fn unsafe_now(group: &GroupView) -> Option<String> {
     if !group.agreed {
-        return Some("no majority of the coordinators answers: restart none of them now".to_owned());
+        return Some("the coordinators have no quorum; do not restart any of them now".to_owned());
     }
     let away = group.coordinators.iter().find(|one| !one.reachable)?;
-    Some(format!("coordinator {} does not answer: restart no other one now", place(away)))
+    Some(format!("coordinator {} is unreachable; do not restart another one now", place(away)))
 }
 
 fn place(one: &CoordinatorDetail) -> String {
@@ -82,7 +83,7 @@ fn page(steps: &[Step], to: &str, paint: Paint) -> String {
     let Some(Step { host, program, .. }) = steps.first() else {
         return format!("Every agent and every coordinator runs {to}.");
     };
-    let mut table = Table::new(&["STEP", "HOST", "PROGRAM", "RUNS"]);
+    let mut table = Table::new(&["STEP", "HOST", "BINARY", "VERSION"]);
     for (number, step) in (1..).zip(steps) {
         table.row(
             Tone::Plain,
@@ -90,10 +91,10 @@ fn page(steps: &[Step], to: &str, paint: Paint) -> String {
         );
     }
     format!(
-        "{}\nNext, on {host}, with {program} {to} in the present folder; no container is stopped by it:\n  \
+        "{}\nNext, on {host}, with {program} {to} in the current directory (no container is stopped):\n  \
          install -m 755 {program} /usr/local/lib/muster/{program}.new\n  \
          mv /usr/local/lib/muster/{program}.new /usr/local/lib/muster/{program}\n  \
-         systemctl restart {program}\nThen ask again. `muster upgrade --ssh` carries out all steps.",
+         systemctl restart {program}\nThen run this command again. `muster upgrade --ssh` carries out all steps.",
         table.render(paint)
     )
 }
@@ -140,7 +141,7 @@ mod tests {
         let mut all = group([Some("1"); 3]);
         assert_eq!(unsafe_now(&all), None);
         all.agreed = false;
-        assert!(unsafe_now(&all).is_some_and(|why| why.contains("no majority")));
+        assert!(unsafe_now(&all).is_some_and(|why| why.contains("no quorum")));
         assert!(unsafe_now(&group([Some("1"), None, Some("1")])).is_some_and(|why| why.contains("c2")));
     }
 }

@@ -69,7 +69,7 @@ async fn upgrade(app: &App, args: &UpgradeArgs) -> Result<Exit> {
     let mut steps = steps(&machines, &payload, &view, &group, &version, args.back);
     check_start(&steps, &view, &group, &version, args.back)?;
     if !steps.is_empty() {
-        let mut table = Table::new(&["STEP", "HOST", "PROGRAM", "RUNS"]);
+        let mut table = Table::new(&["STEP", "HOST", "BINARY", "VERSION"]);
         for (number, step) in (1..).zip(&steps) {
             table.row(Tone::Plain, [&format!("{number}"), step.host.as_str(), step.program, &step.version]);
         }
@@ -221,14 +221,14 @@ fn check_start(
     {
         let message =
             format!("{} on {} runs {}, which is newer than {version}", step.program, step.host, step.version);
-        return refuse(message, "install the newer `muster` here, or pass --back to downgrade");
+        return refuse(message, "install the newer `muster` here, or pass --downgrade");
     }
     if let Some(step) = steps.iter().find(|step| {
         back && !step.version.is_empty() && version_numbers(&step.version) < version_numbers(version)
     }) {
         let message =
             format!("{} on {} runs {}, which is older than {version}", step.program, step.host, step.version);
-        return refuse(message, "omit --back, or set MUSTER_BIN_DIR to the binaries of the older version");
+        return refuse(message, "omit --downgrade, or set MUSTER_BIN_DIR to the binaries of the older version");
     }
     let retried = steps.first().filter(|step| step.machine.facts.pending_restarts.contains(step.program));
     let mut others = group.clone();
@@ -336,7 +336,7 @@ fn healthy(start: &PlatformView, now: &PlatformView, group: &GroupView) -> Resul
     for was in start.services.iter().filter(|service| service.health.word == HealthWord::Healthy) {
         let is = now.services.iter().find(|service| service.name == was.name);
         let health = &is.with_context(|| format!("service {} is gone", was.name))?.health;
-        let reasons = clean(&health.reasons.join("; "));
+        let reasons = clean(&muster_model::reason::join(&health.reasons));
         ensure!(health.word == HealthWord::Healthy, "service {} is {}: {reasons}", was.name, health.word);
     }
     Ok(())

@@ -24,7 +24,7 @@ const ANSWERS: Duration = Duration::from_secs(5);
 /// How long the coordinator's own deadline may be waited for beyond ours.
 const BEYOND: Duration = Duration::from_secs(30);
 /// What an operator can do about a push that was cut off.
-const AGAIN: &str = "give the same command again: it goes on where it stopped";
+const AGAIN: &str = "run the same command again to resume";
 
 /// Where an archive goes.
 pub struct Target {
@@ -67,7 +67,7 @@ impl Run<'_> {
             match self.attempt(give_up).await {
                 Ok(view) => return Ok(view),
                 Err(status) if status.code() == Code::Aborted && Instant::now() < give_up => {
-                    self.say("coordinator", Tone::Warn, "does not know this push any more: beginning again");
+                    self.say("coordinator", Tone::Warn, "lost track of this push; retrying");
                     tokio::time::sleep(LOOK).await;
                 }
                 Err(status) => return Err(cut_off(status)),
@@ -117,7 +117,7 @@ impl Run<'_> {
     /// Sends what the coordinator does not have.
     async fn send(&mut self, mut have: u64) -> Result<(), Status> {
         if have > 0 && have < self.archive.size {
-            let text = format!("going on after {} MiB", have >> 20);
+            let text = format!("resuming after {} MiB", have >> 20);
             self.say("coordinator", Tone::Plain, &text);
         }
         let mut told = Instant::now();
@@ -157,7 +157,7 @@ impl Run<'_> {
             let text = if view.received < view.bytes {
                 format!("{} % of {} MiB sent", percent(view.received, view.bytes), view.bytes >> 20)
             } else {
-                format!("has all of it ({} MiB)", view.bytes >> 20)
+                format!("upload complete ({} MiB)", view.bytes >> 20)
             };
             self.say("coordinator", Tone::Plain, &text);
         }
@@ -192,7 +192,7 @@ fn is_over(view: &PushView) -> bool {
 fn late(mut view: PushView) -> PushView {
     for host in view.hosts.iter_mut().filter(|host| !host.state.is_final()) {
         let (_, far) = said(host, view.bytes);
-        host.text = format!("not done in time ({far}): push it again, with a longer --timeout");
+        host.text = format!("timed out ({far}); push it again with a longer --timeout");
         host.state = PushState::Failed;
     }
     view
@@ -203,7 +203,7 @@ fn cut_off(status: Status) -> Error {
     match status.code() {
         Code::Aborted => Failure::new(Exit::Error, status.message()).hint(AGAIN).into(),
         Code::Unavailable | Code::DeadlineExceeded => {
-            Error::from(status).context(format!("the push did not come to its end; {AGAIN}"))
+            Error::from(status).context(format!("the push was interrupted; {AGAIN}"))
         }
         _ => status.into(),
     }
@@ -217,13 +217,13 @@ fn percent(part: u64, whole: u64) -> u64 {
 #[must_use]
 pub fn said(host: &PushHostView, bytes: u64) -> (Tone, String) {
     match host.state {
-        PushState::Asked => (Tone::Plain, "asked".to_owned()),
-        PushState::Wanted => (Tone::Plain, "does not have it, waits".to_owned()),
+        PushState::Asked => (Tone::Plain, "checking".to_owned()),
+        PushState::Wanted => (Tone::Plain, "waiting for the image".to_owned()),
         PushState::Receiving => {
-            (Tone::Plain, format!("receives, {} %", percent(host.bytes, bytes) / 10 * 10))
+            (Tone::Plain, format!("receiving, {} %", percent(host.bytes, bytes) / 10 * 10))
         }
-        PushState::Loading => (Tone::Plain, "its engine loads it".to_owned()),
-        PushState::Had => (Tone::Good, "had it already".to_owned()),
+        PushState::Loading => (Tone::Plain, "loading into Docker".to_owned()),
+        PushState::Had => (Tone::Good, "already present".to_owned()),
         PushState::Loaded => (Tone::Good, "loaded".to_owned()),
         PushState::Failed => (Tone::Bad, format!("failed: {}", host.text)),
     }
@@ -246,7 +246,7 @@ mod tests {
         let (sha256, names) = ("a0".repeat(32), vec!["app:1".to_owned()]);
         let view = late(PushView { sha256, names, bytes: 100, received: 100, hosts });
         assert_eq!([0, 1].map(|at| view.hosts[at].state), [PushState::Loaded, PushState::Failed]);
-        assert!(view.hosts[1].text.contains("receives, 40 %") && view.hosts[1].text.contains("--timeout"));
+        assert!(view.hosts[1].text.contains("receiving, 40 %") && view.hosts[1].text.contains("--timeout"));
     }
 
     #[test]
@@ -254,7 +254,7 @@ mod tests {
         let gone = cut_off(Status::unavailable("no coordinator leads at the moment"));
         assert!(exit::describe(&gone).contains(AGAIN) && exit::of(&gone) == Exit::Unreachable);
         let forgotten = cut_off(Status::aborted("this image is not being pushed: begin again"));
-        assert!(!exit::describe(&forgotten).contains("somebody changed the platform"));
+        assert!(!exit::describe(&forgotten).contains("the platform was changed"));
         assert_eq!(exit::hint(&forgotten).as_deref(), Some(AGAIN));
         let refused = cut_off(Status::failed_precondition("no room"));
         assert_eq!((exit::describe(&refused).as_str(), exit::of(&refused)), ("no room", Exit::Refused));

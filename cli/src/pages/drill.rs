@@ -50,14 +50,19 @@ impl DrillReport {
     /// One line for lists: `RTO 0.4s, 0 of 4213 acknowledged writes lost`.
     #[must_use]
     pub fn summary(&self) -> String {
-        let rto = self.rto_ms.map_or_else(|| "RTO not known".to_owned(), |rto| format!("RTO {rto}"));
+        let rto = self.rto_ms.map_or_else(|| "RTO unknown".to_owned(), |rto| format!("RTO {rto}"));
         format!("{rto}, {}", self.losses())
+    }
+
+    /// Removes the timeline's events for these lines of the operation's log, which were printed as progress.
+    pub fn omit(&mut self, log: &[(Timestamp, String)]) {
+        self.timeline.retain(|(at, _, event)| !log.iter().any(|(when, line)| when == at && event.contains(line)));
     }
 
     fn losses(&self) -> String {
         let of = self.writer.as_ref().and_then(|writer| writer.acked);
         match (self.lost, of) {
-            (None, _) => "losses not known".to_owned(),
+            (None, _) => "lost writes unknown".to_owned(),
             (Some(lost), Some(of)) => format!("{lost} of {of} acknowledged writes lost"),
             (Some(lost), None) => format!("{lost} acknowledged writes lost"),
         }
@@ -84,7 +89,7 @@ pub fn drill_report(report: &DrillReport, paint: Paint) -> String {
     line("RTO", known(report.rto_ms, "the longest time between two acknowledged writes"));
     line("lost", report.losses());
     if let Some(present) = report.unacknowledged_present {
-        line("unacknowledged", format!("{present} exist without an acknowledgement"));
+        line("unacknowledged", format!("{present} committed without an acknowledgement"));
     }
     if let Some(writer) = &report.writer {
         let gaps: Vec<String> = writer.gaps.iter().map(|gap| Millis(gap.ms).to_string()).collect();
@@ -95,7 +100,7 @@ pub fn drill_report(report: &DrillReport, paint: Paint) -> String {
         known(report.healthy_after_ms, "from the fault until the service was healthy again"),
     );
     if let Some(acted) = &report.acted {
-        line("what acted", acted.clone());
+        line("recovered by", acted.clone());
     }
     let fault_at = report.fault_at;
     let timeline = report.timeline.iter().map(|(at, about, what)| {
@@ -106,7 +111,7 @@ pub fn drill_report(report: &DrillReport, paint: Paint) -> String {
 }
 
 fn known(span: Option<Millis>, what: &str) -> String {
-    span.map_or_else(|| "not known".to_owned(), |span| format!("{span} ({what})"))
+    span.map_or_else(|| "unknown".to_owned(), |span| format!("{span} ({what})"))
 }
 
 /// Seconds from the fault on.
@@ -138,10 +143,10 @@ drill kill-primary   passed
   fault           kill-container of pg-main/1 on h1
   RTO             420ms (the longest time between two acknowledged writes)
   lost            0 of 4213 acknowledged writes lost
-  unacknowledged  1 exist without an acknowledgement
+  unacknowledged  1 committed without an acknowledgement
   write gaps      none over 500ms
   healthy after   4.0s (from the fault until the service was healthy again)
-  what acted      release
+  recovered by    release
 
 Timeline
   06:28:40  -0.1s  pg-main/1  stopped

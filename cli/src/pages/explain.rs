@@ -17,7 +17,7 @@ pub fn explanation(view: &ExplainView, paint: Paint) -> String {
         .events
         .iter()
         .map(|event| format!("{}  {}  {}", utc_clock(event.at), clean(&event.about), clean(&event.text)));
-    section(&mut text, paint, "Last events", events);
+    section(&mut text, paint, "Recent events", events);
     text
 }
 
@@ -30,9 +30,9 @@ pub fn losses(view: &WhatIfView, paint: Paint) -> String {
         "WRITES",
         "READS",
         "COPIES LEFT",
-        "THEN ONE MORE",
-        "WHOLE AGAIN",
-        "WHY",
+        "NEXT HOST LOSS",
+        "RECOVERY",
+        "REASON",
     ]);
     for loss in &view.services {
         let tone = match (loss.writes, loss.reads) {
@@ -48,7 +48,7 @@ pub fn losses(view: &WhatIfView, paint: Paint) -> String {
             writes(loss),
             word(loss.reads),
             left,
-            if loss.bears_another { "bears it" } else { "stops" }.to_owned(),
+            if loss.bears_another { "tolerated" } else { "stops writes" }.to_owned(),
             if loss.repair.is_empty() { "-".to_owned() } else { clean(&loss.repair) },
             why(loss),
         ];
@@ -65,11 +65,11 @@ pub fn losses(view: &WhatIfView, paint: Paint) -> String {
 }
 
 fn word(goes_on: bool) -> String {
-    if goes_on { "go on" } else { "stop" }.to_owned()
+    if goes_on { "continue" } else { "stop" }.to_owned()
 }
 
 fn writes(loss: &LossView) -> String {
-    if loss.writes && loss.moves { "pause, then go on".to_owned() } else { word(loss.writes) }
+    if loss.writes && loss.moves { "pause, then resume".to_owned() } else { word(loss.writes) }
 }
 
 fn why(loss: &LossView) -> String {
@@ -107,7 +107,7 @@ mod tests {
         let services = vec![loss("pg-main", true, true), loss("pg-two", false, false)];
         let view = WhatIfView { host: "h1".to_owned(), services, control_plane: None };
         let text = losses(&view, Paint::new(false));
-        assert!(text.contains("pause, then go on") && text.contains("2 of 3 copies"), "{text}");
+        assert!(text.contains("pause, then resume") && text.contains("2 of 3 copies"), "{text}");
         assert!(text.contains("elsewhere, after 15m") && text.contains("stops"), "{text}");
         let two = text.lines().find(|line| line.contains("pg-two")).unwrap();
         assert!(two.contains("stop"), "{two}");
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn an_explanation_has_its_sections_in_order() {
         let sections = vec![ExplainSection { title: "Gates".to_owned(), lines: vec!["healthy".to_owned()] }];
-        let view = ExplainView { about: "pg-main".to_owned(), sections, events: Vec::new() };
+        let view = ExplainView { about: "pg-main".to_owned(), sections, events: Vec::new(), members: Vec::new() };
         assert_eq!(explanation(&view, Paint::new(false)), "pg-main\n\nGates\n  healthy\n");
     }
 }

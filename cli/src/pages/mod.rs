@@ -13,14 +13,42 @@ pub(crate) mod sample;
 
 pub use drill::{DrillReport, drill_report};
 pub use explain::{explanation, losses};
-pub use operations::{operation_word, operations};
+pub use operations::{operation_name, operation_title, operation_word, operations};
 pub use plan::plan;
 pub use platform::{hosts, platform};
 pub use service::{members, service};
 
-use muster_model::view::HealthWord;
+use muster_model::view::{HealthWord, MemberView, ServiceView};
 
 use crate::output::Tone;
+
+/// Shown in place of the health of a service that has never been available.
+pub const CREATING: &str = "creating";
+
+/// The health of a service for people, and its colour.
+#[must_use]
+pub fn health_word(service: &ServiceView) -> (String, Tone) {
+    match service.health.word {
+        word if service.creating && word != HealthWord::Healthy => (CREATING.to_owned(), Tone::Plain),
+        word => (word.to_string(), tone_of(word)),
+    }
+}
+
+/// The ready members of a service and their total, such as `2/3`. Retiring members fill no slot, and do not count.
+#[must_use]
+pub fn ready_members(service: &ServiceView) -> String {
+    let wanted = || service.members.iter().filter(|member| member.state != "retiring");
+    format!("{}/{}", wanted().filter(|member| member.ready).count(), wanted().count())
+}
+
+/// The state of a member for people. JSON keeps the released value.
+#[must_use]
+pub fn member_state(member: &MemberView) -> &str {
+    match member.state.as_str() {
+        "resting" => "maintenance",
+        other => other,
+    }
+}
 
 /// The colour of a health word.
 #[must_use]

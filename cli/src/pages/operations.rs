@@ -6,12 +6,29 @@ use muster_model::view::{OperationState, OperationView};
 use crate::age::age;
 use crate::output::{Paint, Table, Tone, clean};
 
-/// How an operation stands, for people.
+/// The kind of an operation for people. JSON keeps the released name.
+#[must_use]
+pub fn operation_name(kind: &str) -> &str {
+    match kind {
+        "etcd-begin-anew" => "etcd-quorum-recovery",
+        "etcd-made-anew" => "etcd-recreate",
+        "mend-slots" => "repair-hash-slots",
+        other => other,
+    }
+}
+
+/// Such as `update 9 of pg-main`.
+#[must_use]
+pub fn operation_title(view: &OperationView) -> String {
+    format!("{} {} of {}", operation_name(&view.kind), view.id, view.service)
+}
+
+/// The state of an operation for people.
 #[must_use]
 pub const fn operation_word(state: OperationState) -> &'static str {
     match state {
         OperationState::Running => "running",
-        OperationState::NeedsOperator => "needs operator",
+        OperationState::NeedsOperator => "paused",
         OperationState::Done => "done",
         OperationState::Failed => "failed",
         OperationState::Cancelled => "cancelled",
@@ -22,7 +39,7 @@ pub const fn operation_word(state: OperationState) -> &'static str {
 /// A table of operations, and below it what to do about each that waits for an operator.
 #[must_use]
 pub fn operations(all: &[OperationView], now: Timestamp, paint: Paint) -> String {
-    let mut table = Table::new(&["ID", "KIND", "SERVICE", "STATE", "STARTED", "DOING"]);
+    let mut table = Table::new(&["ID", "KIND", "SERVICE", "STATE", "STARTED", "STEP"]);
     for one in all {
         let tone = match one.state {
             OperationState::Running | OperationState::Done => Tone::Plain,
@@ -33,7 +50,7 @@ pub fn operations(all: &[OperationView], now: Timestamp, paint: Paint) -> String
             tone,
             [
                 one.id.to_string(),
-                one.kind.clone(),
+                operation_name(&one.kind).to_owned(),
                 one.service.to_string(),
                 operation_word(one.state).to_owned(),
                 format!("{} ago", age(now, one.started)),
@@ -50,6 +67,13 @@ pub fn operations(all: &[OperationView], now: Timestamp, paint: Paint) -> String
 mod tests {
     use super::super::sample;
     use super::*;
+
+    #[test]
+    fn released_kinds_are_shown_under_standard_names() {
+        let one = OperationView { kind: "etcd-begin-anew".to_owned(), ..sample::operation() };
+        assert_eq!(operation_title(&one), "etcd-quorum-recovery 9 of pg-main");
+        assert!(!operations(&[one], sample::NOW, Paint::new(false)).contains("anew"));
+    }
 
     #[test]
     fn one_that_waits_for_an_operator_says_which_command_goes_on() {

@@ -13,7 +13,7 @@ pub fn plan(view: &PlanView, paint: Paint) -> String {
         text.push_str(&line(change, paint));
     }
     if view.changes.is_empty() {
-        text.push_str("No changes: the platform is described by this spec already.\n");
+        text.push_str("No changes: the platform already matches this spec.\n");
     } else {
         text.push_str(&format!("{}\n", count(&view.changes)));
     }
@@ -21,7 +21,7 @@ pub fn plan(view: &PlanView, paint: Paint) -> String {
     section(
         &mut text,
         paint,
-        "What the loss of a host or zone stops",
+        "Impact of losing a host or zone",
         view.survivability.iter().map(|line| clean(line)),
     );
     section(
@@ -77,7 +77,7 @@ Plan: 1 to add, 1 to change in place, 1 to re-create.
 Placement
   web/1 on h1, web/2 on h2
 
-What the loss of a host or zone stops
+Impact of losing a host or zone
   pg-main: no single host stops writes
 
 Warnings

@@ -4,7 +4,7 @@ use muster_model::spec::Size;
 use muster_model::time::Timestamp;
 use muster_model::view::{CoordinatorView, HostView, Liveness, PlatformView, Scheduling, ServiceView};
 
-use super::{operations, section, tone_of};
+use super::{health_word, operations, ready_members, section};
 use crate::age::{age, utc};
 use crate::output::{Paint, Table, Tone, clean};
 
@@ -28,9 +28,9 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
     let bad = view.services.iter().filter(|service| !service.health.reasons.is_empty());
     let reasons = bad.flat_map(|service| {
         let head = format!("{}: ", service.name);
-        service.health.reasons.iter().map(move |reason| format!("{head}{}", clean(reason)))
+        service.health.reasons.iter().map(move |reason| format!("{head}{}", clean(reason.text())))
     });
-    section(&mut text, paint, "Why", reasons);
+    section(&mut text, paint, "Reasons", reasons);
     if !view.operations.is_empty() {
         text.push_str(&format!("\n{}\n", paint.tone(Tone::Strong, "Operations")));
         text.push_str(&indent(&operations(&view.operations, view.at, paint)));
@@ -43,10 +43,10 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
 fn coordinators(all: &[CoordinatorView], paint: Paint) -> String {
     let describe = |one: &CoordinatorView| {
         let mut words = vec![one.endpoint.clone()];
-        words.extend(one.leader.then(|| "leads".to_owned()));
-        words.extend((!one.voter).then(|| "no vote yet".to_owned()));
+        words.extend(one.leader.then(|| "(leader)".to_owned()));
+        words.extend((!one.voter).then(|| "(non-voting)".to_owned()));
         let unreachable = one.reachable == Some(false);
-        words.extend(unreachable.then(|| "does not answer".to_owned()));
+        words.extend(unreachable.then(|| "(unreachable)".to_owned()));
         paint.tone(if unreachable { Tone::Bad } else { Tone::Plain }, &words.join(" "))
     };
     let list: Vec<String> = all.iter().map(describe).collect();
@@ -56,7 +56,7 @@ fn coordinators(all: &[CoordinatorView], paint: Paint) -> String {
 /// One line while all is well, one more for each host that is not.
 fn host_line(all: &[HostView], paint: Paint) -> String {
     if all.is_empty() {
-        return "hosts         none yet: `muster token host` lets one join\n".to_owned();
+        return "hosts         none yet: add one with `muster host add USER@HOST` or `muster token host`\n".to_owned();
     }
     let ready = all.iter().filter(|host| host.liveness == Liveness::Ready).count();
     let tone = if ready == all.len() { Tone::Plain } else { Tone::Bad };
@@ -79,19 +79,17 @@ fn host_line(all: &[HostView], paint: Paint) -> String {
 }
 
 fn services(view: &PlatformView) -> Table {
-    let mut table = Table::new(&["NAME", "KIND", "HEALTH", "MEMBERS", "LEADER", "REVISION"]);
+    let mut table = Table::new(&["NAME", "KIND", "HEALTH", "MEMBERS", "PRIMARY", "REVISION"]);
     for service in &view.services {
         let indent = if service.owner.is_some() { "  " } else { "" };
-        // A member on its way out is listed on the service's page, but fills no slot any more.
-        let wanted = || service.members.iter().filter(|member| member.state != "retiring");
-        let ready = wanted().filter(|member| member.ready).count();
+        let (health, tone) = health_word(service);
         table.row(
-            tone_of(service.health.word),
+            tone,
             [
                 format!("{indent}{}", service.name),
                 service.kind.to_string(),
-                service.health.word.to_string(),
-                format!("{ready}/{}", wanted().count()),
+                health,
+                ready_members(service),
                 leader(service),
                 service.revision.to_string(),
             ],
@@ -191,22 +189,22 @@ mod tests {
     fn the_page_shows_health_reasons_operations_and_notices() {
         let expected = "\
 platform shop   2026-11-24 06:28:41   index 812
-coordinators  10.0.0.1:7400 leads, 10.0.0.2:7400, 10.0.0.3:7400 does not answer
+coordinators  10.0.0.1:7400 (leader), 10.0.0.2:7400, 10.0.0.3:7400 (unreachable)
 hosts         2 of 3 ready
   h3: down since 2026-11-24 06:28:29
 
-NAME             KIND       HEALTH     MEMBERS   LEADER            REVISION
+NAME             KIND       HEALTH     MEMBERS   PRIMARY           REVISION
 pg-main          postgres   degraded   2/3       pg-main/1 on h1   4
   pg-main-etcd   etcd       degraded   2/3       -                 1
 web              app        healthy    2/2       -                 7
 
-Why
+Reasons
   pg-main: pg-main/3 on h3: host is down
   pg-main-etcd: 2 of 3 members are healthy
 
 Operations
-  ID   KIND     SERVICE   STATE            STARTED   DOING
-  9    update   pg-main   needs operator   2m ago    pg-main/2 is not ready after 5m
+  ID   KIND     SERVICE   STATE    STARTED   STEP
+  9    update   pg-main   paused   2m ago    pg-main/2 is not ready after 5m
   operation 9: muster op continue 9, or muster op cancel 9
 
 Notices
@@ -221,7 +219,7 @@ Notices
         view.hosts.clear();
         view.services.clear();
         let text = platform(&view, Paint::new(false));
-        assert!(text.contains("\nhosts         none yet: `muster token host`"), "{text}");
+        assert!(text.contains("\nhosts         none yet: add one with `muster host add"), "{text}");
         assert!(text.contains("\nNo services yet: `muster init"), "{text}");
     }
 
@@ -233,6 +231,16 @@ Notices
         assert_eq!(leader(web), "web/2 on h2");
         web.members[0].role = Some("master".to_owned());
         assert_eq!(leader(web), "");
+    }
+
+    #[test]
+    fn a_service_that_was_never_available_is_creating() {
+        let mut view = sample::platform();
+        (view.services[0].creating, view.services[0].health.word) = (true, muster_model::view::HealthWord::Down);
+        let text = platform(&view, Paint::new(false));
+        assert!(text.contains("postgres   creating"), "{text}");
+        let text = crate::pages::service(&view, &view.services[0], Paint::new(false));
+        assert!(text.starts_with("service pg-main   postgres   creating"), "{text}");
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{HostId, LogIndex, MemberId, Name, OperationId, Revision, Slot};
 use muster_model::observed::HostFacts;
+use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 use muster_model::view::{
     ChangeView, CoordinatorView, Health, HealthWord, HostView, Liveness, MemberView, OperationState,
@@ -80,6 +81,7 @@ pub fn service(text: &str, kind: &str, members: u32, word: HealthWord, revision:
         owner: None,
         revision: Revision(revision),
         health: Health { word, reasons: Vec::new() },
+        creating: false,
         members: (1..=members).map(member).collect(),
         promises: Vec::new(),
         details: Vec::new(),
@@ -90,7 +92,7 @@ pub fn service(text: &str, kind: &str, members: u32, word: HealthWord, revision:
 
 fn database() -> ServiceView {
     let mut one = service("pg-main", "postgres", 3, HealthWord::Degraded, 4);
-    one.health.reasons = vec!["pg-main/3 on h3: host is down".to_owned()];
+    one.health.reasons = vec![Reason::untyped("pg-main/3 on h3: host is down")];
     one.members[0].role = Some("leader".to_owned());
     one.members[0].detail = "timeline 3".to_owned();
     one.members[1].role = Some("sync_standby".to_owned());
@@ -106,7 +108,7 @@ fn database() -> ServiceView {
 fn etcd() -> ServiceView {
     let mut one = service("pg-main-etcd", "etcd", 3, HealthWord::Degraded, 1);
     one.owner = Some(name("pg-main"));
-    one.health.reasons = vec!["2 of 3 members are healthy".to_owned()];
+    one.health.reasons = vec![Reason::untyped("2 of 3 members are healthy")];
     one
 }
 
@@ -117,6 +119,9 @@ pub fn operation() -> OperationView {
         service: name("pg-main"),
         state: OperationState::NeedsOperator,
         step: "pg-main/2 is not ready after 5m".to_owned(),
+        code: "member-not-ready".to_owned(),
+        data: BTreeMap::new(),
+        signals: Vec::new(),
         remedy: Some("muster op continue 9, or muster op cancel 9".to_owned()),
         started: Timestamp(NOW.0 - 150_000),
         ended: None,

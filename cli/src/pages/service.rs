@@ -3,27 +3,31 @@
 use muster_model::time::Timestamp;
 use muster_model::view::{MemberView, PlatformView, ServiceView};
 
-use super::{operation_word, section, tone_of};
+use super::{health_word, member_state, operation_name, operation_word, section};
 use crate::age::age;
 use crate::output::{Paint, Table, Tone, clean};
 
 /// The page of one service; its child services' members follow its own.
 #[must_use]
 pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
+    let health = |service: &ServiceView| {
+        let (word, tone) = health_word(service);
+        paint.tone(tone, &word)
+    };
     let mut text = format!(
         "{}   {}   {}   revision {}\n",
         paint.tone(Tone::Strong, &format!("service {}", one.name)),
         one.kind,
-        paint.tone(tone_of(one.health.word), &one.health.word.to_string()),
+        health(one),
         one.revision
     );
     for reason in &one.health.reasons {
-        text.push_str(&format!("  {}\n", paint.tone(Tone::Warn, &clean(reason))));
+        text.push_str(&format!("  {}\n", paint.tone(Tone::Warn, &clean(reason.text()))));
     }
     text.push('\n');
     text.push_str(&members(&one.members, view.at, paint));
     for child in view.services.iter().filter(|child| child.owner.as_ref() == Some(&one.name)) {
-        let word = paint.tone(tone_of(child.health.word), &child.health.word.to_string());
+        let word = health(child);
         text.push_str(&format!(
             "\n{}   {}   {word}\n",
             paint.tone(Tone::Strong, child.name.as_str()),
@@ -42,17 +46,17 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
         "Endpoints (`muster conn` prints them with passwords)",
         endpoints.collect::<Vec<_>>(),
     );
-    section(&mut text, paint, "Promises", one.promises.iter().map(|promise| clean(promise)));
+    section(&mut text, paint, "Guarantees", one.promises.iter().map(|promise| clean(promise)));
     let operation = one.operation.and_then(|id| view.operations.iter().find(|operation| operation.id == id));
     if let Some(running) = operation {
         let mut lines = vec![format!(
             "{} {} {}: {}",
-            running.kind,
+            operation_name(&running.kind),
             running.id,
             operation_word(running.state),
             clean(&running.step)
         )];
-        lines.extend(running.remedy.as_ref().map(|remedy| format!("to do: {}", clean(remedy))));
+        lines.extend(running.remedy.as_ref().map(|remedy| format!("hint: {}", clean(remedy))));
         section(&mut text, paint, "Operation", lines);
     }
     text
@@ -81,7 +85,7 @@ pub fn members(all: &[MemberView], now: Timestamp, paint: Paint) -> String {
             [
                 member.slot.to_string(),
                 member.host.to_string(),
-                member.state.clone(),
+                member_state(member).to_owned(),
                 member.role.clone().unwrap_or_default(),
                 if member.ready { "yes" } else { "no" }.to_owned(),
                 member.detail.clone(),
@@ -131,12 +135,12 @@ Endpoints (`muster conn` prints them with passwords)
   read   postgresql://app@172.31.10.9:5001/app
   write  postgresql://app@172.31.10.9:5000/app
 
-Promises
+Guarantees
   survives the loss of any one host
 
 Operation
-  update 9 needs operator: pg-main/2 is not ready after 5m
-  to do: muster op continue 9, or muster op cancel 9
+  update 9 paused: pg-main/2 is not ready after 5m
+  hint: muster op continue 9, or muster op cancel 9
 ";
         assert_eq!(service(&view, &view.services[0], Paint::new(false)), expected);
     }

@@ -19,7 +19,7 @@ use crate::provision::settings::{Settings, WAN_ROUND_TRIP, preset_name};
 /// The hosts, and what each will be.
 #[must_use]
 pub fn plan(servers: &[Server], paint: Paint) -> String {
-    let mut table = Table::new(&["NAME", "SSH", "ADDRESS", "ZONE", "RUNS", "SYSTEM", "TO INSTALL"]);
+    let mut table = Table::new(&["NAME", "SSH", "ADDRESS", "ZONE", "ROLES", "SYSTEM", "TO INSTALL"]);
     for server in servers {
         let packages: Vec<&str> =
             missing_packages(&server.facts).iter().map(|package| package.name).collect();
@@ -57,7 +57,7 @@ pub fn choices(settings: &Settings, round_trip: Option<Duration>, tunnel: bool) 
         format!("subnets  {} (the defaults overlap the hosts' networks)", moved.join(", "))
     });
     if settings.mesh.mtu != defaults.mesh.mtu {
-        lines.push(format!("MTU      {} (an uplink is too narrow for the default)", settings.mesh.mtu));
+        lines.push(format!("MTU      {} (the MTU of a host's interface is too small for the default)", settings.mesh.mtu));
     }
     if tunnel {
         lines.push("access   `muster` reaches the coordinators through SSH tunnels".to_owned());

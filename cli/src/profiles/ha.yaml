@@ -1,6 +1,6 @@
 # A PostgreSQL cluster that survives the loss of any one host, and an application that uses it. Needs three hosts.
 #   muster plan FILE    shows where members go, and what the loss of a host would stop
-#   muster apply FILE   makes it so, and waits
+#   muster apply FILE   applies it, and waits until all services are healthy
 muster: 1   # format of this file
 platform: PLATFORM
 
@@ -9,7 +9,7 @@ services:
     kind: postgres
     mode: ha                      # Patroni, with etcd and two proxies of its own
     members: 3                    # on three different hosts
-    synchronous: true             # an acknowledged row is on two hosts
+    synchronous: true             # every acknowledged write is on two hosts
     survive: host                 # refuse a placement that does not survive the loss of one host
     users:
       - name: app                 # passwords are generated; `muster conn pg-main` prints them
@@ -18,7 +18,7 @@ services:
     parameters:                   # of postgresql.conf
       max_connections: 200
     resources: { memory: 1GiB, cpus: 1 }
-    update:                       # rolling: replicas first, the leader last
+    update:                       # rolling: replicas first, the primary last
       on_failure: pause           # or `rollback`
       deadline: 5m                # for one member to be ready again
 
@@ -38,6 +38,6 @@ services:
     ports:
       - port: 8080
         audience: network         # who may connect: members of the same networks
-    probe:                        # ready = answers this
+    probe:                        # health check
       http: { port: 8080, path: /index.html }
     resources: { memory: 64MiB, cpus: 0.25 }

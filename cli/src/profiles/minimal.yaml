@@ -1,6 +1,6 @@
 # A first application on a Muster platform.
 #   muster plan FILE    shows what would change
-#   muster apply FILE   makes it so, and waits
+#   muster apply FILE   applies it, and waits until all services are healthy
 muster: 1   # format of this file
 platform: PLATFORM
 
@@ -21,6 +21,6 @@ services:
         # To open it to the world instead:
         # audience: public
         # publish: 0.0.0.0:8080
-    probe:                        # ready = answers this
+    probe:                        # health check
       http: { port: 8080, path: /index.html }
     resources: { memory: 64MiB, cpus: 0.25 }

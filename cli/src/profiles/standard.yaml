@@ -1,6 +1,6 @@
 # One PostgreSQL server and an application that uses it. One host is enough.
 #   muster plan FILE    shows what would change, and what the loss of a host would stop
-#   muster apply FILE   makes it so, and waits
+#   muster apply FILE   applies it, and waits until all services are healthy
 muster: 1   # format of this file
 platform: PLATFORM
 
@@ -32,6 +32,6 @@ services:
     ports:
       - port: 8080
         audience: network         # who may connect: members of the same networks
-    probe:                        # ready = answers this
+    probe:                        # health check
       http: { port: 8080, path: /index.html }
     resources: { memory: 64MiB, cpus: 0.25 }

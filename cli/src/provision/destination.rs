@@ -57,7 +57,7 @@ impl FromStr for Destination {
             !word.is_empty() && !word.starts_with('-') && word.chars().all(allowed)
         };
         if !is_plain(host) || !user.is_none_or(is_plain) {
-            return Err("write [USER@]HOST[:PORT], for example root@203.0.113.1".to_owned());
+            return Err("expected [USER@]HOST[:PORT], for example root@203.0.113.1".to_owned());
         }
         let port = port.map(|port| {
             port.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("`{port}` is not a port number"))
@@ -108,7 +108,7 @@ impl FromStr for Overrides {
                 Some(("zone", value)) if is_label(value) => {
                     overrides.zone.replace(value.to_owned()).is_some()
                 }
-                Some(("zone", _)) => return Err("a zone has 1 to 63 visible ASCII characters".to_owned()),
+                Some(("zone", _)) => return Err("a zone has 1 to 63 printable ASCII characters".to_owned()),
                 _ => {
                     return Err(format!(
                         "`{setting}` is not address=IP, name=NAME or zone=ZONE; separate hosts with spaces"

@@ -97,7 +97,7 @@ impl Setup<'_> {
         let own = [format!("127.0.0.1:{}", endpoint[0].rsplit(':').next().unwrap_or_default())];
         let listens = async || {
             let paths = ports::from_hosts(std::slice::from_ref(server), &own).await?;
-            ensure!(paths.iter().all(|path| path.state == ports::State::Open), "it does not listen");
+            ensure!(paths.iter().all(|path| path.state == ports::State::Open), "it is not listening");
             Ok(())
         };
         retry(STARTUP, listens)
@@ -136,10 +136,10 @@ impl Setup<'_> {
             let votes = async || {
                 let group = crate::commands::coordinator::fetch(client).await?;
                 let own = group.coordinators.iter().find(|one| one.endpoint == server.endpoint());
-                ensure!(own.is_some_and(|own| own.reachable), "the leader does not reach it");
+                ensure!(own.is_some_and(|own| own.reachable), "the leader cannot reach it");
                 // Votes are given in pairs, so one of an even number goes without.
                 let waiting = group.coordinators.iter().filter(|one| !one.voter).count();
-                ensure!(waiting < 2, "it has no vote yet");
+                ensure!(waiting < 2, "it is not a voter yet");
                 Ok(())
             };
             retry(STARTUP, votes)
@@ -175,7 +175,7 @@ impl Setup<'_> {
                 // The scheduler places nothing on a host before it knows its size.
                 let is_ready =
                     own.is_some_and(|own| own.liveness == Liveness::Ready && own.facts.memory_bytes > 0);
-                ensure!(is_ready, "it does not report to the coordinators");
+                ensure!(is_ready, "it has not connected to the coordinators");
                 Ok(())
             };
             retry(STARTUP, reports)

@@ -107,7 +107,7 @@ pub async fn identify(
         let missing = |what: &str, setting: &str| {
             refuse(
                 format!("cannot detect its {what}"),
-                format!("give it: {}", with_setting(&remote, setting)),
+                format!("specify it: {}", with_setting(&remote, setting)),
             )
         };
         let fixed = |value: String| {

@@ -28,6 +28,7 @@ use muster_runtime::context::Context;
 use muster_runtime::identity::{Identity as Who, Role};
 use muster_runtime::keys::NodeKey;
 use muster_runtime::net::Listener;
+use muster_runtime::rpc::reads_typed_reasons;
 use muster_runtime::server;
 use muster_runtime::tasks::TaskGroup;
 use muster_runtime::tls::{Credentials, PinnedKeys, Tls, Trust};
@@ -69,6 +70,10 @@ pub struct Script {
     pub refusal: Option<Status>,
     /// What a hello says of the CAs. A rotation is done by the time that they are asked for.
     pub ca_mark: String,
+    /// The typed parameter of every `StartOperation`.
+    pub parameters: Vec<Option<start_operation_request::Parameter>>,
+    /// The response of `Explain`, if not the default.
+    pub explanation: Option<serde_json::Value>,
 }
 
 pub type Shared = Arc<Mutex<Script>>;
@@ -207,6 +212,7 @@ async fn start(tasks: &TaskGroup, ca: &Arc<Ca>, script: &Shared) -> String {
         ("/muster.control.v1.Control/Operation", operators),
         ("/muster.control.v1.Control/Operations", operators),
         ("/muster.control.v1.Control/Conn", operators),
+        ("/muster.control.v1.Control/Explain", operators),
         ("/muster.control.v1.Control/CreateToken", operators),
         ("/muster.control.v1.Control/Operators", operators),
         ("/muster.control.v1.Control/Images", operators),
@@ -283,6 +289,7 @@ impl Fake {
 #[tonic::async_trait]
 impl Identity for Fake {
     async fn hello(&self, request: Request<HelloRequest>) -> Answer<HelloReply> {
+        assert!(reads_typed_reasons(request.metadata()));
         assert!(request.into_inner().program.starts_with("muster "));
         Ok(Response::new(HelloReply {
             protocol: 1,
@@ -321,7 +328,8 @@ impl Control for Fake {
     type AuditStream = Many<View>;
     type ExecStream = Many<ExecOutput>;
 
-    async fn status(&self, _: Request<StatusRequest>) -> Answer<View> {
+    async fn status(&self, request: Request<StatusRequest>) -> Answer<View> {
+        assert!(reads_typed_reasons(request.metadata()));
         self.agreed()?;
         Ok(Response::new(view(&next(&mut self.script().status)?)))
     }
@@ -395,6 +403,7 @@ impl Control for Fake {
         let request = request.into_inner();
         let what = format!("{} {} {} {}", request.kind, request.service, request.slot, request.argument);
         self.heard(what, request.caller);
+        self.script().parameters.push(request.parameter);
         if let Some(status) = self.script().refusal.clone() {
             return Err(status);
         }
@@ -458,6 +467,9 @@ impl Control for Fake {
     }
 
     async fn explain(&self, _: Request<ExplainRequest>) -> Answer<View> {
+        if let Some(explanation) = &self.script().explanation {
+            return Ok(Response::new(view(explanation)));
+        }
         let json = r#"{"about":"web","sections":[{"title":"Gates","lines":["healthy"]}],"events":[]}"#;
         Ok(Response::new(View { json: json.into() }))
     }
