@@ -583,7 +583,7 @@ fn another_major_version_is_refused_and_a_minor_one_is_not() {
     let change = |from: &str, to: &str| Postgres.may_become(&name("orders"), &image(from), &image(to));
     assert!(change("15.3", "15.20").is_ok() && change("15", "15-next").is_ok());
     let found = change("15.3", "16.0").unwrap_err();
-    assert!(found.path == "image" && found.message.contains("another major version"), "{found:?}");
+    assert!(found.path == "image" && found.message.contains("different major versions"), "{found:?}");
 }
 
 #[test]
