@@ -70,7 +70,7 @@ fn control_plane(lost: &[u64], coordinators: &[CoordinatorView]) -> Option<Strin
     let left = voters.iter().filter(|one| !lost.contains(&one.id) && !survivability::is_silent(one)).count();
     let (all, majority) = (voters.len(), voters.len() / 2 + 1);
     Some(if left >= majority {
-        format!("{left} of {all} coordinators remain: quorum holds, and tolerates {} more failures", left - majority)
+        format!("{left} of {all} coordinators remain: quorum holds, {} more may be lost", left - majority)
     } else {
         format!("{left} of {all} coordinators remain: quorum is lost, so no changes are possible; services keep running")
     })
@@ -153,8 +153,8 @@ fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_wor
         return "when the host returns, or after `muster op continue`".to_owned();
     }
     if !layout.has_data {
-        return "on another host, immediately".to_owned();
+        return "elsewhere, immediately".to_owned();
     }
     let span = row.spec.replace_after.map_or(REPLACE_DATA_AFTER, |span| span.0);
-    format!("on another host, after {span}")
+    format!("elsewhere, after {span}")
 }
