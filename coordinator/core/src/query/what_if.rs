@@ -153,7 +153,7 @@ fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_wor
         return "when the host returns, or after `muster op continue`".to_owned();
     }
     if !layout.has_data {
-        return "elsewhere, immediately".to_owned();
+        return "elsewhere, at once".to_owned();
     }
     let span = row.spec.replace_after.map_or(REPLACE_DATA_AFTER, |span| span.0);
     format!("elsewhere, after {span}")
