@@ -1,4 +1,4 @@
-//! Entry point: reads the command line and hands over.
+//! Entry point: parses the command line and runs the command.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,11 +17,11 @@ use muster_runtime::telemetry;
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
 
-/// Muster's coordinator: decides which host runs which member.
+/// The Muster coordinator: stores the platform's state and decides which host runs which member.
 #[derive(Debug, Parser)]
 #[command(name = "muster-coordinator", version = VERSION, propagate_version = true)]
 struct Arguments {
-    /// Where this coordinator keeps its state.
+    /// Directory for this coordinator's state.
     #[arg(
         long,
         global = true,
@@ -35,7 +35,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make a new platform, with this host as its first coordinator.
+    /// Create a platform, with this host as its first coordinator.
     Init {
         /// The platform's name.
         #[arg(long)]
@@ -46,19 +46,19 @@ enum Command {
         /// This coordinator's name.
         #[arg(long, default_value = "first")]
         name: Name,
-        /// Where the first administrator's context is written.
+        /// File to write the first administrator's context to.
         #[arg(long, value_name = "FILE")]
         context: Option<PathBuf>,
-        /// Distance between coordinators.
+        /// Raft timeout preset for the network between the coordinators.
         #[arg(long, default_value = "vps", value_parser = ["lan", "vps", "wan"])]
         timings: String,
     },
-    /// Join a platform as a further coordinator.
+    /// Join a platform as an additional coordinator.
     Join {
-        /// A coordinator to ask; may be given several times.
+        /// Address of an existing coordinator; can be repeated.
         #[arg(long, value_name = "IP:PORT", required = true)]
         coordinator: Vec<String>,
-        /// From `muster token coordinator`.
+        /// Join token from `muster token coordinator`.
         #[arg(long, env = "MUSTER_TOKEN", hide_env_values = true)]
         token: String,
         /// IP address and port at which other hosts reach this coordinator.
@@ -67,61 +67,61 @@ enum Command {
         /// This coordinator's name.
         #[arg(long, default_value = "coordinator")]
         name: Name,
-        /// Distance between coordinators.
+        /// Raft timeout preset for the network between the coordinators.
         #[arg(long, default_value = "vps", value_parser = ["lan", "vps", "wan"])]
         timings: String,
     },
-    /// Run; what the systemd unit does.
+    /// Run the coordinator in the foreground, as the systemd unit does.
     Run {
         /// Address to listen on; by default all addresses at the advertised port.
         #[arg(long, value_name = "IP:PORT")]
         listen: Option<SocketAddr>,
-        /// Address at which others reach it; refused if it is another than it joined with.
+        /// Advertised address; must match the one that this coordinator joined with.
         #[arg(long, value_name = "IP:PORT")]
         advertise: Option<SocketAddr>,
-        /// How old the newest kept snapshot of the state may become; 0s = none are made.
+        /// Interval between scheduled snapshots of the state; 0s disables them.
         #[arg(long, value_name = "SPAN", default_value = "6h", env = "MUSTER_SNAPSHOT_EVERY")]
         snapshot_every: Span,
-        /// Snapshots that are kept in the state directory; 0 = none.
+        /// Number of scheduled snapshots to keep in the state directory; 0 keeps none.
         #[arg(long, value_name = "COUNT", default_value_t = 12, env = "MUSTER_SNAPSHOT_KEEP")]
         snapshot_keep: usize,
-        /// Form of the log lines.
+        /// Log format.
         #[arg(long, default_value = "text", value_parser = ["text", "json"])]
         log_format: String,
     },
-    /// After a majority of the coordinators was lost for good: go on with this one alone. It must not run.
+    /// Recover from permanent quorum loss, with this as the only coordinator. Stop it first.
     Recover {
-        /// Directory of another survivor, or a copy of it; may be given several times. The one that knows most goes on.
+        /// State directory of another survivor, or a copy; can be repeated. Recovery is refused if its log is newer.
         #[arg(long, value_name = "DIRECTORY")]
         others: Vec<PathBuf>,
-        /// No other survivor has a higher term, or the same term and a higher index.
+        /// Confirm that no other survivor has a higher term, or the same term and a higher index.
         #[arg(long)]
         i_have_compared: bool,
-        /// IP address and port at which other hosts reach this coordinator, if it is another than before.
+        /// IP address and port at which other hosts reach this coordinator, if it has changed.
         #[arg(long, value_name = "IP:PORT")]
         advertise: Option<SocketAddr>,
     },
-    /// Go on from a snapshot that `muster snapshot save` or the schedule made. The coordinator must not run.
+    /// Restore a scheduled snapshot, or one from `muster snapshot save`. Stop the coordinator first.
     Restore {
-        /// The snapshot.
+        /// The snapshot file.
         #[arg(long, value_name = "FILE")]
         from: PathBuf,
-        /// Also if this coordinator's own log is newer: what was changed since the snapshot is forgotten.
+        /// Restore even if this coordinator's log is newer or unreadable; changes since the snapshot are lost.
         #[arg(long)]
         older: bool,
-        /// IP address and port at which other hosts reach this coordinator, if it is another than before.
+        /// IP address and port at which other hosts reach this coordinator, if it has changed.
         #[arg(long, value_name = "IP:PORT")]
         advertise: Option<SocketAddr>,
     },
-    /// List the snapshots that the schedule made here, newest first; also while the coordinator runs.
+    /// List the scheduled snapshots, newest first. Works while the coordinator is running.
     Snapshots,
-    /// After all coordinators and their disks were lost: a new first one, out of what the hosts' agents kept. In an empty
-    /// directory.
+    /// Rebuild the control plane from the agents' recovery copies after losing all coordinators and their
+    /// disks. Needs an empty state directory.
     Rebuild {
-        /// A file of `muster-agent bundle`; one of each host.
+        /// A file from `muster-agent bundle`; repeat for each host.
         #[arg(long, value_name = "FILE", required = true)]
         from: Vec<PathBuf>,
-        /// A host that is lost for good, too; may be given several times.
+        /// A host that is also permanently lost; can be repeated.
         #[arg(long, value_name = "HOST")]
         without: Vec<Name>,
         /// IP address and port at which other hosts reach this coordinator.
@@ -130,21 +130,21 @@ enum Command {
         /// This coordinator's name.
         #[arg(long, default_value = "first")]
         name: Name,
-        /// Where the first administrator's context is written.
+        /// File to write the first administrator's context to.
         #[arg(long, value_name = "FILE")]
         context: Option<PathBuf>,
-        /// Distance between coordinators.
+        /// Raft timeout preset for the network between the coordinators.
         #[arg(long, default_value = "vps", value_parser = ["lan", "vps", "wan"])]
         timings: String,
     },
-    /// What root on a coordinator can always do.
+    /// Manage access as root on a coordinator, without a context.
     #[command(subcommand)]
     Admin(Admin),
 }
 
 #[derive(Debug, Subcommand)]
 enum Admin {
-    /// Make a new operator, for example when the last context was lost.
+    /// Issue a context for an operator, for example when the last context was lost.
     Issue {
         /// The operator's name.
         #[arg(long)]
@@ -152,17 +152,17 @@ enum Admin {
         /// The operator's role.
         #[arg(long, default_value = "admin", value_parser = ["admin", "operator", "viewer"])]
         role: String,
-        /// Where the context is written.
+        /// File to write the context to.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Revoke a certificate; its connections end within two seconds.
+    /// Revoke a certificate; its connections are closed within two seconds.
     Revoke {
         /// Its serial number in hex, as `openssl x509 -noout -serial` prints it.
         #[arg(long)]
         serial: String,
-        /// Goes into the audit log.
-        #[arg(long, default_value = "asked for by root")]
+        /// Reason, recorded in the audit log.
+        #[arg(long, default_value = "requested by root")]
         why: String,
     },
 }
@@ -204,7 +204,7 @@ async fn execute(arguments: Arguments) -> Result<()> {
             let wish = init::Init { platform, name, advertise, timings, context };
             init::init(&home, &wish)?;
             println!(
-                "platform {} is made; its first administrator's context: {}",
+                "created platform {}; the first administrator's context is in {}",
                 wish.platform,
                 wish.context.display()
             );
@@ -247,13 +247,13 @@ async fn execute(arguments: Arguments) -> Result<()> {
         Command::Admin(Admin::Issue { name, role, out }) => {
             let role: Role = role.parse()?;
             admin::ask_issue(&home, &name, role, &out).await?;
-            println!("the context of {name} is written: {}", init::bring(&out));
+            println!("created a context for {name}: {}", init::bring(&out));
             Ok(())
         }
         Command::Admin(Admin::Revoke { serial, why }) => {
             let serial = admin::serial_of(&serial);
             admin::ask_revoke(&home, &serial, &why).await?;
-            println!("certificate {serial} is revoked");
+            println!("revoked certificate {serial}");
             Ok(())
         }
     }

@@ -14,6 +14,7 @@ use tower::{Layer, Service};
 use crate::audit::{Audit, Refusal};
 use crate::certificate::PeerCertificate;
 use crate::clock::SharedClock;
+use crate::error_code::ErrorCode;
 use crate::identity::{Identity, Role};
 use crate::server::Peer;
 use crate::tls::PinnedKeys;
@@ -109,7 +110,7 @@ pub enum Denied {
     #[error("no such method")]
     Unknown,
     /// A certificate is needed.
-    #[error("needs a certificate of this platform")]
+    #[error("a certificate of this platform is required")]
     Anonymous,
     /// The certificate or identity was revoked.
     #[error("certificate of {0} was revoked")]
@@ -118,7 +119,7 @@ pub enum Denied {
     #[error("certificate of {0} has expired: renew it")]
     Expired(Identity),
     /// The role is not among those allowed.
-    #[error("{who} may not call this, only {}", allowed(.roles))]
+    #[error("{who} may not call this method; allowed roles: {}", allowed(.roles))]
     Role {
         /// Who called.
         who: Identity,
@@ -133,11 +134,13 @@ fn allowed(roles: &[Role]) -> String {
 
 impl Denied {
     fn status(&self, method: &str) -> Status {
-        let code = match self {
-            Self::Anonymous | Self::Expired(_) => Code::Unauthenticated,
-            Self::Unknown | Self::Revoked(_) | Self::Role { .. } => Code::PermissionDenied,
-        };
-        Status::new(code, format!("{method}: {self}"))
+        let message = format!("{method}: {self}");
+        match self {
+            Self::Anonymous | Self::Expired(_) => Status::unauthenticated(message),
+            Self::Unknown => ErrorCode::UnknownMethod.status(Code::PermissionDenied, message),
+            Self::Revoked(_) => ErrorCode::Revoked.status(Code::PermissionDenied, message),
+            Self::Role { .. } => Status::permission_denied(message),
+        }
     }
 }
 
@@ -202,7 +205,7 @@ impl Access {
                 if peer.certificate.is_none() {
                     let place = Arc::clone(&peer.calls).try_acquire_owned();
                     let place = place.map_err(|_| {
-                        Status::resource_exhausted("too many calls at once without a certificate")
+                        Status::resource_exhausted("too many concurrent requests without a certificate")
                     })?;
                     // Given back with the request, which a method drops once it has the message.
                     request.extensions_mut().insert(Arc::new(place));
@@ -235,7 +238,7 @@ pub fn identity<T>(request: &tonic::Request<T>) -> Result<&Identity, Status> {
     request
         .extensions()
         .get::<Identity>()
-        .ok_or_else(|| Status::unauthenticated("needs a certificate of this platform"))
+        .ok_or_else(|| Status::unauthenticated("a certificate of this platform is required"))
 }
 
 /// The certificate behind the connection of a call, expired or not.
@@ -247,7 +250,7 @@ pub fn certificate<T>(request: &tonic::Request<T>) -> Result<&PeerCertificate, S
         .extensions()
         .get::<Peer>()
         .and_then(|peer| peer.certificate.as_deref())
-        .ok_or_else(|| Status::unauthenticated("needs a certificate of this platform"))
+        .ok_or_else(|| Status::unauthenticated("a certificate of this platform is required"))
 }
 
 /// Puts the table in front of all services of a server.

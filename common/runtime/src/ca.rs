@@ -116,7 +116,7 @@ impl Ca {
         let (_, parsed) =
             X509Certificate::from_der(&der).map_err(|e| CertificateError::Malformed(e.to_string()))?;
         if parsed.public_key().raw != pair.subject_public_key_info() {
-            return Err(CertificateError::Malformed("its key is another one".to_owned()).into());
+            return Err(CertificateError::Malformed("it does not match the CA key".to_owned()).into());
         }
         Ok(Self { digest: Sha256Hex::of(&der), issuer: Issuer::from_ca_cert_der(&der, pair)?, pem })
     }

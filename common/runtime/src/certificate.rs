@@ -24,7 +24,7 @@ pub enum CertificateError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// It has no extended key usage, so it could be used for anything.
-    #[error("certificate does not say what it is for (extended key usage)")]
+    #[error("certificate has no extended key usage")]
     NoUsage,
 }
 
@@ -72,7 +72,7 @@ impl CaFacts {
         let texts = pem.split_inclusive(END).filter(|text| text.ends_with(END));
         let all: Vec<Self> = texts.map(Self::one).collect::<Result<_, _>>()?;
         if all.is_empty() {
-            return Err(CertificateError::Malformed("no certificate in the text".to_owned()));
+            return Err(CertificateError::Malformed("no certificate found in the PEM data".to_owned()));
         }
         Ok(all)
     }
@@ -116,7 +116,7 @@ impl PeerCertificate {
         }
         let (rest, cert) = X509Certificate::from_der(der).map_err(|e| malformed(e.to_string()))?;
         if !rest.is_empty() {
-            return Err(malformed("bytes after its end".to_owned()));
+            return Err(malformed("trailing bytes".to_owned()));
         }
         let usage = cert.extended_key_usage().map_err(|e| malformed(e.to_string()))?;
         let usage = usage.ok_or(CertificateError::NoUsage)?.value;
@@ -175,7 +175,7 @@ fn identity(cert: &X509Certificate<'_>) -> Result<Identity, CertificateError> {
     };
     let mut names = cert.subject().iter_common_name();
     let (Some(name), None) = (names.next(), names.next()) else {
-        return Err(CertificateError::Malformed("not exactly one common name".to_owned()));
+        return Err(CertificateError::Malformed("expected exactly one common name".to_owned()));
     };
     Ok(Identity::from_uri(uri, name.as_str().map_err(malformed)?)?)
 }

@@ -135,7 +135,7 @@ impl Config {
     pub fn finish<T>(mut self, build: impl FnOnce() -> Option<T>) -> Result<T, ConfigError> {
         for key in self.values.keys().filter(|key| !self.asked.contains(*key)) {
             let known = self.asked.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-            self.problems.push(format!("{}: `{key}` is not a key; there are {known}", self.file));
+            self.problems.push(format!("{}: unknown key `{key}`; known keys: {known}", self.file));
         }
         match build() {
             Some(value) if self.problems.is_empty() => Ok(value),
@@ -165,7 +165,7 @@ impl Config {
         match self.lookup(key)?.as_slice() {
             [one] => Some(one.clone()),
             _ => {
-                self.problems.push(format!("{}: `{key}` must be one value", self.file));
+                self.problems.push(format!("{}: `{key}` must be a single value", self.file));
                 None
             }
         }
@@ -237,7 +237,7 @@ mod tests {
             "`listen` is missing",
             "MUSTER_AGENT_LISTEN",
             "`peers`: `x`",
-            "`listen_on` is not a key",
+            "unknown key `listen_on`",
             "`a` is",
         ] {
             assert!(error.contains(part), "{part}: {error}");

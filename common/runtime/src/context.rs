@@ -67,9 +67,12 @@ impl Context {
     pub fn load(path: &Path) -> Result<Self, ContextError> {
         let bytes = read_private(path)?;
         let file: File =
-            serde_json::from_slice(bytes.expose()).map_err(|error| StateError::invalid(path, error))?;
+            serde_json::from_slice(bytes.expose()).map_err(|error| {
+                let (line, column) = (error.line(), error.column());
+                StateError::invalid(path, format!("is not a valid context file (line {line}, column {column})"))
+            })?;
         if file.format != 1 {
-            return Err(StateError::invalid(path, format!("has format {}, not 1", file.format)).into());
+            return Err(StateError::invalid(path, format!("has format {}, but only format 1 is supported", file.format)).into());
         }
         let pins = file.pins.iter().map(|pin| pin.parse()).collect::<Result<_, _>>();
         Ok(Self {

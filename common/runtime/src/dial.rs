@@ -18,6 +18,7 @@ use crate::certificate::PeerCertificate;
 use crate::keys::KeyDigest;
 use crate::net;
 use crate::rpc;
+use crate::tls::UnknownCa;
 
 /// Longest handshake when there may be other endpoints to try.
 const HANDSHAKE: Duration = Duration::from_secs(3);
@@ -72,8 +73,38 @@ impl Endpoints {
 
 /// No endpoint could be reached; says why for each.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("no coordinator can be reached: {}", .0.iter().map(|(a, e)| format!("{a}: {e}")).collect::<Vec<_>>().join("; "))]
-pub struct Unreachable(Vec<(String, String)>);
+#[error("no coordinator is reachable: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+pub struct Unreachable(Vec<Attempt>);
+
+impl Unreachable {
+    /// Whether an endpoint responded with a certificate of a CA that is not trusted here.
+    #[must_use]
+    pub fn is_other_ca(&self) -> bool {
+        self.0.iter().any(|attempt| attempt.other_ca)
+    }
+}
+
+/// A failed connection to one endpoint.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{address}: {message}")]
+struct Attempt {
+    address: String,
+    message: String,
+    other_ca: bool,
+}
+
+impl Attempt {
+    fn new(address: &str, error: &(dyn std::error::Error + 'static)) -> Self {
+        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        // rustls prefixes the text of a verifier's own errors with "other error" or "unexpected error".
+        let (message, other_ca) = match inner.and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+            Some(rustls::Error::Other(other)) => (other.0.to_string(), other.0.is::<UnknownCa>()),
+            Some(rustls::Error::General(message)) => (message.clone(), false),
+            _ => (error.to_string(), false),
+        };
+        Self { address: address.to_owned(), message, other_ca }
+    }
+}
 
 /// A channel that connects to the first endpoint that answers, when first used and whenever the connection broke.
 ///
@@ -101,17 +132,17 @@ pub async fn connect_to(
         async move {
             let (stream, certificate) = connect(&to, &tls).await?;
             if certificate.key != key {
-                return Err(io::Error::other(format!("{} answers there", certificate.identity)));
+                return Err(io::Error::other(format!("unexpected key: the server is {}", certificate.identity)));
             }
             Ok(TokioIo::new(stream))
         }
     });
     settings().connect_with_connector(connector).await.map_err(|error| {
-        let mut deepest: &dyn std::error::Error = &error;
+        let mut deepest: &(dyn std::error::Error + 'static) = &error;
         while let Some(source) = deepest.source() {
             deepest = source;
         }
-        Unreachable(vec![(address.to_owned(), deepest.to_string())])
+        Unreachable(vec![Attempt::new(address, deepest)])
     })
 }
 
@@ -145,7 +176,7 @@ async fn connect_any(
             Err(error) => {
                 tracing::debug!(address, %error, "cannot connect");
                 endpoints.demote(address);
-                reasons.push((address.clone(), error.to_string()));
+                reasons.push(Attempt::new(address, &error));
             }
         }
     }
@@ -178,9 +209,9 @@ async fn connect_once(
     let handshake = TlsConnector::from(Arc::clone(tls)).connect(name, stream);
     let stream = tokio::time::timeout(HANDSHAKE, handshake)
         .await
-        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no TLS handshake in time"))??;
+        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out"))??;
     let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let leaf = leaf.ok_or_else(|| io::Error::other("server showed no certificate"))?;
+    let leaf = leaf.ok_or_else(|| io::Error::other("server presented no certificate"))?;
     let certificate = PeerCertificate::from_der(leaf).map_err(io::Error::other)?;
     Ok((stream, certificate))
 }

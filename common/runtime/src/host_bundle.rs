@@ -65,16 +65,16 @@ pub struct HostBundle {
 #[derive(Debug, thiserror::Error)]
 pub enum BundleError {
     /// It does not begin like one.
-    #[error("this is no file of `muster-agent bundle`")]
+    #[error("not a file created by `muster-agent bundle`")]
     Other,
     /// Written by a newer version.
-    #[error("it has format {0}, this version reads up to {FORMAT}: use the newer version")]
+    #[error("the bundle has format {0}, but this version reads formats up to {FORMAT}: use a newer version")]
     Newer(u32),
     /// Cut off or changed.
-    #[error("it is damaged: make it again")]
+    #[error("the bundle is corrupt: create it again")]
     Damaged,
     /// Not what this version knows.
-    #[error("it cannot be read: {0}")]
+    #[error("cannot decode the bundle: {0}")]
     Unreadable(#[from] serde_json::Error),
 }
 

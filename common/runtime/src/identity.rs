@@ -62,7 +62,7 @@ impl FromStr for Role {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// No URI of ours.
-    #[error("certificate names no identity (muster://platform/role/id)")]
+    #[error("certificate contains no identity (muster://platform/role/id)")]
     Missing,
     /// More than one name: it could be read either way, so it is neither.
     #[error("certificate has {0} alternative names instead of exactly one")]

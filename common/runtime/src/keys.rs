@@ -58,7 +58,7 @@ impl fmt::Debug for Sha256Hex {
 
 /// The text is not a digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("not a SHA-256 digest: 64 of 0-9 and a-f expected")]
+#[error("not a SHA-256 digest: expected 64 lower-case hexadecimal digits")]
 pub struct DigestError;
 
 impl FromStr for Sha256Hex {

@@ -72,7 +72,7 @@ pub async fn connect(address: &str, deadline: Duration) -> io::Result<Stream> {
     }
     let resolved =
         tokio::time::timeout(deadline, tokio::net::lookup_host(address)).await.map_err(timed_out)??;
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "name has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     for candidate in resolved {
         match tokio::time::timeout(deadline, TcpStream::connect(candidate)).await {
             Ok(Ok(stream)) => {
@@ -95,7 +95,7 @@ fn hurry(stream: &TcpStream) -> io::Result<()> {
 }
 
 fn timed_out(_: tokio::time::error::Elapsed) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "no answer in time")
+    io::Error::new(io::ErrorKind::TimedOut, "connection timed out")
 }
 
 #[cfg(test)]

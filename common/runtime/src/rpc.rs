@@ -1,9 +1,11 @@
-//! Limits and deadlines of every RPC. Numbers only, and the one way to put a deadline on a call.
+//! What every RPC shares: limits, deadlines, and the features that a client announces.
 
 use std::future::Future;
 use std::time::Duration;
 
+use muster_model::compat::TYPED_REASONS;
 use tonic::Status;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 /// Largest message in bytes, both directions. Set it on every generated client and server.
 pub const MESSAGE_MAX: usize = 4 * 1024 * 1024;
@@ -26,6 +28,21 @@ pub const WINDOWS: (u32, u32) = (256 * 1024, 1024 * 1024);
 /// Largest header list of a request in bytes.
 pub const HEADERS_MAX: u32 = 16 * 1024;
 
+/// The metadata key of a client's features, separated by commas.
+pub const FEATURES: &str = "muster-features";
+
+/// Announces in a request that the client reads codes and signals, and needs none of the phrases of 0.1.
+pub fn announce(metadata: &mut MetadataMap) {
+    metadata.insert(FEATURES, MetadataValue::from_static(TYPED_REASONS));
+}
+
+/// Whether the client that sent this request metadata called [`announce`].
+#[must_use]
+pub fn reads_typed_reasons(metadata: &MetadataMap) -> bool {
+    let lists = metadata.get_all(FEATURES).iter().filter_map(|value| value.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|feature| feature.trim() == TYPED_REASONS)
+}
+
 /// Waits for `call` at most `deadline`.
 ///
 /// # Errors
@@ -36,13 +53,25 @@ pub async fn within<T>(
 ) -> Result<T, Status> {
     match tokio::time::timeout(deadline, call).await {
         Ok(answer) => answer,
-        Err(_) => Err(Status::deadline_exceeded(format!("no answer within {deadline:?}"))),
+        Err(_) => Err(Status::deadline_exceeded(format!("no response within {deadline:?}"))),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_client_that_announced_reads_typed_reasons() {
+        let mut metadata = MetadataMap::new();
+        assert!(!reads_typed_reasons(&metadata));
+        announce(&mut metadata);
+        assert!(reads_typed_reasons(&metadata));
+        for (list, reads) in [("newer, typed-reasons", true), ("typed-reasons-2", false)] {
+            metadata.insert(FEATURES, MetadataValue::from_static(list));
+            assert_eq!(reads_typed_reasons(&metadata), reads, "{list}");
+        }
+    }
 
     #[tokio::test]
     async fn a_call_without_answer_ends_at_its_deadline() {

@@ -19,10 +19,11 @@ pub enum SealError {
     #[error(transparent)]
     State(#[from] StateError),
     /// The system has no randomness.
-    #[error("no randomness: {0}")]
+    #[error("cannot generate random bytes: {0}")]
     Random(std::io::Error),
     /// Too short, of another version, changed, sealed with another key or for another place.
-    #[error("sealed data does not open: changed, or sealed with another key or for another place")]
+    #[error("cannot decrypt sealed data: it was modified, or sealed with a different key or for a different \
+         name")]
     Refused,
 }
 
@@ -69,7 +70,7 @@ impl SealKey {
     /// There is one already, or it cannot be written.
     pub fn store_new(&self, path: &Path) -> Result<(), SealError> {
         if path.exists() {
-            return Err(StateError::invalid(path, "exists already").into());
+            return Err(StateError::invalid(path, "already exists").into());
         }
         let text = Secret::new(hex::encode(self.0.expose()));
         Ok(state_dir::write_atomic(path, text.expose().as_bytes(), PRIVATE)?)

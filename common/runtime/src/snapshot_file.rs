@@ -42,13 +42,13 @@ pub struct Head {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// It does not begin like one.
-    #[error("this is no snapshot of muster")]
+    #[error("not a Muster snapshot")]
     Other,
     /// Written by a newer version.
-    #[error("the snapshot has format {0}, this version reads up to {FORMAT}: use the newer version")]
+    #[error("the snapshot has format {0}, but this version reads formats up to {FORMAT}: use a newer version")]
     Newer(u32),
     /// Cut off or changed.
-    #[error("the snapshot is damaged: {0}; use another one")]
+    #[error("the snapshot is corrupt: {0}; use another one")]
     Damaged(&'static str),
 }
 
@@ -84,9 +84,9 @@ pub fn decode(file: &[u8]) -> Result<(Head, &[u8]), SnapshotError> {
     if format.muster_snapshot > FORMAT {
         return Err(SnapshotError::Newer(format.muster_snapshot));
     }
-    let head: Head = serde_json::from_slice(line).map_err(|_| SnapshotError::Damaged("its first line"))?;
+    let head: Head = serde_json::from_slice(line).map_err(|_| SnapshotError::Damaged("its header is malformed"))?;
     if head.length != body.len() as u64 {
-        return Err(SnapshotError::Damaged("it is not as long as it says"));
+        return Err(SnapshotError::Damaged("its length does not match its header"));
     }
     if digest(&head, body) != head.sha256 {
         return Err(SnapshotError::Damaged("the checksum does not match"));

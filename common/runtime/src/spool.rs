@@ -161,7 +161,8 @@ pub fn room(path: &Path, more: u64) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the disk of {} has {} MiB free, and {} MiB more would make it more than {FULLEST} % full: make room there",
+        "the disk of {} has {} MiB free, and another {} MiB would fill more than {FULLEST} % of it: free \
+         some space",
         path.display(),
         free >> 20,
         more >> 20
@@ -211,6 +212,6 @@ mod tests {
         assert!(fits(500, 500, 400) && !fits(500, 500, 401));
         assert!(!fits(0, 1000, 2000) && !fits(u64::MAX, u64::MAX, u64::MAX));
         let why = room(Path::new("/"), u64::MAX / 4).unwrap_err();
-        assert!(why.contains("MiB free") && why.contains("make room"), "{why}");
+        assert!(why.contains("MiB free") && why.contains("free some space"), "{why}");
     }
 }

@@ -23,7 +23,7 @@ pub enum StateError {
         source: io::Error,
     },
     /// Others than its owner can read or write it.
-    #[error("{} has mode {mode:o}: only its owner may read it; run `chmod go= {}`", path.display(), path.display())]
+    #[error("{} has mode {mode:o}, but only its owner may have access; run `chmod go= {}`", path.display(), path.display())]
     Exposed {
         /// Which file.
         path: PathBuf,
@@ -31,7 +31,7 @@ pub enum StateError {
         mode: u32,
     },
     /// Somebody else owns it.
-    #[error("{} belongs to user {owner}, not to user {expected} who runs this", path.display())]
+    #[error("{} is owned by user {owner}, but this process runs as user {expected}", path.display())]
     Foreign {
         /// Which file.
         path: PathBuf,

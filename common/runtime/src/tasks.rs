@@ -34,7 +34,7 @@ pub enum TaskFailure {
         reason: String,
     },
     /// Tasks did not end in time and were dropped where they stood.
-    #[error("tasks did not end within {deadline:?}: {}", names.join(", "))]
+    #[error("tasks did not stop within {deadline:?}: {}", names.join(", "))]
     Unfinished {
         /// How long they had.
         deadline: Duration,

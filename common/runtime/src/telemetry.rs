@@ -29,7 +29,7 @@ pub enum Format {
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// The filter makes no sense.
-    #[error("{FILTER_VARIABLE}=`{value}`: {reason}; write for example `info,muster_agent=debug`")]
+    #[error("{FILTER_VARIABLE}=`{value}`: {reason}; example: `info,muster_agent=debug`")]
     Filter {
         /// What it says.
         value: String,
@@ -37,7 +37,7 @@ pub enum TelemetryError {
         reason: String,
     },
     /// It was set up before.
-    #[error("logging is set up already")]
+    #[error("logging is already initialized")]
     Twice,
 }
 

@@ -36,19 +36,19 @@ pub enum TokenError {
     #[error("not a join token: expected mt1.<c|h>.<CA digest>.<secret>, as `muster token` prints it")]
     Form,
     /// From another version.
-    #[error("join token of a version this program does not know")]
+    #[error("unsupported join token version")]
     Version,
     /// Neither coordinator nor host.
-    #[error("join token for neither a coordinator (c) nor a host (h)")]
+    #[error("join token is for neither a coordinator (c) nor a host (h)")]
     Kind,
     /// A digest is cut or mistyped.
-    #[error("join token is damaged: its CA digest is not 64 hex digits")]
+    #[error("join token is malformed: its CA digest is not 64 hex digits")]
     Digest,
     /// The secret is cut or mistyped.
-    #[error("join token is damaged: its secret is not 64 hex digits")]
+    #[error("join token is malformed: its secret is not 64 hex digits")]
     Secret,
     /// For the other kind of joiner.
-    #[error("this token lets a {got} join, not a {wanted}")]
+    #[error("this token is for a {got}, not a {wanted}")]
     WrongKind {
         /// What it is for.
         got: Role,

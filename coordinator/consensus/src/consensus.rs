@@ -283,7 +283,7 @@ impl Consensus {
         if self.leadership.borrow().am_leader
             && let Err(error) = self.transfer_leader(None, within).await
         {
-            tracing::warn!(%error, "leadership was not handed over");
+            tracing::warn!(%error, "leadership transfer failed");
         }
         self.halt().await;
     }
@@ -293,7 +293,7 @@ impl Consensus {
         self.running.send_replace(false);
         self.core.log.stop_waiting();
         if let Err(error) = self.core.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not stop in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         let mut tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.shutdown().await;

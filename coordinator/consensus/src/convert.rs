@@ -91,7 +91,7 @@ pub(crate) fn to_append(wire: AppendMessage) -> Result<AppendEntriesRequest<Type
         let newer = (entry.id.term, entry.id.node) > (wire.vote.term, wire.vote.node);
         let older = before.is_some_and(|id| (entry.id.term, entry.id.node) < (id.term, id.node));
         if entry.id.index != expected || newer || older {
-            return Err(FormatError::Malformed(format!("entry {} does not follow", entry.id.index)));
+            return Err(FormatError::Malformed(format!("entry {} is out of sequence", entry.id.index)));
         }
         before = Some(entry.id);
     }

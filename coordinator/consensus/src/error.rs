@@ -5,9 +5,10 @@ use std::io;
 use crate::types::NodeId;
 
 /// What an operator does about a log that is of no use any more.
-const REMEDY: &str = "If other coordinators run: `muster coordinator remove` this one, move its directory away and join anew. \
-                      If it is the only one: `muster-coordinator snapshots`, then `muster-coordinator restore --older --from \
-                      SNAPSHOT`. Never delete the directory: the key of all secrets and the snapshots are in it";
+const REMEDY: &str = "If other coordinators are running, remove this one with `muster coordinator remove`, move its \
+     directory away and join again. If it is the only one, run `muster-coordinator snapshots`, then \
+     `muster-coordinator restore --older --from SNAPSHOT`. Never delete the directory: it contains the \
+     snapshots and the encryption key for all secrets";
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -15,8 +16,8 @@ pub enum StartError {
     #[error("{file} is corrupt at offset {offset}: {what}. {REMEDY}")]
     Corrupt { file: String, offset: u64, what: String },
     #[error(
-        "node {node} was a member of platform {platform} already, but {dir} holds no log: it may have \
-             voted and must not vote again. {REMEDY}"
+        "node {node} was already a member of platform {platform}, but {dir} contains no log: it may have \
+         voted and must not vote again. {REMEDY}"
     )]
     LogLost { node: NodeId, platform: String, dir: String },
     #[error("{file} belongs to {found}, but this is {expected}")]
@@ -25,7 +26,7 @@ pub enum StartError {
     Io(#[from] io::Error),
     #[error("settings: {0}")]
     Config(String),
-    #[error("start: {0}")]
+    #[error("starting Raft: {0}")]
     Raft(String),
 }
 
@@ -33,10 +34,10 @@ pub enum StartError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Certainly not in the log.
-    #[error("no leader took the proposal in time")]
+    #[error("timed out waiting for a leader to accept the change")]
     NoLeader,
     /// May or may not take effect; repeat it with the same client id and serial.
-    #[error("the outcome of the proposal is not known")]
+    #[error("the change was not confirmed and may or may not have been committed")]
     Unknown,
     /// Certainly not in the log.
     #[error("the leader's disk is full")]
@@ -45,7 +46,8 @@ pub enum ProposeError {
     TooLarge { limit: usize },
     /// Certainly not in the log.
     #[error(
-        "the leading coordinator has an older version, which does not know this change: upgrade it, then try again"
+        "the leading coordinator runs an older version that does not support this change: upgrade it, then \
+         try again"
     )]
     Unreadable,
     /// This node stopped; see [`Consensus::failed`](crate::Consensus::failed).
@@ -56,10 +58,10 @@ pub enum ProposeError {
 /// Why a linearizable read is not possible now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    #[error("no leader with a quorum answered in time")]
+    #[error("timed out waiting for a leader with a quorum")]
     NoLeader,
     /// The read index is known but this node did not apply it in time.
-    #[error("this node has not caught up with index {index} in time")]
+    #[error("timed out waiting for this node to catch up to index {index}")]
     Behind { index: u64 },
     #[error("this node has stopped")]
     Stopped,
@@ -70,14 +72,14 @@ pub enum ReadError {
 pub enum ChangeError {
     #[error("this node is not the leader")]
     NotLeader { leader: Option<NodeId> },
-    #[error("another change of the membership is under way")]
+    #[error("another membership change is in progress")]
     Busy,
     #[error("refused: {0}")]
     Refused(String),
     #[error("the leader's disk is full")]
     DiskFull,
     /// May or may not take effect; look at the status before repeating it.
-    #[error("not confirmed in time")]
+    #[error("timed out waiting for confirmation")]
     Unknown,
     #[error("this node has stopped")]
     Stopped,

@@ -151,7 +151,7 @@ pub(crate) struct TransferAnswer {
 /// Bytes that are not what they should be.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FormatError {
-    #[error("format {0} is not known to this version")]
+    #[error("format {0} is not supported by this version")]
     Unknown(u32),
     #[error("malformed: {0}")]
     Malformed(String),
@@ -185,6 +185,6 @@ pub(crate) fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Form
 pub(crate) fn exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
     match take(bytes)? {
         (value, []) => Ok(value),
-        (_, rest) => Err(FormatError::Malformed(format!("{} bytes too many", rest.len()))),
+        (_, rest) => Err(FormatError::Malformed(format!("{} trailing bytes", rest.len()))),
     }
 }

@@ -41,7 +41,7 @@ impl Identity {
         let corrupt = |what: String| StartError::Corrupt { file: disk.describe(NAME), offset: 0, what };
         let identity: Self = serde_json::from_slice(&bytes).map_err(|error| corrupt(error.to_string()))?;
         if identity.format != NODE_FILE {
-            return Err(corrupt(format!("format {} is not known to this version", identity.format)));
+            return Err(corrupt(format!("format {} is not supported by this version", identity.format)));
         }
         if identity.log_id().is_none() {
             return Err(corrupt("log id is not hexadecimal".into()));

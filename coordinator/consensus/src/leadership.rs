@@ -64,7 +64,7 @@ pub(crate) async fn follow(
             if error != Fatal::Stopped {
                 failed.send_if_modified(|known| {
                     let first = known.is_none();
-                    known.get_or_insert_with(|| format!("raft stopped: {error}"));
+                    known.get_or_insert_with(|| format!("Raft stopped: {error}"));
                     first
                 });
             }

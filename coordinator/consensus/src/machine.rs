@@ -69,7 +69,7 @@ impl Machine {
         self.publish();
         let reason = format!("entry {index} of the log: {reason}");
         if *self.pace.runs.borrow() {
-            tracing::error!(reason, "nothing more is applied here until a newer program runs");
+            tracing::error!(reason, "no further entries are applied until this coordinator is upgraded");
             self.pace.outdated.send_replace(true);
         }
         // An error means that the node is gone, which ends the wait as well.

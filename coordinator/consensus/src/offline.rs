@@ -36,7 +36,7 @@ impl Stopped {
     /// It is damaged, or no node's.
     pub fn open(disk: &Arc<dyn Disk>) -> Result<Self, StartError> {
         let missing = || {
-            let text = format!("{} holds no log of a coordinator", disk.describe(""));
+            let text = format!("{} contains no coordinator log", disk.describe(""));
             StartError::Io(std::io::Error::new(std::io::ErrorKind::NotFound, text))
         };
         let identity = Identity::load(&**disk)?.ok_or_else(missing)?;

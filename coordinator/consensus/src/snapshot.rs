@@ -38,7 +38,7 @@ impl Drop for Unfinished {
     fn drop(&mut self) {
         match self.disk.remove(&self.name) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(%error, name = self.name, "an unfinished snapshot could not be removed");
+                tracing::warn!(%error, name = self.name, "cannot remove an incomplete snapshot");
             }
             _ => {}
         }
@@ -157,7 +157,7 @@ fn write_to(file: &dyn DiskFile, head: &SnapshotHead, body: &[u8]) -> io::Result
 
 /// Head and the place of the body; the whole file is checked.
 fn parse(bytes: &[u8]) -> Result<(SnapshotHead, std::ops::Range<usize>), String> {
-    let short = || "shorter than it says".to_owned();
+    let short = || "shorter than its recorded length".to_owned();
     let content = bytes.len().checked_sub(4).ok_or_else(short)?;
     let prefix = bytes.get(..PREFIX).ok_or_else(short)?;
     if !prefix.starts_with(MAGIC) {
@@ -168,7 +168,7 @@ fn parse(bytes: &[u8]) -> Result<(SnapshotHead, std::ops::Range<usize>), String>
     }
     let word = |at: usize| u32::from_le_bytes([prefix[at], prefix[at + 1], prefix[at + 2], prefix[at + 3]]);
     if word(8) != SNAPSHOT {
-        return Err(format!("format {} is not known to this version", word(8)));
+        return Err(format!("format {} is not supported by this version", word(8)));
     }
     let start = PREFIX.checked_add(word(12) as usize).ok_or_else(short)?;
     let head = bytes.get(PREFIX..start).ok_or_else(short)?;

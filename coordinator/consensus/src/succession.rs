@@ -96,7 +96,7 @@ pub(crate) async fn resign(raft: Raft, to: NodeId, patience: Duration) {
     let vote = WireVote { term: term + 1, node: to, committed: false };
     let asked = VoteMessage { pre: false, vote, last, transfer: true };
     if let Err(error) = raft.vote(convert::to_vote_request(&asked)).await {
-        tracing::debug!(%error, "raft ended before the leadership did");
+        tracing::debug!(%error, "Raft stopped while this node was the leader");
     }
 }
 
@@ -111,7 +111,7 @@ fn leads_in(raft: &Raft) -> Option<u64> {
 /// themselves: until they have, they refuse, and no term is used up.
 async fn succeed(raft: &Raft, followed: Followed, heartbeat: Duration) -> Option<()> {
     let Followed { leader, vote, before, .. } = followed;
-    tracing::info!(leader, "the leader's process is gone: nobody listens at its address");
+    tracing::info!(leader, "the leader's process is down: nothing is listening at its address");
     // A hand-over to the leader itself: this node only forgets the lease.
     let forget = TransferLeaderRequest::new(vote, leader, None);
     drop(raft.handle_transfer_leader(forget).await.ok()?);

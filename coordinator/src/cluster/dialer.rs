@@ -18,7 +18,7 @@ impl Dialer for TlsDialer {
         Box::pin(async move {
             let tls = tls.map_err(|error| DialError(error.to_string()))?;
             let key =
-                node.key.parse().map_err(|_| DialError(format!("{} has no usable key", node.endpoint)))?;
+                node.key.parse().map_err(|_| DialError(format!("{} has no valid key digest", node.endpoint)))?;
             connect_to(&node.endpoint, &key, tls).await.map_err(|error| DialError(error.to_string()))
         })
     }

@@ -80,7 +80,7 @@ pub fn removal_refusal(status: &Status, node: u64, greeted: &BTreeSet<u64>) -> O
     };
     let rest: Vec<&Member> = status.members.iter().filter(|m| m.voter && m.node.id != node).collect();
     if rest.is_empty() {
-        return Some("it is the last one with a vote: let another coordinator join first".to_owned());
+        return Some("it is the last voter: join another coordinator first".to_owned());
     }
     let answering = rest.iter().filter(|member| answers(member)).count();
     let majority = rest.len() / 2 + 1;
@@ -88,8 +88,8 @@ pub fn removal_refusal(status: &Status, node: u64, greeted: &BTreeSet<u64>) -> O
     let silent: Vec<&str> = silent.map(|member| member.node.endpoint.as_str()).collect();
     (answering < majority).then(|| {
         format!(
-            "of the {} that would be left only {answering} answer, and it takes {majority} to agree on anything: {} \
-             must answer, or be removed first",
+            "only {answering} of the {} remaining voters respond, and a quorum needs {majority}: bring \
+             back or remove {} first",
             rest.len(),
             silent.join(" and ")
         )
@@ -143,16 +143,16 @@ pub(crate) mod tests {
         let (up, dead, never) = ((true, Some(90)), (true, Some(60_000)), (true, None));
         assert_eq!(refusal(&status(&[up, up, dead]), 3), None);
         let why = refusal(&status(&[up, up, dead]), 2).unwrap();
-        assert!(why.contains("h3:1 must answer, or be removed first"), "{why}");
+        assert!(why.contains("bring back or remove h3:1 first"), "{why}");
         assert_eq!(refusal(&status(&[up, up, up]), 2), None);
         assert_eq!(refusal(&status(&[up, up]), 2), None);
-        assert!(refusal(&status(&[up]), 1).unwrap().contains("the last one"));
-        assert!(refusal(&status(&[up, (false, Some(1))]), 1).unwrap().contains("the last one"));
+        assert!(refusal(&status(&[up]), 1).unwrap().contains("the last voter"));
+        assert!(refusal(&status(&[up, (false, Some(1))]), 1).unwrap().contains("the last voter"));
         assert_eq!(refusal(&status(&[up, (false, None)]), 2), None);
         assert_eq!(refusal(&status(&[up, up, up, dead, never]), 5), None);
         let why = refusal(&status(&[up, up, up, dead, never]), 3).unwrap();
         assert!(
-            why.contains("of the 4 that would be left only 2 answer") && why.contains("takes 3"),
+            why.contains("only 2 of the 4 remaining voters respond") && why.contains("needs 3"),
             "{why}"
         );
     }

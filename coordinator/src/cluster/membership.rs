@@ -14,15 +14,16 @@ use muster_proto::identity::identity_client::IdentityClient;
 use muster_proto::identity::{HelloReply, HelloRequest};
 use muster_proto::{PROTOCOL_MAX, PROTOCOL_MIN};
 use muster_runtime::dial::connect_to;
+use muster_runtime::error_code::{self, ErrorCode};
 use muster_runtime::keys::KeyDigest;
 use muster_runtime::rpc;
 use muster_runtime::tls::Tls;
-use tonic::Code;
 
+use crate::cluster::checks::{Checks, Findings, read_findings, write_checks};
 use crate::cluster::group;
 use crate::lifecycle::data_dir::{DataDir, NodeFile};
 use crate::lifecycle::run::Parts;
-use crate::rpc::identity::{PROGRAM, UNKNOWN_KEY, UNREACHED};
+use crate::rpc::identity::PROGRAM;
 use pause::Pause;
 use unreached::Unreached;
 
@@ -36,8 +37,8 @@ const HANDOVER: Duration = Duration::from_secs(6);
 /// What a coordinator answered.
 #[derive(Debug)]
 pub enum Answered {
-    /// It greets.
-    Hello(Box<HelloReply>),
+    /// Its reply, and the findings in it.
+    Hello(Box<HelloReply>, Findings),
     /// It says that our certificate was revoked.
     Revoked,
     /// Nothing, or nothing that counts.
@@ -46,29 +47,49 @@ pub enum Answered {
 
 /// Asks the coordinator with this key.
 pub async fn hello(endpoint: &str, key: &str, tls: &Tls) -> Answered {
-    greet(endpoint, key, tls, Vec::new(), WAIT).await
+    check(endpoint, key, tls, &Checks::default(), WAIT).await
 }
 
-/// The same with questions, as features.
-pub async fn greet(endpoint: &str, key: &str, tls: &Tls, features: Vec<String>, wait: Duration) -> Answered {
+/// Sends a `Hello` with checks to the coordinator with this key.
+pub async fn check(endpoint: &str, key: &str, tls: &Tls, checks: &Checks, wait: Duration) -> Answered {
+    greet(endpoint, key, tls, Vec::new(), checks, wait).await
+}
+
+/// Whether the coordinator with this key responds and confirms a feature.
+pub async fn supports(endpoint: &str, key: &str, tls: &Tls, feature: &str, wait: Duration) -> bool {
+    let answer = greet(endpoint, key, tls, vec![feature.to_owned()], &Checks::default(), wait).await;
+    matches!(answer, Answered::Hello(reply, _) if reply.features.iter().any(|confirmed| confirmed == feature))
+}
+
+async fn greet(
+    endpoint: &str,
+    key: &str,
+    tls: &Tls,
+    features: Vec<String>,
+    checks: &Checks,
+    wait: Duration,
+) -> Answered {
     let (Ok(key), Ok(config)) = (key.parse::<KeyDigest>(), tls.client_config()) else {
         return Answered::Nothing;
     };
-    let request = HelloRequest {
+    let mut request = HelloRequest {
         protocol_min: PROTOCOL_MIN,
         protocol_max: PROTOCOL_MAX,
         features,
         program: PROGRAM.to_owned(),
+        checks: None,
     };
+    write_checks(&mut request, checks);
     let ask = async {
         let channel = connect_to(endpoint, &key, config).await.ok()?;
         Some(rpc::within(wait, IdentityClient::new(channel).hello(request)).await)
     };
     match tokio::time::timeout(wait, ask).await {
-        Ok(Some(Ok(reply))) => Answered::Hello(Box::new(reply.into_inner())),
-        Ok(Some(Err(status))) if status.code() == Code::PermissionDenied => {
-            if status.message().contains("was revoked") { Answered::Revoked } else { Answered::Nothing }
+        Ok(Some(Ok(reply))) => {
+            let findings = read_findings(reply.get_ref(), checks);
+            Answered::Hello(Box::new(reply.into_inner()), findings)
         }
+        Ok(Some(Err(status))) if error_code::of(&status) == Some(ErrorCode::Revoked) => Answered::Revoked,
         _ => Answered::Nothing,
     }
 }
@@ -79,7 +100,7 @@ pub async fn greet(endpoint: &str, key: &str, tls: &Tls, features: Vec<String>, 
 /// Somebody does.
 pub async fn refuse_double(home: &DataDir, node: &NodeFile, tls: &Tls) -> Result<()> {
     let key = home.key()?.digest().to_string();
-    if let Answered::Hello(_) = hello(&node.advertise.to_string(), &key, tls).await {
+    if let Answered::Hello(..) = hello(&node.advertise.to_string(), &key, tls).await {
         bail!(double(home, node));
     }
     Ok(())
@@ -87,9 +108,9 @@ pub async fn refuse_double(home: &DataDir, node: &NodeFile, tls: &Tls) -> Result
 
 fn double(home: &DataDir, node: &NodeFile) -> String {
     format!(
-        "another process answers at {} as coordinator {} ({}), with the key of {}: this directory is in use on two \
-         machines. A copy of it must not run, it could vote twice. Stop the copy and delete its directory; a further \
-         coordinator joins with `muster-coordinator join` in an empty one",
+        "another process responds at {} as coordinator {} ({}) with the key from {}: this directory is in \
+         use on two machines. A copy must not run, because it could vote twice. Stop the copy and delete \
+         its directory; to add a coordinator, run `muster-coordinator join` with an empty directory",
         node.advertise,
         node.name,
         node.node,
@@ -102,8 +123,8 @@ pub fn warn_of_foreign_address(node: &NodeFile) {
     if UdpSocket::bind((node.advertise.ip(), 0)).is_err() {
         tracing::warn!(
             address = %node.advertise,
-            "others reach this coordinator at an address that this machine does not have: if the host got a new address, \
-             remove this coordinator and join a new one (docs/guides/coordinators.md)"
+            "this coordinator's advertised address is not an address of this machine: if the host's \
+             address changed, remove this coordinator and join a new one (docs/guides/coordinators.md)"
         );
     }
 }
@@ -124,7 +145,7 @@ pub async fn lost(home: &DataDir, node: &NodeFile, parts: &Parts) -> Lost {
         match look(home, node, parts, turn, &mut unreached, &mut pause).await {
             Ok(Some(lost)) => return lost,
             Ok(None) => {}
-            Err(error) => tracing::warn!(error = format!("{error:#}"), "not known whether this still is one"),
+            Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot check whether this coordinator is still a member"),
         }
         turn += 1;
         tokio::time::sleep(LOOK).await;
@@ -143,15 +164,16 @@ async fn look(
     let own = members.iter().find(|member| member.node.id == node.node);
     if let Some(own) = own.filter(|own| own.node.endpoint != node.advertise.to_string()) {
         return Ok(Some(Lost::Unfit(format!(
-            "{} says that this coordinator is at {}, but the others know it at {}: an address is not changed by hand. \
-             Remove it and join a new one: docs/guides/coordinators.md",
+            "{} gives this coordinator's address as {}, but the other coordinators know it as {}: the \
+             address cannot be edited. Remove this coordinator and join a new one: \
+             docs/guides/coordinators.md",
             home.path("identity/node.json").display(),
             node.advertise,
             own.node.endpoint
         ))));
     }
     let key = home.key()?.digest().to_string();
-    if let Answered::Hello(reply) = hello(&node.advertise.to_string(), &key, &parts.tls).await
+    if let Answered::Hello(reply, _) = hello(&node.advertise.to_string(), &key, &parts.tls).await
         && reply.run != parts.run
     {
         return Ok(Some(Lost::Unfit(double(home, node))));
@@ -167,8 +189,9 @@ async fn look(
     let Answered::Revoked = answer else { return Ok(None) };
     if !never_heard(home, endpoint, key, parts).await? {
         return Ok(Some(Lost::Removed(format!(
-            "coordinator {} ({}) was removed from platform {}, says the one at {endpoint}. It stops and does not start \
-             again under this identity; to let this host be one again: move {} away, then `muster-coordinator join`",
+            "coordinator {} ({}) was removed from platform {}, according to the coordinator at {endpoint}. \
+             It is stopping and will not start again with this identity; to rejoin, move {} away and run \
+             `muster-coordinator join`",
             node.name,
             node.node,
             node.platform,
@@ -189,25 +212,27 @@ async fn ask_the_way(
     unreached: &mut Unreached,
 ) -> Answered {
     // The other one tries for as long as `WAIT`.
-    let answer = greet(endpoint, key, &parts.tls, vec![UNREACHED.to_owned()], WAIT * 2).await;
-    if let Answered::Hello(reply) = &answer
-        && unreached.hear(key, !reply.features.iter().any(|feature| feature == UNREACHED))
+    let checks = Checks { reachability: true, ..Checks::default() };
+    let answer = check(endpoint, key, &parts.tls, &checks, WAIT * 2).await;
+    if let Answered::Hello(_, findings) = &answer
+        && unreached.hear(key, !findings.caller_unreachable)
     {
         tracing::warn!(
             address = %node.advertise,
             endpoint,
-            "this coordinator leads, and the one at this endpoint cannot connect to it at its address: if \
-             the host got a new one, remove this coordinator and join a new one \
-             (docs/guides/coordinators.md); else look for a firewall"
+            "the coordinator at this endpoint cannot connect to this leader's advertised address: if the \
+             host's address changed, remove this coordinator and join a new one \
+             (docs/guides/coordinators.md); otherwise check the firewall"
         );
     }
     if let Some(next) = unreached.make_way(&parts.consensus.status(), parts.clock.monotonic()) {
-        tracing::warn!(next, "another coordinator is to lead, since this one is not reached at its address");
+        tracing::warn!(next, "transferring leadership: this coordinator is unreachable at its advertised address");
         // The next leader cannot connect to this one either, so it may not be heard of here.
         if let Err(error) = parts.consensus.transfer_leader(Some(next), HANDOVER).await {
             tracing::info!(
                 %error,
-                "who leads next is not known here: expected while others cannot connect to this coordinator"
+                "the new leader is unknown here, which is expected while other coordinators cannot connect \
+                 to this one"
             );
         }
     }
@@ -223,11 +248,13 @@ async fn give_way(endpoint: &str, key: &str, parts: &Parts, pause: &mut Pause) {
             tracing::info!(
                 leader,
                 endpoint,
-                "another one leads now: the coordinator at this endpoint does not know this one yet"
+                "leadership transferred: the coordinator at this endpoint does not know this coordinator's \
+                 key yet"
             );
         }
         Err(error) => {
-            tracing::warn!(%error, endpoint, "the coordinator at this endpoint does not know this one, and none that it knows leads");
+            tracing::warn!(%error, endpoint, "the coordinator at this endpoint does not know this coordinator's key, and the leadership \
+                 transfer failed");
         }
     }
 }
@@ -237,10 +264,9 @@ async fn give_way(endpoint: &str, key: &str, parts: &Parts, pause: &mut Pause) {
 async fn never_heard(home: &DataDir, endpoint: &str, key: &str, parts: &Parts) -> Result<bool> {
     let (trust, pins) = (Arc::clone(parts.tls.trust()), Arc::clone(parts.tls.pins()));
     let nobody = Tls::new(None, trust, pins, Arc::clone(&parts.clock));
-    let asked = format!("{UNKNOWN_KEY}{}", home.key()?.digest());
-    let answer = greet(endpoint, key, &nobody, vec![asked.clone()], WAIT).await;
-    Ok(match answer {
-        Answered::Hello(reply) => reply.features.contains(&asked),
+    let checks = Checks { key_digest: Some(home.key()?.digest().to_string()), ..Checks::default() };
+    Ok(match check(endpoint, key, &nobody, &checks, WAIT).await {
+        Answered::Hello(_, findings) => findings.key_unknown,
         // Asked again soon.
         Answered::Revoked | Answered::Nothing => true,
     })

@@ -1,5 +1,6 @@
 //! This node as a member of the Raft cluster: its replica, proposals, peers and clock.
 
+pub mod checks;
 pub mod dialer;
 pub mod group;
 pub mod log_time;

@@ -22,7 +22,7 @@ pub enum ChangeError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The reply cannot be read: another version leads.
-    #[error("the leader's answer cannot be read: {0}")]
+    #[error("cannot decode the leader's response: {0}")]
     Answer(String),
 }
 

@@ -14,11 +14,10 @@ use muster_runtime::clock::{Clock, SharedClock};
 use muster_runtime::tasks::OnError;
 use muster_runtime::tls::Tls;
 
-use crate::cluster::membership::{Answered, WAIT, greet};
+use crate::cluster::checks::Checks;
+use crate::cluster::membership::{Answered, WAIT, check};
 use crate::lifecycle::run::Parts;
 
-/// Feature of a greeting, followed by milliseconds since 1970: it comes back if this machine's clock says about that.
-const CLOCK: &str = "clock:";
 /// Longest step that is followed at once: what is signed after it is still believed by clocks that are a little late.
 const STEP_MAX_MS: u64 = (BACKDATED.as_secs() - 300) * 1_000;
 /// Between two looks.
@@ -60,12 +59,10 @@ impl FilteredClock {
         Self { believed: Mutex::new(Reading::of(machine.as_ref())), machine }
     }
 
-    /// The feature of another one's greeting, if it asks about a time that this machine has, too.
+    /// Whether the system clock, unfiltered, is close to another coordinator's time.
     #[must_use]
-    pub fn confirmed(&self, features: &[String]) -> Option<String> {
-        let asked = features.iter().find(|feature| feature.starts_with(CLOCK))?;
-        let wall_ms: u64 = asked.strip_prefix(CLOCK)?.parse().ok()?;
-        (wall_ms.abs_diff(self.machine.now_ms()) <= STEP_MAX_MS).then(|| asked.clone())
+    pub fn confirms(&self, wall_ms: u64) -> bool {
+        wall_ms.abs_diff(self.machine.now_ms()) <= STEP_MAX_MS
     }
 
     /// What the machine says, if that is not believed.
@@ -113,12 +110,13 @@ async fn watch(parts: &Parts) {
         let by_s = (i128::from(reading.wall_ms) - i128::from(parts.steady.now_ms())) / 1_000;
         if most_agree(parts, reading).await {
             *parts.steady.believed() = reading;
-            tracing::info!(%by_s, "this machine's clock was set, to the time of most coordinators: it is followed");
+            tracing::info!(%by_s, "the system clock was stepped; accepting the new time, which a majority of coordinators \
+                 confirms");
         } else if before.is_none_or(|before| !before.fits(reading)) {
             tracing::warn!(
                 %by_s,
-                "this machine's clock was set, and most coordinators do not confirm its time: this one goes on from \
-                 the time before. Put the clock right before this coordinator is started again"
+                "the system clock was stepped; ignoring the new time, which no majority of coordinators \
+                 confirms. Correct the clock before restarting this coordinator"
             );
         }
     }
@@ -129,11 +127,12 @@ async fn most_agree(parts: &Parts, reading: Reading) -> bool {
     // By the new time: by one that was far behind, no certificate has begun yet.
     let (trust, pins) = (Arc::clone(parts.tls.trust()), Arc::clone(parts.tls.pins()));
     let tls = Tls::new(None, trust, pins, Arc::clone(&parts.steady.machine));
-    let (status, asked) = (parts.consensus.status(), format!("{CLOCK}{}", reading.wall_ms));
+    let status = parts.consensus.status();
+    let checks = Checks { clock_ms: Some(reading.wall_ms), ..Checks::default() };
     let (mut agree, mut all) = (1, 1);
     for other in status.members.iter().filter(|member| member.voter && member.node.id != status.node) {
-        let answer = greet(&other.node.endpoint, &other.node.key, &tls, vec![asked.clone()], WAIT).await;
-        agree += usize::from(matches!(answer, Answered::Hello(reply) if reply.features.contains(&asked)));
+        let answer = check(&other.node.endpoint, &other.node.key, &tls, &checks, WAIT).await;
+        agree += usize::from(matches!(answer, Answered::Hello(_, findings) if findings.clock_agrees));
         all += 1;
     }
     2 * agree > all
@@ -181,11 +180,9 @@ mod tests {
     #[test]
     fn a_time_is_confirmed_by_the_machines_clock_also_where_that_is_doubted() {
         let (machine, clock) = clocks();
-        let confirms =
-            |time: &str| clock.confirmed(&["other".to_owned(), format!("{CLOCK}{time}")]).is_some();
-        let (now, later) = ((NOW + 5_000).to_string(), (NOW + 2 * HOUR).to_string());
-        assert!(confirms(&now) && !confirms(&later) && !confirms("soon"));
-        machine.set_wall_ms(NOW + 2 * HOUR);
-        assert!(!confirms(&now) && confirms(&later));
+        let (now, later) = (NOW + 5_000, NOW + 2 * HOUR);
+        assert!(clock.confirms(now) && !clock.confirms(later));
+        machine.set_wall_ms(later);
+        assert!(!clock.confirms(now) && clock.confirms(later));
     }
 }

@@ -64,7 +64,7 @@ impl Leader {
             match self.parts.authority.open(state, &name) {
                 Ok(secret) => secrets.insert(name, Bytes::copy_from_slice(secret.expose())),
                 Err(error) => {
-                    tracing::error!(%host, name, error = format!("{error:#}"), "a plan cannot be sent");
+                    tracing::error!(%host, name, error = format!("{error:#}"), "cannot send a host plan");
                     return None;
                 }
             };

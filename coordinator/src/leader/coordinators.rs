@@ -8,7 +8,6 @@ use muster_consensus::{Member, Status};
 use super::Leader;
 use crate::cluster::group::{self, reachable};
 use crate::cluster::membership::{Answered, hello};
-use crate::rpc::identity::NO_ROOM;
 
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(500);
@@ -29,8 +28,8 @@ impl Leader {
             let ready = to_promote(&self.parts.consensus.status());
             if !ready.is_empty() {
                 match self.parts.consensus.promote(ready.clone(), WITHIN).await {
-                    Ok(()) => tracing::info!(?ready, "coordinators vote from now on"),
-                    Err(error) => tracing::warn!(%error, "a coordinator could not be given a vote"),
+                    Ok(()) => tracing::info!(?ready, "coordinators promoted to voters"),
+                    Err(error) => tracing::warn!(%error, "cannot promote a coordinator to voter"),
                 }
             }
             tokio::time::sleep(LOOK).await;
@@ -44,8 +43,8 @@ impl Leader {
             return consensus.is_half_changed();
         }
         match consensus.finish_change(WITHIN).await {
-            Ok(()) => tracing::info!("a change of the coordinators' votes was finished"),
-            Err(error) => tracing::warn!(%error, "a change of the coordinators' votes could not be finished"),
+            Ok(()) => tracing::info!("completed an interrupted Raft membership change"),
+            Err(error) => tracing::warn!(%error, "cannot complete an interrupted Raft membership change"),
         }
         false
     }
@@ -59,18 +58,15 @@ impl Leader {
         }
         let mut roomy = Vec::new();
         for member in consensus.status().members {
-            let Answered::Hello(said) = hello(&member.node.endpoint, &member.node.key, &self.parts.tls).await
-            else {
-                continue;
-            };
-            if !said.features.iter().any(|feature| feature == NO_ROOM) {
+            let answer = hello(&member.node.endpoint, &member.node.key, &self.parts.tls).await;
+            if matches!(answer, Answered::Hello(_, findings) if !findings.disk_full) {
                 roomy.push(member.node.id);
             }
         }
         if let Some(next) = successor(&consensus.status(), &roomy) {
-            tracing::warn!(next, "the disk is full here: another coordinator is to lead");
+            tracing::warn!(next, "transferring leadership: this coordinator's disk is full");
             if let Err(error) = consensus.transfer_leader(Some(next), WITHIN).await {
-                tracing::warn!(%error, "leadership did not move away from a full disk");
+                tracing::warn!(%error, "the disk is full and the leadership transfer failed");
             }
         }
         now

@@ -49,7 +49,7 @@ pub async fn ask<T: DeserializeOwned>(
                     .map_err(|_| "the agent's response is malformed".to_owned());
             }
         }
-        Err("the agent's response broke off".to_owned())
+        Err("the agent's response was interrupted".to_owned())
     };
     let response = tokio::time::timeout(patience, read).await;
     response.unwrap_or_else(|_| Err(format!("no response within {} s", patience.as_secs())))

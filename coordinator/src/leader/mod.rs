@@ -88,15 +88,15 @@ impl Leader {
         match self.parts.proposer.propose_as_leader(command).await {
             Some(Ok(_)) => true,
             Some(Err(ChangeError::Rejected(rejected))) => {
-                tracing::debug!(%rejected, "decided on an older state");
+                tracing::debug!(%rejected, "command rejected: it was based on an outdated state");
                 false
             }
             Some(Err(error)) => {
-                tracing::warn!(%error, "a decision was not agreed on");
+                tracing::warn!(%error, "a command was not committed");
                 false
             }
             None => {
-                tracing::debug!("not proposed: another coordinator may lead by now");
+                tracing::debug!("command not proposed: this coordinator may no longer be the leader");
                 false
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use muster_core::images::{self, Adoption, Need, Origin};
-use muster_core::state::State;
+use muster_core::state::{State, registry_of};
 use muster_core::state::command::CommandKind;
 use muster_core::state::format::STATE_FORMAT;
 use muster_model::ids::Name;
@@ -14,7 +14,7 @@ use muster_model::observed::{ContainerState, Refusal};
 use muster_model::plan::mark_of;
 
 use super::Leader;
-use crate::cluster::membership::{Answered, greet};
+use crate::cluster::membership::supports;
 use crate::leader::image_queries::{resolve, survey};
 use crate::rpc::identity::format_feature;
 
@@ -66,7 +66,7 @@ impl Leader {
                 !need.is_resolved() || (is_local && waiting.contains(&need.service))
             });
             let names: Vec<(&Name, &String)> = open.iter().map(|need| (&need.service, &need.image)).collect();
-            let logins = state.secrets.iter().filter(|(name, _)| images::registry_of(name).is_some());
+            let logins = state.secrets.iter().filter(|(name, _)| registry_of(name).is_some());
             let logins: Vec<_> = logins.map(|(_, row)| row.changed).collect();
             let inputs =
                 || mark_of(&(names, logins, state.spec().map(|spec| &spec.images), self.images_mark()));
@@ -101,9 +101,7 @@ impl Leader {
     async fn all_read_newest_format(&self) -> bool {
         let (group, feature) = (self.parts.consensus.status(), format_feature());
         for node in group.members.iter().map(|member| &member.node).filter(|node| node.id != group.node) {
-            let answer =
-                greet(&node.endpoint, &node.key, &self.parts.tls, vec![feature.clone()], GREETING).await;
-            if !matches!(answer, Answered::Hello(reply) if reply.features.contains(&feature)) {
+            if !supports(&node.endpoint, &node.key, &self.parts.tls, &feature, GREETING).await {
                 return false;
             }
         }

@@ -111,7 +111,7 @@ impl Push {
 
     fn give_up_late(&mut self, now: Duration) {
         if now >= self.gives_up {
-            self.fail_all("not done in time: push it again, with a longer --timeout");
+            self.fail_all("timed out: push the image again with a longer --timeout");
         }
     }
 
@@ -161,7 +161,7 @@ impl Pushes {
         let others: Vec<String> =
             all.values().filter(active).map(|push| push.order.names.join(", ")).collect();
         if others.len() >= UNDER_WAY {
-            return Err(format!("{} are being pushed: wait until one of them is done", others.join(" and ")));
+            return Err(format!("{} are being pushed: wait until one of them completes", others.join(" and ")));
         }
         if all.len() >= REMEMBERED {
             all.retain(|_, push| !push.is_over());
@@ -194,7 +194,7 @@ impl Pushes {
         if let Some(push) = self.all().get_mut(sha256) {
             push.ready = right;
             if !right {
-                push.fail_all("what arrived at the coordinator is not what was sent: push it again");
+                push.fail_all("the archive that the coordinator received has the wrong checksum: push the image again");
             }
         }
     }
@@ -264,8 +264,8 @@ impl Pushes {
                 }
                 if host.is_mute(now) {
                     let why = format!(
-                        "its agent does not answer: is it older than the coordinator? `muster host show {}` \
-                         shows its version; how to upgrade it: docs/guides/upgrade.md",
+                        "its agent does not respond and may be older than the coordinator: check its \
+                         version with `muster host show {}`, and see docs/guides/upgrade.md",
                         host.name
                     );
                     host.fail(&why);
@@ -342,14 +342,14 @@ fn busy(all: &BTreeMap<String, Push>) -> BTreeSet<HostId> {
 fn next_word(host: &mut Progress, here: bool, ready: bool, turns: usize, now: Duration) -> Option<bool> {
     match host.state {
         PushState::Asked if now.saturating_sub(host.seen) >= ABSENT => {
-            host.fail("its agent is not connected: push again when it is back");
+            host.fail("its agent is not connected: push again when it reconnects");
             None
         }
         // Else it would keep its turn, and its operator waiting, until the deadline. Before it can fetch, nobody waits for it.
         PushState::Wanted | PushState::Receiving | PushState::Loading
             if ready && now.saturating_sub(host.seen) >= MUTE && host.quiet_for(MUTE, now) =>
         {
-            host.fail("its agent is not connected any more: push again when it is back");
+            host.fail("its agent disconnected: push again when it reconnects");
             None
         }
         _ if !here => None,

@@ -74,7 +74,7 @@ fn a_host_that_says_nothing_is_told_again_and_one_that_is_away_is_given_up() {
     assert!(pushes.due(&hosts, at(1800)).is_empty());
     let view = pushes.view("a", 0, at(1800)).unwrap();
     assert!(view.hosts.iter().all(|host| host.state == PushState::Failed));
-    assert!(view.hosts[1].text.contains("not connected") && view.hosts[0].text.contains("in time"));
+    assert!(view.hosts[1].text.contains("not connected") && view.hosts[0].text.contains("timed out"));
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn a_repeated_push_goes_on_and_failed_hosts_are_asked_again() {
     pushes.begin(order("a", 2), at(2)).unwrap();
     assert_eq!(states(&pushes, "a"), [PushState::Had, PushState::Wanted]);
     pushes.arrived("a", false);
-    assert!(pushes.view("a", 0, at(3)).unwrap().hosts[1].text.contains("not what was sent"));
+    assert!(pushes.view("a", 0, at(3)).unwrap().hosts[1].text.contains("wrong checksum"));
     pushes.begin(order("a", 2), at(4)).unwrap();
     assert_eq!(states(&pushes, "a"), [PushState::Asked, PushState::Asked]);
 }

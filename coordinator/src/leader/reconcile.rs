@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_core::facts::needed_secrets;
-use muster_core::kind::parts::GETS_TO_KNOW;
+use muster_core::kind::GETS_TO_KNOW;
 use muster_core::observe::liveness::{down_since, seen_since};
 use muster_core::plan::Plans;
 use muster_core::plan::certificates::{is_certificate, needed_certificates};
@@ -35,7 +35,7 @@ impl Leader {
             let busy = self.make_secrets().await | self.step(&mut settled, began).await;
             rounds = if busy { rounds + 1 } else { 0 };
             if rounds > ROUNDS_MAX {
-                tracing::warn!("reconcilers find something to do again and again");
+                tracing::warn!("reconciliation is not converging; pausing briefly");
                 tokio::time::sleep(TICK * 4).await;
                 rounds = 0;
             }
@@ -104,7 +104,7 @@ impl Leader {
             match made {
                 Ok(what) => busy |= self.propose(what).await,
                 Err(error) => {
-                    tracing::error!(name, error = format!("{error:#}"), "a secret could not be made");
+                    tracing::error!(name, error = format!("{error:#}"), "cannot generate a secret");
                 }
             }
         }

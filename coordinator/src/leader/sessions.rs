@@ -70,7 +70,8 @@ impl Tables {
         }
         if let Some(feature) = session.lacks {
             let text = format!(
-                "changes for this host wait: its agent lacks the feature `{feature}`; run `muster upgrade`"
+                "changes to this host are on hold: its agent lacks the feature `{feature}`; run `muster \
+                 upgrade`"
             );
             Arc::make_mut(&mut report).conditions.push(Condition { code: "agent-too-old".to_owned(), text });
         }
@@ -82,13 +83,13 @@ impl Tables {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSession {
     /// Another coordinator may lead.
-    #[error("this coordinator does not lead")]
+    #[error("this coordinator is not the leader")]
     NotLeader,
     /// Another machine with the host's key, at this address, has the session.
     #[error(
-        "the machine at {0} has the same key and is connected as this host. If this one is its clone: \
-         `muster-agent uninstall --yes --force` here, then `muster-agent join` with a new token and another \
-         `--name`"
+        "the machine at {0} has the same key and is already connected as this host. If this machine is a \
+         clone of it, run `muster-agent uninstall --yes --force` here, then `muster-agent join` with a new \
+         token and a different `--name`"
     )]
     Cloned(IpAddr),
 }

@@ -24,7 +24,7 @@ const SIZE_MAX: usize = 3 << 20;
 struct Newest {
     looked: Option<LogIndex>,
     /// Present once there is a platform.
-    message: Option<pb::StateCopy>,
+    message: Option<pb::Keepsake>,
     /// Session and entry, by host.
     given: BTreeMap<HostId, (u64, u64)>,
 }
@@ -43,11 +43,12 @@ impl Newest {
         if body.len() > SIZE_MAX {
             tracing::warn!(
                 bytes = body.len(),
-                "too large for agents to keep: a rebuild would go back to an older state"
+                "the recovery copy of the state is too large to store on agents: a rebuild would use an \
+                 older state"
             );
             return;
         }
-        self.message = Some(pb::StateCopy { incarnation, index: state.index.0, body });
+        self.message = Some(pb::Keepsake { incarnation, index: state.index.0, body });
     }
 }
 

@@ -110,9 +110,9 @@ impl DataDir {
     pub fn ensure_fresh(&self) -> Result<()> {
         if let Ok(node) = self.node() {
             bail!(
-                "{} belongs to coordinator {} of platform {} at {} already. To start it: `systemctl start \
-                 muster-coordinator`. For another address remove it and join a new one in an empty directory: \
-                 docs/guides/coordinators.md",
+                "{} already belongs to coordinator {} of platform {} at {}. To start it, run `systemctl \
+                 start muster-coordinator`. To change its address, remove it and join a new one with an \
+                 empty directory: docs/guides/coordinators.md",
                 self.0.display(),
                 node.name,
                 node.platform,
@@ -121,7 +121,7 @@ impl DataDir {
         }
         ensure!(
             !self.is_joined() && !self.path("log").exists(),
-            "{} belongs to a coordinator already, but what it says of it cannot be read",
+            "{} already belongs to a coordinator, but its identity cannot be read",
             self.0.display()
         );
         create_private_dir(&self.0)?;
@@ -156,7 +156,8 @@ impl DataDir {
         if path.exists() {
             ensure!(
                 self.seal_key()?.secret().expose() == seal.secret().expose(),
-                "{} is left of another platform, and opens that one's secrets only: move it away, then say the same again",
+                "{} is left over from another platform and decrypts only that platform's secrets: move it \
+                 away, then run the command again",
                 path.display()
             );
         } else {
@@ -199,8 +200,11 @@ impl DataDir {
     pub fn node(&self) -> Result<NodeFile> {
         let path = self.identity("node.json");
         let text = read_text(&path)
-            .context("this is no coordinator yet: run `muster-coordinator init` or `join`")?;
-        serde_json::from_str(&text).with_context(|| format!("{} is malformed", path.display()))
+            .context("this coordinator is not initialized: run `muster-coordinator init` or `muster-coordinator \
+                 join`")?;
+        serde_json::from_str(&text)
+            .map_err(|error| anyhow::anyhow!(muster_spec::plain(&error.to_string())))
+            .with_context(|| format!("{} is malformed", path.display()))
     }
 
     /// Writes down that this coordinator was removed: it never starts again.
@@ -327,7 +331,7 @@ mod tests {
         home.store_keys("certificate", "ca", &seal).expect("an interrupted `join` can be said again");
         home.store_certificate_again().unwrap();
         let refused = home.store_keys("certificate", "ca", &SealKey::generate().unwrap()).unwrap_err();
-        assert!(refused.to_string().contains("seal.key is left of another platform"), "{refused}");
+        assert!(refused.to_string().contains("seal.key is left over from another platform"), "{refused}");
         std::fs::remove_dir_all(root).unwrap();
     }
 }

@@ -103,8 +103,8 @@ pub(crate) fn first_operator(ca: &Ca, wish: &Init, coordinator: &NodeKey, now_ms
 pub fn bring(context: &Path) -> String {
     let name = context.file_name().map_or(context, Path::new);
     format!(
-        "bring {} to where you work (it holds a private key: delete it here afterwards); there:\n  muster \
-         context import {}",
+        "copy {} to your workstation (it contains a private key: delete it here afterwards) and run \
+         there:\n  muster context import {}",
         context.display(),
         name.display()
     )
@@ -155,10 +155,10 @@ pub async fn join(home: &DataDir, wish: &Join) -> Result<()> {
     // What an `init` left here would found a platform of its own at the first run.
     home.end_bootstrap()?;
     let seal: [u8; 32] =
-        reply.seal_key.as_ref().try_into().context("the coordinator sent no key for secrets")?;
+        reply.seal_key.as_ref().try_into().context("the coordinator sent no encryption key for secrets")?;
     let known = reply.coordinators.iter();
     let node = NodeFile {
-        node: reply.id.parse().context("the coordinator sent no number for this one")?,
+        node: reply.id.parse().context("the coordinator sent no valid node number")?,
         name: wish.name.clone(),
         platform_id: reply.platform_id,
         platform: Name::new(reply.platform_name)?,
@@ -197,7 +197,7 @@ async fn ask(
             Err(status) => bail!("{}", status.message()),
         }
     }
-    bail!("no leader answered: {}", last.map(|s| s.message().to_owned()).unwrap_or_default())
+    bail!("no leader responded: {}", last.map(|s| s.message().to_owned()).unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -58,13 +58,13 @@ pub fn rebuild(home: &DataDir, wish: &Rebuild) -> Result<Vec<String>> {
     home.ensure_fresh()?;
     let bundles = read_all(&wish.from)?;
     let (kept, mut lines) = newest(&bundles)?;
-    let keepsake = StateCopy::decode(kept.body.as_bytes()).context("what the agents kept")?;
+    let keepsake = StateCopy::decode(kept.body.as_bytes()).context("reading the agents' recovery copy of the state")?;
     let lost = missing(&keepsake.state, &bundles, &wish.without)?;
     let plans = bundles.iter().filter_map(|one| Some((one.host.clone(), one.plan.clone()?)));
     let rebuilt = keepsake.rebuild(&plans.collect());
     let (mut state, notes) = (rebuilt.state, rebuilt.notes);
     lines.extend(notes);
-    let platform = state.platform.clone().context("there is no platform in what the agents kept")?;
+    let platform = state.platform.clone().context("the agents' recovery copy of the state contains no platform")?;
     let seal = if home.path("seal.key").exists() { home.seal_key()? } else { SealKey::generate()? };
     let at_ms = SystemClock::shared().now_ms();
     lines.extend(reseal(&mut state, &bundles, &seal, Timestamp(at_ms))?);
@@ -87,15 +87,15 @@ pub fn rebuild(home: &DataDir, wish: &Rebuild) -> Result<Vec<String>> {
     let begun =
         begin(home, NodeFile { incarnation, ..node }, Found { state, at_ms, term: TERM, from, how }, &lost)?;
     lines.push(format!(
-        "incarnation {} of platform {} begins with this coordinator alone, {} at {}: {counts}",
+        "incarnation {} of platform {} starts with a single coordinator, {} at {}: {counts}",
         begun.incarnation, platform.name, wish.name, wish.advertise
     ));
     lines.push(format!(
-        "next, here:\n  systemctl enable --now muster-coordinator\nthen {}",
+        "next, on this host:\n  systemctl enable --now muster-coordinator\nthen {}",
         bring(&wish.context)
     ));
     lines.push(
-        "then each host, with a token of its own (`muster token host`); its members run on meanwhile:"
+        "then rejoin each host with its own token (`muster token host`); its members keep running:"
             .to_owned(),
     );
     lines.extend(joins);
@@ -109,7 +109,7 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<HostBundle>> {
         if let Some(first) = bundles.first() {
             ensure!(
                 first.platform_id == bundle.platform_id,
-                "{} is of platform {} ({}), the others of {} ({})",
+                "{} belongs to platform {} ({}), but the other files belong to {} ({})",
                 path.display(),
                 bundle.platform,
                 bundle.platform_id,
@@ -132,7 +132,7 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<HostBundle>> {
 
 fn read(path: &Path) -> Result<HostBundle> {
     let size = std::fs::metadata(path)?.len();
-    ensure!(size <= SIZE_MAX, "it is larger than any bundle");
+    ensure!(size <= SIZE_MAX, "the file is too large to be a bundle");
     let file = Secret::new(std::fs::read(path)?);
     Ok(HostBundle::decode(file.expose())?)
 }
@@ -151,15 +151,16 @@ fn newest(bundles: &[HostBundle]) -> Result<(&Kept, Vec<String>)> {
     let kept = bundles.iter().find_map(|bundle| bundle.kept.as_ref());
     let Some(kept) = kept else {
         bail!(
-            "none of these hosts kept anything of the platform's state: was its coordinator older than this program?"
+            "none of these hosts has a recovery copy of the state: their coordinator may have been older \
+             than this version"
         )
     };
     let same_age = bundles.iter().filter(|bundle| age(bundle) == kept.age());
     let other = same_age.clone().find(|bundle| bundle.kept.as_ref() != Some(kept));
     if let Some(other) = other {
         bail!(
-            "hosts {} and {} kept different things under the same index: one of them was tampered with. Leave out \
-             its `--from` file, and say `--without NAME`",
+            "hosts {} and {} have different recovery copies for the same index: one of them was tampered \
+             with. Omit its `--from` file and pass `--without NAME`",
             bundles[0].name,
             other.name
         );
@@ -175,7 +176,7 @@ fn newest(bundles: &[HostBundle]) -> Result<(&Kept, Vec<String>)> {
     };
     let mut lines: Vec<String> = bundles.iter().map(line).collect();
     lines.push(format!(
-        "as of index {}, which {} of {} hosts have",
+        "using the state at index {}, which {} of {} hosts have",
         kept.index,
         same_age.count(),
         bundles.len()
@@ -190,7 +191,7 @@ fn missing(state: &State, bundles: &[HostBundle], without: &[Name]) -> Result<BT
         let (id, _) = state.host_named(name).with_context(|| format!("there is no host {name}"))?;
         ensure!(
             bundles.iter().all(|bundle| bundle.host != *id),
-            "host {name} is there, and given up: which one is it?"
+            "host {name} is given with both --from and --without: omit one of them"
         );
         lost.insert(id.clone());
     }
@@ -199,7 +200,8 @@ fn missing(state: &State, bundles: &[HostBundle], without: &[Name]) -> Result<BT
     let absent: Vec<&str> = absent.map(|(_, host)| host.name.as_str()).collect();
     ensure!(
         absent.is_empty(),
-        "no file of {}: `muster-agent bundle` there. Only if a host is lost for good: --without NAME",
+        "no bundle from {}: run `muster-agent bundle` there. Only if a host is permanently lost, pass \
+         --without NAME",
         absent.join(", ")
     );
     Ok(lost)
@@ -224,13 +226,13 @@ fn reseal(state: &mut State, bundles: &[HostBundle], seal: &SealKey, now: Timest
         state.secrets.remove(&name);
         if !name.starts_with('/') {
             lines.push(format!(
-                "secret {name} is on no host: no member had it; it is made anew if one needs it"
+                "secret {name} is on no host, because no member used it; it will be regenerated when needed"
             ));
         }
     }
     for name in &differ {
         lines.push(format!(
-            "secret {name} is not the same on all hosts: the value of the newest one is taken"
+            "secret {name} differs between hosts: using the value from the most up-to-date host"
         ));
     }
     for (name, value) in found {
@@ -259,8 +261,8 @@ fn former_cas(bundles: &[HostBundle]) -> Result<String> {
     for bundle in bundles {
         let mut texts = vec![bundle.ca_pem.clone()];
         if let Some(trusted) = bundle.secrets.get(CA_SECRET) {
-            let bytes = STANDARD.decode(trusted).context("the CA's certificate is not base64")?;
-            texts.push(String::from_utf8(bytes).context("the CA's certificate is not text")?);
+            let bytes = STANDARD.decode(trusted).context("the CA certificate is not base64")?;
+            texts.push(String::from_utf8(bytes).context("the CA certificate is not text")?);
         }
         all.extend(texts.iter().flat_map(|text| text.split_inclusive(END)).map(str::to_owned));
     }

@@ -58,7 +58,7 @@ pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
     let _lock = home.lock()?;
     let mut node = ready(home)?;
     if finish_interrupted(home)? {
-        return Ok(vec!["an interrupted recovery was finished".to_owned()]);
+        return Ok(vec!["completed an interrupted recovery".to_owned()]);
     }
     let disk = open(&home.path("log"))?;
     let own = Stopped::open(&disk)?;
@@ -69,7 +69,7 @@ pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
         let other = Stopped::open(&open(&dir)?)?;
         ensure!(
             other.platform() == own.platform(),
-            "{} is of {}, this coordinator of {}",
+            "{} belongs to platform {}, but this coordinator belongs to {}",
             dir.display(),
             other.platform(),
             own.platform()
@@ -82,16 +82,16 @@ pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
     let table = lines.join("\n");
     if let Some(better) = better {
         bail!(
-            "{table}\n{} knows more than this one: run `recover` there, and let this one join anew",
+            "{table}\n{} has a newer log than this coordinator: run `recover` there, then rejoin this one",
             better.display()
         );
     }
     let voters = own.voters();
     if wish.others.is_empty() && !wish.compared && voters.len() > 1 {
         bail!(
-            "{table}\nof {} coordinators with a vote only this one was looked at. If another one survived, compare: the \
-             higher term wins, then the higher index; `--others DIRECTORY` does it with copies of their directories. If \
-             this is the best of all that is left: `--i-have-compared`",
+            "{table}\nonly this one of {} voters was checked. If another one survived, compare their logs: \
+             the higher term wins, then the higher index. `--others DIRECTORY` compares copies of their \
+             directories. If this log is the newest that survives, pass `--i-have-compared`",
             voters.len()
         );
     }
@@ -116,16 +116,16 @@ pub async fn restore(home: &DataDir, wish: &Restore) -> Result<Vec<String>> {
     let _lock = home.lock()?;
     let mut node = ready(home)?;
     if finish_interrupted(home)? {
-        return Ok(vec!["an interrupted recovery was finished".to_owned()]);
+        return Ok(vec!["completed an interrupted recovery".to_owned()]);
     }
     let size =
         std::fs::metadata(&wish.from).with_context(|| format!("reading {}", wish.from.display()))?.len();
-    ensure!(size <= STATE_MAX + 4096, "{} is larger than any snapshot", wish.from.display());
+    ensure!(size <= STATE_MAX + 4096, "{} is too large to be a snapshot", wish.from.display());
     let file = std::fs::read(&wish.from).with_context(|| format!("reading {}", wish.from.display()))?;
     let (head, body) = snapshot_file::decode(&file).with_context(|| format!("{}", wish.from.display()))?;
     ensure!(
         head.platform_id == node.platform_id,
-        "{} is of platform {} ({}), this coordinator of {} ({})",
+        "{} belongs to platform {} ({}), but this coordinator belongs to {} ({})",
         wish.from.display(),
         head.platform,
         head.platform_id,
@@ -141,8 +141,8 @@ pub async fn restore(home: &DataDir, wish: &Restore) -> Result<Vec<String>> {
         let newer = (node.incarnation, own.position().index) > (head.incarnation, head.index);
         if newer && !wish.older {
             bail!(
-                "{}\nthis coordinator's own log is newer than the snapshot: `recover` loses less. To go back to the \
-                 snapshot all the same: `--older`; what was changed since is then not known any more",
+                "{}\nthis coordinator's own log is newer than the snapshot, so `recover` loses less. To \
+                 restore the snapshot anyway and discard all later changes, pass `--older`",
                 lines.join("\n")
             );
         }
@@ -175,8 +175,9 @@ fn follow_ca(home: &DataDir, state: &mut State) -> Result<()> {
     let who = home.credentials()?.certificate().identity.clone();
     let csr = home.key()?.csr(&who.name)?;
     let given = catch_up(state, &seal, &own, &csr, &who, SystemClock::shared().now_ms())?.context(
-        "it is from before a rotation of the CA (`muster ca rotate`): agents, operators and the other coordinators no longer \
-         trust that one. Take a newer snapshot; without one, `rebuild` from the hosts: docs/troubleshooting/control-plane-recovery.md",
+        "the snapshot predates a CA rotation (`muster ca rotate`): agents, operators and the other \
+         coordinators no longer trust its CA. Use a newer snapshot, or `rebuild` from the hosts: \
+         docs/troubleshooting/control-plane-recovery.md",
     )?;
     home.store_certificate(&given.pem, &given.ca_pem)?;
     let meta = LogMeta { index: state.index, at: state.at };
@@ -188,9 +189,9 @@ fn follow_ca(home: &DataDir, state: &mut State) -> Result<()> {
 fn move_to(node: &mut NodeFile, advertise: Option<SocketAddr>, state: &State) -> Vec<String> {
     let Some(at) = advertise.filter(|at| *at != node.advertise) else { return Vec::new() };
     node.advertise = at;
-    let told = "contexts and agents know only addresses of before. A context for where you work:\n  muster-coordinator admin \
-                issue --name NAME --out FILE\nthen each host, with a token of its own (`muster token host`); its members run \
-                on meanwhile:";
+    let told = "contexts and agents know only the previous addresses. Create a context for your workstation:\n  \
+         muster-coordinator admin issue --name NAME --out FILE\nthen rejoin each host with its own token \
+         (`muster token host`); its members keep running:";
     std::iter::once(told.to_owned()).chain(joins(state, &BTreeSet::new(), at)).collect()
 }
 
@@ -219,10 +220,10 @@ fn own_log(home: &DataDir, older: bool, lines: &mut Vec<String>) -> Result<Optio
             Ok(Some(own))
         }
         Err(_) if older => {
-            lines.push(format!("{} cannot be read, and is put aside as it is", dir.display()));
+            lines.push(format!("{} cannot be read and will be moved aside unchanged", dir.display()));
             Ok(None)
         }
-        Err(error) => bail!("{error}\nto go on from the snapshot all the same: `--older`"),
+        Err(error) => bail!("{error}\nto restore the snapshot anyway, pass `--older`"),
     }
 }
 
@@ -261,9 +262,10 @@ async fn refuse_living(home: &DataDir, node: &NodeFile, voters: &[Node]) -> Resu
     let mut living = Vec::new();
     for other in voters.iter().filter(|other| other.id != node.node) {
         match hello(&other.endpoint, &other.key, &tls).await {
-            Answered::Hello(_) => living.push(other.endpoint.clone()),
+            Answered::Hello(..) => living.push(other.endpoint.clone()),
             Answered::Revoked => bail!(
-                "the platform goes on at {} without this coordinator: move {} away, then join anew",
+                "the platform is running at {} without this coordinator: move {} away, then run \
+                 `muster-coordinator join`",
                 other.endpoint,
                 home.path("").display()
             ),
@@ -272,8 +274,8 @@ async fn refuse_living(home: &DataDir, node: &NodeFile, voters: &[Node]) -> Resu
     }
     if living.len() + 1 > voters.len() / 2 && !living.is_empty() {
         bail!(
-            "{} run: with this coordinator they are a majority. Start it (`systemctl start muster-coordinator`), nothing \
-             has to be recovered",
+            "no recovery is needed: this coordinator forms a quorum with those running at {}. Start it \
+             with `systemctl start muster-coordinator`",
             living.join(" and ")
         );
     }
@@ -299,14 +301,15 @@ pub(crate) struct Begun {
 /// What an operator is told after it, and does next.
 fn told(home: &DataDir, begun: &Begun) -> Result<Vec<String>> {
     let node = home.node()?;
-    let kept = begun.aside.iter().map(|aside| format!("the log before is kept in {}", aside.display()));
+    let kept = begun.aside.iter().map(|aside| format!("the previous log is kept in {}", aside.display()));
     let next = [
         format!(
-            "incarnation {} of platform {} begins with this coordinator alone, {} at {}",
+            "incarnation {} of platform {} starts with a single coordinator, {} at {}",
             begun.incarnation, node.platform, node.name, node.advertise
         ),
-        "next, here:\n  systemctl enable --now muster-coordinator".to_owned(),
-        "the others do not come back as they were: empty their directories, then `muster-coordinator join`"
+        "next, on this host:\n  systemctl enable --now muster-coordinator".to_owned(),
+        "the other coordinators must rejoin: empty their directories, then run `muster-coordinator join` \
+         on each"
             .to_owned(),
     ];
     Ok(kept.chain(next).collect())
@@ -333,7 +336,7 @@ pub(crate) fn begin(
         at: Timestamp(at_ms),
         how,
     };
-    ensure!(incarnation::begin(&mut state, &beginning, lost), "there is no platform in it");
+    ensure!(incarnation::begin(&mut state, &beginning, lost), "the state contains no platform");
     let node = NodeFile {
         known: vec![Known { node: node.node, endpoint: node.advertise.to_string(), key_digest: key.clone() }],
         has_log: true,
@@ -344,7 +347,7 @@ pub(crate) fn begin(
     if new.exists() {
         std::fs::remove_dir_all(&new).with_context(|| format!("removing {}", new.display()))?;
     }
-    std::fs::create_dir(&new).with_context(|| format!("making {}", new.display()))?;
+    std::fs::create_dir(&new).with_context(|| format!("creating {}", new.display()))?;
     let disk: Arc<dyn Disk> = Arc::new(OsDisk::open(&new)?);
     let member = Node { id: node.node, endpoint: node.advertise.to_string(), key };
     let group = group_name(&node.platform_id, incarnation);
@@ -372,7 +375,7 @@ fn finish_interrupted(home: &DataDir) -> Result<bool> {
         // A start in between made it; there is nothing in it but its lock.
         std::fs::remove_file(log.join("lock")).ok();
         std::fs::remove_dir(&log)
-            .with_context(|| format!("{} has no node.json, and is not empty", log.display()))?;
+            .with_context(|| format!("{} is not empty but has no node.json", log.display()))?;
     }
     std::fs::rename(&new, &log).with_context(|| format!("renaming {}", new.display()))?;
     std::fs::File::open(home.path(""))?.sync_all()?;
@@ -471,7 +474,7 @@ mod tests {
         assert!(signs(&after, &seal, &own).unwrap());
         assert!(signs(&after, &foreign, &own).is_err(), "no secret of this state could be opened");
         let refused = follow_ca(&home, &mut before).unwrap_err().to_string();
-        assert!(refused.contains("is from before a rotation of the CA"), "{refused}");
+        assert!(refused.contains("predates a CA rotation"), "{refused}");
         std::fs::remove_dir_all(root).unwrap();
     }
 
@@ -532,7 +535,7 @@ mod tests {
         let others = vec![home.path("best"), home.path("better")];
         let wish = Recover { others, compared: false, advertise: None };
         let refused = recover(&home, &wish).await.expect_err("both know more").to_string();
-        let best = format!("{} knows more than this one", home.path("best").display());
+        let best = format!("{} has a newer log than this coordinator", home.path("best").display());
         assert!(refused.contains(&best), "{refused}");
         std::fs::remove_dir_all(root).expect("the directory is ours");
     }
@@ -549,8 +552,8 @@ mod tests {
             told(&home, &begun).expect("it is a coordinator's").join("\n")
         };
         let (first, second) = (begin_anew(), begin_anew());
-        assert!(!first.contains("the log before"), "{first}");
-        assert!(second.contains("the log before is kept in") && second.contains("log.before-3"), "{second}");
+        assert!(!first.contains("the previous log"), "{first}");
+        assert!(second.contains("the previous log is kept in") && second.contains("log.before-3"), "{second}");
         std::fs::remove_dir_all(root).expect("the directory is ours");
     }
 
@@ -564,7 +567,7 @@ mod tests {
         let refused = own_log(&home, false, &mut lines).err().unwrap().to_string();
         assert!(refused.contains("node.json") && refused.ends_with("`--older`"), "{refused}");
         assert!(own_log(&home, true, &mut lines).unwrap().is_none());
-        assert!(lines[0].ends_with("put aside as it is"), "{lines:?}");
+        assert!(lines[0].ends_with("moved aside unchanged"), "{lines:?}");
         std::fs::remove_dir_all(root).unwrap();
     }
 }

@@ -133,7 +133,7 @@ pub async fn start(
     }
     if let Some(other) = wish.advertise.filter(|other| *other != node.advertise) {
         return Err(Final(format!(
-            "this is coordinator {} at {}, which cannot become {other}: others know it by that address. Remove it and \
+            "this is coordinator {} at {}, and its address cannot be changed to {other}. Remove it and \
              join a new one with --advertise {other}: docs/guides/coordinators.md",
             node.name, node.advertise
         ))
@@ -143,7 +143,7 @@ pub async fn start(
     let tls = Arc::new(home.tls(&node, Arc::clone(&clock) as SharedClock)?);
     membership::warn_of_foreign_address(&node);
     membership::refuse_double(home, &node, &tls).await.map_err(|error| Final(error.to_string()))?;
-    let log = open(&home.path("log")).context("opening the log")?;
+    let log = open(&home.path("log")).context("opening the Raft log")?;
     let parts = take_part(home, &node, log, &tls, clock).await?;
     keep_time(&parts);
     wall_clock::start(&parts);
@@ -261,7 +261,7 @@ fn timings(name: &str) -> Result<Timings> {
         "lan" => Ok(Timings::LAN),
         "vps" => Ok(Timings::VPS),
         "wan" => Ok(Timings::WAN),
-        other => bail!("timings `{other}` are not known: lan, vps or wan"),
+        other => bail!("unknown timings `{other}`: use lan, vps or wan"),
     }
 }
 
@@ -319,7 +319,7 @@ async fn form(home: &DataDir, node: &NodeFile, parts: &Parts, ca: &muster_runtim
     let first = Node { id: node.node, endpoint: node.advertise.to_string(), key };
     if let Err(error) = parts.consensus.initialize(first).await {
         // A first run that was interrupted: the group exists, the rest may be missing.
-        tracing::info!(%error, "the group exists already");
+        tracing::info!(%error, "the Raft group already exists");
     }
     let init = CommandKind::Init { id: node.platform_id.clone(), name: node.platform.clone() };
     once(&parts.proposer, init).await?;
@@ -350,9 +350,9 @@ fn lead(parts: &Parts) {
             loop {
                 let began = leadership.wait_for(|now| now.am_leader).await.map(|now| *now);
                 let Ok(this) = began else { return };
-                tracing::info!("this coordinator leads");
+                tracing::info!("this coordinator is now the leader");
                 Leader::new(parts.clone()).lead_until(leader::ended(&mut leadership, this)).await;
-                tracing::info!("this coordinator no longer leads");
+                tracing::info!("this coordinator is no longer the leader");
                 if leadership.has_changed().is_err() {
                     return;
                 }
@@ -390,7 +390,7 @@ pub async fn failed(home: &DataDir, parts: &Parts) -> anyhow::Error {
     let stop = parts.tasks.token();
     tokio::select! {
         reason = parts.consensus.failed() => anyhow::Error::msg(reason),
-        () = stop.cancelled() => anyhow::Error::msg("a task without which it cannot go on has failed"),
+        () = stop.cancelled() => anyhow::Error::msg("an essential task failed"),
         lost = membership::lost(home, &node, parts) => end_of(home, lost),
     }
 }
@@ -400,7 +400,7 @@ fn end_of(home: &DataDir, lost: Lost) -> anyhow::Error {
         Lost::Unfit(why) => why,
         Lost::Removed(why) => {
             if let Err(error) = home.mark_removed(&why) {
-                tracing::error!(error = format!("{error:#}"), "the removal could not be written down");
+                tracing::error!(error = format!("{error:#}"), "cannot record this coordinator's removal");
             }
             why
         }

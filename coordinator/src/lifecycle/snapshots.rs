@@ -75,7 +75,7 @@ pub fn start(home: &DataDir, parts: &Parts, schedule: Schedule) {
         let mut tick = tokio::time::interval(LOOK);
         while stop.run_until_cancelled(tick.tick()).await.is_some() {
             if let Err(error) = look(&dir, &parts, schedule).await {
-                tracing::warn!(error = format!("{error:#}"), "a snapshot could not be kept, trying on");
+                tracing::warn!(error = format!("{error:#}"), "cannot save a scheduled snapshot; retrying");
                 let again = tokio::time::sleep(schedule.every.min(Duration::from_secs(60)));
                 stop.run_until_cancelled(again).await;
             }
@@ -223,7 +223,7 @@ mod tests {
         // What was damaged was written last, or at the same tick of the clock.
         let told = |name: &str, end: &str| lines.iter().any(|l| l.contains(name) && l.ends_with(end));
         assert!(told("000005.muster-snapshot", "old  platform shop  incarnation 1  index 5"), "{lines:?}");
-        assert!(told("000004.muster-snapshot", "no snapshot of muster"), "{lines:?}");
+        assert!(told("000004.muster-snapshot", "not a Muster snapshot"), "{lines:?}");
         std::fs::remove_dir_all(home.path("")).unwrap();
     }
 }

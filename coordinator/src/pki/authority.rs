@@ -261,7 +261,7 @@ fn opened(state: &State, seal: &SealKey, name: &str) -> Result<Secret<Vec<u8>>> 
 
 fn ca_key(state: &State, seal: &SealKey) -> Result<Secret<String>> {
     let key = String::from_utf8(opened(state, seal, CA_KEY)?.expose().clone());
-    Ok(Secret::new(key.context("the CA's key is not text")?))
+    Ok(Secret::new(key.context("the CA key is not text")?))
 }
 
 /// Certificates of services that the CAs before a rebuild signed are good until they are renewed, and no longer than one lives.

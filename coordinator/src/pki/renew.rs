@@ -32,7 +32,7 @@ pub fn start(home: &DataDir, node: &NodeFile, parts: &Parts) {
             if let Err(error) = follow_group(&home, &mut node, &parts) {
                 tracing::warn!(
                     error = format!("{error:#}"),
-                    "the known coordinators could not be stored, trying on"
+                    "cannot store the list of coordinators; retrying"
                 );
                 tokio::time::sleep(AGAIN).await;
             }
@@ -40,7 +40,7 @@ pub fn start(home: &DataDir, node: &NodeFile, parts: &Parts) {
             if let Err(error) = renew(&home, &parts).await {
                 tracing::warn!(
                     error = format!("{error:#}"),
-                    "the certificate could not be renewed, trying on"
+                    "cannot renew this coordinator's certificate; retrying"
                 );
                 tokio::time::sleep(AGAIN).await;
             }
@@ -85,7 +85,7 @@ async fn tell_name(node: &NodeFile, parts: &Parts) {
     }
     let what = CommandKind::NameCoordinator { node: node.node, name: node.name.clone() };
     if let Err(error) = parts.proposer.propose(&Command::internal(what)).await {
-        tracing::debug!(%error, "the others do not know this coordinator's name yet");
+        tracing::debug!(%error, "this coordinator's name is not committed yet");
     }
 }
 
@@ -101,7 +101,7 @@ async fn tell_ca(node: &NodeFile, parts: &Parts) {
     }
     let what = CommandKind::FollowCa { follower, mark };
     if let Err(error) = parts.proposer.propose(&Command::internal(what)).await {
-        tracing::debug!(%error, "that this coordinator follows the CA's rotation is not agreed on yet");
+        tracing::debug!(%error, "this coordinator's switch to the new CA is not committed yet");
     }
 }
 
@@ -138,7 +138,7 @@ async fn renew(home: &DataDir, parts: &Parts) -> Result<()> {
     let issued = parts.authority.issue(&key.csr(&who.name)?, &who, &who.to_string()).await?;
     home.store_certificate(&issued.pem, &issued.ca_pem)?;
     parts.tls.rotate(home.credentials()?);
-    tracing::info!(serial = issued.certificate.serial, "own certificate renewed");
+    tracing::info!(serial = issued.certificate.serial, "renewed this coordinator's certificate");
     Ok(())
 }
 

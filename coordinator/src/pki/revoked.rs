@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use muster_core::state::State;
+use muster_model::reason::Signal;
 use muster_model::time::Millis;
 use muster_runtime::access::Revocations;
 use muster_runtime::certificate::PeerCertificate;
@@ -11,8 +12,6 @@ use muster_runtime::tls::PinnedKeys;
 
 use crate::cluster::replica::Replica;
 
-/// How the event ends that tells of a rotation's end.
-const ROTATED: &str = "its rotation is done";
 /// After a rotation it takes a moment until no coordinator trusts the CA before, and its last connections are cut.
 const CUT_OFF: Millis = Millis(60_000);
 
@@ -51,7 +50,7 @@ fn known(state: &State, certificate: &PeerCertificate) -> bool {
 /// Later it must be again: a coordinator that was away does not know the keys of those who came meanwhile, and could not
 /// follow a leader among them.
 fn rotates(state: &State) -> bool {
-    let ended = || state.events.iter().rev().find(|event| event.text.ends_with(ROTATED));
+    let ended = || state.events.iter().rev().find(|event| event.has(Signal::CaRotated));
     state.ca.as_ref().is_some_and(|ca| ca.rotation.is_some())
         || ended().is_some_and(|event| state.at < event.at.after(CUT_OFF))
 }

@@ -72,7 +72,7 @@ pub fn start(home: &DataDir, parts: &Parts) -> Result<()> {
                 continue;
             };
             if let Err(error) = tokio::time::timeout(WITHIN, answer(stream, &parts)).await {
-                tracing::warn!(%error, "a local request took too long");
+                tracing::warn!(%error, "an admin socket request timed out");
             }
         }
         Ok::<(), Infallible>(())
@@ -95,12 +95,12 @@ async fn answer(mut stream: UnixStream, parts: &Parts) {
             };
             done.unwrap_or_else(|error| Answer::Refused(format!("{error:#}")))
         }
-        Err(error) => Answer::Refused(format!("the request cannot be read: {error}")),
+        Err(error) => Answer::Refused(format!("cannot decode the request: {error}")),
     };
     let mut text = serde_json::to_vec(&answer).expect("plain data always has a JSON form");
     text.push(b'\n');
     if let Err(error) = stream.write_all(&text).await {
-        tracing::warn!(%error, "a local request got no answer");
+        tracing::warn!(%error, "cannot respond to an admin socket request");
     }
 }
 
@@ -117,7 +117,7 @@ async fn revoke(serial: String, why: String, parts: &Parts) -> Result<Answer> {
 
 async fn issue(name: &Name, role: Role, csr_pem: &str, parts: &Parts) -> Result<Answer> {
     if !matches!(role, Role::Admin | Role::Operator | Role::Viewer) {
-        bail!("only admin, operator and viewer are operators' roles");
+        bail!("an operator's role must be admin, operator or viewer");
     }
     let state = parts.replica.state();
     let platform = state.platform.as_ref().context("the platform is not ready")?.name.clone();
@@ -142,7 +142,7 @@ pub async fn ask_issue(home: &DataDir, name: &Name, role: Role, out: &Path) -> R
     let wish = AdminRequest::Issue { name: name.clone(), role, csr_pem: key.csr(name)? };
     let Answer::Issued { platform, certificate_pem, ca_pem, endpoints, pins } = ask(home, &wish).await?
     else {
-        bail!("the coordinator's answer does not fit");
+        bail!("unexpected response from the coordinator");
     };
     let pins = pins.iter().filter_map(|pin| pin.parse().ok()).collect();
     let context = Context { platform, endpoints, pins, ca_pem, certificate_pem, key_pem: key.pem() };
@@ -168,7 +168,7 @@ async fn ask(home: &DataDir, wish: &AdminRequest) -> Result<Answer> {
     let path = home.path(SOCKET);
     let mut stream = UnixStream::connect(&path).await.with_context(|| {
         format!(
-            "no coordinator answers at {}: start it with `systemctl start muster-coordinator`",
+            "no coordinator is listening on {}: start it with `systemctl start muster-coordinator`",
             path.display()
         )
     })?;
@@ -179,8 +179,8 @@ async fn ask(home: &DataDir, wish: &AdminRequest) -> Result<Answer> {
     let mut reader = BufReader::new(stream.take(LINE_MAX));
     tokio::time::timeout(WITHIN, reader.read_line(&mut line))
         .await
-        .context("the coordinator did not answer")??;
-    match serde_json::from_str(&line).context("the coordinator's answer cannot be read")? {
+        .context("the coordinator did not respond")??;
+    match serde_json::from_str(&line).context("cannot decode the coordinator's response")? {
         Answer::Refused(why) => bail!("{why}"),
         answer => Ok(answer),
     }

@@ -123,7 +123,7 @@ impl Agents for AgentSessions {
         let host = host_of(&request)?;
         let ImagePartRequest { sha256, offset } = request.into_inner();
         if !self.pushes.may_fetch(&host, &sha256, offset, self.clock.monotonic()) {
-            return Err(Status::not_found("no such image is pushed to this host now"));
+            return Err(Status::not_found("this image is not being pushed to this host"));
         }
         let spool = self.spool.clone();
         let read = simulated::blocking(move || spool.part(&sha256, offset)).await;
@@ -140,7 +140,7 @@ impl Agents for AgentSessions {
         let UploadImageRequest { sha256, offset, data } = request.into_inner();
         let size = self.pushes.expected(&sha256, self.clock.monotonic());
         let size = size.filter(|_| self.pushes.is_source(&host, &sha256));
-        let size = size.ok_or_else(|| Status::not_found("no such image is expected from this host"))?;
+        let size = size.ok_or_else(|| Status::not_found("this image is not expected from this host"))?;
         let intake = Intake { spool: &self.spool, pushes: &self.pushes, tasks: &self.tasks };
         Ok(Response::new(UploadImageReply { have: intake.add(sha256, size, offset, data).await? }))
     }
@@ -149,11 +149,11 @@ impl Agents for AgentSessions {
         let host = host_of(&request)?;
         let mut from = request.into_inner();
         let first = tokio::time::timeout(HELLO, from.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("no first message"))??;
+        let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
         let number = first.map_or(0, |message| message.request);
         let (to, out) = mpsc::channel(4);
         if !self.programs.arrived(&host, number, ExecStreams { from, to }) {
-            return Err(Status::not_found("nobody waits for this program any more"));
+            return Err(Status::not_found("no client is waiting for this command any more"));
         }
         Ok(Response::new(Box::pin(ReceiverStream::new(out).map(Ok))))
     }
@@ -184,7 +184,7 @@ fn address_of<T>(request: &Request<T>) -> Result<IpAddr, Status> {
 
 async fn first(incoming: &mut Streaming<FromAgent>) -> Result<AgentHello, Status> {
     let message = tokio::time::timeout(HELLO, incoming.message()).await;
-    match message.map_err(|_| Status::deadline_exceeded("no Hello"))?? {
+    match message.map_err(|_| Status::deadline_exceeded("timed out waiting for Hello"))?? {
         Some(FromAgent { message: Some(from_agent::Message::Hello(hello)) }) => Ok(hello),
         _ => Err(Status::invalid_argument("the first message of a session must be Hello")),
     }
@@ -241,7 +241,7 @@ impl Reader {
                 match read {
                     Ok(report) => self.sessions.report(&self.host, self.number, report),
                     Err(error) => {
-                        tracing::warn!(host = %self.host, %error, "an agent's report cannot be read");
+                        tracing::warn!(host = %self.host, %error, "cannot decode an agent's report");
                         true
                     }
                 }

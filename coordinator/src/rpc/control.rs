@@ -3,12 +3,14 @@
 mod adopt;
 mod ca;
 mod changes;
+mod client;
 mod coordinators;
 mod exec;
 mod images;
 mod net;
 mod pins;
 mod registries;
+mod requested;
 mod streams;
 
 use std::pin::Pin;
@@ -43,6 +45,7 @@ use crate::leader::sessions::json;
 use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
 use crate::rpc::validate::judge;
+use client::Client;
 
 /// Longest wait for a state that reflects everything acknowledged before the call.
 const READ: Duration = Duration::from_secs(5);
@@ -183,7 +186,7 @@ impl Control for Controls {
     type SaveSnapshotStream = Snapshot;
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::View>, Status> {
-        let only = request.into_inner().service;
+        let (client, only) = (Client::of(&request), request.into_inner().service);
         let state = self.read().await?;
         let mut platform = view::platform(&state, &self.local(&state))
             .ok_or_else(|| Status::unavailable("the platform is not ready"))?;
@@ -194,6 +197,7 @@ impl Control for Controls {
                 return Err(Status::not_found(format!("there is no service `{only}`")));
             }
         }
+        client.adapt_operations(&mut platform.operations);
         Ok(view(&platform))
     }
 
@@ -305,15 +309,17 @@ impl Control for Controls {
         request: Request<pb::SteerOperationRequest>,
     ) -> Result<Response<pb::Changed>, Status> {
         let actor = actor(&request)?;
-        self.steer(actor, request.into_inner()).await
+        self.steer(actor, Client::of(&request), request.into_inner()).await
     }
 
     async fn operation(&self, request: Request<pb::OperationRequest>) -> Result<Response<pb::View>, Status> {
-        let id = OperationId(request.into_inner().operation);
+        let id = OperationId(request.get_ref().operation);
         let state = self.read().await?;
         let row = state.operations.get(&id);
         let row = row.ok_or_else(|| Status::not_found(format!("there is no operation {id}")))?;
-        Ok(view(&views::operation(id, row)))
+        let mut operation = views::operation(id, row);
+        Client::of(&request).adapt_operations([&mut operation]);
+        Ok(view(&operation))
     }
 
     async fn operations(
@@ -321,7 +327,9 @@ impl Control for Controls {
         request: Request<pb::OperationsRequest>,
     ) -> Result<Response<pb::View>, Status> {
         let state = self.read().await?;
-        Ok(view(&views::operations(&state, request.into_inner().ended_too)))
+        let mut operations = views::operations(&state, request.get_ref().ended_too);
+        Client::of(&request).adapt_operations(&mut operations);
+        Ok(view(&operations))
     }
 
     async fn remove_service(
@@ -348,20 +356,20 @@ impl Control for Controls {
     }
 
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> Result<Response<pb::View>, Status> {
-        let about = request.into_inner().about;
+        let (client, about) = (Client::of(&request), request.into_inner().about);
         let state = self.read().await?;
         let now = self.now(&state);
         if let Ok(slot) = about.parse::<Slot>() {
             let found = explain::slot(&state, &slot, now);
             let found = found.ok_or_else(|| Status::not_found(format!("there is no slot `{slot}`")))?;
-            return Ok(view(&found));
+            return Ok(view(&client.explanation(found)));
         }
         let about = name("about", &about)?;
         let host = || explain::host(&state, state.host_named(&about)?.0, now);
         let found = explain::service(&state, &about, now).or_else(host);
         let found =
             found.ok_or_else(|| Status::not_found(format!("there is no service or host `{about}`")))?;
-        Ok(view(&found))
+        Ok(view(&client.explanation(found)))
     }
 
     async fn what_if(&self, request: Request<pb::WhatIfRequest>) -> Result<Response<pb::View>, Status> {
@@ -504,7 +512,7 @@ fn lost_hosts(state: &State, request: &pb::WhatIfRequest) -> Result<Vec<HostId>,
             found.push(id.clone());
         }
     }
-    if found.is_empty() { Err(Status::invalid_argument("hosts: name at least one")) } else { Ok(found) }
+    if found.is_empty() { Err(Status::invalid_argument("hosts: specify at least one")) } else { Ok(found) }
 }
 
 /// The number of a coordinator that a question is about, by its endpoint, its number or its name.
@@ -521,7 +529,7 @@ fn lost_coordinator(state: &State, wanted: &str, all: &[CoordinatorView]) -> Res
         [] => {
             let known: Vec<&str> = all.iter().map(|one| one.endpoint.as_str()).collect();
             let known = known.join(", ");
-            Err(Status::not_found(format!("there is no coordinator `{wanted}`; there are {known}")))
+            Err(Status::not_found(format!("there is no coordinator `{wanted}`; known coordinators: {known}")))
         }
         several => Err(coordinators::ambiguous(wanted, several)),
     }
@@ -558,7 +566,7 @@ mod tests {
         for wanted in ["h1:1", "1", "a"] {
             assert_eq!(lost(wanted).expect("it is there"), 1, "{wanted}");
         }
-        assert!(lost("b").expect_err("two have it").message().contains("say the number, 7 or 9"));
+        assert!(lost("b").expect_err("two have it").message().contains("specify the number, 7 or 9"));
         assert_eq!(lost("c").expect_err("nobody has it").code(), tonic::Code::NotFound);
     }
 }

@@ -2,6 +2,8 @@
 
 use muster_consensus::{ProposeError, ReadError};
 use muster_core::state::command::Rejected;
+use muster_model::reason::Reason;
+use muster_runtime::error_code::{self, ErrorCode};
 use tonic::{Code, Status};
 
 use crate::cluster::proposer::ChangeError;
@@ -31,13 +33,23 @@ pub fn mistakes(mut lines: Vec<String>) -> Status {
 #[must_use]
 pub fn change(error: &ChangeError) -> Status {
     match error {
-        ChangeError::Rejected(rejected) => Status::new(code(rejected), rejected.to_string()),
+        ChangeError::Rejected(rejected) => {
+            error_code::attach(Status::new(code(rejected), rejected.to_string()), rejected.code())
+        }
         ChangeError::Propose(ProposeError::TooLarge { .. }) => Status::invalid_argument(error.to_string()),
-        ChangeError::Propose(ProposeError::Unreadable) => Status::failed_precondition(error.to_string()),
+        ChangeError::Propose(ProposeError::Unreadable) => {
+            ErrorCode::LeaderFault.status(Code::FailedPrecondition, error.to_string())
+        }
         ChangeError::Propose(ProposeError::DiskFull) => Status::resource_exhausted(error.to_string()),
         ChangeError::Propose(_) => Status::unavailable(error.to_string()),
         ChangeError::Answer(_) => Status::internal(error.to_string()),
     }
+}
+
+/// A request that a safety check refused: "cannot ACTION: REASON", with the reason's code.
+#[must_use]
+pub fn refused(action: &str, reason: &Reason) -> Status {
+    error_code::attach(Status::failed_precondition(format!("cannot {action}: {reason}")), reason.code())
 }
 
 fn code(rejected: &Rejected) -> Code {
@@ -70,11 +82,34 @@ pub fn internal(error: &anyhow::Error) -> Status {
 #[must_use]
 pub fn not_leader(leader: Option<&str>) -> Status {
     let mut status = Status::unavailable(match leader {
-        Some(leader) => format!("the coordinator at {leader} leads: ask it"),
-        None => "no coordinator leads at the moment".to_owned(),
+        Some(leader) => format!("this coordinator is not the leader: the leader is at {leader}"),
+        None => "the coordinators currently have no leader".to_owned(),
     });
     if let Some(leader) = leader.and_then(|leader| leader.parse().ok()) {
         status.metadata_mut().insert("muster-leader", leader);
     }
     status
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    muster_model::reasons! {
+        "too-few" fn too_few(members: u32) => "only {members} members are ready";
+    }
+
+    #[test]
+    fn rejections_and_refusals_carry_their_codes() {
+        let unfit = |code: &str| Rejected::Unfit { why: "any wording".into(), code: code.into() };
+        let name = |rejected| error_code::name(&change(&ChangeError::Rejected(rejected)));
+        assert_eq!(name(Rejected::NotInitialised), "not-initialized");
+        assert_eq!(name(unfit("too-few")), "too-few");
+        assert_eq!(name(unfit("")), "failed-precondition", "from a leader of 0.1");
+        let status = refused("scale pg", &too_few(2));
+        assert_eq!(status.message(), "cannot scale pg: only 2 members are ready");
+        assert_eq!((status.code(), error_code::name(&status).as_str()), (Code::FailedPrecondition, "too-few"));
+        let outdated = change(&ChangeError::Propose(ProposeError::Unreadable));
+        assert_eq!(error_code::of(&outdated), Some(ErrorCode::LeaderFault));
+    }
 }

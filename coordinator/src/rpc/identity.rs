@@ -16,6 +16,7 @@ use muster_proto::{PROTOCOL_MAX, PROTOCOL_MIN};
 use muster_runtime::access;
 use muster_runtime::audit::{Audit, Refusal};
 use muster_runtime::certificate::PeerCertificate;
+use muster_runtime::error_code::ErrorCode;
 use muster_runtime::identity::{Identity, Role};
 use muster_runtime::keys::KeyDigest;
 use muster_runtime::net;
@@ -23,6 +24,7 @@ use muster_runtime::server::Peer;
 use muster_runtime::token::{JoinToken, TokenKind};
 use tonic::{Code, Request, Response, Status};
 
+use crate::cluster::checks::{Findings, read_checks, write_findings};
 use crate::cluster::group;
 use crate::cluster::membership::WAIT;
 use crate::cluster::proposer::Proposer;
@@ -35,22 +37,15 @@ use crate::rpc::errors;
 /// What this program says that it is.
 pub const PROGRAM: &str = concat!("muster-coordinator ", env!("CARGO_PKG_VERSION"));
 
-/// Feature of a greeting, followed by a key's digest: it comes back if no certificate of that key is known here.
-pub const UNKNOWN_KEY: &str = "unknown-key:";
-/// Feature of a coordinator's greeting: it comes back if this one cannot connect to the address of that one.
-pub const UNREACHED: &str = "unreached";
-/// Feature of an answer: there is no room for more log here.
-pub const NO_ROOM: &str = "no-room";
-
 /// Certificates that one key gets by [`IdentityService::renew`] within an hour, or a third of their life.
 const RENEWALS_MAX: usize = 8;
 const HOUR: Duration = Duration::from_secs(3600);
 /// What a host does whose key was revoked.
-const NEW_HOST_KEY: &str = "`muster-agent uninstall --yes` ends its members and keeps their data; then join without \
-                            --adopt: it becomes another host";
+const NEW_HOST_KEY: &str = "run `muster-agent uninstall --yes`, which stops its members and keeps their data, then join as a new \
+     host without --adopt";
 /// What a coordinator does whose key was revoked.
 const NEW_COORDINATOR_KEY: &str =
-    "move the coordinator's state directory (/var/lib/muster/coordinator) away, then join anew";
+    "move the coordinator's state directory (/var/lib/muster/coordinator) away and join again";
 
 /// Most labels of a host.
 const LABELS_MAX: usize = 64;
@@ -87,26 +82,32 @@ impl IdentityService for Identities {
         let key = access::certificate(&request).ok().map(|certificate| certificate.key.to_string());
         let hello = request.into_inner();
         let protocol = agree(hello.protocol_min, hello.protocol_max)?;
-        let asking = key.filter(|_| hello.features.iter().any(|feature| feature == UNREACHED));
-        let unreached = match asking {
-            Some(key) => self.cannot_reach(&key).await.then(|| UNREACHED.to_owned()),
-            None => None,
+        let checks = read_checks(&hello);
+        let caller_unreachable = match key.filter(|_| checks.reachability) {
+            Some(key) => self.cannot_reach(&key).await,
+            None => false,
         };
         let state = self.replica.state();
+        let findings = Findings {
+            key_unknown: checks.key_digest.as_ref().is_some_and(|key| is_unknown_key(&state, key)),
+            caller_unreachable,
+            clock_agrees: checks.clock_ms.is_some_and(|wall_ms| self.clock.confirms(wall_ms)),
+            disk_full: self.consensus.status().disk_full,
+        };
         let platform = state.platform.as_ref();
-        let no_room = self.consensus.status().disk_full.then(|| NO_ROOM.to_owned());
         let format = Some(format_feature()).filter(|feature| hello.features.contains(feature));
-        let told =
-            no_room.into_iter().chain(format).chain(unreached).chain(self.clock.confirmed(&hello.features));
-        Ok(Response::new(pb::HelloReply {
+        let mut reply = pb::HelloReply {
             protocol,
-            features: unknown_key(&state, hello.features).into_iter().chain(told).collect(),
+            features: format.into_iter().collect(),
             program: PROGRAM.to_owned(),
             platform_id: platform.map(|p| p.id.clone()).unwrap_or_default(),
             platform_name: platform.map(|p| p.name.to_string()).unwrap_or_default(),
             run: self.run.clone(),
             ca: self.authority.ca_mark(),
-        }))
+            findings: None,
+        };
+        write_findings(&mut reply, &checks, findings);
+        Ok(Response::new(reply))
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinReply>, Status> {
@@ -137,13 +138,14 @@ impl IdentityService for Identities {
         // The new certificate must be for the same key: an expired one proves nothing about another.
         if request_key(&csr)? != old.key.as_str() {
             return Err(Status::permission_denied(
-                "a certificate is renewed for the same key only; join again to change the key",
+                "a certificate can be renewed only for the same key; join again to change the key",
             ));
         }
         if is_forgotten(&self.replica.state(), &old, self.authority.now()) {
-            return Err(Status::permission_denied(
-                "this certificate has expired, and nothing is known here of its key: root on a coordinator makes a new context, `muster-coordinator \
-                 admin issue`",
+            return Err(ErrorCode::NewContextRequired.status(
+                Code::PermissionDenied,
+                "this certificate has expired and its key is unknown: run `muster-coordinator admin issue` \
+                 as root on a coordinator to get a new context",
             ));
         }
         self.refuse_too_many(&old.key)?;
@@ -161,13 +163,8 @@ impl IdentityService for Identities {
     }
 }
 
-/// Only one is looked for: anybody may ask.
-fn unknown_key(state: &State, asked: Vec<String>) -> Vec<String> {
-    let unknown = |feature: &String| {
-        let key = feature.strip_prefix(UNKNOWN_KEY);
-        key.is_some_and(|key| !state.certificates.values().any(|row| row.key_digest == key))
-    };
-    asked.into_iter().take(1).filter(unknown).collect()
+fn is_unknown_key(state: &State, key: &str) -> bool {
+    !state.certificates.values().any(|row| row.key_digest == key)
 }
 
 fn refused_request(error: &anyhow::Error) -> Status {
@@ -187,7 +184,8 @@ pub fn agree(min: u32, max: u32) -> Result<u32, Status> {
         let ours = format!("{PROTOCOL_MIN} to {PROTOCOL_MAX}");
         let remedy = "install versions that are at most one release apart";
         return Err(Status::failed_precondition(format!(
-            "no common protocol: this coordinator speaks {ours}, the caller {min} to {max}; {remedy}"
+            "no common protocol version: this coordinator supports {ours}, the client {min} to {max}; \
+             {remedy}"
         )));
     }
     Ok(protocol)
@@ -235,13 +233,13 @@ impl Identities {
         let ours = self.authority.ca_digests().map_err(|error| errors::internal(&error))?;
         if !ours.contains(token.ca()) {
             return Err(Status::permission_denied(
-                "this join token is another platform's, or from before a rotation of the CA: make a new one with `muster \
-                 token`",
+                "this join token belongs to another platform or predates a CA rotation: create a new one \
+                 with `muster token`",
             ));
         }
         if !self.replica.state().tokens.contains_key(token.hash().as_str()) {
             return Err(Status::permission_denied(
-                "this join token is not known: make a new one with `muster token`",
+                "this join token is not known: create a new one with `muster token`",
             ));
         }
         Ok(token)
@@ -257,7 +255,8 @@ impl Identities {
             return Ok(());
         }
         Err(Status::resource_exhausted(format!(
-            "this key got {RENEWALS_MAX} certificates within the last hour: use the newest, or try again later"
+            "this key was issued {RENEWALS_MAX} certificates within the last hour: use the newest, or try \
+             again later"
         )))
     }
 
@@ -343,7 +342,7 @@ impl Identities {
         let state = self.replica.state();
         match state.host_named(name) {
             Some((other, _)) if other != id => Err(Status::already_exists(format!(
-                "another host is called {name}: join with --name and another name"
+                "a host named {name} already exists: join with a different --name"
             ))),
             _ => Ok(()),
         }
@@ -408,21 +407,21 @@ fn taken(members: &[Member], key: &str, endpoint: &str) -> Option<String> {
     let Some(known) = members.iter().find(|member| member.node.key == key) else {
         let there = members.iter().find(|member| member.node.endpoint == endpoint)?.node.id;
         return Some(format!(
-            "another coordinator listens on {endpoint}, or did: if {there} is lost, `muster coordinator remove {there}` \
-             first"
+            "another coordinator is registered at {endpoint}: if {there} is lost, run `muster coordinator \
+             remove {there}` first"
         ));
     };
     let (node, at) = (known.node.id, &known.node.endpoint);
     if known.voter {
         return Some(format!(
-            "coordinator {node} has this key, and a vote that an empty directory must not give again: `muster coordinator \
-             remove {node}`, then {NEW_COORDINATOR_KEY}"
+            "coordinator {node} has this key and is a voter, so it must not rejoin with an empty \
+             directory: run `muster coordinator remove {node}`, then {NEW_COORDINATOR_KEY}"
         ));
     }
     (at != endpoint).then(|| {
         format!(
-            "an earlier join with this key said that it listens on {at}: say so again, or `muster coordinator remove {node}`, \
-             then {NEW_COORDINATOR_KEY}"
+            "an earlier join with this key advertised {at}: use that address again, or run `muster \
+             coordinator remove {node}`, then {NEW_COORDINATOR_KEY}"
         )
     })
 }
@@ -506,11 +505,7 @@ mod tests {
         }
         state.coordinators.insert(7, Name::new("second").unwrap());
         assert_eq!((number_of(&state, "a"), number_of(&state, "b")), (Some(8), None));
-        let asked = |key: &str| vec![format!("{UNKNOWN_KEY}{key}")];
-        assert_eq!(unknown_key(&state, asked("c")), asked("c"));
-        assert!(
-            unknown_key(&state, asked("a")).is_empty() && unknown_key(&state, vec!["c".into()]).is_empty()
-        );
+        assert!(is_unknown_key(&state, "c") && !is_unknown_key(&state, "a"));
     }
 
     #[test]
@@ -524,9 +519,9 @@ mod tests {
         let members = [member(1, "a", "h1:1", true), member(7, "b", "h2:1", false)];
         assert_eq!((taken(&members, "b", "h2:1"), taken(&members, "c", "h3:1")), (None, None));
         assert!(taken(&members, "c", "h2:1").unwrap().contains("`muster coordinator remove 7` first"));
-        assert!(taken(&members, "a", "h1:1").unwrap().contains("a vote"));
+        assert!(taken(&members, "a", "h1:1").unwrap().contains("is a voter"));
         let why = taken(&members, "b", "h3:1").unwrap();
-        assert!(why.contains("listens on h2:1") && why.contains("`muster coordinator remove 7`"), "{why}");
+        assert!(why.contains("advertised h2:1") && why.contains("`muster coordinator remove 7`"), "{why}");
     }
 
     #[test]
@@ -543,6 +538,6 @@ mod tests {
     fn protocols_without_overlap_are_refused_with_both_ranges() {
         assert_eq!(agree(1, 9).unwrap(), PROTOCOL_MAX);
         let refused = agree(PROTOCOL_MAX + 1, PROTOCOL_MAX + 2).unwrap_err();
-        assert!(refused.message().contains("speaks"), "{refused}");
+        assert!(refused.message().contains("supports"), "{refused}");
     }
 }

@@ -4,10 +4,11 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use muster_model::image::IMAGE_PART;
+use muster_runtime::error_code::ErrorCode;
 use muster_runtime::simulated;
 use muster_runtime::spool::Spool;
 use muster_runtime::tasks::{OnError, TaskGroup};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::leader::pushes::Pushes;
 
@@ -32,7 +33,8 @@ impl Intake<'_> {
         let (spool, digest) = (self.spool.clone(), sha256.clone());
         let added = simulated::blocking(move || spool.add(&digest, offset, &data)).await;
         let have = added.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| {
-            Status::resource_exhausted(format!("the coordinator cannot keep the archive: {error}"))
+            let message = format!("the leading coordinator cannot store the archive: {error}");
+            ErrorCode::LeaderFault.status(Code::ResourceExhausted, message)
         })?;
         if have == size {
             self.verify(sha256);

@@ -125,12 +125,12 @@ async fn write(mut from: mpsc::Receiver<String>, proposer: Proposer, dropped: st
     while let Some(mut action) = from.recv().await {
         let missed = dropped.swap(0, Ordering::Relaxed);
         if missed > 0 {
-            action.push_str(&format!(" (and {missed} refusals before it that are not listed)"));
+            action.push_str(&format!(" (and {missed} earlier refusals that are not listed)"));
         }
         let command =
             Command::from_actor("access", None, CommandKind::Audit { action: format!("refused: {action}") });
         if let Err(error) = proposer.propose(&command).await {
-            tracing::warn!(%error, "a refusal is missing from the audit log");
+            tracing::warn!(%error, "cannot write a refusal to the audit log");
         }
         tokio::time::sleep(PACE).await;
     }

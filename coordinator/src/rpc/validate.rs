@@ -43,7 +43,8 @@ pub fn judge(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
 }
 
 fn unknown_kind(name: &Name, kind: &str, places: &Places) -> Diagnostic {
-    let known: Vec<&str> = kinds::ALL.iter().map(|kind| kind.name()).collect();
+    let writable = kinds::ALL.iter().filter(|kind| kind.configurable().is_some());
+    let known: Vec<&str> = writable.map(|kind| kind.name()).collect();
     let help = match nearest(kind, known.iter().copied()) {
         Some(near) => format!("did you mean `{near}`?"),
         None => format!("known kinds: {}", known.join(", ")),
@@ -61,7 +62,7 @@ fn clashes(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnostic>) {
         for used in kind.uses(service).into_iter().filter(|used| !spec.services.contains_key(used)) {
             let help = match nearest(used.as_str(), spec.services.keys().map(Name::as_str)) {
                 Some(near) => format!("did you mean `{near}`?"),
-                None => "name a service of this file".to_owned(),
+                None => "use a service that is defined in this file".to_owned(),
             };
             let message = format!("there is no service `{used}`");
             found.push(places.diagnostic(&format!("services.{name}.uses"), message, help));
@@ -70,12 +71,12 @@ fn clashes(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnostic>) {
         let Some(old) = &service.renamed_from else { continue };
         let path = format!("services.{name}.renamed_from");
         if spec.services.contains_key(old) {
-            let message = format!("`{old}` is a service of this file, so nothing was renamed");
+            let message = format!("`{old}` is still defined in this file, so it cannot have been renamed");
             found.push(places.diagnostic(&path, message, format!("remove `{old}`, or this field")));
         }
         if let Some(other) = renamed.insert(old, name) {
-            let message = format!("`{other}` was renamed from `{old}` too");
-            found.push(places.diagnostic(&path, message, "keep one of the two"));
+            let message = format!("`{other}` is also renamed from `{old}`");
+            found.push(places.diagnostic(&path, message, "keep `renamed_from` on only one of them"));
         }
     }
 }
@@ -91,14 +92,28 @@ fn parts_of(
     for part in parts {
         match Name::new(format!("{name}-{}", part.role)) {
             Ok(part) if spec.services.contains_key(&part) => {
-                let message = format!("`{part}` is what `{name}` calls its own part");
+                let message = format!("`{part}` is the name of a child service of `{name}`");
                 found.push(places.diagnostic(&format!("services.{part}"), message, "choose another name"));
             }
             Ok(_) => {}
             Err(_) => {
-                let message = format!("the name is too long: a part would be called `{name}-{}`", part.role);
+                let message = format!("the name is too long for its child service `{name}-{}`", part.role);
                 found.push(places.diagnostic(&format!("services.{name}"), message, "choose a shorter name"));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_kinds_that_can_be_written_are_suggested() {
+        let found = judge("muster: 1\nplatform: p\nservices:\n  a: {kind: zzzzzzzz}\n").unwrap_err();
+        let listed = found[0].help.strip_prefix("known kinds: ").unwrap_or_else(|| panic!("{found:?}"));
+        let mut listed: Vec<&str> = listed.split(", ").collect();
+        listed.sort_unstable();
+        assert_eq!(listed, ["app", "mariadb", "nats", "postgres", "redis", "s3"]);
     }
 }

@@ -63,6 +63,7 @@ fn services() -> Vec<Example> {
             service: "pg-main".into(),
             slot: "pg-main/1".into(),
             argument: "confirm-lost".into(),
+            parameter: None,
         }),
         Example::of(Started { operation: 12, advice: "members: 3".into() }),
         Example::of(SteerOperationRequest {
@@ -174,4 +175,17 @@ pub fn second() -> Vec<Example> {
         Example::of(RegistryLogoutRequest { caller: caller(), registry: registry() }),
         Example::of(RegistriesRequest {}),
     ]
+}
+
+pub fn third() -> Vec<Example> {
+    use start_operation_request::Parameter;
+    let parameters = [
+        Parameter::Image("shop:1.4".into()),
+        Parameter::Members(3),
+        Parameter::DrillYaml("service: pg\n".into()),
+        Parameter::Secret("app".into()),
+        Parameter::ConfirmLost(true),
+    ];
+    let request = |parameter| StartOperationRequest { parameter: Some(parameter), ..Default::default() };
+    parameters.into_iter().map(request).map(Example::of).collect()
 }

@@ -22,6 +22,7 @@ pub fn first() -> Vec<Example> {
             protocol_max: 2,
             features: vec!["images".into()],
             program: "muster 0.1.0".into(),
+            checks: None,
         }),
         Example::of(HelloReply {
             protocol: 1,
@@ -31,6 +32,7 @@ pub fn first() -> Vec<Example> {
             platform_name: "demo".into(),
             run: "5f3c".into(),
             ca: "0123".into(),
+            findings: None,
         }),
         // One label: several have no order.
         Example::of(JoinRequest {
@@ -58,5 +60,14 @@ pub fn first() -> Vec<Example> {
             ca_pem: "authority".into(),
             coordinators: coordinators(),
         }),
+    ]
+}
+
+pub fn second() -> Vec<Example> {
+    let checks = Checks { key_digest: Some("01ab".into()), reachability: true, clock_ms: Some(17) };
+    let findings = Findings { key_unknown: true, caller_unreachable: true, clock_agrees: true, disk_full: true };
+    vec![
+        Example::of(HelloRequest { checks: Some(checks), ..HelloRequest::default() }),
+        Example::of(HelloReply { findings: Some(findings), ..HelloReply::default() }),
     ]
 }

@@ -38,8 +38,8 @@ struct Landed {
 fn packages() -> [(&'static str, Vec<Vec<Example>>); 4] {
     [
         ("agents", vec![agents::first(), agents::second()]),
-        ("control", vec![control::first(), control::second()]),
-        ("identity", vec![identity::first()]),
+        ("control", vec![control::first(), control::second(), control::third()]),
+        ("identity", vec![identity::first(), identity::second()]),
         ("raft", vec![raft::first()]),
     ]
 }

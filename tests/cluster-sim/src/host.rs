@@ -98,7 +98,7 @@ impl Host {
         group.spawn("network", OnError::Shutdown, keep_network(same(), Box::new(Fine), group.clone()));
         group.spawn("session", OnError::Shutdown, session::run(same(), link, group.clone()));
         group.token().cancelled().await;
-        anyhow::bail!("a part of the agent of {} has ended", self.name)
+        anyhow::bail!("a task of the agent on {} has stopped", self.name)
     }
 
     async fn join(&self, operator: &Operator) -> anyhow::Result<()> {

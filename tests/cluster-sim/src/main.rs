@@ -16,25 +16,25 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[derive(Debug, Parser)]
 #[command(name = "muster-cluster-sim")]
 struct Arguments {
-    /// Many seeds, `A..B` without B.
+    /// A range of seeds, `A..B`, excluding B.
     #[arg(long, value_parser = range, required_unless_present = "seed")]
     seeds: Option<(u64, u64)>,
     /// One seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// With all that happened.
+    /// Print the full trace.
     #[arg(long)]
     trace: bool,
-    /// Each seed twice: both must be the same.
+    /// Run each seed twice and check that both runs are identical.
     #[arg(long)]
     twice: bool,
-    /// A bug in the log's disk, to see that it is caught.
+    /// Inject a bug into the log's disk, to check that it is detected.
     #[arg(long, value_enum)]
     plant: Option<Plant>,
 }
 
 fn range(text: &str) -> Result<(u64, u64), String> {
-    let (from, to) = text.split_once("..").ok_or("write for example 0..20")?;
+    let (from, to) = text.split_once("..").ok_or("expected a range such as 0..20")?;
     let number = |text: &str| text.parse::<u64>().map_err(|e| e.to_string());
     let (from, to) = (number(from)?, number(to)?);
     // To run none of them would count as a success.
@@ -57,7 +57,7 @@ fn one(seed: u64, arguments: &Arguments) -> ExitCode {
     // A task that is busy for ever stops the simulated clock.
     std::thread::spawn(move || {
         std::thread::sleep(LIMIT);
-        println!("{seed}: FAILED: not over after {LIMIT:?}: does something try again without a pause?");
+        println!("{seed}: FAILED: still running after {LIMIT:?}: a task may be retrying without a delay");
         std::process::exit(1);
     });
     // On memory: agents want it, and syncs cost nothing.
@@ -103,7 +103,7 @@ fn check(seed: u64, arguments: &Arguments) -> Result<String, String> {
     if arguments.twice {
         let (_, again) = run(seed, arguments.plant);
         if said != again {
-            return Err(format!("{seed}: the same seed went two ways: {said} | {again}"));
+            return Err(format!("{seed}: two runs of the same seed differ: {said} | {again}"));
         }
     }
     Ok(said)

@@ -40,7 +40,7 @@ impl Oracle {
             return Ok(None);
         }
         if before.is_some_and(|(.., before)| before > applied) {
-            return Err(format!("{who} went back from entry {before:?} to {applied}"));
+            return Err(format!("{who} regressed from entry {before:?} to {applied}"));
         }
         if leadership.am_leader {
             self.leaders.insert((leadership.term, who));
@@ -48,7 +48,7 @@ impl Oracle {
         let (index, digest) = digest(parts);
         let (first, whose) = *self.states.entry(index).or_insert((digest, who));
         if first != digest {
-            return Err(format!("{whose} and {who} have different states behind entry {index}"));
+            return Err(format!("{whose} and {who} have different states after entry {index}"));
         }
         let (leader, term) = (leadership.leader.unwrap_or_default(), leadership.term);
         Ok(Some(format!("{who}: leader {leader}, term {term}, entry {applied}")))
@@ -67,7 +67,8 @@ impl Oracle {
         }
         if terms.iter().filter(|term| **term >= newest).count() <= group / 2 {
             return Err(format!(
-                "there was a leader in term {newest}, but they are in {terms:?}: votes were forgotten"
+                "there was a leader in term {newest}, but the coordinators are in terms {terms:?}: votes \
+                 were forgotten"
             ));
         }
         Ok(())

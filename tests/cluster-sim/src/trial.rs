@@ -83,7 +83,7 @@ impl Trial {
     pub fn run(seed: u64, folder: &Path, plant: Option<Plant>, verbose: bool) -> Result<Outcome, String> {
         let network = Network::new(seed);
         if !simulated::begin(network.clone()) {
-            return Err("one trial a process: more than one clock cannot be simulated".to_owned());
+            return Err("one trial per process: only one clock can be simulated".to_owned());
         }
         let mut random = Random::new(seed ^ 0xfa17);
         let replacement = (random.below(2) == 0).then(|| Replacement {
@@ -101,11 +101,11 @@ impl Trial {
         let faults = trial.endanger()?;
         trial.calm()?;
         register.end();
-        trial.platform.until("the last answers", SOON, |_| clients.iter().all(|ended| ended()))?;
+        trial.platform.until("the last responses", SOON, |_| clients.iter().all(|ended| ended()))?;
         trial.settle(&register)?;
         trial.containers(&hosts).map_err(|wrong| format!("{wrong}\n{}", trial.platform.history()))?;
         let history = register.history.lines();
-        trial.platform.note(&format!("clients were told\n{history}"));
+        trial.platform.note(&format!("client history:\n{history}"));
         let operations = register.judge()?;
         let Self { platform, replacement, .. } = trial;
         let (leaders, replaced) = (platform.oracle.leaders(), replacement.is_some());
@@ -119,7 +119,7 @@ impl Trial {
             self.platform.until("a coordinator has joined", SOON, |platform| platform.group().0 > at)?;
         }
         // Votes are given in pairs.
-        self.platform.until("a vote for each coordinator", SOON, |platform| platform.group().1 == VOTES)
+        self.platform.until("every coordinator is a voter", SOON, |platform| platform.group().1 == VOTES)
     }
 
     /// Two hosts with an agent each, for the whole trial.
@@ -187,7 +187,7 @@ impl Trial {
             }
         }
         self.platform.end_faults(Duration::MAX);
-        self.platform.note("nothing goes wrong any more");
+        self.platform.note("faults have stopped");
         Ok(count)
     }
 
@@ -202,7 +202,7 @@ impl Trial {
             }
         } else if replacement.out.is_none() && platform.members[VOTES].is_joined() {
             let name = platform.members[replacement.old].name.clone();
-            platform.note(&format!("{name} is to go"));
+            platform.note(&format!("removing {name}"));
             replacement.out = Some(platform.client(async move |operators: &[Operator]| {
                 for operator in operators.iter().cycle() {
                     match operator.remove_coordinator(&name).await {
@@ -224,18 +224,18 @@ impl Trial {
             |trial: &Self| trial.replacement.as_ref().is_none_or(|r| r.out.as_ref().is_some_and(|out| out()));
         while self.platform.now() < end || !is_out(self) {
             if self.platform.now() > late {
-                return Err(format!("a coordinator is not replaced within {SOON:?}"));
+                return Err(format!("a coordinator was not replaced within {SOON:?}"));
             }
             self.replace();
             self.platform.step()?;
         }
         if let Some(old) = self.replacement.as_ref().map(|replacement| replacement.old) {
-            self.platform.until("the old coordinator ends", SOON, |platform| {
+            self.platform.until("the old coordinator stops", SOON, |platform| {
                 platform.members[old].is_removed() && platform.members[old].parts().is_none()
             })?;
         }
         self.platform
-            .until("a vote for each coordinator", SOON, |platform| platform.group() == (VOTES, VOTES))
+            .until("every coordinator is a voter", SOON, |platform| platform.group() == (VOTES, VOTES))
     }
 
     /// What happened to coordinators has not touched a container: each was made and started once.
@@ -248,7 +248,7 @@ impl Trial {
             self.platform.note(&format!("host {number}: {calls:?}"));
             let words: Vec<&str> = calls.iter().filter_map(|call| call.split(' ').next()).collect();
             if words != ["create", "start"] {
-                return Err(format!("containers of host {number} were not left alone: {calls:?}"));
+                return Err(format!("containers on host {number} were changed: {calls:?}"));
             }
         }
         Ok(())
@@ -263,7 +263,7 @@ impl Trial {
                 while register.read(CLIENTS, operator).await.is_none() {}
             }
         });
-        self.platform.until("an answer of each coordinator", SOON, |_| read())?;
+        self.platform.until("a response from each coordinator", SOON, |_| read())?;
         let furthest = self.platform.oracle.furthest();
         self.platform.until("the same state everywhere", SOON, |platform| {
             let states =

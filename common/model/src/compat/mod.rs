@@ -4,8 +4,10 @@
 //! to typed values, and typed values that go to a 0.1 peer get the phrase that it looks for. The phrases here are a
 //! protocol and must never be reworded.
 
+pub mod features;
 pub mod member;
 pub mod reason;
+pub mod rpc;
 pub mod view;
 
 /// Announced by a client that reads codes and signals. Other clients receive the phrases of 0.1.

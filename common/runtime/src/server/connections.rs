@@ -131,7 +131,7 @@ impl Connections {
         let same = |entry: &&Entry| entry.peer.certificate.as_ref().map(|c| &c.key) == key;
         let alike = state.open.values().filter(same).count();
         if key.is_none() && alike >= self.limits.anonymous {
-            return Err("too many connections without certificate");
+            return Err("too many connections without a certificate");
         }
         if key.is_some() && alike >= self.limits.per_key {
             return Err("too many connections with the same key");
@@ -159,7 +159,7 @@ impl Connections {
         for entry in self.state().open.values() {
             let reason = match &entry.peer.certificate {
                 None if now.1.saturating_sub(entry.opened) > self.limits.anonymous_age => {
-                    "without certificate for too long"
+                    "open for too long without a certificate"
                 }
                 Some(certificate) if revocations.is_revoked(certificate) => "revoked",
                 Some(certificate) if certificate.expired(now.0) && !entry.expired_when_opened => "expired",

@@ -60,7 +60,7 @@ fn limited(body: Body, places: Arc<Semaphore>, place: Place) -> Body {
         let frame = frame?;
         read += frame.data_ref().map_or(0, |data| data.len());
         if read > SHORT && place.get().is_none() {
-            let refused = |_| Status::resource_exhausted("too many long requests at once with this key");
+            let refused = |_| Status::resource_exhausted("too many concurrent large requests with this key");
             place.set(Arc::clone(&places).try_acquire_owned().map_err(refused)?).ok();
         }
         Ok::<_, Status>(frame)

@@ -136,7 +136,7 @@ impl Acceptor {
                 }
                 Err(error) => {
                     if !failing {
-                        tracing::warn!(%error, "cannot accept connections, trying on");
+                        tracing::warn!(%error, "cannot accept connections; retrying");
                     }
                     failing = true;
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -148,7 +148,7 @@ impl Acceptor {
 
     fn start_handshake(&self, stream: net::Stream, address: SocketAddr) {
         let Some(place) = self.connections.begin_handshake(address.ip()) else {
-            tracing::debug!(%address, "too many handshakes, dropped");
+            tracing::debug!(%address, "too many handshakes; connection dropped");
             return;
         };
         let this = self.clone();
@@ -163,7 +163,7 @@ impl Acceptor {
         let tls = match tokio::time::timeout(rpc::HANDSHAKE, self.tls.accept(stream)).await {
             Ok(Ok(tls)) => tls,
             Ok(Err(error)) => return self.handshake_failed(address, &error),
-            Err(_) => return tracing::debug!(%address, "handshake took too long"),
+            Err(_) => return tracing::debug!(%address, "handshake timed out"),
         };
         drop(place);
         let shown = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);

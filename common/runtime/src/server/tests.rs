@@ -20,6 +20,7 @@ use crate::audit::Audit;
 use crate::ca::{Ca, LEAF_LIFE};
 use crate::clock::{Clock, ManualClock, SharedClock};
 use crate::dial::{self, Endpoints};
+use crate::error_code::{self, ErrorCode};
 use crate::identity::{Identity, Role};
 use crate::keys::NodeKey;
 use crate::tls::{Credentials, Tls, Trust};
@@ -266,7 +267,7 @@ async fn each_role_may_call_what_its_row_says_and_nothing_else() {
         assert_eq!(code(&channel, NO_ROW).await, Code::PermissionDenied);
         assert_eq!(code(&channel, RENEW).await, Code::Ok);
     }
-    assert!(world.heard("viewer x1 at") && world.heard("may not call this, only agent"));
+    assert!(world.heard("viewer x1 at") && world.heard("may not call this method; allowed roles: agent"));
 }
 
 #[tokio::test]
@@ -406,7 +407,7 @@ async fn what_one_key_leaves_unread_takes_so_much_memory_and_no_more() {
         held.push(unread(&channel).await);
     }
     let refused = call(&other, LONG).await.unwrap_err();
-    let why = "too many answers to this key are not read yet: end calls that hang, then try again";
+    let why = "too many unread responses for this key: close stalled requests, then try again";
     assert_eq!((refused.code(), refused.message()), (Code::ResourceExhausted, why));
     assert_eq!(code(&other, AGENT).await, Code::Ok, "a short one");
     assert_eq!(code(&world.channel(&world.client(Role::Agent)), LONG).await, Code::Ok, "another key");
@@ -431,6 +432,7 @@ async fn a_channel_takes_the_endpoint_that_answers_and_says_when_none_does() {
     let status = call(&dial::channel(Endpoints::new([dead.clone()]), client), AGENT).await.unwrap_err();
     let reason = dial::unreachable(&status).map(ToString::to_string).unwrap_or_default();
     assert!(reason.contains(&dead) && reason.contains("refused"), "{status:?}");
+    assert_eq!((error_code::of(&status), error_code::name(&status).as_str()), (None, "unreachable"));
 }
 
 #[tokio::test]
@@ -443,7 +445,7 @@ async fn a_pinned_channel_accepts_no_other_coordinator() {
     assert_eq!(code(&channel, AGENT).await, Code::Ok);
     let other = tls.credentials().unwrap().certificate().key.clone();
     let error = dial::connect_to(&address, &other, config).await.unwrap_err().to_string();
-    assert!(error.contains("coordinator x1 answers there"), "{error}");
+    assert!(error.contains("unexpected key: the server is coordinator x1"), "{error}");
 }
 
 #[tokio::test]
@@ -469,4 +471,20 @@ async fn a_channel_connects_again_after_the_server_came_back() {
     let tasks = TaskGroup::new();
     start(&tasks, listener, tls, Arc::new(access), Limits::default(), Routes::new(TestService));
     assert_eq!(code(&channel, AGENT).await, Code::Ok);
+}
+
+#[tokio::test]
+async fn an_unknown_ca_and_an_unknown_method_have_their_codes() {
+    let world = World::new(Limits::default()).await;
+    let status = call(&world.channel(&world.client(Role::Agent)), "/no.Such/Method").await.unwrap_err();
+    assert_eq!(status.metadata().get(error_code::KEY).unwrap(), "unknown-method");
+    assert_eq!(error_code::of(&status), Some(ErrorCode::UnknownMethod));
+
+    let other = Ca::create(&name("shop"), crate::clock::SystemClock::shared().now_ms()).unwrap();
+    let stranger = tls(&other, &world.clock, None);
+    let status = call(&world.channel(&stranger), ANYONE).await.unwrap_err();
+    assert_eq!(error_code::of(&status), Some(ErrorCode::OtherCa), "{status:?}");
+    let key = world.server.credentials().unwrap().certificate().key.clone();
+    let (address, config) = (world.address.to_string(), stranger.client_config().unwrap());
+    assert!(dial::connect_to(&address, &key, config).await.unwrap_err().is_other_ca());
 }

@@ -38,7 +38,7 @@ pub(super) fn limited(body: Body, room: Arc<Semaphore>) -> Body {
 /// How an answer ends that is refused halfway. An error in its place would reach nobody: callers would see a connection that broke.
 fn refusal() -> HeaderMap {
     let mut trailers = HeaderMap::new();
-    let why = "too many answers to this key are not read yet: end calls that hang, then try again";
+    let why = "too many unread responses for this key: close stalled requests, then try again";
     // Only the text could fail, and the code alone would do.
     Status::resource_exhausted(why).add_header(&mut trailers).ok();
     trailers

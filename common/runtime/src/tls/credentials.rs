@@ -19,7 +19,7 @@ pub enum CredentialsError {
     #[error(transparent)]
     Key(#[from] KeyError),
     /// It is for another key.
-    #[error("certificate of {0} is for another key than ours")]
+    #[error("certificate of {0} does not match the private key")]
     OtherKey(String),
 }
 

@@ -24,6 +24,7 @@ use crate::clock::SharedClock;
 use crate::keys::CaDigest;
 
 pub use credentials::{Credentials, CredentialsError};
+pub(crate) use trust::UnknownCa;
 pub use trust::{PinnedKeys, Trust, TrustError};
 
 const ALPN: &[u8] = b"h2";

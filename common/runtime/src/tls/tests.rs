@@ -133,7 +133,7 @@ async fn another_ca_of_the_same_name_is_refused_on_both_sides() {
     let (server, client) = world.meet(&stranger).await;
     assert!(server.unwrap_err().contains("BadSignature") && client.is_err());
     let misled = World::tls(&other, &world.clock, None);
-    assert!(world.meet(&misled).await.1.unwrap_err().contains("CA that is not known here"));
+    assert!(world.meet(&misled).await.1.unwrap_err().contains("unknown CA"));
 }
 
 #[tokio::test]
@@ -141,7 +141,7 @@ async fn another_platform_is_refused_even_with_our_ca() {
     let world = World::new();
     let leaf = odd_leaf(&world.ca, |p| p.subject_alt_names = vec![uri("muster://shop2/agent/x1")]);
     let server = world.meet(&world.client(Some(leaf))).await.0;
-    assert!(server.unwrap_err().contains("platform shop2 instead of shop"));
+    assert!(server.unwrap_err().contains("platform shop2, not shop"));
 }
 
 #[tokio::test]
@@ -158,14 +158,14 @@ async fn leaves_with_any_other_fault_are_refused() {
             "2 alternative names",
             Box::new(move |p| p.subject_alt_names.push(SanType::DnsName("h".try_into().unwrap()))),
         ),
-        ("names no identity", Box::new(|p| p.subject_alt_names.clear())),
+        ("contains no identity", Box::new(|p| p.subject_alt_names.clear())),
         (
-            "names no identity",
+            "contains no identity",
             Box::new(|p| p.subject_alt_names = vec![SanType::DnsName("h".try_into().unwrap())]),
         ),
         ("is not a role", Box::new(|p| p.subject_alt_names = vec![uri("muster://shop/root/x1")])),
         ("CaUsedAsEndEntity", Box::new(|p| p.is_ca = IsCa::Ca(BasicConstraints::Unconstrained))),
-        ("what it is for", Box::new(|p| p.extended_key_usages.clear())),
+        ("no extended key usage", Box::new(|p| p.extended_key_usages.clear())),
         (
             "extended key usage for client",
             Box::new(|p| p.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]),
@@ -244,7 +244,7 @@ async fn a_pin_does_not_replace_the_ca() {
     let other = Ca::create(&name("shop"), NOW).unwrap();
     let client = World::tls(&other, &world.clock, None);
     client.pins().replace([world.server.credentials().unwrap().certificate().key.clone()]);
-    assert!(world.meet(&client).await.1.unwrap_err().contains("CA that is not known here"));
+    assert!(world.meet(&client).await.1.unwrap_err().contains("unknown CA"));
 }
 
 #[tokio::test]

@@ -16,10 +16,14 @@ use crate::keys::KeyDigest;
 
 use super::provider;
 
-/// Said to whoever meets a coordinator of another CA.
-const UNKNOWN_CA: &str = "its certificate is of a CA that is not known here: another platform's, or the platform's CA was \
-                          rotated meanwhile. Then a host joins again (`muster-agent join --adopt`), and an operator gets a new \
-                          context from root on a coordinator (`muster-coordinator admin issue`)";
+/// The coordinator's certificate was signed by a CA that is not trusted.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "its certificate is signed by an unknown CA: it belongs to another platform, or the CA was rotated. After a \
+     rotation, rejoin a host with `muster-agent join --adopt`; for an operator, run `muster-coordinator admin issue` \
+     as root on a coordinator to get a new context"
+)]
+pub(crate) struct UnknownCa;
 
 /// Why a set of CAs cannot be trusted.
 #[derive(Debug, thiserror::Error)]
@@ -95,7 +99,7 @@ impl Trust {
         check_coordinator(leaf, chain, &facts, &self.cas.load().roots, at).map_err(|error| match error {
             Error::InvalidCertificate(
                 rustls::CertificateError::UnknownIssuer | rustls::CertificateError::BadSignature,
-            ) => refused(UNKNOWN_CA),
+            ) => Error::Other(rustls::OtherError(Arc::new(UnknownCa))),
             other => other,
         })
     }
@@ -104,7 +108,7 @@ impl Trust {
         let facts = PeerCertificate::from_der(leaf).map_err(refused)?;
         if facts.identity.platform != self.platform {
             return Err(refused(format!(
-                "certificate of platform {} instead of {}",
+                "certificate belongs to platform {}, not {}",
                 facts.identity.platform, self.platform
             )));
         }
@@ -139,7 +143,7 @@ pub(super) fn check_coordinator(
     at: UnixTime,
 ) -> Result<(), Error> {
     if facts.identity.role != crate::identity::Role::Coordinator {
-        return Err(refused(format!("server is {} and not a coordinator", facts.identity)));
+        return Err(refused(format!("server is {}, not a coordinator", facts.identity)));
     }
     let parsed = ParsedCertificate::try_from(leaf)?;
     rustls::client::verify_server_cert_signed_by_trust_anchor(

@@ -14,8 +14,8 @@ use crate::keys::{CaDigest, Sha256Hex};
 use super::provider;
 use super::trust::{PinnedKeys, Trust, check_coordinator, refused};
 
-const OTHER_CA: &str = "server belongs to another platform than the join token, or the token is from before a rotation of \
-                        the platform's CA: make a new one with `muster token`";
+const OTHER_CA: &str = "the join token belongs to another platform than the server, or predates a CA rotation: create a new \
+     one with `muster token`";
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
     provider().signature_verification_algorithms
@@ -29,7 +29,7 @@ macro_rules! signatures {
             _: &CertificateDer<'_>,
             _: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            Err(refused("TLS 1.2 is not spoken here"))
+            Err(refused("TLS 1.2 is not supported"))
         }
 
         fn verify_tls13_signature(

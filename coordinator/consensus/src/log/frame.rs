@@ -55,11 +55,11 @@ impl Header {
         let head = bytes.get(..HEADER as usize).ok_or("shorter than its header")?;
         let (content, sum) = head.split_at(HEADER as usize - 4);
         if !content.starts_with(MAGIC) || word(sum, 0) != crc32fast::hash(content) {
-            return Err("damaged header".into());
+            return Err("corrupt header".into());
         }
         let format = word(content, 8);
         if format != SEGMENT {
-            return Err(format!("format {format} is not known to this version"));
+            return Err(format!("format {format} is not supported by this version"));
         }
         let mut log = [0; 16];
         log.copy_from_slice(&content[20..36]);

@@ -110,12 +110,12 @@ fn scan(disk: &Arc<dyn Disk>, log: [u8; 16], repair: bool) -> Result<Option<Scan
         }
         if let Some(torn) = walk.torn {
             if position + 1 < count {
-                return Err(corrupt(walk.end, "a damaged frame before the last segment".into()));
+                return Err(corrupt(walk.end, "a corrupt frame before the last segment".into()));
             }
             if repair {
                 cut(&*file, walk.end as u64, torn as u64)?;
                 let file = disk.describe(&name);
-                tracing::warn!(file, offset = walk.end, "cut an unfinished write off the log's end");
+                tracing::warn!(file, offset = walk.end, "truncated an incomplete write at the end of the log");
             }
         }
         tail = Some(Tail {
@@ -155,7 +155,7 @@ fn walk(bytes: &[u8], header: &Header, memory: &mut Memory) -> Result<Walk, (usi
     let mut newest = None;
     while let Some(frame) = frame::decode(header.segment, bytes, at) {
         if frame.chain != chain {
-            return Err((at, "a frame does not continue the one before".into()));
+            return Err((at, "a frame is out of sequence".into()));
         }
         let mut rest = frame.body;
         while !rest.is_empty() {
@@ -171,11 +171,11 @@ fn walk(bytes: &[u8], header: &Header, memory: &mut Memory) -> Result<Walk, (usi
         at = frame.next;
     }
     if at == HEADER as usize {
-        return Err((at, "the first frame is damaged".into()));
+        return Err((at, "the first frame is corrupt".into()));
     }
     let used = used(bytes);
     if let Some(valid) = frame::find_between(header.segment, bytes, at, used) {
-        return Err((at, format!("a damaged frame, with a whole one after it at offset {valid}")));
+        return Err((at, format!("a corrupt frame is followed by a valid one at offset {valid}")));
     }
     Ok(Walk { end: at, last, chain, newest, torn: (used > at).then_some(used) })
 }

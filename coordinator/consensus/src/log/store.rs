@@ -128,12 +128,12 @@ impl LogStore {
             None => Ok(()),
         };
         if let Err(error) = ended {
-            tracing::warn!(%error, "the log's writer did not end");
+            tracing::warn!(%error, "the log writer did not stop");
         }
     }
 
     fn send(&self, command: Command) -> io::Result<()> {
-        let closed = || io::Error::new(io::ErrorKind::BrokenPipe, "the log's writer has ended");
+        let closed = || io::Error::new(io::ErrorKind::BrokenPipe, "the log writer has stopped");
         lock(&self.shared.commands).as_ref().ok_or_else(closed)?.send(command).map_err(|_| closed())
     }
 

@@ -188,7 +188,7 @@ impl Writer {
     ) -> bool {
         self.serve(first, commands).unwrap_or_else(|error| {
             let reason = error.to_string();
-            tracing::error!(reason, "the log cannot be written any more");
+            tracing::error!(reason, "the log is no longer writable");
             failure.send_if_modified(|known| {
                 let first = known.is_none();
                 known.get_or_insert(reason);

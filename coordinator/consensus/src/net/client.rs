@@ -189,7 +189,7 @@ impl RaftNetworkV2<Types> for Client {
             })
             .await?;
         if !answer.accepted {
-            tracing::info!(node = self.node.id, "the leadership was declined");
+            tracing::info!(node = self.node.id, "the leadership transfer was declined");
         }
         Ok(Ok(()))
     }
@@ -260,7 +260,7 @@ fn chunks(snapshot: SnapshotFile, size: u64) -> impl futures::Stream<Item = Snap
                     Some((chunk, at + length))
                 }
                 Ok(Err(error)) => {
-                    tracing::error!(%error, "a snapshot cannot be read");
+                    tracing::error!(%error, "cannot read a snapshot");
                     None
                 }
                 Err(_) => None,

@@ -48,7 +48,7 @@ pub(crate) enum CallError {
     /// It may have been received.
     #[error("{0}")]
     Failed(Status),
-    #[error("no answer in time")]
+    #[error("request timed out")]
     Timeout,
 }
 
@@ -156,7 +156,7 @@ impl Peer {
         loop {
             let link = match timeout_at(deadline, self.link()).await {
                 Ok(link) => link.map_err(CallError::Unreachable)?,
-                Err(_) => return Err(CallError::Unreachable("not connected in time".into())),
+                Err(_) => return Err(CallError::Unreachable("connection timed out".into())),
             };
             match timeout_at(deadline, op(link)).await {
                 Err(_) => return Err(CallError::Timeout),
@@ -200,7 +200,7 @@ impl Peer {
     /// than a handshake cannot keep two nodes apart for ever.
     async fn link(&self) -> Result<Link, String> {
         let dialling = self.dialling()?;
-        let gone = |_| "dialling was given up".to_owned();
+        let gone = |_| "the connection attempt was abandoned".to_owned();
         let link = dialling.await.map_err(gone).and_then(|result| result);
         if link.is_err() {
             self.reset();
@@ -224,7 +224,7 @@ impl Peer {
             }
         }
         if state.dialled_at.is_some_and(|at| at.elapsed() < REDIAL) {
-            return Err("dialled just now, without success".into());
+            return Err("the last connection attempt just failed".into());
         }
         let peers = self.peers.upgrade().ok_or("this node has stopped")?;
         let (sender, receiver) = oneshot::channel();
@@ -232,7 +232,7 @@ impl Peer {
         // At most one dial at a time: the one before has ended or is of no use any more.
         state.tasks = JoinSet::new();
         state.tasks.spawn(async move {
-            let late = |_| Err("no connection in time".to_owned());
+            let late = |_| Err("connection timed out".to_owned());
             let result = timeout(limit, peers.connect(node)).await.unwrap_or_else(late);
             // Nobody may be waiting any more; the next call finds the result in the shared future.
             drop(sender.send(result));

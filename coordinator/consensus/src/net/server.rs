@@ -70,7 +70,7 @@ impl Sessions {
         if self.lock().contains(&session) {
             return Ok(());
         }
-        Err(Status::unauthenticated("say Hello first"))
+        Err(Status::unauthenticated("unknown session: send Hello first"))
     }
 }
 
@@ -97,7 +97,7 @@ impl RaftService {
         let header: SnapshotVote =
             history::decode(&first.header).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let Ok(_one) = self.receiving.try_lock() else {
-            return Err(Status::resource_exhausted("another snapshot is arriving"));
+            return Err(Status::resource_exhausted("another snapshot is being received"));
         };
         let core = self.core()?;
         let unfinished = core.snapshots.begin().map_err(full)?;
@@ -121,7 +121,7 @@ impl RaftService {
         let refuse = |why: &str| Status::invalid_argument(format!("snapshot refused: {why}"));
         let (head, vote) = (&file.head, header.vote);
         if head.platform != core.platform {
-            return Err(refuse("it is of another platform"));
+            return Err(refuse("it belongs to another platform"));
         }
         if !vote.committed || (head.last.term, head.last.node) > (vote.term, vote.node) {
             return Err(refuse("it is newer than its leader"));
@@ -135,12 +135,12 @@ impl RaftService {
             && (head.last.term, head.last.node) > (committed.term, committed.node)
             && head.last.index <= committed.index
         {
-            return Err(refuse("it contradicts what is committed here"));
+            return Err(refuse("it conflicts with committed entries"));
         }
         let meta = machine::meta(head).map_err(|error| refuse(&error.to_string()))?;
         let (check, copy) = (core.check_snapshot, file.clone());
         if !blocking(move || copy.body().map(|body| check(&body))).await?.map_err(full)? {
-            return Err(refuse("this node's program is too old to read it: upgrade it"));
+            return Err(refuse("this node's version is too old to read it: upgrade it"));
         }
         let snapshot = openraft::Snapshot { meta, snapshot: file };
         let answer = core
@@ -158,13 +158,13 @@ impl RaftRpc for RaftService {
         let core = self.core()?;
         let hello = request.into_inner();
         if hello.platform != core.platform {
-            return Err(Status::permission_denied("this node is of another platform"));
+            return Err(Status::permission_denied("this node belongs to another platform"));
         }
         if hello.target != core.id || hello.node == core.id {
             return Err(Status::failed_precondition(format!("this is node {}", core.id)));
         }
         if hello.protocol_min > PROTOCOL_MAX || hello.protocol_max < PROTOCOL_MIN {
-            let text = format!("protocols {PROTOCOL_MIN} to {PROTOCOL_MAX} are spoken here");
+            let text = format!("supported protocol versions: {PROTOCOL_MIN} to {PROTOCOL_MAX}");
             return Err(Status::failed_precondition(text));
         }
         let protocol = hello.protocol_max.min(PROTOCOL_MAX);
@@ -202,7 +202,7 @@ impl RaftRpc for RaftService {
         let receive = self.receive(request.into_inner());
         let answer = timeout(core.timings.snapshot, receive)
             .await
-            .map_err(|_| Status::deadline_exceeded("the snapshot took too long"))??;
+            .map_err(|_| Status::deadline_exceeded("the snapshot transfer timed out"))??;
         reply(&answer)
     }
 
@@ -265,7 +265,7 @@ fn size(body: &WireBody) -> u64 {
 }
 
 async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<SnapshotChunk>, Status> {
-    timeout(CHUNK_LIMIT, chunks.message()).await.map_err(|_| Status::deadline_exceeded("no chunk in time"))?
+    timeout(CHUNK_LIMIT, chunks.message()).await.map_err(|_| Status::deadline_exceeded("timed out waiting for a snapshot chunk"))?
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
@@ -278,7 +278,7 @@ async fn within<T, E: std::fmt::Display>(
 ) -> Result<T, Status> {
     match timeout(limit, work).await {
         Ok(result) => result.map_err(|error| stopped(&error)),
-        Err(_) => Err(Status::deadline_exceeded("not done in time")),
+        Err(_) => Err(Status::deadline_exceeded("request timed out")),
     }
 }
 

@@ -77,7 +77,7 @@ async fn a_flipped_bit_in_the_middle_is_refused_with_file_and_offset() {
     };
     assert_eq!(file, segment(&path).display().to_string());
     assert!(offset < at && at - offset < 100, "{offset} for {at}");
-    assert!(what.contains("damaged frame"), "{what}");
+    assert!(what.contains("corrupt frame"), "{what}");
 
     // A damaged length must not make the rest look unwritten.
     overwrite(&segment(&path), b"e", at);

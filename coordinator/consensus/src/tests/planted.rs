@@ -86,5 +86,5 @@ async fn a_tail_that_was_there_is_not_taken_for_unwritten() {
     file.write_at(&vec![0; to.saturating_sub(from).max(16)], from as u64).unwrap();
     file.sync().unwrap();
     let error = has_lines(disk, &["first"]).await.unwrap_err();
-    assert!(error.contains("damaged frame") && error.contains(SEGMENT), "{error}");
+    assert!(error.contains("corrupt frame") && error.contains(SEGMENT), "{error}");
 }

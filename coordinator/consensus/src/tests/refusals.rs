@@ -125,7 +125,7 @@ async fn forged_snapshots_are_refused_and_leave_no_file() {
     for (head, why) in [
         (foreign, "another platform"),
         (head(100, 50), "newer than its leader"),
-        (head(50, 2), "contradicts"),
+        (head(50, 2), "conflicts with"),
         (nobody, "no membership"),
     ] {
         expect(stranger.snapshot(vote, file(&head, &empty)).await, why);

@@ -88,9 +88,9 @@ impl Clones {
         }
         let others: Vec<String> = self.others.keys().map(IpAddr::to_string).collect();
         let text = format!(
-            "more than one machine has the key of this host: the one at {own} is connected, the one at {} is \
-             turned away. Stop the clone. To make it a host of its own, there: `muster-agent uninstall --yes \
-             --force`, then `muster-agent join` with a new token and another `--name`",
+            "several machines have this host's key: the one at {own} is connected, and the one at {} was \
+             rejected. Stop the clone. To add it as a separate host, run `muster-agent uninstall --yes \
+             --force` on it, then `muster-agent join` with a new token and a different `--name`",
             others.join(", ")
         );
         Some(Condition { code: "cloned".to_owned(), text })
@@ -125,7 +125,7 @@ mod tests {
         }
         clones.beat(&first, at(3));
         let told = clones.notice(address(1)).unwrap().text;
-        assert!(told.contains("10.0.0.1 is connected") && told.contains("10.0.0.2 is turned away"), "{told}");
+        assert!(told.contains("10.0.0.1 is connected") && told.contains("10.0.0.2 was rejected"), "{told}");
         assert!(clones.turn_away(&clone, &first, at(3), at(4)));
         clones.beat(&first, at(18));
         assert!(clones.notice(address(1)).is_some(), "it tried again at 4");

@@ -66,8 +66,8 @@ fn judge_key(report: &mut Report, state: &State, host: &HostId) {
     report.facts.mesh_key = known.to_owned();
     report.conditions.push(Condition {
         code: "mesh-key".to_owned(),
-        text: "the mesh key of this host is malformed or another host's, and is not used: on the host, `rm \
-               /var/lib/muster/agent/wg.key && systemctl restart muster-agent`"
+        text: "this host's mesh key is malformed or belongs to another host, and is ignored: run `rm \
+             /var/lib/muster/agent/wg.key && systemctl restart muster-agent` on the host"
             .to_owned(),
     });
 }
@@ -129,7 +129,7 @@ mod tests {
     fn a_mesh_key_is_taken_only_if_it_is_one_and_nobody_elses() {
         let (one, other) = (STANDARD.encode([1; KEY_LEN]), STANDARD.encode([2; KEY_LEN]));
         assert!(is_free_key(&one, [other.as_str(), ""].into_iter()));
-        assert!(!is_free_key(&one, [other.as_str(), &one].into_iter()), "another host's");
+        assert!(!is_free_key(&one, [other.as_str(), &one].into_iter()), "belongs to another host");
         for wrong in ["", "key", &one[1..], &format!("{one}\n"), &STANDARD.encode([1; KEY_LEN + 1])] {
             assert!(!is_free_key(wrong, std::iter::empty()), "{wrong}");
         }

@@ -67,7 +67,7 @@ impl Controls {
             match answer {
                 Ok(bundle) => bundles.push(bundle),
                 Err(error) => {
-                    tracing::warn!(%host, error = format!("{error:#}"), "a host does not say what it knows");
+                    tracing::warn!(%host, error = format!("{error:#}"), "cannot fetch a host's recovery bundle");
                 }
             }
         }
@@ -81,11 +81,11 @@ impl Controls {
         let (number, from) = asked.context("its agent is not connected")?;
         let file = tokio::time::timeout(BUNDLE, whole(from)).await;
         self.parts.sessions.end_logs(number);
-        let bundle = HostBundle::decode(file.context("its agent is too slow")??.expose())?;
+        let bundle = HostBundle::decode(file.context("its agent timed out")??.expose())?;
         let plan = bundle.plan.as_ref();
         anyhow::ensure!(
             bundle.host == *host && plan.is_none_or(|plan| plan.host == *host),
-            "its agent speaks for another host"
+            "its agent sent another host's bundle"
         );
         Ok(bundle)
     }
@@ -99,7 +99,7 @@ impl Controls {
     ) -> anyhow::Result<Vec<String>> {
         let mut known = std::mem::take(&mut found.secrets);
         for (name, value) in told_secrets(found, bundles) {
-            let ours = found.services.keys().any(|service| is_of(name, service));
+            let ours = found.services.keys().any(|service| secret_is_of(name, service));
             if !ours || found.secrets.contains_key(name) {
                 continue;
             }
@@ -133,7 +133,7 @@ async fn whole(mut from: mpsc::Receiver<LogChunk>) -> anyhow::Result<Secret<Vec<
     loop {
         let chunk = from.recv().await.context("its session ended")?;
         anyhow::ensure!(chunk.error.is_empty(), "{}", chunk.error);
-        anyhow::ensure!(file.len() + chunk.data.len() <= BUNDLE_MAX, "it says more than {BUNDLE_MAX} bytes");
+        anyhow::ensure!(file.len() + chunk.data.len() <= BUNDLE_MAX, "the bundle is larger than {BUNDLE_MAX} bytes");
         file.extend_from_slice(&chunk.data);
         if chunk.end {
             return Ok(Secret::new(file));
@@ -159,10 +159,11 @@ fn before(state: &State, bundles: &[HostBundle], service: &Name) -> Option<State
 fn nothing_found(state: &State, service: &Name) -> String {
     if state.services.contains_key(service) {
         return format!(
-            "`{service}` is known here, and no host has another one: there is nothing to take back"
+            "`{service}` already exists and no host has another service of that name: there is nothing to \
+             adopt"
         );
     }
-    format!("no host has a service `{service}` that is not known here: `muster status` names what was found")
+    format!("no host has an unknown service `{service}` to adopt: `muster status` lists those that were found")
 }
 
 #[cfg(test)]
@@ -211,6 +212,6 @@ mod tests {
         }
         drop(to);
         let Err(why) = whole(from).await else { panic!("it never ends") };
-        assert!(why.to_string().contains("more than"), "{why}");
+        assert!(why.to_string().contains("larger than"), "{why}");
     }
 }

@@ -74,19 +74,19 @@ fn waits(state: &State) -> Vec<CaWait> {
             CaWait {
                 what: "coordinator".to_owned(),
                 name,
-                why: "has no certificate of the new CA yet".to_owned(),
+                why: "has no certificate from the new CA yet".to_owned(),
             }
         }
         CaFollower::Host(id) => {
             let down = state.hosts.get(id).is_some_and(|host| !host.is_up());
-            let why = if down { "is down" } else { "has no certificate of the new CA yet" };
+            let why = if down { "is down" } else { "has no certificate from the new CA yet" };
             CaWait { what: "host".to_owned(), name: state.host_name(id), why: why.to_owned() }
         }
     };
     let service = |name: muster_model::ids::Name| CaWait {
         what: "service".to_owned(),
         name: name.to_string(),
-        why: "shows its clients a certificate of the CA before".to_owned(),
+        why: "still presents a certificate from the previous CA".to_owned(),
     };
     let waited: Vec<CaFollower> = state.ca_waits_for();
     waited.iter().map(one).chain(of_another_ca(state).into_iter().map(service)).collect()

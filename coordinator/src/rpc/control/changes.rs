@@ -8,10 +8,9 @@ use muster_core::apply::{refusal as apply_refusal, remembered};
 use muster_core::facts::drill::refusal as drill_refusal;
 use muster_core::facts::{brake, kind_of as kind_of_service};
 use muster_core::kind::CA;
-use muster_core::model::drill::DrillSpec;
 use muster_core::plan::secrets::rotation_of;
 use muster_core::query::host_removal;
-use muster_core::query::view::endpoints;
+use muster_core::query::view::{endpoints, operation as operation_view};
 use muster_core::reconcile::{
     maintenance_refusal, replace_refusal, role_refusal, rollback_of, rollback_refusal, woken,
 };
@@ -28,6 +27,8 @@ use muster_runtime::identity::{Identity, Role};
 use muster_runtime::token::{JoinToken, TokenKind};
 use tonic::{Code, Response, Status};
 
+use super::client::Client;
+use super::requested::{self, Requested};
 use super::{Controls, caller, host_of, name, view};
 use crate::cluster::group;
 use crate::cluster::proposer::ChangeError;
@@ -92,7 +93,7 @@ impl Controls {
             let mut again = false;
             for command in woken(before, &state, self.now(&state)) {
                 let Err(error) = self.parts.proposer.propose(&command).await else { continue };
-                tracing::info!(%error, "an update that waits was not woken");
+                tracing::info!(%error, "cannot resume a paused update");
                 again |= matches!(error, ChangeError::Rejected(_));
             }
             if !again {
@@ -126,7 +127,7 @@ impl Controls {
         };
         let outage = request.accept_outage;
         if outage && role != Role::Admin {
-            return Err(Status::permission_denied("only admins accept an outage: leave accept_outage out"));
+            return Err(Status::permission_denied("only an admin may accept an outage: omit accept_outage"));
         }
         let host = name("host", &request.host)?;
         if scheduling == Scheduling::Maintenance {
@@ -213,7 +214,7 @@ impl Controls {
         }
         if brake(&state).is_none() {
             return Err(Status::failed_precondition(
-                "the brake does not hold: nothing waits for hosts that are down",
+                "no mass-failure hold is active: there is nothing to release",
             ));
         }
         let reply = self.propose(actor, request.caller, CommandKind::ReleaseBrake).await?;
@@ -235,47 +236,46 @@ impl Controls {
         let Some(row) = state.services.get(&service) else {
             return Err(Status::not_found(format!("there is no service `{service}`")));
         };
-        if let Some(parent) = row.parent.as_ref().filter(|_| request.kind == "rollback") {
-            let owner = &parent.owner;
-            return Err(Status::failed_precondition(format!(
-                "`{service}` belongs to `{owner}`: roll that back"
-            )));
-        }
-        if request.kind == "update" && !request.argument.is_empty() {
-            return self.change_image(actor, request, &state, &service).await;
-        }
-        if request.kind == "scale" {
-            return self.scale(actor, request, &state, &service).await;
-        }
-        let kind = match request.kind.as_str() {
-            "rotate" => rotation_of(&state, &service, &request.argument)
-                .map_err(|why| Status::failed_precondition(format!("nothing is changed: {why}")))?,
-            "rollback" => rollback_of(&state, &service),
-            _ => kind_of(&request, &service)?,
+        let kind = match requested::parse(&request, &service)? {
+            Requested::Image(image) => {
+                return self.change_image(actor, request.caller, &state, &service, image).await;
+            }
+            Requested::Scale(count) => return self.scale(actor, request.caller, &state, &service, count).await,
+            Requested::Rotate(secret) => rotation_of(&state, &service, &secret)
+                .map_err(|why| Status::failed_precondition(format!("cannot rotate secrets of {service}: {why}")))?,
+            Requested::Rollback => {
+                if let Some(owner) = row.parent.as_ref().map(|parent| &parent.owner) {
+                    return Err(Status::failed_precondition(format!(
+                        "`{service}` is a child service of `{owner}`: roll back `{owner}` instead"
+                    )));
+                }
+                rollback_of(&state, &service)
+            }
+            Requested::Operation(kind) => kind,
         };
         if let Some(why) = rollback_refusal(&state, &service, &kind) {
-            return Err(Status::failed_precondition(format!("{service} is not rolled back: {why}")));
+            return Err(Status::failed_precondition(format!("cannot roll back {service}: {why}")));
         }
         if matches!(kind, OperationKind::Switchover { .. })
             && let Some(why) = role_refusal(&state, &service)
         {
-            return Err(Status::failed_precondition(format!("nothing of {service} is switched over: {why}")));
+            return Err(errors::refused(&format!("switch over {service}"), &why));
         }
         if let OperationKind::Drill(drill) = &kind
             && let Some(why) = drill_refusal(&state, drill, self.now(&state))
         {
-            return Err(Status::failed_precondition(format!("the drill is refused: {why}")));
+            return Err(errors::refused("run the drill", &why));
         }
         if let OperationKind::Replace { slot, confirm_lost } = kind
             && let Some(why) = replace_refusal(&state, &service, slot, confirm_lost, self.now(&state))
         {
-            return Err(Status::failed_precondition(format!("{service}/{slot} is not replaced: {why}")));
+            return Err(errors::refused(&format!("replace {service}/{slot}"), &why));
         }
         if let OperationKind::Drill(drill) = &kind
             && drill.takes_a_host()
             && role != Role::Admin
         {
-            return Err(Status::permission_denied("only an admin may take a whole host away"));
+            return Err(Status::permission_denied("only an admin may run a drill that takes down a host"));
         }
         let what = CommandKind::StartOperation { service, kind, seen: None };
         let command = Command::from_actor(actor.clone(), None, what.clone());
@@ -290,13 +290,13 @@ impl Controls {
     async fn change_image(
         &self,
         actor: String,
-        request: pb::StartOperationRequest,
+        caller: Option<pb::Caller>,
         state: &State,
         service: &Name,
+        image: String,
     ) -> Result<Response<pb::Started>, Status> {
         Self::refuse_busy(state, service)?;
-        let image = request.argument.clone().into();
-        self.change_setting(actor, request.caller, state, service, ("image", image)).await?;
+        self.change_setting(actor, caller, state, service, ("image", image.into())).await?;
         self.wait_for_update(service).await
     }
 
@@ -315,22 +315,20 @@ impl Controls {
     async fn scale(
         &self,
         actor: String,
-        request: pb::StartOperationRequest,
+        caller: Option<pb::Caller>,
         state: &State,
         service: &Name,
+        count: u32,
     ) -> Result<Response<pb::Started>, Status> {
-        let count: u32 = request.argument.parse().map_err(|_| {
-            Status::invalid_argument(format!("argument: `{}` is not a number of members", request.argument))
-        })?;
         let row = state.services.get(service);
         let (spec, kind) = row
             .and_then(|row| Some((&row.spec, kind_of_service(row)?)))
-            .ok_or_else(|| Status::failed_precondition("this version does not know its kind"))?;
+            .ok_or_else(|| Status::failed_precondition("this version does not support the service's kind"))?;
         let (key, value) = kind
             .scaled(spec, count)
-            .map_err(|why| Status::failed_precondition(format!("{service} is not scaled: {}", why.0)))?;
-        let advice = format!("write `{key}: {value}` under `services.{service}`");
-        self.change_setting(actor, request.caller, state, service, (key, value)).await?;
+            .map_err(|why| errors::refused(&format!("scale {service}"), &why))?;
+        let advice = format!("set `{key}: {value}` under `services.{service}`");
+        self.change_setting(actor, caller, state, service, (key, value)).await?;
         Ok(Response::new(pb::Started { operation: 0, advice }))
     }
 
@@ -360,7 +358,7 @@ impl Controls {
         let mut spec = PlatformSpec::clone(&platform.spec);
         let row = spec.services.get_mut(service).ok_or_else(|| {
             Status::failed_precondition(format!(
-                "`{service}` is not written in the spec: change the service that it belongs to"
+                "`{service}` is not in the spec: change its parent service instead"
             ))
         })?;
         row.settings.insert(key.to_owned(), value);
@@ -394,6 +392,7 @@ impl Controls {
     pub(super) async fn steer(
         &self,
         actor: String,
+        client: Client,
         request: pb::SteerOperationRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let verb = match request.verb.as_str() {
@@ -410,12 +409,24 @@ impl Controls {
         let what = match verb {
             // An older program does not say what it answers.
             Verb::Continue if !request.question.is_empty() => {
-                CommandKind::AnswerOperation { operation, question: request.question }
+                let question = self.stored_question(client, operation, request.question).await?;
+                CommandKind::AnswerOperation { operation, question }
             }
             _ => CommandKind::SteerOperation { operation, verb },
         };
         let reply = self.propose(actor, request.caller, what).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
+    }
+
+    /// Undoes the rewording of a question for a client of 0.1. The question is still checked when the entry is applied.
+    async fn stored_question(&self, client: Client, id: OperationId, echoed: String) -> Result<String, Status> {
+        if client.reads_typed_reasons() {
+            return Ok(echoed);
+        }
+        Ok(match self.read().await?.operations.get(&id) {
+            Some(row) => client.stored_question(operation_view(id, row), echoed),
+            None => echoed,
+        })
     }
 
     pub(super) async fn remove(
@@ -442,7 +453,7 @@ impl Controls {
         let ca = if request.ca.is_empty() { "muster-ca.pem" } else { request.ca.as_str() };
         let plain = |c: char| c.is_ascii_alphanumeric() || "/._-%".contains(c);
         if ca.len() > 4096 || !ca.chars().all(plain) {
-            return Err(Status::invalid_argument("ca: not a path as it stands in a URL"));
+            return Err(Status::invalid_argument("ca: the path must be URL-encoded and at most 4096 bytes"));
         }
         let mut found = Vec::new();
         for endpoint in endpoints(state, &service, user) {
@@ -452,7 +463,7 @@ impl Controls {
         }
         if found.is_empty() {
             return Err(Status::not_found(format!(
-                "`{service}` offers no connections, or none to this user"
+                "`{service}` has no connection strings, or none for this user"
             )));
         }
         Ok(view(&found))
@@ -493,7 +504,7 @@ impl Controls {
         let life = Duration::from_secs(u64::from(request.life_seconds));
         let life = if life.is_zero() { TOKEN_LIFE } else { life };
         if life > TOKEN_LIFE_MAX {
-            return Err(Status::invalid_argument("life: a join token lives at most 24 hours"));
+            return Err(Status::invalid_argument("life: a join token can be valid for at most 24 hours"));
         }
         let authority = &self.parts.authority;
         let ca = authority.ca_digest().map_err(|error| errors::internal(&error))?;
@@ -510,7 +521,7 @@ impl Controls {
             .await?;
         let state = self.read().await?;
         let row = state.tokens.get(&hash).ok_or_else(|| {
-            Status::failed_precondition("the token of this repeated call has expired: make a new one")
+            Status::failed_precondition("the token created by this retried request has expired: create a new one")
         })?;
         Ok(Response::new(pb::Token {
             token: token.reveal().expose().clone(),
@@ -540,14 +551,14 @@ impl Controls {
                 let operator = name("operator", operator)?;
                 if operator == caller.id {
                     return Err(Status::failed_precondition(
-                        "nobody revokes himself: ask another admin, or root on a coordinator: `muster-coordinator admin \
-                         revoke`",
+                        "you cannot revoke your own access: ask another admin, or run `muster-coordinator \
+                         admin revoke` as root on a coordinator",
                     ));
                 }
                 let known = key_holders::of_operator(&state, &operator);
                 known.ok_or_else(|| Status::not_found(format!("there is no operator `{operator}`")))?
             }
-            _ => return Err(Status::invalid_argument("say one of `host` and `operator`")),
+            _ => return Err(Status::invalid_argument("specify exactly one of `host` and `operator`")),
         };
         let why = if request.why.is_empty() { "no reason was given".to_owned() } else { request.why };
         for serial in &keys {
@@ -577,10 +588,10 @@ impl Controls {
         }
         let state = self.read().await?;
         let row = state.certificates.get(&fresh.serial);
-        let row = row.ok_or_else(|| Status::failed_precondition("this call was something else before"))?;
+        let row = row.ok_or_else(|| Status::failed_precondition("this request ID was already used for a different request"))?;
         if row.key_digest != fresh.key.to_string() || row.subject != identity.uri() {
             return Err(Status::failed_precondition(
-                "this call was made before, for another key or somebody else: make a new one",
+                "this request ID was already used for a different key or operator: send a new request",
             ));
         }
         sign(Some(row.expires))
@@ -596,7 +607,7 @@ impl Controls {
             request.role.parse().map_err(|error| Status::invalid_argument(format!("role: {error}")))?;
         if !matches!(role, Role::Admin | Role::Operator | Role::Viewer) {
             return Err(Status::invalid_argument(
-                "role: only admin, operator and viewer are operators' roles",
+                "role: an operator's role must be admin, operator or viewer",
             ));
         }
         let state = self.read().await?;
@@ -616,77 +627,4 @@ impl Controls {
 
 fn started(reply: &Reply) -> Response<pb::Started> {
     Response::new(pb::Started { operation: reply.operation.unwrap_or_default().0, advice: String::new() })
-}
-
-fn kind_of(request: &pb::StartOperationRequest, service: &Name) -> Result<OperationKind, Status> {
-    let slot = match request.slot.as_str() {
-        "" => None,
-        text => {
-            let index = text.rsplit('/').next().unwrap_or_default().parse();
-            Some(
-                index
-                    .map_err(|_| Status::invalid_argument(format!("slot: `{text}` is not a slot number")))?,
-            )
-        }
-    };
-    match request.kind.as_str() {
-        "switchover" => Ok(OperationKind::Switchover { to: slot }),
-        "restart" => Ok(OperationKind::Restart { slot }),
-        "replace" => {
-            let slot = slot.ok_or_else(|| Status::invalid_argument("slot: say which one to replace"))?;
-            let confirm_lost = match request.argument.as_str() {
-                "" => false,
-                "confirm-lost" => true,
-                other => {
-                    return Err(Status::invalid_argument(format!(
-                        "argument: `{other}` is not `confirm-lost`"
-                    )));
-                }
-            };
-            Ok(OperationKind::Replace { slot, confirm_lost })
-        }
-        "update" => Ok(OperationKind::Update),
-        "drill" => drill(&request.argument, service),
-        other => Err(Status::invalid_argument(format!("kind: `{other}` is not an operation"))),
-    }
-}
-
-fn drill(yaml: &str, service: &Name) -> Result<OperationKind, Status> {
-    let parsed = muster_spec::parse_document::<DrillSpec>(yaml).map_err(|found| {
-        let lines: Vec<String> =
-            found.iter().map(|d| format!("line {}: {}: {}; {}", d.line, d.path, d.message, d.help)).collect();
-        errors::mistakes(lines)
-    });
-    let (spec, _) = parsed?;
-    if spec.service != *service {
-        return Err(Status::invalid_argument(format!(
-            "the drill is for `{}`, not for `{service}`",
-            spec.service
-        )));
-    }
-    match spec.problem() {
-        Some(problem) => Err(Status::invalid_argument(problem)),
-        None => Ok(OperationKind::Drill(Box::new(spec))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use muster_runtime::rpc::HEADERS_MAX;
-
-    use super::*;
-
-    #[test]
-    fn a_drill_full_of_mistakes_is_refused_with_as_many_as_a_client_can_read() {
-        let yaml: String = (0..150).map(|n| format!("{}{n}:\n", "k".repeat(200))).collect();
-        let refused = drill(&yaml, &Name::new("pg").unwrap()).unwrap_err();
-        let told: Vec<&str> = refused.message().lines().collect();
-        assert!(told.len() > 10 && told[0].starts_with("line 1: "), "{told:?}");
-        assert_eq!(told[told.len() - 1], format!("and {} more", 100 - (told.len() - 1)));
-        // As HTTP/2 counts them (RFC 9113, 6.5.2).
-        let answer = refused.into_http::<()>();
-        let length: usize =
-            answer.headers().iter().map(|(key, value)| key.as_str().len() + value.len() + 32).sum();
-        assert!(length < HEADERS_MAX as usize, "{length} bytes");
-    }
 }

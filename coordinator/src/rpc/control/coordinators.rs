@@ -35,7 +35,7 @@ impl Controls {
         let answers = self.greet(&group).await;
         if answers.values().any(|answer| matches!(answer, Answered::Revoked)) {
             return Err(Status::unavailable(
-                "this coordinator was removed and is about to stop: ask another one",
+                "this coordinator was removed and is stopping: use another coordinator",
             ));
         }
         let state = self.parts.replica.state();
@@ -72,18 +72,19 @@ impl Controls {
         if let Some(member) = group.members.iter().find(|member| member.node.id == node) {
             let answers = self.greet(&group).await.into_iter();
             let greeted =
-                answers.filter(|(_, answer)| matches!(answer, Answered::Hello(_))).map(|(id, _)| id);
+                answers.filter(|(_, answer)| matches!(answer, Answered::Hello(..))).map(|(id, _)| id);
             if let Some(why) = group::removal_refusal(&group, node, &greeted.collect()) {
-                return Err(Status::failed_precondition(format!("{} stays: {why}", request.coordinator)));
+                return Err(Status::failed_precondition(format!("cannot remove coordinator {}: {why}", request.coordinator)));
             }
             if node == group.node {
                 return Err(self.give_way(&group).await);
             }
-            tracing::info!(node, endpoint = member.node.endpoint, "leaves the group");
+            tracing::info!(node, endpoint = member.node.endpoint, "removing a coordinator from the Raft group");
             consensus.remove(node, CHANGE).await.map_err(|error| unchanged(&error))?;
         } else if let Some(living) = same_key(&state, &group, node) {
             return Err(Status::failed_precondition(format!(
-                "{node} is an earlier number of coordinator {living}, with the same key: to revoke it, remove {living} first"
+                "{node} is a previous number of coordinator {living} and has the same key: to revoke it, \
+                 remove {living} first"
             )));
         }
         // A call that ended here before had its first half: the keys are what is left of it.
@@ -98,7 +99,7 @@ impl Controls {
         let next = group.members.iter().filter(answers).max_by_key(|member| member.matched);
         let Some(next) = next.map(|member| member.node.id) else {
             return Status::unavailable(
-                "no other coordinator with a vote answers: leadership cannot move away",
+                "cannot transfer leadership: no other voter responds",
             );
         };
         match self.parts.consensus.transfer_leader(Some(next), CHANGE).await {
@@ -140,7 +141,7 @@ fn named(state: &State, group: &Group, text: &str) -> Result<u64, Status> {
 pub(super) fn ambiguous(name: &str, all: &[u64]) -> Status {
     let numbers: Vec<String> = all.iter().map(u64::to_string).collect();
     Status::invalid_argument(format!(
-        "{} coordinators are called `{name}`: say the number, {}",
+        "{} coordinators are named `{name}`: specify the number, {}",
         all.len(),
         numbers.join(" or ")
     ))
@@ -166,7 +167,7 @@ fn detail(
     let node = &member.node;
     let here = node.id == group.node;
     let program = match answers.get(&node.id) {
-        Some(Answered::Hello(reply)) => Some(reply.program.clone()),
+        Some(Answered::Hello(reply, _)) => Some(reply.program.clone()),
         _ if here => Some(crate::rpc::identity::PROGRAM.to_owned()),
         _ => None,
     };
@@ -222,7 +223,7 @@ mod tests {
         assert_eq!(named(&state, &group, "7").unwrap(), 7);
         // Out of the group, but its keys are not revoked yet: the removal can be said again.
         assert_eq!(named(&state, &group, "gone").unwrap(), 5);
-        assert!(named(&state, &group, "b").unwrap_err().message().contains("say the number, 7 or 9"));
+        assert!(named(&state, &group, "b").unwrap_err().message().contains("specify the number, 7 or 9"));
         assert_eq!(named(&state, &group, "6").unwrap_err().code(), tonic::Code::NotFound);
         assert_eq!(named(&state, &group, "c").unwrap_err().code(), tonic::Code::NotFound);
 

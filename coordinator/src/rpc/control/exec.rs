@@ -39,7 +39,7 @@ impl Controls {
         let (member, host) = super::streams::member_in(&state, &begin.slot)?;
         let away = || {
             let name = state.host_name(&host);
-            Status::unavailable(format!("the agent of {name} is not connected; on the host: docker exec"))
+            Status::unavailable(format!("the agent on {name} is not connected; use `docker exec` on the host"))
         };
         // The caller tries again, and each try that gets further is in the audit log.
         if !self.parts.sessions.views().contains_key(&host) {
@@ -60,7 +60,7 @@ impl Controls {
             return Err(away());
         }
         let Ok(Ok(line)) = tokio::time::timeout(FIRST, &mut expected.line).await else {
-            let what = "the agent did not begin it; whether the program ran is not known";
+            let what = "the agent did not confirm the start; the command may or may not have run";
             return Err(Status::unknown(what));
         };
         let (to, out) = mpsc::channel(QUEUE);
@@ -76,12 +76,12 @@ impl Controls {
 /// What an operator wants to run.
 async fn first(from: &mut Streaming<pb::ExecInput>) -> Result<pb::ExecBegin, Status> {
     let first = tokio::time::timeout(FIRST, from.message()).await;
-    let first = first.map_err(|_| Status::deadline_exceeded("no first message"))??;
+    let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
     let begin = first.and_then(|message| message.begin);
-    let begin = begin.ok_or_else(|| Status::invalid_argument("the first message must say what to run"))?;
+    let begin = begin.ok_or_else(|| Status::invalid_argument("the first message must contain the command"))?;
     let length: usize = begin.argv.iter().map(String::len).sum();
     if begin.argv.is_empty() || begin.argv.len() > ARGV_MAX || length > ARGV_LEN_MAX {
-        let limits = format!("argv: 1 to {ARGV_MAX} words of {ARGV_LEN_MAX} bytes in all");
+        let limits = format!("argv: 1 to {ARGV_MAX} arguments with at most {ARGV_LEN_MAX} bytes in total");
         return Err(Status::invalid_argument(limits));
     }
     Ok(begin)
@@ -111,7 +111,7 @@ async fn join(
             let message = match from.next().await {
                 Some(Ok(said)) => output(said),
                 None | Some(Err(_)) => {
-                    Err(Status::unknown("the agent went away; whether the program ended is not known"))
+                    Err(Status::unknown("the agent disconnected; the command may still be running"))
                 }
             };
             let last = message.as_ref().map_or(true, |message| message.end.is_some());

@@ -11,8 +11,9 @@ use muster_model::image::{
 };
 use muster_proto::agents::ImageBuild;
 use muster_proto::control as pb;
+use muster_runtime::error_code::ErrorCode;
 use muster_runtime::simulated;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::{Controls, audited, host_of, view};
 use crate::cluster::group;
@@ -64,10 +65,10 @@ impl Controls {
                 have = 0;
             }
             let room = spool.room(size - have).map(|()| have);
-            room.map_err(|why| format!("on the leading coordinator {why}"))
+            room.map_err(|why| format!("on the leading coordinator, {why}"))
         });
         let looked = looked.await.map_err(|error| Status::internal(error.to_string()))?;
-        looked.map_err(Status::failed_precondition)
+        looked.map_err(|message| ErrorCode::LeaderFault.status(Code::FailedPrecondition, message))
     }
 
     pub(super) async fn take_part(
@@ -77,7 +78,7 @@ impl Controls {
         self.must_lead()?;
         let pb::SendImageRequest { sha256, offset, data } = request;
         let size = self.parts.pushes.expected(&sha256, self.parts.clock.monotonic());
-        let size = size.ok_or_else(|| Status::aborted("this image is not being pushed: begin again"))?;
+        let size = size.ok_or_else(|| Status::aborted("this image is not being pushed: push it again"))?;
         Ok(Response::new(pb::ImageUpload { have: self.intake().add(sha256, size, offset, data).await? }))
     }
 
@@ -87,7 +88,7 @@ impl Controls {
 
     pub(super) fn push_state(&self, sha256: &str) -> Result<Response<pb::View>, Status> {
         self.must_lead()?;
-        let none = || Status::aborted("this image is not being pushed: begin again");
+        let none = || Status::aborted("this image is not being pushed: push it again");
         if !is_digest(sha256) {
             return Err(none());
         }
@@ -118,7 +119,8 @@ fn judged(state: &State, request: pb::BeginImageRequest) -> Result<Order, Status
     }
     if request.size == 0 || request.size > IMAGE_MAX {
         return wrong(format!(
-            "the archive has {} bytes; an archive has at most {} GiB: push its images one by one, or make them smaller",
+            "the archive has {} bytes, the limit is {} GiB: push its images separately, or reduce their \
+             size",
             request.size,
             IMAGE_MAX >> 30
         ));
@@ -128,7 +130,7 @@ fn judged(state: &State, request: pb::BeginImageRequest) -> Result<Order, Status
         return wrong(format!("names: 1 to {IMAGE_NAMES_MAX} images in one archive"));
     }
     if let Some(bad) = request.names.iter().chain(&request.ids).find(|text| !is_image_name(text)) {
-        return wrong(format!("`{bad}` is no name of an image"));
+        return wrong(format!("`{bad}` is not a valid image name"));
     }
     let deadline =
         Duration::from_secs(u64::from(request.deadline_s)).clamp(Duration::from_secs(1), DEADLINE_MAX);

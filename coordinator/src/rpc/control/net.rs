@@ -57,7 +57,7 @@ fn matrix(hosts: &BTreeMap<HostId, Known>) -> NetView {
 /// What is wrong with the host itself.
 fn of_host(host: &Known) -> Vec<String> {
     if !host.up {
-        return vec!["down: its agent is silent; `systemctl status muster-agent` there".to_owned()];
+        return vec!["down: no heartbeat from its agent; run `systemctl status muster-agent` on the host".to_owned()];
     }
     let concerns = |condition: &&Condition| {
         let code = condition.code.as_str();
@@ -67,8 +67,8 @@ fn of_host(host: &Known) -> Vec<String> {
     let mut wrong: Vec<String> = said.map(|condition| condition.text.clone()).collect();
     if host.links.as_ref().is_some_and(|links| !links.forwards) {
         wrong.push(
-            "net.ipv4.ip_forward is 0, so its members reach no other host: `sysctl -w net.ipv4.ip_forward=1`, and look \
-             for a file in /etc/sysctl.d that sets it back"
+            "net.ipv4.ip_forward is 0, so its members cannot reach other hosts: run `sysctl -w \
+             net.ipv4.ip_forward=1`, and check /etc/sysctl.d for a file that resets it"
                 .to_owned(),
         );
     }
@@ -79,11 +79,12 @@ fn cell(from: &Known, to_id: &HostId, to: &Known) -> CellView {
     let link = from.links.as_ref().and_then(|links| links.links.iter().find(|link| link.to == *to_id));
     let fresh = link.filter(|_| from.up);
     let wrong = match (fresh, &from.links) {
-        _ if !from.up => "not measured: its own agent is silent".to_owned(),
+        _ if !from.up => "not measured: no heartbeat from the source host's agent".to_owned(),
         (Some(link), Some(links)) => of_link(link, links, to),
-        (_, None) => "not measured yet: its agent began just now, or is older than this coordinator".to_owned(),
+        (_, None) => "not measured yet: its agent just started, or is older than this coordinator".to_owned(),
         (None, Some(_)) => {
-            "not in its mesh yet; if that lasts, `muster explain` its name, and look at muster-agent's log there"
+            "not in its mesh yet; if this persists, run `muster explain HOST` and check the muster-agent \
+             log on that host"
                 .to_owned()
         }
     };
@@ -104,30 +105,31 @@ fn of_link(link: &Link, links: &Links, to: &Known) -> String {
     if link.packet != Some(mtu) {
         let most = link.packet.unwrap_or_default();
         return format!(
-            "packets of {mtu} bytes do not pass, at most {most} do: large answers hang. Let ICMP `fragmentation needed` \
-             through, or raise the MTU on the way to {} bytes",
+            "packets of {mtu} bytes are dropped (the largest that passes is {most}), so large responses \
+             hang. Allow ICMP `fragmentation needed`, or raise the path MTU to {} bytes",
             mtu + 80
         );
     }
     if link.answered < link.asked {
         let lost = link.asked - link.answered;
-        return format!("{lost} of {} echoes lost: look at both hosts' uplinks and load", link.asked);
+        return format!("{lost} of {} pings lost: check the uplinks and load of both hosts", link.asked);
     }
     String::new()
 }
 
 fn silent(link: &Link, port: u16, to: &Known) -> String {
     if !to.up {
-        return format!("no answer, and {} is down", to.name);
+        return format!("no response, and {} is down", to.name);
     }
     match link.handshake_s {
         Some(age) if age < HANDSHAKE_OLD_S => format!(
-            "no answer, though the tunnel was renewed {age} s ago: cut just now, or {} drops what comes from muster0",
+            "no response, although the last WireGuard handshake was {age} s ago: the link just failed, or \
+             {} drops traffic from muster0",
             to.name
         ),
         _ => format!(
-            "no answer and no tunnel: open {port}/udp towards {} in both hosts' and both providers' firewalls, and see \
-             that muster-mesh runs on both (`systemctl status muster-mesh`)",
+            "no response and no tunnel: open {port}/udp to {} in the firewalls of both hosts and their \
+             providers, and check that muster-mesh runs on both (`systemctl status muster-mesh`)",
             to.name
         ),
     }
@@ -192,10 +194,10 @@ mod tests {
         };
         assert!(wrong(silent(None)).contains("open 51820/udp towards h2"));
         assert!(wrong(silent(Some(300))).contains("open 51820/udp"));
-        assert!(wrong(silent(Some(20))).contains("renewed 20 s ago"));
+        assert!(wrong(silent(Some(20))).contains("handshake was 20 s ago"));
         let narrow = wrong(pair(|one, _| first(one).packet = Some(1_280)));
-        assert!(narrow.contains("1370 bytes do not pass, at most 1280 do"), "{narrow}");
-        assert!(wrong(pair(|one, _| first(one).answered = 3)).starts_with("2 of 5 echoes lost"));
+        assert!(narrow.contains("1370 bytes are dropped (the largest that passes is 1280)"), "{narrow}");
+        assert!(wrong(pair(|one, _| first(one).answered = 3)).starts_with("2 of 5 pings lost"));
         assert!(wrong(pair(|one, _| one.links = None)).contains("not measured yet"));
         assert!(wrong(pair(|one, _| one.links.as_mut().unwrap().links.clear())).contains("not in its mesh"));
     }
@@ -204,7 +206,7 @@ mod tests {
     fn a_silent_agents_old_numbers_are_not_shown() {
         let net = pair(|one, _| one.up = false);
         assert_eq!((net.cells[0].round_trip_us, net.cells[0].packet), (None, None));
-        assert!(net.cells[0].wrong.contains("silent"));
+        assert!(net.cells[0].wrong.contains("no heartbeat"));
         assert!(net.hosts[0].wrong.starts_with("down"));
     }
 

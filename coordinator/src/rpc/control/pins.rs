@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::images::{self, Need, Origin, Survey};
+use muster_core::images::{Need, Origin, Survey};
+use muster_core::query::image_review;
 use muster_core::query::image_review::Reviewed;
 use muster_core::state::State;
 use muster_model::ids::Name;
@@ -39,7 +40,7 @@ impl Controls {
         let is_own = |image: &String| is_image_name(image) && Reference::parse(image).own_name().is_some();
         if request.images.len() > IMAGE_NAMES_MAX || !request.images.iter().all(is_own) {
             return Err(Status::invalid_argument(format!(
-                "images: at most {IMAGE_NAMES_MAX} of Muster's own"
+                "images: at most {IMAGE_NAMES_MAX} built-in images"
             )));
         }
         let state = self.read().await?;
@@ -58,7 +59,7 @@ impl Controls {
             let judged = simulated::in_place(|| {
                 let Parsed { spec, places } = judge(&request.yaml).ok()?;
                 let spec = Arc::new(spec);
-                let needs = images::needs_after(&state, &spec, self.now(&state));
+                let needs = image_review::needs_after(&state, &spec, self.now(&state));
                 Some((Some((spec, places)), needs))
             });
             judged
@@ -83,7 +84,7 @@ impl Controls {
         let reviewed: Vec<Reviewed> =
             needs.into_iter().zip(found).map(|(need, found)| Reviewed { need, found }).collect();
         let mut plan = match &parsed {
-            Some((spec, places)) => images::review(&state, &survey, (spec, places), &reviewed),
+            Some((spec, places)) => image_review::review(&state, &survey, (spec, places), &reviewed),
             None => ImagePlan { settings: settings.clone(), ..ImagePlan::default() },
         };
         plan.missing.extend(
@@ -103,7 +104,7 @@ impl Controls {
         let row = state.services.get(&service);
         let row = row.ok_or_else(|| Status::not_found(format!("there is no service `{service}`")))?;
         let platform = state.spec().ok_or_else(|| Status::unavailable("the platform is not ready"))?;
-        let in_use = images::needs_after(&state, platform, self.now(&state))
+        let in_use = image_review::needs_after(&state, platform, self.now(&state))
             .into_iter()
             .find(|need| need.service == service);
         let in_use = in_use.map(|need| need.image);
@@ -148,7 +149,7 @@ impl Controls {
             }
             Ok(_) | Err(_) => return Ok(None),
         };
-        match images::upgrade_refusal(state, image) {
+        match image_review::upgrade_refusal(state, image) {
             Some((message, help)) => Err(Status::failed_precondition(format!("{message}; {help}"))),
             None => Ok(Some(content)),
         }
@@ -175,7 +176,9 @@ impl Controls {
 /// The pins of an `ApplyPinned` call.
 pub(super) fn read_pins(state: &State, json: &[u8]) -> Result<BTreeMap<Name, Pin>, Status> {
     let pins: BTreeMap<Name, Pin> =
-        serde_json::from_slice(json).map_err(|error| Status::invalid_argument(format!("pins: {error}")))?;
+        serde_json::from_slice(json).map_err(|error| {
+            Status::invalid_argument(format!("pins: {}", muster_spec::plain(&error.to_string())))
+        })?;
     let is_valid = |Pin { image, content }: &Pin| {
         let text = match content {
             Content::Registry { repository, .. } => repository,

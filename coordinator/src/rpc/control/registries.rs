@@ -1,6 +1,6 @@
 //! Registry logins: sealed secrets that a host receives only for the registries of its own members.
 
-use muster_core::images::registry_of;
+use muster_core::state::registry_of;
 use muster_core::state::command::CommandKind;
 use muster_core::state::login_secret;
 use muster_model::image::pin::RegistryLogin;
@@ -26,7 +26,7 @@ impl Controls {
         let pb::RegistryLoginRequest { caller, registry, username, password } = request;
         if !is_registry_host(&registry) {
             return Err(Status::invalid_argument(
-                "registry: write its host name, such as registry.example:5000 or docker.io",
+                "registry: expected a host name, such as registry.example:5000 or docker.io",
             ));
         }
         if !(1..=USERNAME_MAX).contains(&username.len()) || username.contains(char::is_control) {
@@ -53,11 +53,11 @@ impl Controls {
         request: pb::RegistryLogoutRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         if !is_registry_host(&request.registry) {
-            return Err(Status::invalid_argument("registry: write it as `muster registry ls` shows it"));
+            return Err(Status::invalid_argument("registry: expected a name as shown by `muster registry ls`"));
         }
         if !self.read().await?.pins_images() {
             return Err(Status::failed_precondition(
-                "finish the upgrade first: `muster upgrade` names what is left",
+                "finish the upgrade first: `muster upgrade` lists the remaining steps",
             ));
         }
         let what = CommandKind::RemoveRegistryLogin { registry: request.registry };

@@ -40,13 +40,13 @@ fn newest<T>(mut all: Vec<T>, tail: u32) -> Vec<T> {
 pub fn member_in(state: &State, slot: &str) -> Result<(MemberId, HostId), Status> {
     let slot: Slot = slot
         .parse()
-        .map_err(|_| Status::invalid_argument(format!("slot: write SERVICE/NUMBER, not `{slot}`")))?;
+        .map_err(|_| Status::invalid_argument(format!("slot: expected SERVICE/NUMBER, not `{slot}`")))?;
     let found = state.members.iter().find(|(_, m)| m.slot == slot && m.phase == Phase::Active);
     let (id, member) = found.ok_or_else(|| Status::not_found(format!("there is no member in {slot}")))?;
     // "Unavailable" would be asked again, and blamed on the coordinators.
     if let Some(host) = state.hosts.get(&member.host).filter(|host| !host.is_up()) {
         let what = format!(
-            "{} is down: {slot} can be asked once it is back; `muster ps` shows the others",
+            "host {} is down, so {slot} is unreachable; `muster ps` lists the other members",
             host.name
         );
         return Err(Status::failed_precondition(what));
@@ -81,7 +81,7 @@ impl Controls {
         let file = made.map_err(|error| Status::internal(error.to_string()))?;
         let file = file.ok_or_else(|| Status::unavailable("the platform is not ready"))?;
         if file.len() as u64 > muster_runtime::snapshot_file::STATE_MAX {
-            return Err(Status::resource_exhausted("the state is larger than a snapshot may be"));
+            return Err(Status::resource_exhausted("the state exceeds the maximum size of a snapshot"));
         }
         let (to, from) = mpsc::channel(4);
         let stop = self.parts.tasks.token();
@@ -162,7 +162,7 @@ impl Controls {
         let asked = self.parts.sessions.logs(&host, LogRequest { member: member.0, ..ask });
         asked.ok_or_else(|| {
             let name = state.host_name(&host);
-            Status::unavailable(format!("the agent of {name} is not connected; on the host: docker logs"))
+            Status::unavailable(format!("the agent on {name} is not connected; use `docker logs` on the host"))
         })
     }
 
@@ -191,10 +191,10 @@ async fn pass(
             None => Ok(from.recv().await),
         };
         let (message, end) = match next {
-            Err(_) => (Err(Status::deadline_exceeded("the agent sent nothing")), true),
+            Err(_) => (Err(Status::deadline_exceeded("timed out waiting for the agent's output")), true),
             // Only the agent knows where the output ends.
             Ok(None) => {
-                (Err(Status::unavailable("the agent's session ended, or the reader was too slow")), true)
+                (Err(Status::unavailable("the agent's session ended, or the client read too slowly")), true)
             }
             Ok(Some(chunk)) if !chunk.error.is_empty() => {
                 (Err(Status::failed_precondition(chunk.error)), true)
