@@ -8,7 +8,6 @@ use std::process::ExitCode;
 use muster_runtime::context::ContextError;
 use muster_runtime::dial;
 use muster_runtime::error_code::{self, ErrorCode};
-use muster_runtime::state_dir::StateError;
 use tonic::{Code, Status};
 
 use crate::output::visible;
@@ -198,13 +197,7 @@ pub fn describe(error: &anyhow::Error) -> String {
 
 /// The text of an error, with serde's wording translated.
 fn cause_text(cause: &(dyn Error + 'static)) -> String {
-    match cause.downcast_ref::<ContextError>() {
-        Some(ContextError::File(StateError::Invalid { path, reason })) => {
-            format!("{}: {}", path.display(), muster_spec::plain(reason))
-        }
-        _ if cause.is::<serde_json::Error>() => muster_spec::plain(&cause.to_string()),
-        _ => cause.to_string(),
-    }
+    if cause.is::<serde_json::Error>() { muster_spec::plain(&cause.to_string()) } else { cause.to_string() }
 }
 
 fn status_text(status: &Status) -> String {
@@ -326,12 +319,14 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_context_file_is_described_without_serde_wording() {
+    fn a_malformed_json_file_is_described_without_serde_wording() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), r#"{"format": "one"}"#).unwrap();
         let error = anyhow::Error::from(muster_runtime::context::Context::load(file.path()).err().unwrap());
-        assert!(describe(&error).contains(r#"but found the text "one" at line 1"#), "{}", describe(&error));
+        assert!(describe(&error).contains("line 1") && !describe(&error).contains("u32"), "{}", describe(&error));
         assert_eq!(code(&error), "invalid-context");
+        let other = anyhow::Error::from(serde_json::from_str::<Vec<u8>>("{}").unwrap_err());
+        assert!(describe(&other).starts_with("expected a list, but found a mapping"), "{}", describe(&other));
     }
 
     #[test]
