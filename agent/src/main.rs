@@ -22,7 +22,7 @@ const THREAD_IDLE: Duration = Duration::from_secs(1);
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
 
-/// Runs the containers of one host of a Muster platform.
+/// The Muster agent: manages the containers and network of one host.
 #[derive(Parser)]
 #[command(name = "muster-agent", version = VERSION)]
 struct Cli {
@@ -35,34 +35,34 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Joins this host to a platform, with a token from `muster token host`.
+    /// Join this host to a platform, with a token from `muster token host`.
     Join(JoinArgs),
-    /// Runs the agent.
+    /// Run the agent.
     Run(RunArgs),
-    /// Writes what this host knows of its platform into a file, for `muster-coordinator rebuild` when all coordinators and
-    /// their disks are lost. It holds passwords; the agent goes on meanwhile.
+    /// Export this host's copy of the platform state for `muster-coordinator rebuild`, after all coordinators and their
+    /// disks were lost. The file contains passwords. The agent can keep running.
     Bundle {
-        /// The file; only root can read it.
+        /// File to create, readable only by its owner.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Says whether this host can run members, with the remedy for what is missing.
+    /// Check whether this host can run members, and show how to fix each problem.
     Doctor(DoctorArgs),
-    /// Takes everything of ours off this host, once it was removed from its platform; says only what, without `--yes`.
+    /// Remove Muster's containers, networks and state from a host that has left its platform; a dry run without `--yes`.
     Uninstall(UninstallArgs),
-    /// Provides the mesh device where the kernel has no WireGuard; run by `muster-mesh.service`.
+    /// Provide the mesh device, in userspace if the kernel has no WireGuard; run by `muster-mesh.service`.
     MeshDevice {
-        /// The userspace WireGuard program; default: `gotatun` beside this program or on the path.
+        /// Path of the userspace WireGuard binary; default: `gotatun` next to this binary or in PATH.
         #[arg(long, env = "MUSTER_GOTATUN")]
         program: Option<PathBuf>,
     },
-    /// Waits, and stops this host's members when the system shuts down; run by `muster-shutdown.service`.
+    /// Stop this host's members when the system shuts down; run by `muster-shutdown.service`.
     ShutdownHook {
-        /// Docker's socket.
+        /// Docker socket.
         #[arg(long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock")]
         docker: String,
     },
-    /// Opens a name server's sockets for the agent, which runs this in a container's network.
+    /// Open a DNS server's sockets; the agent runs this in a container's network namespace.
     #[command(name = sockets::SUBCOMMAND, hide = true)]
     DnsSockets,
 }
@@ -72,44 +72,44 @@ struct JoinArgs {
     /// Addresses of coordinators (`host:port`), separated by commas.
     #[arg(long, required = true, value_delimiter = ',')]
     coordinator: Vec<String>,
-    /// The token.
+    /// Join token.
     #[arg(long, env = "MUSTER_TOKEN", hide_env_values = true)]
     token: String,
-    /// Name of this host; default: its host name, with `--adopt` the name that it has.
+    /// Name of this host; default: its hostname, or its current name with `--adopt`.
     #[arg(long)]
     name: Option<String>,
-    /// Public address of this host; default: the one that reaches the coordinator.
+    /// Public address of this host; default: the local address used to reach the coordinator.
     #[arg(long)]
     advertise: Option<String>,
-    /// Failure domain above the host.
+    /// Zone of this host: a group of hosts that can fail together.
     #[arg(long)]
     zone: Option<String>,
-    /// Labels, `key=value`.
+    /// Host label as `key=value`; can be repeated.
     #[arg(long = "label", value_parser = label)]
     labels: Vec<(String, String)>,
-    /// Moves this host to a rebuilt platform: the identity is exchanged, containers, plans and secrets stay.
+    /// Move this host to a rebuilt platform: replace its identity, and keep its containers, plans and secrets.
     #[arg(long)]
     adopt: bool,
 }
 
 #[derive(Args)]
 struct RunArgs {
-    /// Directory of rendered files, on a memory file system; one is mounted there if it is on a disk.
+    /// Directory for rendered files; a tmpfs is mounted there unless it is already in memory.
     #[arg(long, env = "MUSTER_AGENT_FILES", default_value = "/run/muster")]
     files_dir: PathBuf,
-    /// Docker's socket.
+    /// Docker socket.
     #[arg(long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock")]
     docker: String,
-    /// Images of the platform that no member of this host has needed for so long are removed; `0s` = never.
-    #[arg(long, env = "MUSTER_IMAGE_GRACE", default_value = "24h", value_name = "SPAN")]
+    /// Remove platform images that no member on this host has used for this long; `0s` disables removal.
+    #[arg(long, env = "MUSTER_IMAGE_GRACE", default_value = "24h", value_name = "DURATION")]
     image_grace: Span,
-    /// Form of the log lines.
+    /// Log format.
     #[arg(long, env = "MUSTER_LOG_FORMAT", default_value = "text", value_parser = ["text", "json"])]
     log_format: String,
 }
 
 fn label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("write it as key=value")?;
+    let (key, value) = text.split_once('=').ok_or("expected key=value")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 

@@ -249,7 +249,7 @@ async fn conversations(engine: &DockerEngine) {
     let heard = converse(engine, &["sh", "-c", "test -t 0 && echo seen"], size, Vec::new(), false).await;
     assert_eq!(heard, ("seen\r\n".to_owned(), String::new(), Ok(0)));
     let (_, _, ended) = converse(engine, &["sleep", "777"], None, Vec::new(), true).await;
-    assert!(ended.unwrap_err().to_string().contains("went away"));
+    assert!(ended.unwrap_err().to_string().contains("disconnected"));
     let begun = Instant::now();
     while docker(&["top", "muster-agent-test-1-m1"]).unwrap().contains("sleep 777") {
         assert!(begun.elapsed() < SOON, "runs on without its operator");
@@ -264,7 +264,7 @@ async fn conversations(engine: &DockerEngine) {
     assert!(left.expect("a program that does not read keeps its operator").is_err());
     let hangs = ["sh", "-c", "sleep 778; echo never"].map(str::to_owned);
     let late = engine.exec("muster-agent-test-1-m1", &hangs, Duration::from_millis(500)).await;
-    assert!(late.unwrap_err().to_string().contains("did not end"));
+    assert!(late.unwrap_err().to_string().contains("did not exit"));
     let begun = Instant::now();
     while docker(&["top", "muster-agent-test-1-m1"]).unwrap().contains("sleep 778") {
         assert!(begun.elapsed() < SOON, "a question that hangs stays, and the next one beside it");

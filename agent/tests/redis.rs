@@ -14,13 +14,14 @@ use std::time::{Duration, Instant};
 use muster_agent::container::runtime::docker::DockerEngine;
 use muster_agent::probes::action;
 use muster_agent::probes::request::{self, Target};
-use muster_core::kind::{Kind, MemberFacts, Peer, ProcedureStep, RenderContext, ServiceFacts};
+use muster_core::kind::{Kind, MemberFacts, Peer, ProcedureStep, Procedures, RenderContext, ServiceFacts};
 use muster_core::kinds::kind;
 use muster_core::model::observed::Observed;
 use muster_core::model::procedure::OPERATORS_WORD;
 use muster_model::ids::{HostId, MemberId, Name, Revision, Slot};
 use muster_model::observed::{Answer, ContainerState, MemberStatus, ProbeResult, TaskOutcome};
 use muster_model::plan::{Act, Ask, Guard, Probe, Rendered, RespAsk, RespCall, RespKeep, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::HealthWord;
@@ -42,6 +43,10 @@ static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(())
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
+}
+
+fn procedures(kind: &dyn Kind) -> &dyn Procedures {
+    kind.procedures().expect("Redis has procedures")
 }
 
 /// One server and its files.
@@ -124,7 +129,7 @@ struct World {
     /// Slots whose hosts are down for long.
     gone: BTreeSet<u32>,
     /// What an operator was asked and said yes to.
-    agreed: Vec<String>,
+    agreed: Vec<Reason>,
     engine: Arc<DockerEngine>,
     secrets: Arc<BTreeMap<String, Secret<Vec<u8>>>>,
 }
@@ -298,12 +303,12 @@ impl World {
                 "{what}: {:?}\n{answers:?}\n{facts:#?}",
                 kind.health(&facts)
             );
-            let Some(due) = kind.due(&facts) else {
+            let Some(due) = procedures(kind).due(&facts) else {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             };
-            match kind.proceed(&facts, &due, &answers) {
-                ProcedureStep::Task { label, task } => {
+            match procedures(kind).proceed(&facts, &due, &answers) {
+                ProcedureStep::Task { label, task, .. } => {
                     let node = self.nodes.values().find(|node| node.peer.member == task.member).unwrap();
                     let outcome = self.carry_out(node, &task).await;
                     done.push(due.name);
@@ -312,7 +317,7 @@ impl World {
                 ProcedureStep::Record { key, value } => drop(self.records.insert(key, value)),
                 ProcedureStep::NeedsOperator { reason, .. } if !self.gone.is_empty() => {
                     self.agreed.push(reason.clone());
-                    answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason }));
+                    answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
                 }
                 ProcedureStep::Wait(_) => tokio::time::sleep(Duration::from_millis(100)).await,
                 other => panic!("{what}: {other:?}"),
@@ -381,7 +386,7 @@ impl World {
 }
 
 fn healthy(kind: &dyn Kind, facts: &ServiceFacts<'_>) -> bool {
-    facts.formed && kind.health(facts).word == HealthWord::Healthy && kind.due(facts).is_none()
+    facts.formed && kind.health(facts).word == HealthWord::Healthy && procedures(kind).due(facts).is_none()
 }
 
 fn is_absent() -> bool {
@@ -448,7 +453,7 @@ async fn a_cluster_is_made_broken_and_mended() {
     assert_eq!(request::check(world.engine.as_ref(), &replica, &guard).await, Ok(()));
     let master = world.target(&world.nodes[&11]);
     assert!(
-        request::check(world.engine.as_ref(), &master, &guard).await.unwrap_err().contains("does not hold")
+        request::check(world.engine.as_ref(), &master, &guard).await.unwrap_err().contains("` failed; response")
     );
 }
 
@@ -471,7 +476,8 @@ async fn a_shard_whose_master_is_gone_for_good_is_taken_over_on_an_operators_wor
     let done = world.run("taken over", |kind, facts| kind.leads(facts, 12)).await;
     assert!(done.iter().any(|name| name == "takeover"), "{done:?}");
     assert_eq!(world.agreed.len(), 1, "{:?}", world.agreed);
-    assert!(world.agreed[0].contains("cache/11 on host-1 is gone"), "{:?}", world.agreed);
+    assert_eq!(world.agreed[0].code(), "redis-shard-members-lost");
+    assert_eq!(world.agreed[0].data()["lost"], "cache/11 on host-1");
     assert!(world.keys(12).await >= had);
     // The old master comes back after all: it follows, and the shard is led where it is.
     world.gone.clear();
@@ -540,11 +546,11 @@ async fn a_hash_slot_with_keys_at_three_masters_is_mended() {
     assert_eq!(had[1..], ["1", "1"], "hash slot {number}");
     let later = BEGIN.after(Millis(100_000));
     let facts = world.facts(world.members().await, later);
-    let due = world.kind().due(&facts).unwrap();
-    let ProcedureStep::Task { task, .. } = world.kind().proceed(&facts, &due, &[]) else { panic!("{due:?}") };
+    let due = procedures(world.kind()).due(&facts).unwrap();
+    let ProcedureStep::Task { task, .. } = procedures(world.kind()).proceed(&facts, &due, &[]) else { panic!("{due:?}") };
     let node = world.nodes.values().find(|node| node.peer.member == task.member).unwrap();
     let outcome = world.carry_out(node, &task).await;
-    assert_eq!(world.kind().due(&world.facts(world.members().await, later)), None, "{outcome:?}");
+    assert_eq!(procedures(world.kind()).due(&world.facts(world.members().await, later)), None, "{outcome:?}");
     let mut counts = counts();
     counts.sort();
     assert_eq!(counts, ["0", "0", had[0].as_str()], "{outcome:?}");

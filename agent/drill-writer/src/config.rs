@@ -35,9 +35,9 @@ const fn default_rate() -> u32 {
 impl Config {
     pub fn load(path: &Path) -> anyhow::Result<Self> {
         let config: Self = serde_json::from_slice(&std::fs::read(path)?)?;
-        ensure!(!config.endpoints.is_empty(), "no endpoints");
+        ensure!(!config.endpoints.is_empty(), "no endpoints are configured");
         ensure!((1..=1_000).contains(&config.writes_per_second), "writes_per_second must be 1 to 1000");
-        ensure!(!config.run.is_empty() && config.run.len() <= 100, "run must have 1 to 100 characters");
+        ensure!(!config.run.is_empty() && config.run.len() <= 100, "run must be 1 to 100 characters long");
         Ok(config)
     }
 
@@ -51,7 +51,7 @@ impl Config {
         self.any_server = true;
         let count = self.endpoints.len();
         let Some(endpoint) = self.endpoints.get(place).cloned() else {
-            bail!("there are {count} endpoints, counted from 0");
+            bail!("endpoint index out of range: there are {count} endpoints, numbered from 0");
         };
         self.endpoints = vec![endpoint];
         self.run = format!("{}.{place}", self.run);

@@ -68,7 +68,7 @@ fn parse(text: &str) -> io::Result<(Entries, usize)> {
                 }
             }
             Err(error) => {
-                let text = format!("line {} of the ledger is damaged: {error}", number + 1);
+                let text = format!("line {} of the write log is corrupt: {error}", number + 1);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
         }

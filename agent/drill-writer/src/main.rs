@@ -1,4 +1,4 @@
-//! A drill's writer: sends rows, keys or objects, keeps a ledger, verifies it. Only reads the command line; decides nothing.
+//! The command line of the drill writer, which writes rows, keys or objects, logs each write, and verifies them.
 
 mod config;
 mod engine;
@@ -19,7 +19,7 @@ use crate::config::Config;
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
 
-/// Writes rows, keys or objects to a service, remembers what was acknowledged, and compares afterwards.
+/// The drill client: writes rows, keys or objects to a service, logs acknowledged writes, and verifies them.
 #[derive(Parser)]
 #[command(version = VERSION)]
 struct Cli {
@@ -29,39 +29,39 @@ struct Cli {
 
 #[derive(clap::Args)]
 struct Which {
-    /// The configuration, as JSON.
+    /// Configuration file (JSON).
     #[arg(long)]
     config: PathBuf,
-    /// Only the server at this place of the configuration's list (from 0), whatever it is, with a ledger of its own.
-    #[arg(long, value_name = "PLACE")]
+    /// Connect only to the server at this index of the configured list (from 0), in any role, with a separate write log.
+    #[arg(long, value_name = "INDEX")]
     member_direct: Option<usize>,
 }
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Writes until SIGTERM.
+    /// Write until SIGTERM.
     Run {
         #[command(flatten)]
         which: Which,
     },
-    /// Reads the first acknowledged item again and again until SIGTERM; when it was there is in `LEDGER.reads`.
+    /// Read the first acknowledged item repeatedly until SIGTERM; results go to the write log's path plus `.reads`.
     Read {
         #[command(flatten)]
         which: Which,
     },
-    /// Reads everything back and prints what became of the acknowledged writes, as JSON.
+    /// Read everything back and report on the acknowledged writes, as JSON.
     Verify {
         #[command(flatten)]
         which: Which,
     },
-    /// Prints a part of the ledger, as JSON, at most 4,000 bytes of rows.
+    /// Print part of the write log as JSON, at most 4,000 bytes of rows.
     Samples {
         #[command(flatten)]
         which: Which,
-        /// The first row, by its number.
+        /// Sequence number of the first row.
         #[arg(long, default_value_t = 0)]
         from: u64,
-        /// How many rows.
+        /// Maximum number of rows.
         #[arg(long, default_value_t = 100)]
         count: usize,
     },

@@ -21,9 +21,9 @@ const WAIT: Duration = Duration::from_secs(2);
 /// # Errors
 /// The configuration or the ledger is of no use, or has nothing acknowledged; nothing that a server does is an error here.
 pub async fn read(config: &Config) -> anyhow::Result<()> {
-    let entries = ledger::read(&config.ledger).context("the ledger")?;
+    let entries = ledger::read(&config.ledger).context("cannot access the write log")?;
     let acked = entries.iter().find(|(_, entry)| entry.acked_at().is_some());
-    let item = acked.map(|(seq, entry)| entry.item(*seq)).context("nothing was acknowledged yet")?;
+    let item = acked.map(|(seq, entry)| entry.item(*seq)).context("no write has been acknowledged yet")?;
     let mut path = config.ledger.clone();
     path.as_mut_os_string().push(".reads");
     let mut reads = OpenOptions::new().create(true).append(true).open(path)?;

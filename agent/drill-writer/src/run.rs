@@ -23,7 +23,7 @@ const RETRY: Duration = Duration::from_millis(20);
 pub async fn run(config: &Config) -> anyhow::Result<()> {
     let servers = engine::servers(config)?;
     let status = Status::new();
-    let (ledger, last) = Ledger::open(&config.ledger).context("the ledger")?;
+    let (ledger, last) = Ledger::open(&config.ledger).context("cannot access the write log")?;
     let listener = match &config.listen {
         Some(address) => Some(TcpListener::bind(address).await.with_context(|| address.clone())?),
         None => None,
@@ -99,10 +99,10 @@ impl Writer<'_> {
             let item = item(&self.config.run, self.seq);
             self.ledger
                 .sent(&item, self.servers[server].label(), session.member(), self.status.now_ms())
-                .context("the ledger")?;
+                .context("cannot access the write log")?;
             let outcome = session.write(&self.config.run, &item).await;
             let at = self.status.now_ms();
-            self.ledger.answered(item.seq, &outcome, at).context("the ledger")?;
+            self.ledger.answered(item.seq, &outcome, at).context("cannot access the write log")?;
             self.status.count(outcome == Outcome::Acked, at);
             if outcome != Outcome::Acked {
                 return Ok(());

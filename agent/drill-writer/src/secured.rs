@@ -15,7 +15,7 @@ pub fn believing(ca: &Path) -> anyhow::Result<ClientConfig> {
     for certificate in CertificateDer::pem_file_iter(ca).with_context(|| ca.display().to_string())? {
         roots.add(certificate?)?;
     }
-    ensure!(!roots.is_empty(), "{}: no certificate", ca.display());
+    ensure!(!roots.is_empty(), "{}: no certificate found", ca.display());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let versions = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     Ok(versions.with_root_certificates(roots).with_no_client_auth())

@@ -28,7 +28,7 @@ const BETWEEN: Duration = Duration::from_secs(3);
 /// The ledger cannot be read, or no server gives the items for half a minute.
 pub async fn verify(config: &Config) -> anyhow::Result<Value> {
     // First the ledger, then the items: what is acknowledged here must be there.
-    let entries = ledger::read(&config.ledger).context("the ledger")?;
+    let entries = ledger::read(&config.ledger).context("cannot access the write log")?;
     let items: Vec<Item> = entries.iter().map(|(seq, entry)| entry.item(*seq)).collect();
     let mut present = read_back(config, &items).await?;
     let mut missing = not_kept(&entries, &present);
@@ -65,7 +65,7 @@ async fn read_back(config: &Config, items: &[Item]) -> anyhow::Result<BTreeMap<u
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    bail!("the items cannot be read back: {last}")
+    bail!("cannot read the written items back: {last}")
 }
 
 fn compare(entries: &Entries, present: &BTreeMap<u64, String>) -> Value {
@@ -107,7 +107,7 @@ fn compare(entries: &Entries, present: &BTreeMap<u64, String>) -> Value {
 /// # Errors
 /// The ledger cannot be read.
 pub fn samples(config: &Config, from: u64, count: usize) -> anyhow::Result<Value> {
-    Ok(cut(&ledger::read(&config.ledger).context("the ledger")?, from, count))
+    Ok(cut(&ledger::read(&config.ledger).context("cannot access the write log")?, from, count))
 }
 
 fn cut(entries: &Entries, from: u64, count: usize) -> Value {
@@ -120,7 +120,7 @@ fn cut(entries: &Entries, from: u64, count: usize) -> Value {
             seq,
             entry.sent_at,
             at,
-            why.unwrap_or_else(|| Some("no answer seen".to_owned())),
+            why.unwrap_or_else(|| Some("no response recorded".to_owned())),
             entry.endpoint
         ]);
         length += row.to_string().len() + 1;

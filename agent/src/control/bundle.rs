@@ -19,17 +19,17 @@ use crate::state::store::Store;
 /// # Errors
 /// The host has not joined, something stored cannot be read, or the file exists or cannot be written.
 pub fn write(state: &Path, out: &Path) -> anyhow::Result<String> {
-    ensure!(!out.exists(), "{} is there already", out.display());
+    ensure!(!out.exists(), "{} already exists", out.display());
     let bundle = read(state)?;
     write_atomic(out, bundle.encode().expose(), PRIVATE)?;
     let of = match &bundle.kept {
         Some(kept) => format!("incarnation {}, index {}", kept.incarnation, kept.index),
-        None => "nothing of the platform's state: its coordinators were older than that".to_owned(),
+        None => "no recovery copy of the platform state (its coordinators were too old to send one)".to_owned(),
     };
     let members = bundle.plan.as_ref().map_or(0, |plan| plan.members.len());
     Ok(format!(
-        "{}: host {} of platform {}, {of}, {members} members, {} secrets\nit holds passwords in the clear, readable by you \
-         alone (0600): bring it to the new coordinator by scp, and delete it afterwards",
+        "{}: host {} of platform {}, {of}, {members} members, {} secrets\nthe file contains plaintext \
+         passwords (mode 0600); copy it to the new coordinator with scp, then delete it",
         out.display(),
         bundle.name,
         bundle.platform,
@@ -46,7 +46,7 @@ pub fn read(state: &Path) -> anyhow::Result<HostBundle> {
     ensure!(dir.exists(), "this host has not joined a platform");
     let record = dir.record()?;
     let store = Store::new(state);
-    let secrets = SecretStore::open(state)?.load().context("the host's secrets")?;
+    let secrets = SecretStore::open(state)?.load().context("cannot read the host's secrets")?;
     let secrets = secrets.iter().map(|(name, value)| (name.clone(), STANDARD.encode(value.expose())));
     Ok(HostBundle {
         host: record.host,
@@ -100,6 +100,6 @@ mod tests {
         let read = HostBundle::decode(&std::fs::read(&out).unwrap()).unwrap();
         assert_eq!((read.kept, read.ca_pem.as_str()), (Some(kept), "the CA"));
         assert_eq!(read.secrets["pg/app"], STANDARD.encode("hunter2"));
-        assert!(write(&state, &out).unwrap_err().to_string().contains("is there already"));
+        assert!(write(&state, &out).unwrap_err().to_string().contains("already exists"));
     }
 }

@@ -53,13 +53,14 @@ pub struct JoinOptions {
 /// # Errors
 /// The host has joined already, the token is wrong, or no coordinator agrees.
 pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
-    let held = StateDir::open(state).context("is the agent running? `systemctl stop muster-agent` first")?;
+    let held = StateDir::open(state).context("cannot open the state directory; if the agent is running, run `systemctl stop muster-agent` first")?;
     let state = held.path();
     let dir = IdentityDir::new(state);
     if dir.exists() && !wish.adopt {
         let record = dir.record()?;
         bail!(
-            "this host is `{}` of platform {} already; to move it to a rebuilt platform use --adopt",
+            "this host has already joined as `{}` in platform {}; use --adopt to move it to a rebuilt \
+             platform",
             record.name,
             record.platform_name
         );
@@ -69,8 +70,8 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
         && let Some(plan) = Store::new(state).plan()?
     {
         bail!(
-            "host {} was here, and its plan still is: `muster-agent uninstall --yes` ends its members and keeps their data; \
-             then join again",
+            "the state directory still has the plan of host {}; run `muster-agent uninstall --yes`, \
+             which removes its containers and keeps their data, then join again",
             plan.host
         );
     }
@@ -85,7 +86,7 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
     let mesh = mesh_key_path(state);
     // A new host, even on an old disk: with the mesh key of the one before, both would be the same peer to all others.
     if !dir.exists() && !waiting.exists() && mesh.exists() {
-        std::fs::remove_file(&mesh).context("removing the mesh key of an earlier host")?;
+        std::fs::remove_file(&mesh).context("cannot remove the mesh key of the previous host")?;
     }
     let key = if dir.exists() { dir.key()? } else { NodeKey::load_or_create(&waiting)? };
     let request = JoinRequest {
@@ -102,7 +103,7 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
     };
     let reply = ask(&wish.coordinators, &token, request).await?;
     let host = HostId::new(reply.id.clone())?;
-    ensure!(host.as_str() == key.digest().short(), "the coordinator gave an identity for another key");
+    ensure!(host.as_str() == key.digest().short(), "the coordinator issued a certificate for a different key");
     let coordinators = reply.coordinators.iter().map(|endpoint| Coordinator {
         address: endpoint.address.clone(),
         key: endpoint.key_digest.parse().ok(),
@@ -120,11 +121,11 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
     if !dir.exists() {
         let now = Timestamp(SystemClock::shared().now_ms());
         let moved = Volumes::open(state)?.put_all_aside(now).map_err(anyhow::Error::msg);
-        moved.context("data of an earlier platform is in the way")?;
+        moved.context("cannot quarantine the data of a previous platform")?;
     }
     dir.create(&key, &record, &reply.certificate_pem, &reply.ca_pem)?;
     if waiting.exists() {
-        std::fs::remove_file(&waiting).context("removing the key of the joining")?;
+        std::fs::remove_file(&waiting).context("cannot remove the temporary join key")?;
     }
     Ok(record)
 }
@@ -163,6 +164,7 @@ pub fn hello() -> HelloRequest {
         protocol_max: PROTOCOL_MAX,
         features: Vec::new(),
         program: concat!("muster-agent ", env!("CARGO_PKG_VERSION")).to_owned(),
+        checks: None,
     }
 }
 
@@ -178,7 +180,7 @@ fn host_name() -> anyhow::Result<Name> {
     let uname = rustix::system::uname();
     let text = uname.nodename().to_string_lossy().to_lowercase();
     let short = text.split('.').next().unwrap_or_default();
-    Name::new(short).context("the host name is no name for a host; give one with --name")
+    Name::new(short).context("the system hostname is not a valid host name; set one with --name")
 }
 
 /// The address from which the first reachable coordinator would be reached. Sends nothing.
@@ -192,7 +194,7 @@ fn own_address(coordinators: &[String]) -> anyhow::Result<String> {
     });
     let found = found.filter(|address| !address.is_loopback() && !address.is_unspecified());
     let found = found.context(
-        "the address at which other hosts reach this one is not known: give it with --advertise ADDRESS",
+        "cannot determine the address at which other hosts reach this host; set it with --advertise ADDRESS",
     )?;
     Ok(found.to_string())
 }

@@ -69,7 +69,7 @@ async fn attend(
     let mut inbound = called?.into_inner();
     let ended = match free {
         true => run(shared, &request, words(&mut inbound).boxed(), &out, stop).await,
-        false => Err(format!("{PROGRAMS_MAX} programs run for operators on this host already")),
+        false => Err(format!("too many exec sessions on this host (the limit is {PROGRAMS_MAX})")),
     };
     let end = match ended {
         Ok(code) => ProgramEnd { code, error: String::new() },
@@ -143,7 +143,7 @@ async fn run(
     let begun = Instant::now();
     let (ended, ()) = tokio::join!(shared.runtime.converse(&container, &program, input, to), pass_on);
     if begun.elapsed() >= LIFE {
-        return Err(format!("ended after {} hours", LIFE.as_secs() / 3600));
+        return Err(format!("terminated at the time limit of {} hours", LIFE.as_secs() / 3600));
     }
     ended.map_err(|error| error.to_string())
 }

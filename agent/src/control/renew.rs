@@ -48,7 +48,7 @@ async fn keep_valid(link: &Link, clock: &SharedClock) {
         }
         match renew(link).await {
             Ok(()) => tracing::info!("certificate renewed"),
-            Err(error) => tracing::warn!(%error, "certificate cannot be renewed yet"),
+            Err(error) => tracing::warn!(%error, "cannot renew the certificate; will retry"),
         }
         // After a success too: with a clock ahead of the coordinators' the new one is due at once.
         tokio::time::sleep(wait).await;

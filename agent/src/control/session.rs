@@ -101,7 +101,7 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, over: &CancellationTok
         refused = matches!(end, End::Unwanted(_)).then(|| refused.unwrap_or_else(Instant::now));
         match end {
             End::NotLeader(leader) if !leader.is_empty() => {
-                tracing::debug!(leader, "another one leads");
+                tracing::debug!(leader, "redirected to the leader");
                 link.endpoints.try_first(&leader);
                 // A hint may be wrong, and then the next one too: never a busy loop.
                 wait = wait.max(AGAIN.0);
@@ -115,7 +115,7 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, over: &CancellationTok
             End::Failed(why) | End::Unwanted(why) => {
                 // Each reason once: a host that must join again learns it from this line.
                 if said.len() < SAID_MAX && said.insert(why.clone()) {
-                    tracing::warn!(why, "no session, trying on");
+                    tracing::warn!(why, "cannot connect to the leader; retrying");
                 }
                 try_next(link);
             }
@@ -154,7 +154,7 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
         Ok(opened) => opened,
         Err(end) => return end,
     };
-    tracing::info!("session with the leader");
+    tracing::info!("connected to the leader");
     let (log_out, log_in) = mpsc::channel(4);
     let speaker = Speaker { shared: Arc::clone(shared), link: Arc::clone(link), out, logs: log_in, beat };
     let ended = local.token();
@@ -179,17 +179,17 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
         let until = (Instant::now() + SILENCE).min(answered + UNANSWERED);
         let word = tokio::select! {
             word = tokio::time::timeout_at(until, inbound.message()) => word,
-            () = ended.cancelled() => return End::Broke("the stream out is closed".to_owned()),
-            () = shared.until_silent(true) => return End::Broke("a drill makes this host silent".to_owned()),
+            () = ended.cancelled() => return End::Broke("the outgoing stream is closed".to_owned()),
+            () = shared.until_silent(true) => return End::Broke("a drill suspended this host's heartbeats".to_owned()),
         };
         let message = match word {
             Ok(Ok(Some(message))) => message,
-            Ok(Ok(None)) => return End::Broke("the coordinator closed it".to_owned()),
+            Ok(Ok(None)) => return End::Broke("the coordinator closed the session".to_owned()),
             Ok(Err(status)) => return End::Broke(status.message().to_owned()),
             Err(_) if answered.elapsed() >= UNANSWERED => {
-                return End::Broke(format!("no beat was answered for {UNANSWERED:?}"));
+                return End::Broke(format!("no heartbeat was acknowledged for {UNANSWERED:?}"));
             }
-            Err(_) => return End::Broke(format!("no word for {SILENCE:?}")),
+            Err(_) => return End::Broke(format!("no message from the coordinator for {SILENCE:?}")),
         };
         match message.message {
             Some(to_agent::Message::Ack(ack)) => {
@@ -207,7 +207,7 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
                 let learned =
                     link.learn(addresses.map(|address| Coordinator { address, key: None }).collect());
                 if let Err(error) = learned {
-                    tracing::warn!(%error, "coordinators cannot be recorded");
+                    tracing::warn!(%error, "cannot save the coordinator addresses");
                 }
                 if let Some((update, _)) = unstored.take_if(|(_, tried)| tried.elapsed() >= STORE_AGAIN) {
                     unstored = take_plan(shared, link, update).await;
@@ -258,7 +258,7 @@ async fn open(shared: &Shared, link: &Link) -> Result<Opened, End> {
             Ok((inbound, out, beat))
         }
         Some(to_agent::Message::NotLeader(hint)) => Err(End::NotLeader(hint.leader)),
-        _ => Err(End::Failed("no welcome".to_owned())),
+        _ => Err(End::Failed("the coordinator did not complete the session handshake".to_owned())),
     }
 }
 
@@ -296,7 +296,8 @@ async fn take_plan(shared: &Shared, link: &Link, update: PlanUpdate) -> Option<(
         Ok(plan) => plan,
         Err(error) => {
             let text = format!(
-                "a plan came that cannot be read: {error}; is this agent older than its coordinator?"
+                "cannot parse the host plan: {error}; upgrade this agent if it is older than the \
+                 coordinators"
             );
             shared.say("plan", vec![Condition { code: "foreign-plan".to_owned(), text }]);
             return None;
@@ -311,14 +312,14 @@ async fn take_plan(shared: &Shared, link: &Link, update: PlanUpdate) -> Option<(
             shared.images.bell.notify_one();
             shared.images.supply_wake.notify_one();
             if let Err(error) = link.adoption_done() {
-                tracing::warn!(%error, "adoption cannot be recorded");
+                tracing::warn!(%error, "cannot record the adoption");
             }
         }
         Ok(Accepted::Same) => {}
-        Err(UpdateError::Refused(error)) => tracing::warn!(%error, "plan refused"),
+        Err(UpdateError::Refused(error)) => tracing::warn!(%error, "plan rejected"),
         Err(error) => {
-            tracing::error!(%error, "plan not taken");
-            let text = format!("{error}; the host goes on with its old plan");
+            tracing::error!(%error, "cannot store the plan");
+            let text = format!("{error}; the host continues with its previous plan");
             shared.say("plan", vec![Condition { code: "plan-not-stored".to_owned(), text }]);
             return Some((update, Instant::now()));
         }
@@ -331,7 +332,7 @@ async fn keep(shared: &Shared, keepsake: Keepsake) {
     let Ok(body) = String::from_utf8(keepsake.body.to_vec()) else { return };
     let kept = Kept { incarnation: keepsake.incarnation, index: keepsake.index, body };
     if let Err(error) = shared.keep(kept).await {
-        tracing::warn!(%error, "what a rebuild would need is not kept");
+        tracing::warn!(%error, "cannot store the recovery copy of the platform state");
     }
 }
 

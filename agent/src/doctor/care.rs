@@ -29,9 +29,9 @@ fn kernel(root: &Path) -> Finding {
     if !memory {
         return Finding::fail(
             check,
-            "no memory controller for cgroups: limits of members would not hold",
-            "put `cgroup_enable=memory` on the kernel's command line (Debian: GRUB_CMDLINE_LINUX in /etc/default/grub, \
-             `update-grub`) and reboot",
+            "the cgroup memory controller is disabled, so memory limits would not be enforced",
+            "add `cgroup_enable=memory` to the kernel command line (Debian: GRUB_CMDLINE_LINUX in \
+             /etc/default/grub, then `update-grub`) and reboot",
         );
     }
     let release = read(root, "proc/sys/kernel/osrelease");
@@ -40,10 +40,10 @@ fn kernel(root: &Path) -> Finding {
         return Finding::warn(
             check,
             "without CONFIG_INET_DIAG_DESTROY connections to a dead host stay open until clients time out",
-            "use the distribution's own kernel: Debian's and Ubuntu's have it",
+            "use the distribution's kernel; Debian and Ubuntu enable this option",
         );
     }
-    Finding::ok(check, format!("{}, memory limits", release.trim()))
+    Finding::ok(check, format!("{}, memory limits supported", release.trim()))
 }
 
 fn huge_pages(root: &Path) -> Finding {
@@ -52,12 +52,13 @@ fn huge_pages(root: &Path) -> Finding {
     if enabled.contains("[always]") {
         return Finding::warn(
             check,
-            "transparent huge pages are `always`: Redis answers late and takes twice its memory while it saves",
-            "`echo madvise > /sys/kernel/mm/transparent_hugepage/enabled`, and transparent_hugepage=madvise on the \
-             kernel's command line to keep it",
+            "transparent huge pages are set to `always`: Redis has latency spikes and can use twice its \
+             memory while saving",
+            "run `echo madvise > /sys/kernel/mm/transparent_hugepage/enabled`, and add \
+             transparent_hugepage=madvise to the kernel command line to make it permanent",
         );
     }
-    Finding::ok(check, if enabled.is_empty() { "the kernel has none" } else { "only for programs that ask" })
+    Finding::ok(check, if enabled.is_empty() { "not supported by the kernel" } else { "not enabled by default" })
 }
 
 fn swap(root: &Path) -> Finding {
@@ -69,12 +70,13 @@ fn swap(root: &Path) -> Finding {
     }
     let swappiness: u32 = read(root, "proc/sys/vm/swappiness").trim().parse().unwrap_or_default();
     if swappiness <= SWAPPINESS_MAX {
-        return Finding::ok(check, format!("in use only when memory is short (swappiness {swappiness})"));
+        return Finding::ok(check, format!("used only under memory pressure (swappiness {swappiness})"));
     }
     Finding::warn(
         check,
         format!(
-            "swappiness is {swappiness}: databases are swapped out in favour of file caches, and answer late"
+            "swappiness is {swappiness}: databases can be swapped out in favor of the page cache, which \
+             adds latency"
         ),
         "`echo vm.swappiness=1 > /etc/sysctl.d/60-muster.conf && sysctl --system`",
     )
@@ -99,13 +101,13 @@ fn upgrades(root: &Path) -> Finding {
     let excluded =
         |package: &str| parts.iter().any(|part| part.trim_start().starts_with(&format!("\"{package}")));
     if !(on && installed) || (excluded("docker") && excluded("containerd")) {
-        return Finding::ok(check, "nothing restarts Docker by itself");
+        return Finding::ok(check, "unattended-upgrades does not restart Docker");
     }
     Finding::warn(
         check,
         "unattended-upgrades may restart Docker, and without live-restore all members, at any time",
-        "put `Unattended-Upgrade::Package-Blacklist { \"docker\"; \"containerd\"; \"runc\"; };` into \
-         /etc/apt/apt.conf.d/52muster, and upgrade Docker host by host (docs/guides/hosts.md)",
+        "add `Unattended-Upgrade::Package-Blacklist { \"docker\"; \"containerd\"; \"runc\"; };` to \
+         /etc/apt/apt.conf.d/52muster, and upgrade Docker one host at a time (docs/guides/hosts.md)",
     )
 }
 
@@ -114,7 +116,7 @@ pub fn uplink(root: &Path, routes: &str, mesh_mtu: u16) -> Finding {
     let check = "uplink";
     let routes: serde_json::Value = serde_json::from_str(routes).unwrap_or_default();
     let Some(device) = routes[0]["dev"].as_str() else {
-        return Finding::warn(check, "no default route", "other hosts must be reachable: look at `ip route`");
+        return Finding::warn(check, "no default route", "other hosts must be reachable; check `ip route`");
     };
     let mtu: u32 = read(root, &format!("sys/class/net/{device}/mtu")).trim().parse().unwrap_or_default();
     let needed = u32::from(mesh_mtu) + MESH_TAKES;
@@ -123,7 +125,7 @@ pub fn uplink(root: &Path, routes: &str, mesh_mtu: u16) -> Finding {
     }
     Finding::fail(
         check,
-        format!("MTU of {device} is {mtu}, the mesh needs {needed}: large answers would hang"),
+        format!("MTU of {device} is {mtu}, the mesh needs {needed}: large responses would stall"),
         format!(
             "raise it to {needed}, or set the mesh's mtu to {} in the spec before members are placed",
             mtu.saturating_sub(MESH_TAKES)

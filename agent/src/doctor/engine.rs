@@ -19,7 +19,8 @@ pub fn checks(facts: &Result<EngineFacts, String>, socket: &str, subnets: &[Ipv4
     let facts = match facts {
         Ok(facts) => facts,
         Err(error) => {
-            let remedy = "install Docker Engine and `systemctl enable --now docker`; run the doctor as root";
+            let remedy = "install Docker Engine, run `systemctl enable --now docker`, and run `muster-agent \
+                 doctor` as root";
             return vec![Finding::fail("engine", format!("{socket}: {error}"), remedy)];
         }
     };
@@ -39,7 +40,7 @@ fn version(facts: &EngineFacts) -> Finding {
         return Finding::fail("engine", text, "upgrade to Docker Engine 20.10 (API 1.41) or newer");
     }
     if CLOSED.contains(&numbers(&facts.version)) {
-        let text = format!("{text}: drops what members on other hosts send to members here");
+        let text = format!("{text}: this version drops traffic from members on other hosts");
         return Finding::fail("engine", text, "upgrade to Docker Engine 28.2 or newer");
     }
     Finding::ok("engine", text)
@@ -48,30 +49,30 @@ fn version(facts: &EngineFacts) -> Finding {
 fn package(facts: &EngineFacts) -> Finding {
     let check = "package";
     let remedy =
-        "install Docker Engine from your distribution (`docker.io`) or from Docker's packages, for root";
+        "install rootful Docker Engine from your distribution (`docker.io`) or from Docker's packages";
     if facts.root.starts_with("/var/snap/") {
         return Finding::fail(
             check,
-            "Docker comes from a snap: it sees neither rendered files nor volumes outside its own directories, and \
-             restarts whenever the snap is refreshed",
+            "Docker is installed as a snap: it cannot access rendered files or volumes outside its own \
+             directories, and restarts whenever the snap is refreshed",
             format!("`snap remove docker`, then {remedy}"),
         );
     }
     if facts.rootless {
-        let text = "rootless Docker: its bridges are in a name space where neither mesh nor packet filter reach them";
+        let text = "rootless Docker: its bridges are in a namespace that the mesh and the firewall rules cannot reach";
         return Finding::fail(check, text, remedy);
     }
-    Finding::ok(check, format!("for root, data in {}", facts.root))
+    Finding::ok(check, format!("rootful, data in {}", facts.root))
 }
 
 fn live_restore(facts: &EngineFacts) -> Finding {
     if facts.live_restore {
-        return Finding::ok("live-restore", "containers go on while Docker restarts");
+        return Finding::ok("live-restore", "containers keep running while Docker restarts");
     }
     Finding::warn(
         "live-restore",
-        "off: an upgrade or restart of Docker stops every member of this host",
-        r#"put {"live-restore": true} into /etc/docker/daemon.json and `systemctl reload docker`"#,
+        "disabled: upgrading or restarting Docker stops every member on this host",
+        r#"add {"live-restore": true} to /etc/docker/daemon.json and run `systemctl reload docker`"#,
     )
 }
 
@@ -80,7 +81,7 @@ fn firewall(facts: &EngineFacts) -> Finding {
         return Finding::fail(
             "firewall backend",
             "Docker's nftables backend has no DOCKER-USER chain",
-            r#"remove "firewall-backend" from /etc/docker/daemon.json and `systemctl restart docker`"#,
+            r#"remove "firewall-backend" from /etc/docker/daemon.json and run `systemctl restart docker`"#,
         );
     }
     Finding::ok("firewall backend", if facts.firewall.is_empty() { "iptables" } else { &facts.firewall })
@@ -92,7 +93,7 @@ fn runc(facts: &EngineFacts) -> Finding {
     }
     Finding::warn(
         "runc",
-        format!("{}: upstream versions before 1.1.12 let a container out (CVE-2024-21626)", facts.runc),
+        format!("{}: upstream versions before 1.1.12 allow a container escape (CVE-2024-21626)", facts.runc),
         "upgrade, or check that your distribution patched its package (`apt changelog runc`)",
     )
 }
@@ -100,11 +101,12 @@ fn runc(facts: &EngineFacts) -> Finding {
 fn pools(facts: &EngineFacts, subnets: &[Ipv4Net]) -> Finding {
     let clash = |pool: &&Ipv4Net| subnets.iter().any(|net| net.contains(*pool) || pool.contains(net));
     match facts.pools.iter().find(clash) {
-        None => Finding::ok("address pools", "Docker's own pools do not touch the platform's subnets"),
+        None => Finding::ok("address pools", "Docker's address pools do not overlap the platform's subnets"),
         Some(pool) => Finding::warn(
             "address pools",
-            format!("Docker may give subnets of {pool}, where the platform's are, to other networks"),
-            r#"put {"default-address-pools": [{"base": "10.200.0.0/16", "size": 24}]} into /etc/docker/daemon.json"#,
+            format!("Docker's address pool {pool} overlaps the platform's subnets, so Docker may assign them \
+                 to other networks"),
+            r#"add {"default-address-pools": [{"base": "10.200.0.0/16", "size": 24}]} to /etc/docker/daemon.json"#,
         ),
     }
 }

@@ -28,7 +28,7 @@ pub fn flush_time(dir: &Path) -> Finding {
         Err(error) => Finding::fail(
             check,
             format!("{}: {error}", existing.display()),
-            "the agent must be able to write there: run the doctor as root, look at the mount",
+            "the agent needs write access; run `muster-agent doctor` as root and check the mount",
         ),
     }
 }
@@ -51,7 +51,7 @@ fn judge(median: Duration, dir: &Path) -> Finding {
     let check = "flush time";
     let millis = median.as_secs_f64() * 1_000.0;
     let text =
-        format!("a write of 4 KiB is safe after {millis:.1} ms at {} (median of {WRITES})", dir.display());
+        format!("flushing a 4 KiB write takes {millis:.1} ms at {} (median of {WRITES})", dir.display());
     let remedy =
         "use a local SSD or NVMe disk; network disks and shared spinning disks are too slow for databases";
     if median > TOO_SLOW {
@@ -78,7 +78,7 @@ mod tests {
     fn a_real_directory_is_timed_and_nothing_stays_in_it() {
         let dir = tempfile::tempdir().unwrap();
         let finding = flush_time(dir.path());
-        assert!(finding.finding.contains("4 KiB is safe after"), "{}", finding.finding);
+        assert!(finding.finding.contains("4 KiB write takes"), "{}", finding.finding);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

@@ -40,11 +40,12 @@ const OTHER_SUBNETS: &str = "`muster platform create` chooses free subnets. To c
 pub async fn programs() -> Vec<Finding> {
     // Only tried: nothing is loaded by `-c`.
     let nft = match run("nft", &["-c", "-f", "-"], &Ruleset::default().inet()).await {
-        Ok(_) => Finding::ok("nftables", "the kernel takes our rules"),
+        Ok(_) => Finding::ok("nftables", "the kernel accepts Muster's rules"),
         Err(error) => Finding::fail(
             "nftables",
             error.to_string(),
-            "install the package nftables, and run the doctor as root; if a rule is refused, use the distribution's own kernel",
+            "install the package nftables and run `muster-agent doctor` as root; if a rule is rejected, \
+             use the distribution's kernel",
         ),
     };
     let iptables = match run("iptables", &["-V"], "").await {
@@ -69,8 +70,8 @@ pub async fn kernel() -> Vec<Finding> {
         (Some(_), false) => Finding::ok("bridge filter", "bridge-nf-call-iptables is 0; the agent sets it"),
         (None, false) => Finding::fail(
             "bridge filter",
-            "members on one bridge cannot be kept apart",
-            "`modprobe br_netfilter`, or a kernel with nftables for family bridge",
+            "members on the same bridge cannot be isolated from each other",
+            "run `modprobe br_netfilter`, or install a kernel with nftables for family bridge",
         ),
     };
     let forward = std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").unwrap_or_default();
@@ -80,7 +81,7 @@ pub async fn kernel() -> Vec<Finding> {
         Finding::warn(
             "ip_forward",
             "0; Docker and the agent set it",
-            "look for a sysctl file that sets it back to 0",
+            "check that no sysctl file resets it to 0",
         )
     };
     vec![bridge, forward]
@@ -131,7 +132,7 @@ fn subnet_findings(
     if findings.is_empty() {
         findings.push(Finding::ok(
             check,
-            format!("{} subnets, no other route or network in them", subnets.len()),
+            format!("{} subnets, none overlaps another route or network", subnets.len()),
         ));
     }
     findings
@@ -157,15 +158,15 @@ pub async fn coordinator(address: &str) -> Finding {
     let start = Instant::now();
     match timeout(CONNECT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => {
-            Finding::ok("coordinator", format!("{address} answers in {} ms", start.elapsed().as_millis()))
+            Finding::ok("coordinator", format!("{address} responds in {} ms", start.elapsed().as_millis()))
         }
         Ok(Err(error)) => {
-            Finding::fail("coordinator", format!("{address}: {error}"), "start it, or open its port")
+            Finding::fail("coordinator", format!("{address}: {error}"), "start the coordinator, or open its port")
         }
         Err(_) => Finding::fail(
             "coordinator",
-            format!("{address} does not answer within {} s", CONNECT.as_secs()),
-            "open its TCP port in the firewalls between",
+            format!("{address} did not respond within {} s", CONNECT.as_secs()),
+            "open the coordinator's TCP port in every firewall on the path",
         ),
     }
 }
@@ -174,8 +175,8 @@ pub async fn coordinator(address: &str) -> Finding {
 pub async fn clock() -> Finding {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     if !(YEAR_MIN_S..YEAR_MAX_S).contains(&now) {
-        let remedy = "set it (`date -s`) and keep it with systemd-timesyncd or chrony";
-        return Finding::fail("clock", format!("{now} s since 1970 cannot be now"), remedy);
+        let remedy = "set the clock (`date -s`) and synchronize it with systemd-timesyncd or chrony";
+        return Finding::fail("clock", format!("implausible system time: {now} s since 1970"), remedy);
     }
     let kept = run("timedatectl", &["show", "-p", "NTPSynchronized", "--value"], "").await;
     if kept.is_ok_and(|text| text.trim() == "yes") {
@@ -183,7 +184,7 @@ pub async fn clock() -> Finding {
     }
     Finding::warn(
         "clock",
-        "plausible, but nothing says that it is kept",
+        "plausible, but not reported as synchronized",
         "install systemd-timesyncd or chrony: a clock that is off by an hour makes certificates invalid",
     )
 }
@@ -194,7 +195,7 @@ pub fn disk(dir: &Path) -> Finding {
     let stat = match rustix::fs::statvfs(existing) {
         Ok(stat) if stat.f_blocks > 0 => stat,
         Ok(_) => {
-            return Finding::warn("disk", format!("{} has no size", existing.display()), "use a real disk");
+            return Finding::warn("disk", format!("{} reports a size of zero", existing.display()), "use a real disk");
         }
         Err(error) => {
             return Finding::fail("disk", format!("{}: {error}", existing.display()), "check the mount");
@@ -204,9 +205,9 @@ pub fn disk(dir: &Path) -> Finding {
     let gib = stat.f_bavail.saturating_mul(stat.f_frsize) >> 30;
     let text = format!("{free} % ({gib} GiB) free at {}", existing.display());
     match free {
-        ..FREE_FAIL => Finding::fail("disk", text, "free space: nothing new starts here"),
+        ..FREE_FAIL => Finding::fail("disk", text, "free up disk space; no new member starts on this host"),
         FREE_FAIL..FREE_WARN => {
-            Finding::warn("disk", text, "free space: below 15 % the host gets no new work")
+            Finding::warn("disk", text, "free up disk space; below 15 % no new member is placed on this host")
         }
         _ => Finding::ok("disk", text),
     }

@@ -18,7 +18,7 @@ pub async fn checks(port: u16, gotatun: Option<PathBuf>) -> Vec<Finding> {
 
 async fn wireguard(gotatun: Option<PathBuf>) -> Finding {
     if interface_exists(DEVICE) {
-        return Finding::ok("wireguard", format!("device {DEVICE} is there"));
+        return Finding::ok("wireguard", format!("device {DEVICE} exists"));
     }
     if run("ip", &["link", "add", PROBE, "type", "wireguard"], "").await.is_ok() {
         let finding = probe_key().await;
@@ -32,12 +32,13 @@ async fn wireguard(gotatun: Option<PathBuf>) -> Finding {
         (Some(_), false) => Finding::fail(
             "wireguard",
             "not in the kernel, and /dev/net/tun is missing",
-            "`modprobe tun`; on a container VPS ask the provider for TUN",
+            "run `modprobe tun`; on a container-based VPS, ask the provider to enable TUN",
         ),
         (None, _) => Finding::fail(
             "wireguard",
             "not in the kernel, and gotatun is not installed",
-            "`modprobe wireguard`, or put gotatun into PATH or /usr/local/lib/muster (one host alone needs neither)",
+            "run `modprobe wireguard`, or install gotatun in PATH or /usr/local/lib/muster (a \
+             single-host platform needs neither)",
         ),
     }
 }
@@ -86,5 +87,5 @@ async fn udp_port(port: u16) -> Finding {
         return Finding::ok(check, format!("{port}/udp is used by {DEVICE}"));
     }
     let remedy = format!("find it with `ss -lunp sport = :{port}`, or set another mesh port in the spec");
-    Finding::fail(check, format!("{port}/udp is used by another program"), remedy)
+    Finding::fail(check, format!("{port}/udp is used by another process"), remedy)
 }

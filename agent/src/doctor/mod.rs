@@ -25,19 +25,19 @@ use crate::network::engine::EngineNetwork;
 /// How the findings are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable table.
     Table,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
 }
 
 /// What is to be checked.
 #[derive(Debug, Clone, Args)]
 pub struct DoctorArgs {
-    /// Form of the output.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     pub output: Format,
-    /// Docker's socket.
+    /// Docker socket.
     #[arg(long, default_value = "/var/run/docker.sock")]
     pub docker: String,
     /// UDP port of the mesh.
@@ -46,16 +46,16 @@ pub struct DoctorArgs {
     /// TCP port of a coordinator on this host, for the firewall check; 0 if the host runs none.
     #[arg(long, default_value_t = 7400)]
     pub coordinator_port: u16,
-    /// MTU of the mesh, bytes.
+    /// MTU of the mesh, in bytes.
     #[arg(long, default_value_t = MeshSpec::default().mtu)]
     pub mesh_mtu: u16,
-    /// Where `gotatun` is, if not in PATH or /usr/local/lib/muster.
+    /// Path of `gotatun`, if it is not in PATH or /usr/local/lib/muster.
     #[arg(long, env = "MUSTER_GOTATUN")]
     pub gotatun: Option<PathBuf>,
-    /// Coordinators that must be reachable, as `host:port`; several are separated by commas.
+    /// Coordinators that must be reachable (`host:port`), separated by commas.
     #[arg(long, value_delimiter = ',')]
     pub coordinators: Vec<String>,
-    /// Subnets that the platform uses, separated by commas; default: those of a platform that states none.
+    /// Subnets that the platform uses, separated by commas; default: Muster's default subnets.
     #[arg(long, value_delimiter = ',')]
     pub subnets: Vec<Ipv4Net>,
 }

@@ -17,7 +17,7 @@ pub fn switch(process: u32) -> Result<PathBuf, String> {
     let path = format!("/proc/{process}/cgroup");
     let groups = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
     let found = candidates(&groups).into_iter().find(|switch| switch.exists());
-    found.ok_or_else(|| format!("no control group of process {process} can be frozen"))
+    found.ok_or_else(|| format!("process {process} has no cgroup that can be frozen"))
 }
 
 fn candidates(groups: &str) -> Vec<PathBuf> {

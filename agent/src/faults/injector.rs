@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// It does not run, or cannot be frozen; then it is not.
 pub async fn freeze(shared: &Shared, member: MemberId, lasts: Millis) -> Result<String, NotDone> {
     let failed = |error: String| NotDone::Failed(error);
-    let container = shared.target(member).container.ok_or_else(|| failed("it does not run".to_owned()))?;
+    let container = shared.target(member).container.ok_or_else(|| failed("the member is not running".to_owned()))?;
     let process =
         shared.runtime.first_process(&container).await.map_err(|error| failed(error.to_string()))?;
     let switch = freezer::switch(process).map_err(failed)?;
@@ -49,7 +49,7 @@ async fn begin(shared: &Shared, lasts: Millis, what: FaultKind) -> Result<String
         forget(shared, &fault);
         return Err(NotDone::Failed(error));
     }
-    tracing::warn!(?fault, "a drill's fault begins");
+    tracing::warn!(?fault, "injecting drill fault");
     let done = apply(shared, &fault).await;
     shared.fault_wake.notify_one();
     match done {
@@ -73,7 +73,7 @@ async fn apply(shared: &Shared, fault: &ActiveFault) -> Result<(), String> {
     match &fault.what {
         FaultKind::Frozen { switch } => freezer::freeze(switch),
         FaultKind::Dark => {
-            let plan = shared.state().host.plan().cloned().ok_or("there is no plan")?;
+            let plan = shared.state().host.plan().cloned().ok_or("this host has no plan")?;
             shared.state().host.hold_all(fault.until);
             cut(&plan, fault.until.since(shared.clock.now())).await?;
             kill_all(shared).await
@@ -120,7 +120,7 @@ async fn again(shared: &Shared) {
         if let Some(plan) = &plan
             && let Err(error) = cut(plan, fault.until.since(now)).await
         {
-            tracing::error!(error, "a drill's fault cannot go on");
+            tracing::error!(error, "cannot resume the drill fault");
         }
     }
 }
@@ -137,13 +137,13 @@ async fn look(shared: &Shared) {
             FaultKind::Dark => dark::lift().await.map_err(|error| error.to_string()),
         };
         if let Err(error) = undone {
-            tracing::error!(?fault, error, "a drill's fault cannot be undone; tried again");
+            tracing::error!(?fault, error, "cannot revert the drill fault; will retry");
             continue;
         }
-        tracing::warn!(?fault, "a drill's fault is undone");
+        tracing::warn!(?fault, "drill fault reverted");
         forget(shared, &fault);
         if let Err(error) = shared.persist().await {
-            tracing::error!(error, "ledger cannot be written");
+            tracing::error!(error, "cannot write the agent state");
         }
         shared.wake.notify_one();
     }

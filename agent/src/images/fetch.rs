@@ -64,19 +64,19 @@ impl Line {
     pub async fn fetch(&mut self, offer: &ImageOffer, spool: &Spool) -> Result<PathBuf, FetchError> {
         let path = spool.path(&offer.sha256);
         let disk = |error: io::Error| {
-            FetchError::Failed(format!("{}: {error}: push again once that disk is well", path.display()))
+            FetchError::Failed(format!("{}: {error}; fix the disk, then push again", path.display()))
         };
         let mut have = spool.have(&offer.sha256);
         while have < offer.size {
             let data = self.part(&offer.sha256, have).await?;
             if data.is_empty() || data.len() as u64 > offer.size - have {
-                return Err(FetchError::Interrupted("the coordinator has another archive".to_owned()));
+                return Err(FetchError::Interrupted("the coordinator has a different archive".to_owned()));
             }
             have = tokio::task::block_in_place(|| spool.add(&offer.sha256, have, &data)).map_err(disk)?;
         }
         if !tokio::task::block_in_place(|| spool.is_whole(&offer.sha256)).map_err(disk)? {
             spool.remove(&offer.sha256);
-            return Err(FetchError::Failed("what arrived is not what was sent: push it again".to_owned()));
+            return Err(FetchError::Failed("checksum mismatch in the received archive; push it again".to_owned()));
         }
         Ok(path)
     }
@@ -107,7 +107,7 @@ impl Line {
                     return Err(FetchError::Interrupted(status.message().to_owned()));
                 }
                 Err(status) => {
-                    tracing::debug!(%status, offset, "a part of an image did not come, trying again");
+                    tracing::debug!(%status, offset, "image download interrupted; retrying");
                     attempt += 1;
                     tokio::time::sleep(PAUSE).await;
                 }

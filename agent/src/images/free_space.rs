@@ -38,7 +38,7 @@ mod tests {
         let store = ImageStore { directory: dir.path().to_owned(), keeps_layers: false };
         assert!(stored_size(&ImageStore { keeps_layers: true, ..store.clone() }, 100) >= 200);
         let why = room(dir.path(), &store, 0, u64::MAX / 4).unwrap_err();
-        assert!(why.contains("MiB free") && why.contains("make room"), "{why}");
+        assert!(why.contains("MiB free") && why.contains("free some space"), "{why}");
         assert_eq!(room(dir.path(), &store, 0, 1), on_disk(dir.path(), 1));
     }
 }

@@ -77,7 +77,7 @@ pub async fn run(keeper: ImageManager, group: TaskGroup) -> Result<(), Infallibl
                         keeper.shared.say("images", Vec::new());
                     }
                     Ok(_) => {}
-                    Err(error) => tracing::debug!(%error, "images could not be looked at"),
+                    Err(error) => tracing::debug!(%error, "cannot check images"),
                 }
             }
             pause(due.saturating_duration_since(Instant::now()), &keeper.shared.images.bell).await;
@@ -104,19 +104,19 @@ impl ImageManager {
     async fn answer(&self, offer: &ImageOffer, book: &mut ImageIndex) {
         let mut line = match Line::open(&self.link).await {
             Ok(line) => line,
-            Err(status) => return tracing::debug!(%status, "no connection for an image"),
+            Err(status) => return tracing::debug!(%status, "cannot connect to download an image"),
         };
         let got = Box::pin(self.get(offer, book, &mut line)).await;
         if let Err(FetchError::Interrupted(why)) = &got {
-            tracing::info!(why, names = ?offer.names, "an image was not fetched to its end");
+            tracing::info!(why, names = ?offer.names, "image download incomplete");
         }
         let Some((state, text)) = self.word(got) else { return };
         if state.is_final() {
             self.shared.images.withdraw(&offer.sha256);
-            tracing::info!(%state, text, names = ?offer.names, "an image that was pushed");
+            tracing::info!(%state, text, names = ?offer.names, "image push finished");
         }
         if let Err(status) = line.say(&offer.sha256, state, &text).await {
-            tracing::debug!(%status, "nobody heard about an image");
+            tracing::debug!(%status, "cannot report the image state");
         }
     }
 
@@ -126,8 +126,8 @@ impl ImageManager {
             Ok(state) => Some((state, String::new())),
             Err(FetchError::Failed(why)) => Some((PushState::Failed, why)),
             Err(FetchError::Interrupted(why)) => self.lacks_engine().then(|| {
-                let remedy = "`systemctl status docker` there, and push again once it answers";
-                (PushState::Failed, format!("{why}: {remedy}"))
+                let remedy = "check `systemctl status docker` on that host, and push again once Docker responds";
+                (PushState::Failed, format!("{why}; {remedy}"))
             }),
         }
     }
@@ -198,7 +198,7 @@ impl ImageManager {
         let all = self.all().await?;
         match offer.names.iter().find(|name| !all.iter().any(|image| image.tags.contains(name))) {
             Some(missing) => {
-                Err(FetchError::Failed(format!("the engine took the archive, and has no {missing}")))
+                Err(FetchError::Failed(format!("Docker loaded the archive, but {missing} is missing")))
             }
             None => Ok(()),
         }
@@ -218,7 +218,7 @@ impl ImageManager {
 
     fn store(&self, book: &ImageIndex) {
         if let Err(error) = book.store(&self.state) {
-            tracing::warn!(%error, "which images are ours cannot be written down");
+            tracing::warn!(%error, "cannot write the image index");
         }
     }
 
@@ -281,7 +281,7 @@ impl ImageManager {
     async fn remove(&self, idle: &Idle) -> bool {
         for name in &idle.names {
             if let Err(error) = self.engine.take_away(name).await {
-                tracing::info!(%error, name, "an image stays");
+                tracing::info!(%error, name, "cannot remove image");
                 return false;
             }
         }
@@ -289,7 +289,7 @@ impl ImageManager {
             // Most are gone with the last tag.
             self.engine.take_away(digest).await.ok();
         }
-        tracing::info!(names = ?idle.names, bytes = idle.bytes, "an image was removed");
+        tracing::info!(names = ?idle.names, bytes = idle.bytes, "image removed");
         true
     }
 }
@@ -305,7 +305,7 @@ fn failed(error: EngineError) -> FetchError {
 fn not_loaded(error: EngineError, directory: &Path) -> FetchError {
     match failed(error) {
         FetchError::Failed(why) => {
-            FetchError::Failed(format!("its engine did not load it into {}: {why}", directory.display()))
+            FetchError::Failed(format!("Docker could not load the image into {}: {why}", directory.display()))
         }
         interrupted => interrupted,
     }
@@ -320,7 +320,7 @@ fn has(images: &[EngineImage], offer: &ImageOffer) -> bool {
 fn removal(removed: &[Idle]) -> Condition {
     let names: Vec<&str> = removed.iter().flat_map(|idle| &idle.names).map(String::as_str).collect();
     let bytes: u64 = removed.iter().map(|idle| idle.bytes).sum();
-    let text = format!("{}: needed by no member here any more, {} MiB", names.join(", "), bytes >> 20);
+    let text = format!("removed images that no member on this host uses: {} ({} MiB)", names.join(", "), bytes >> 20);
     Condition { code: "images-removed".to_owned(), text }
 }
 

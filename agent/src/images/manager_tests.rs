@@ -142,7 +142,7 @@ fn a_removal_is_said_with_its_size() {
         Idle { names: vec!["app:1".to_owned(), "app:2".to_owned()], digests: Vec::new(), bytes: 5 << 20 };
     let said = removal(&[idle]);
     assert_eq!((said.code.as_str(), said.text.contains("app:1, app:2")), ("images-removed", true));
-    assert!(said.text.ends_with("5 MiB"), "{}", said.text);
+    assert!(said.text.ends_with("(5 MiB)"), "{}", said.text);
 }
 
 /// Its agent was taken for one of an older version, after two minutes.
@@ -160,7 +160,7 @@ async fn an_engine_that_is_silent_for_long_is_named_as_the_reason() {
     assert_eq!(word(), None, "it may only start again");
     silent_for(61);
     let (state, why) = word().expect("the operator waits");
-    assert!(state == PushState::Failed && why.contains("no such file: `systemctl status docker`"), "{why}");
+    assert!(state == PushState::Failed && why.contains("no such file; check `systemctl status docker`"), "{why}");
     keeper.shared.state().engine.answering = true;
     assert_eq!(word(), None, "it is the way to the coordinator that was lost");
 }
@@ -169,5 +169,5 @@ async fn an_engine_that_is_silent_for_long_is_named_as_the_reason() {
 fn an_archive_that_was_not_loaded_is_told_with_the_place() {
     let full = EngineError::Refused("no space left on device".to_owned());
     let why = not_loaded(full, Path::new("/var/lib/docker")).to_string();
-    assert_eq!(why, "its engine did not load it into /var/lib/docker: no space left on device");
+    assert_eq!(why, "Docker could not load the image into /var/lib/docker: no space left on device");
 }

@@ -59,7 +59,7 @@ impl Queries {
     async fn carry_out(&self, query: &[u8]) -> Result<Vec<u8>, String> {
         let contents = self.shared.images.contents.get().ok_or("this agent does not manage images")?;
         // The parser's message could quote a password.
-        match serde_json::from_slice(query).map_err(|_| "this agent does not know the request")? {
+        match serde_json::from_slice(query).map_err(|_| "this agent does not support the request")? {
             ImageQuery::Inventory { names } => {
                 json(&contents.inventory(&self.shared.acting_platform(), &names).await.map_err(text)?)
             }
@@ -74,7 +74,7 @@ impl Queries {
                 spool.remove(&sha256);
                 json(&sent?)
             }
-            ImageQuery::Upload { .. } => Err("not the digest of an archive".to_owned()),
+            ImageQuery::Upload { .. } => Err("invalid archive digest".to_owned()),
         }
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn tag_copy(
 /// Refuses an archive that names its images: a compromised host could otherwise replace any tag here. Its content is verified by
 /// fingerprint after the load.
 pub(super) fn check_nameless(archive: &Path) -> Result<(), String> {
-    let unreadable = |error: std::io::Error| format!("the copy cannot be read: {error}");
+    let unreadable = |error: std::io::Error| format!("cannot read the image copy: {error}");
     let mut archive = tar::Archive::new(std::fs::File::open(archive).map_err(unreadable)?);
     for entry in archive.entries_with_seek().map_err(unreadable)? {
         let mut entry = entry.map_err(unreadable)?;
@@ -49,7 +49,7 @@ pub(super) fn check_nameless(archive: &Path) -> Result<(), String> {
         // A link has no text, and is refused as well.
         let table = serde_json::from_reader(std::io::BufReader::new(entry.by_ref().take(TABLE_MAX)));
         if !table.is_ok_and(|table| !has_names(file, &table)) {
-            return Err(format!("the copy is refused: its {file} names images or is malformed"));
+            return Err(format!("image copy rejected: its {file} contains image names or is malformed"));
         }
     }
     Ok(())

@@ -100,7 +100,7 @@ async fn tag_present(shared: &Shared, contents: &Contents) -> BTreeMap<String, P
                     missing.remove(&tag);
                     shared.wake.notify_one();
                 }
-                Err(error) => report(shared, &tag, format!("it cannot be tagged: {error}")),
+                Err(error) => report(shared, &tag, format!("cannot tag the image: {error}")),
             },
             (None, Content::Local { .. }) => {
                 report(

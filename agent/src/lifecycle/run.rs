@@ -55,12 +55,12 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let held = StateDir::open(&settings.state)?;
     let state = held.path();
     let dir = IdentityDir::new(state);
-    ensure!(dir.exists(), "this host has not joined a platform: run `muster-agent join`");
+    ensure!(dir.exists(), "this host has not joined a platform; run `muster-agent join`");
     let clock = SystemClock::shared();
     let record = dir.record()?;
     let link = Arc::new(dir.link(Arc::clone(&clock))?);
     let docker = DockerEngine::new(&settings.docker);
-    let files = Files::open(&settings.files).context("directory of rendered files")?;
+    let files = Files::open(&settings.files).context("cannot prepare the directory for rendered files")?;
     let ours = Ours {
         host: record.host.clone(),
         platform: record.platform_id.clone(),
@@ -97,13 +97,13 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("pulls", OnError::Shutdown, images::supply::run(same(), contents, group.clone()));
     group.spawn("renew", OnError::Shutdown, renew::run(link, clock, group.clone()));
     group.spawn("deleted", OnError::Log, clear(shared.volumes.clone(), group.clone()));
-    tracing::info!(host = %record.host, name = %record.name, platform = record.platform_name, "agent runs");
+    tracing::info!(host = %record.host, name = %record.name, platform = record.platform_name, "agent started");
     let ended = group.token();
     tokio::select! {
         signal = termination() => signal?,
         () = ended.cancelled() => {}
     }
-    tracing::info!("agent ends; members go on");
+    tracing::info!("agent stopping; members keep running");
     group.drain(DRAIN).await?;
     Ok(())
 }

@@ -44,7 +44,7 @@ pub async fn ensure<E: NetworkEngine>(
     for stale in leftovers(seen.networks, plans, platform) {
         // The engine refuses while a container is attached; then it stays, and stays protected, until the next pass.
         if engine.remove_network(&stale.id).await.is_ok() {
-            tracing::info!(network = stale.name, "network removed: no member of this host needs it");
+            tracing::info!(network = stale.name, "unused network removed");
         }
     }
     problems
@@ -74,14 +74,15 @@ async fn one<E: NetworkEngine>(
             return refused(
                 "net-foreign",
                 format!(
-                    "Docker network {0} exists and is not ours: remove or rename it (`docker network rm {0}`)",
+                    "Docker network {0} exists but was not created by this platform; remove or rename it \
+                     (`docker network rm {0}`)",
                     there.name
                 ),
             );
         }
         let mut wrong = there.differences(wanted);
         if !interface_exists(&names::bridge(&plan.name)) {
-            wrong.push("its bridge is gone".to_owned());
+            wrong.push("its bridge is missing".to_owned());
         }
         if wrong.is_empty() {
             return Ok(());
@@ -90,8 +91,8 @@ async fn one<E: NetworkEngine>(
             return refused(
                 "net-options",
                 format!(
-                    "Docker network {} is in use and not as it must be ({}): stop the containers attached to it, it is \
-                     then made anew within 10 s",
+                    "Docker network {} is misconfigured ({}) and in use; stop the containers attached to \
+                     it, and it is re-created within 10 s",
                     there.name,
                     wrong.join("; ")
                 ),
@@ -100,16 +101,16 @@ async fn one<E: NetworkEngine>(
         tracing::warn!(
             network = there.name,
             wrong = wrong.join("; "),
-            "unused network removed to make it anew"
+            "misconfigured network removed; re-creating it"
         );
     }
     if let Some(text) = conflict(plan, wanted, seen) {
         return refused("net-overlap", text);
     }
     engine.create_network(wanted).await.or_else(|error| {
-        refused("net-create", format!("Docker network {} cannot be made: {error}", wanted.name))
+        refused("net-create", format!("cannot create Docker network {}: {error}", wanted.name))
     })?;
-    tracing::info!(network = wanted.name, subnet = %plan.subnet, gateway = %plan.gateway, "network made");
+    tracing::info!(network = wanted.name, subnet = %plan.subnet, gateway = %plan.gateway, "network created");
     Ok(())
 }
 

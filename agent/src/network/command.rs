@@ -20,7 +20,7 @@ const MESSAGE_LEN_MAX: usize = 400;
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// It is not installed, or could not be started.
-    #[error("`{program}` cannot be started ({source}): install it")]
+    #[error("cannot run `{program}` ({source}); install it")]
     Start {
         /// The program.
         program: String,
@@ -36,7 +36,7 @@ pub enum CommandError {
         message: String,
     },
     /// It did not end in time and was killed.
-    #[error("`{command}` did not end within {} s", DEADLINE.as_secs())]
+    #[error("`{command}` timed out after {} s", DEADLINE.as_secs())]
     Deadline {
         /// Program and arguments.
         command: String,

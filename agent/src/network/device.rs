@@ -67,13 +67,13 @@ pub async fn serve(program: Option<PathBuf>) -> anyhow::Result<()> {
 async fn make(program: Option<PathBuf>) -> anyhow::Result<Option<Child>> {
     let kernel = run("ip", &["link", "add", DEVICE, "type", "wireguard"], "").await;
     let Err(refused) = kernel else {
-        tracing::info!(device = DEVICE, "kernel WireGuard device made");
+        tracing::info!(device = DEVICE, "kernel WireGuard device created");
         return Ok(None);
     };
     let Some(program) = program.or_else(find) else {
         bail!(
-            "the kernel has no WireGuard ({refused}) and {PROGRAM} is neither in PATH nor in {LIBRARY}: install one of \
-             them, or say where it is with MUSTER_GOTATUN"
+            "the kernel has no WireGuard ({refused}) and {PROGRAM} is neither in PATH nor in {LIBRARY}; \
+             install one of them, or set MUSTER_GOTATUN to its path"
         );
     };
     let mut child = Command::new(&program)
@@ -86,15 +86,15 @@ async fn make(program: Option<PathBuf>) -> anyhow::Result<Option<Child>> {
     let mut waited = Duration::ZERO;
     while !interface_exists(DEVICE) {
         if let Some(status) = child.try_wait()? {
-            bail!("{} ended with {status} before the device was there; /dev/net/tun?", program.display());
+            bail!("{} exited with {status} before creating the device; check /dev/net/tun", program.display());
         }
         if waited > APPEARS {
-            bail!("{} did not make {DEVICE} within {} s", program.display(), APPEARS.as_secs());
+            bail!("{} did not create {DEVICE} within {} s", program.display(), APPEARS.as_secs());
         }
         sleep(step).await;
         waited += step;
     }
-    tracing::info!(device = DEVICE, program = %program.display(), "userspace WireGuard device made");
+    tracing::info!(device = DEVICE, program = %program.display(), "userspace WireGuard device created");
     Ok(Some(child))
 }
 
@@ -103,7 +103,7 @@ async fn stop(child: Option<Child>) {
     if let Some(mut child) = child
         && let Err(error) = child.kill().await
     {
-        tracing::warn!(%error, "cannot end {PROGRAM}");
+        tracing::warn!(%error, "cannot stop {PROGRAM}");
     }
 }
 

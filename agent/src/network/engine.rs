@@ -54,7 +54,7 @@ pub trait NetworkEngine: Send + Sync {
 /// How a network of the plan must look in the engine; an error is one sentence for the operator.
 pub fn wanted(plan: &NetworkPlan, platform: &str) -> Result<EngineNetwork, String> {
     let Some(last) = plan.blocks.last() else {
-        return Err(format!("network {} has no block on this host", plan.name));
+        return Err(format!("network {} has no address block on this host", plan.name));
     };
     if !plan.subnet.contains(&plan.gateway) || !plan.subnet.contains(last) {
         return Err(format!(

@@ -51,8 +51,8 @@ impl Filter {
                 Ok(false) => {}
                 Ok(true) => problems.push(Problem::note(
                     "net-filter-changed",
-                    "our nftables tables were flushed or edited by somebody else: loaded again; look for `nft flush \
-                     ruleset` or a firewall service that reloads",
+                    "Muster's nftables tables were flushed or edited externally and have been reloaded; \
+                     check for `nft flush ruleset` or a firewall service that reloads",
                 )),
                 Err(error) => tracing::warn!(%error, "cannot verify the nftables tables; loading them again"),
             }
@@ -82,8 +82,9 @@ impl Filter {
         (!sysctl::bridged_packets_are_filtered().await).then(|| {
             Problem::everything(
                 "net-bridge-filter",
-                "members on one bridge cannot be kept apart: the kernel has neither nftables for family `bridge` nor \
-                 br_netfilter; run `modprobe br_netfilter` or install a kernel that has one of them",
+                "members on the same bridge cannot be isolated from each other: the kernel has neither \
+                 nftables for family `bridge` nor br_netfilter; run `modprobe br_netfilter` or install a \
+                 kernel that has one of them",
             )
         })
     }
@@ -92,7 +93,7 @@ impl Filter {
 fn failed(error: CommandError) -> Problem {
     Problem::everything(
         "net-filter",
-        format!("the packet filter cannot be loaded, so no member starts: {error}"),
+        format!("cannot load the firewall rules, so no member starts: {error}"),
     )
 }
 

@@ -86,7 +86,7 @@ impl<E: NetworkEngine> Network<E> {
             Ok(routes) => routes,
             // A filter made without them could cut this host off: the one that is loaded stays.
             Err(error) => {
-                let text = format!("the host's routes cannot be read, so no member starts: {error}");
+                let text = format!("cannot read the host's routes, so no member starts: {error}");
                 return vec![Problem::everything("net-routes", text)];
             }
         };
@@ -97,7 +97,7 @@ impl<E: NetworkEngine> Network<E> {
             }
             Err(error) => {
                 problems
-                    .push(Problem::note("net-engine", format!("Docker networks cannot be listed: {error}")));
+                    .push(Problem::note("net-engine", format!("cannot list Docker networks: {error}")));
                 None
             }
         };
@@ -197,7 +197,8 @@ fn mesh_impossible(mesh: &Mesh, routes: &[Route], ours: &BTreeSet<String>) -> Op
     (!interface_exists(DEVICE)).then(|| {
         Problem::note(
             "mesh-device",
-            format!("device {DEVICE} is missing, so members on other hosts cannot be reached: `systemctl restart muster-mesh`"),
+            format!("device {DEVICE} is missing, so members on other hosts are unreachable; run `systemctl \
+                 restart muster-mesh`"),
         )
     })
 }

@@ -22,7 +22,7 @@ pub fn ensure(bridges: &[String]) -> Vec<Problem> {
     for (key, value) in wanted {
         if let Err(error) = set(&key, value) {
             let name = key.replace('/', ".");
-            problems.push(Problem::note("net-sysctl", format!("{name} cannot be set to {value}: {error}")));
+            problems.push(Problem::note("net-sysctl", format!("cannot set {name} to {value}: {error}")));
         }
     }
     problems

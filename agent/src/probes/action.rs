@@ -49,7 +49,7 @@ pub async fn release(
         }
         perform(runtime, target, &spec.act, limit).await.map_err(NotDone::Failed)
     };
-    let late = |_| NotDone::Failed(format!("not done within {limit:?}"));
+    let late = |_| NotDone::Failed(format!("timed out after {limit:?}"));
     tokio::time::timeout(limit, both).await.map_err(late)?
 }
 
@@ -76,7 +76,7 @@ pub async fn perform(
         }
         Act::EtcdDelete { endpoints, key, value } => {
             let done = tokio::time::timeout(limit, etcd::delete(endpoints, key, value, limit)).await;
-            let late = |_| format!("no answer within {limit:?}");
+            let late = |_| format!("no response within {limit:?}");
             done.map_err(late)?.map(|()| format!("deleted {key}"))
         }
     }

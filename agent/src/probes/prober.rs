@@ -76,6 +76,10 @@ async fn question(shared: &Arc<Shared>, due: Due, started: Instant) -> (Key, Ins
     let target = shared.target(due.key.0);
     let answer = request::ask(shared.runtime.as_ref(), &target, &due.probe).await;
     let took = started.elapsed();
+    if answer.ok {
+        // Before the result is reported: the coordinator then counts on the member's data.
+        shared.record_data(due.key.0).await;
+    }
     match &due.key.1 {
         Some(name) => keep(shared, due.key.0, name, answer, took).await,
         None => system_id(shared, due.key.0, &answer).await,
@@ -133,7 +137,7 @@ async fn keep(shared: &Shared, member: MemberId, name: &str, answer: Answer, too
         shared.changed.notify_one();
     }
     if persist && let Err(error) = shared.persist().await {
-        tracing::error!(error, "ledger cannot be written");
+        tracing::error!(error, "cannot write the agent state");
     }
 }
 
@@ -149,8 +153,8 @@ async fn system_id(shared: &Shared, member: MemberId, answer: &Answer) {
             }
             Some(before) => {
                 let text = format!(
-                    "member {member} answers with system id {id}, its data had {before}: its directory was exchanged \
-                     while it ran; stop it and restore the right one"
+                    "member {member} reports system id {id} instead of {before}: its data directory was \
+                     replaced while it was running; stop it and restore the correct directory"
                 );
                 state.exchanged.insert(member, Condition { code: "system-id".to_owned(), text });
                 drop(state);
@@ -162,7 +166,7 @@ async fn system_id(shared: &Shared, member: MemberId, answer: &Answer) {
     };
     let marked = shared.volumes.set_system_id(member, &known, &id);
     if let Err(error) = marked.and(shared.persist().await) {
-        tracing::error!(error, "system id cannot be recorded");
+        tracing::error!(error, "cannot record the system id");
     }
     shared.changed.notify_one();
 }

@@ -142,7 +142,7 @@ fn strays(
         if planned.contains(&member) || facts.busy.contains(&member) {
             continue;
         }
-        if let Some(kind) = away(container, "it is not in the plan")
+        if let Some(kind) = away(container, "not in the host plan")
             && !(kind == StepKind::Remove && stays(&member))
         {
             steps.insert(member, Step { member, container: Some(container.id.clone()), kind });
@@ -220,7 +220,7 @@ impl<'a> Round<'a> {
     fn next(&self) -> Next {
         if let Some(double) = self.double {
             // Two on one data directory: none is started, and without leave to stop one nothing is done.
-            let kind = if self.may_stop { away(double, "it is a copy") } else { None };
+            let kind = if self.may_stop { away(double, "duplicate container") } else { None };
             return kind.map(|kind| (Some(double.id.clone()), kind));
         }
         let Some(container) = self.container else {
@@ -233,7 +233,7 @@ impl<'a> Round<'a> {
             (ContainerPhase::Removing, _)
             | (ContainerPhase::Created | ContainerPhase::Stopped { .. }, Run::Stopped) => None,
             (ContainerPhase::Running { .. }, Run::Stopped) => {
-                self.may_stop.then(|| self.stop(None, "the plan says stopped"))
+                self.may_stop.then(|| self.stop(None, "stopped by the host plan"))
             }
             (ContainerPhase::Running { .. }, Run::Running) => self.when_running(container),
             (ContainerPhase::Created | ContainerPhase::Stopped { .. }, Run::Running) => {
@@ -303,11 +303,11 @@ impl<'a> Round<'a> {
             container.addresses.get(&a.network).is_some_and(|address| *address != a.address)
         };
         if container.hash != self.plan.container_hash() {
-            Some("it is to be made anew")
+            Some("container configuration changed")
         } else if container.restarts < self.plan.restarts {
-            Some("a restart was asked for")
+            Some("restart requested")
         } else if self.plan.addresses.iter().any(moved) {
-            Some("its address changed")
+            Some("address changed")
         } else {
             None
         }
@@ -349,7 +349,7 @@ impl<'a> Round<'a> {
                 Some(self.gates.image_progress.get(&tag).map_or("preparing", String::as_str).to_owned())
             }
             (None, Content::Unresolved { problem: Some(problem) }) => Some(problem.to_string()),
-            (None, _) => Some("looking it up".to_owned()),
+            (None, _) => Some("resolving".to_owned()),
         }
     }
 

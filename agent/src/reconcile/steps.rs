@@ -42,11 +42,11 @@ pub async fn carry_out(shared: &Shared, step: &Step) -> Outcome {
             Outcome::Unknown
         }
         Err(Stopped::Engine(EngineError::Refused(message) | EngineError::Gone(message))) => {
-            tracing::warn!(member = %step.member, step = ?step.kind, message, "the engine refused");
+            tracing::warn!(member = %step.member, step = ?step.kind, message, "Docker rejected the request");
             Outcome::Failed(Refusal::Engine { message })
         }
         Err(Stopped::Refused(why)) => {
-            tracing::warn!(member = %step.member, step = ?step.kind, ?why, "refused");
+            tracing::warn!(member = %step.member, step = ?step.kind, ?why, "step failed");
             Outcome::Failed(why)
         }
     }
@@ -111,7 +111,7 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
             let Some(release) = &member.rendered.release else { return Ok(Outcome::Released(false)) };
             answer_for(shared, &member, true).await;
             let done = action::release(runtime, &shared.target(step.member), release, *anyway).await;
-            tracing::info!(member = %step.member, anyway, ?done, "release");
+            tracing::info!(member = %step.member, anyway, ?done, "release action finished");
             return Ok(Outcome::Released(done.is_ok()));
         }
         StepKind::Quarantine => {
@@ -142,7 +142,7 @@ async fn guard_that_fails(shared: &Shared, step: &Step) -> Option<String> {
             None
         }
         Err(why) => {
-            tracing::warn!(member = %step.member, why, "not stopped");
+            tracing::warn!(member = %step.member, why, "member not stopped because its guard failed");
             Some(guard.name.clone())
         }
     }
@@ -157,7 +157,7 @@ async fn answer_for(shared: &Shared, member: &MemberPlan, gone: bool) {
     let done =
         if gone { network::gone::refuse(&addresses).await } else { network::gone::lift(&addresses).await };
     if let Err(error) = done {
-        tracing::warn!(member = %member.member, %error, gone, "connections to a stopped member");
+        tracing::warn!(member = %member.member, %error, gone, "cannot update the reject rule for a stopped member");
     }
 }
 

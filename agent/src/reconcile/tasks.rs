@@ -49,7 +49,7 @@ pub async fn start_due(shared: &Arc<Shared>, group: &TaskGroup) {
     }
     if let Err(error) = shared.persist().await {
         // Not recorded, so not begun.
-        tracing::error!(error, "ledger cannot be written; no task is begun");
+        tracing::error!(error, "cannot write the agent state; no task is started");
         let mut state = shared.state();
         for task in &begun {
             state.host.ledger.tasks.remove(&task.id);
@@ -85,7 +85,7 @@ async fn finish(shared: &Shared, task: Task) {
         Ok(Ok(answer)) => TaskOutcome::Done { answer: cut(answer) },
         Ok(Err(NotDone::Refused(why))) => TaskOutcome::Refused { why: cut(why) },
         Ok(Err(NotDone::Failed(why))) => TaskOutcome::Failed { why: cut(why) },
-        Err(_) => TaskOutcome::Failed { why: format!("not done within {limit:?}") },
+        Err(_) => TaskOutcome::Failed { why: format!("timed out after {limit:?}") },
     };
     tracing::info!(task = %task.id, member = %task.member, ?outcome, "task");
     let answer = TaskAnswer { id: task.id, at: shared.clock.now(), outcome };
@@ -95,7 +95,7 @@ async fn finish(shared: &Shared, task: Task) {
         release_member(&mut state, &task);
     }
     if let Err(error) = shared.persist().await {
-        tracing::error!(error, "answer cannot be written");
+        tracing::error!(error, "cannot store the task result");
     }
     shared.changed.notify_one();
     shared.wake.notify_one();
@@ -153,7 +153,7 @@ async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
         TaskKind::OneShot { image, command, apart } => {
             let (plan, member) = with_image(shared, task.member, image.as_deref(), limit / 2).await?;
             if !apart && running(shared, task.member) {
-                return Err(NotDone::Refused("the member runs".to_owned()));
+                return Err(NotDone::Refused("the member is running".to_owned()));
             }
             if !apart {
                 let known = shared.state().host.ledger.volumes.get(&task.member).cloned();
@@ -197,7 +197,7 @@ async fn once(
 // Safety of this order: the hold comes first, or the restart could win.
 async fn kill(shared: &Shared, member: MemberId, hold: Millis) -> Result<String, NotDone> {
     if !running(shared, member) {
-        return Err(NotDone::Refused("the member does not run".to_owned()));
+        return Err(NotDone::Refused("the member is not running".to_owned()));
     }
     let hold = Millis(hold.0.min(HOLD_MAX.0));
     if hold.0 > 0 {

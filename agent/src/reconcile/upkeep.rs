@@ -20,8 +20,8 @@ const PERIOD: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Operators see it only if this machine gets the session after all.
-const APART: &str = "another machine was connected as this host: this one stays out of the private network and starts \
-                     no member until it has kept its session for some seconds";
+const APART: &str = "another machine connected with this host's identity; this machine stays out of the mesh and starts \
+     no member until its session has been stable for several seconds";
 
 /// Whatever brings the host's network to the plan.
 pub trait NetworkKeeper: Send {
@@ -86,7 +86,7 @@ async fn ensure(
     let alone = apart.then(|| HostNetwork { mesh: None, ..plan.clone() });
     let look = keeper.ensure(alone.as_ref().unwrap_or(&plan), let_out);
     let Ok(mut problems) = tokio::time::timeout(LIMIT, look).await else {
-        tracing::warn!("the network could not be looked at in time");
+        tracing::warn!("network check timed out");
         return;
     };
     if apart {
@@ -135,7 +135,7 @@ pub async fn keep_disk(shared: Arc<Shared>, disk: Disk, group: TaskGroup) -> Res
                     shared.wake.notify_one();
                 }
             }
-            Err(error) => tracing::warn!(error, "the disk cannot be looked at"),
+            Err(error) => tracing::warn!(error, "cannot check disk usage"),
         }
         token.run_until_cancelled(tokio::time::sleep(PERIOD)).await;
     }

@@ -105,6 +105,10 @@ pub async fn round(shared: &Arc<Shared>, group: &TaskGroup) -> Duration {
         Ok(found) => found,
         Err(error) => {
             note_engine(shared, Err(&error));
+            let members: Vec<MemberId> = shared.state().host.ledger.volumes.keys().copied().collect();
+            for member in members {
+                shared.record_data(member).await;
+            }
             return SILENT_PERIOD;
         }
     };
@@ -167,12 +171,12 @@ fn note_engine(shared: &Shared, answered: Result<(), &EngineError>) {
     let since = state.engine.since;
     drop(state);
     let conditions = answered.err().map(|error| {
-        tracing::warn!(%error, "no look at the engine");
+        tracing::warn!(%error, "Docker did not respond");
         Condition {
             code: "engine-not-answering".to_owned(),
             text: format!(
-                "Docker gives no answer since {} ({error}); nothing is started, stopped or counted as dead: \
-                 `systemctl status docker`",
+                "Docker has not responded since {} ({error}); no member is started, stopped or \
+                 considered failed; check `systemctl status docker`",
                 utc(since)
             ),
         }
@@ -185,7 +189,7 @@ fn utc(at: Timestamp) -> String {
     let seconds = i64::try_from(at.0 / 1000).unwrap_or(i64::MAX);
     let at = time::OffsetDateTime::from_unix_timestamp(seconds).ok();
     at.map_or_else(
-        || "long".to_owned(),
+        || "an unknown time".to_owned(),
         |at| format!("{} {:02}:{:02}:{:02} UTC", at.date(), at.hour(), at.minute(), at.second()),
     )
 }
@@ -224,7 +228,7 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
             Err(FilesError::SecretMissing(name)) => drop(gates.secrets_missing.insert(id, name)),
             Err(error) => problems.push(Condition {
                 code: "files".to_owned(),
-                text: format!("files of {} cannot be written: {error}", member.slot),
+                text: format!("cannot write the files of {}: {error}", member.slot),
             }),
         }
         let volumes = shared.volumes.check(plan, member, known.get(&id));
@@ -316,7 +320,7 @@ fn decide(
 /// The ledger could not be written. What ran before comes back all the same, or a full disk would keep a whole host down after a
 /// reboot; nothing else may be done.
 fn abandon(shared: &Shared, decided: &mut Decided, error: &str) {
-    tracing::error!(error, "ledger cannot be written; only what ran before is started");
+    tracing::error!(error, "cannot write the agent state; only members that ran before are started");
     let mut state = shared.state();
     state.data_written = false;
     let noted = &decided.noted;
@@ -344,7 +348,7 @@ async fn take(shared: &Arc<Shared>, step: &Step) {
 
 /// Carries out one step; the one that follows, begun and written down.
 async fn carry_on(shared: &Arc<Shared>, step: &Step) -> Option<Step> {
-    tracing::info!(member = %step.member, kind = ?step.kind, "step");
+    tracing::info!(member = %step.member, kind = ?step.kind, "starting step");
     let outcome = carry_out(shared, step).await;
     let mut decided = ended(shared, step, &outcome);
     if decided.persist
@@ -413,16 +417,18 @@ fn say_refusals(shared: &Shared, steps: &[Step]) {
             Refusal::ImageMissing { detail, .. } if !detail.is_empty() => continue,
             // An archive has no digests: only a registry gives an image under such a name.
             Refusal::ImageMissing { image, .. } if image.contains("@sha256:") => {
-                ("image-missing", format!("image {image} is not on this host: `docker pull {image}` there"))
+                ("image-missing", format!("image {image} is not on this host; run `docker pull {image}` on it"))
             }
             Refusal::ImageMissing { image, .. } => (
                 "image-missing",
-                format!("image {image} is not on this host: `muster image push {image}` where it is"),
+                format!("image {image} is not on this host; run `muster image push {image}` on a machine \
+                     that has it"),
             ),
             Refusal::VolumeLost { found } => (
                 "volume-lost",
                 format!(
-                    "{found}; nothing is started on it: mount or restore the directory, or replace the member"
+                    "{found}; the member is not started: mount or restore the directory, or replace the \
+                     member"
                 ),
             ),
             Refusal::Guard { .. }

@@ -8,7 +8,8 @@ use muster_model::ids::TaskId;
 use muster_model::network::Mesh;
 use muster_model::observed::{ContainerState, TaskOutcome};
 use muster_model::plan::{
-    Act, ActionSpec, Ask, FileSpec, Guard, MemberPlan, OnChange, Predicate, Probe, Task, TaskKind, UserIds,
+    Act, ActionSpec, Ask, FileSpec, Guard, MemberPlan, OnChange, Predicate, Probe, ProbeSpec, Task, TaskKind,
+    UserIds,
 };
 use muster_runtime::clock::SystemClock;
 use muster_runtime::secret::Secret;
@@ -18,6 +19,7 @@ use crate::container::profile;
 use crate::container::runtime::fake::Fake;
 use crate::container::status::ContainerPhase;
 use crate::fixtures::{self, PLATFORM};
+use crate::probes::prober;
 use crate::reconcile::upkeep::{NetworkKeeper, keep_network};
 use crate::state::shared::Ours;
 use crate::storage::files::{Files, SecretMap};
@@ -161,7 +163,7 @@ async fn an_adopted_host_keeps_its_members_plan_and_secrets_and_says_so() {
     let offered = HostPlan { platform: "rebuilt".to_owned(), ..fixtures::plan(1, vec![]) };
     for offered in [offered.clone(), HostPlan { members: vec![world.member()], ..offered }] {
         let refused = world.shared.accept(offered, SecretMap::new()).await.unwrap_err();
-        assert!(refused.to_string().contains("as they are"), "{refused}");
+        assert!(refused.to_string().contains("still runs members of platform"), "{refused}");
     }
     world.shared.state().network = Some((fixtures::plan(7, vec![]).network, Vec::new()));
     world.settle().await;
@@ -171,7 +173,7 @@ async fn an_adopted_host_keeps_its_members_plan_and_secrets_and_says_so() {
     let report = world.shared.report();
     assert_eq!((report.generation, report.members.len()), (muster_model::ids::Generation::default(), 0));
     let found = report.conditions.iter().find(|c| c.code == muster_model::observed::FOUND_MEMBERS).unwrap();
-    assert!(found.text.contains("found here, not in the spec: web/1;"), "{found:?}");
+    assert!(found.text.contains("not in the spec: web/1;"), "{found:?}");
     assert_eq!(world.shared.acting_platform(), PLATFORM);
 
     // It still looks after them, with their secrets.
@@ -186,7 +188,7 @@ async fn an_adopted_host_keeps_its_members_plan_and_secrets_and_says_so() {
 fn guard(code: i32) -> Guard {
     let ask = Ask::Exec { argv: vec!["ask".to_owned()] };
     Guard {
-        name: "another one leads".to_owned(),
+        name: "redirected to the leader".to_owned(),
         probe: Probe { timeout_ms: 100, ask },
         accept: Predicate::Code(code),
     }
@@ -203,7 +205,7 @@ async fn a_guard_that_does_not_hold_keeps_a_member_running_until_it_holds() {
     world.settle().await;
     assert_eq!(world.only().0, id);
     let status = world.shared.report().members.remove(0);
-    assert_eq!(status.refused.as_deref(), Some("another one leads"));
+    assert_eq!(status.refused.as_deref(), Some("redirected to the leader"));
     assert!(matches!(status.state, ContainerState::Running { .. }), "{status:?}");
     // To be crashed is nobody's decision.
     world.engine.exit(&id, 1);
@@ -220,7 +222,7 @@ async fn one_that_is_to_stay_stopped_is_asked_for_too_unless_the_plan_says_other
     world.accept(2, vec![stopped.clone()]).await;
     world.settle().await;
     assert!(matches!(world.only().1, ContainerPhase::Running { .. }));
-    assert_eq!(world.shared.report().members[0].refused.as_deref(), Some("another one leads"));
+    assert_eq!(world.shared.report().members[0].refused.as_deref(), Some("redirected to the leader"));
     stopped.unguarded = true;
     world.accept(3, vec![stopped]).await;
     world.settle().await;
@@ -281,6 +283,55 @@ async fn a_reboot_starts_everything_from_what_is_stored() {
     assert!(matches!(rebooted.only().1, ContainerPhase::Running { .. }));
     let key = rebooted.dir.path().join("run/1/muster/key");
     assert_eq!(std::fs::read_to_string(key).unwrap(), "s3cret");
+}
+
+/// A running member whose volume got its first data after the worker's last round. Its plan does not say `has_data`.
+async fn with_new_data(probes: Vec<ProbeSpec>) -> World {
+    let world = World::new();
+    let mut member = world.member();
+    member.rendered.volumes.push(fixtures::data_volume());
+    member.rendered.probes = probes;
+    world.accept(1, vec![member]).await;
+    world.settle().await;
+    std::fs::write(world.dir.path().join("members/1/data/data/file"), "x").unwrap();
+    world
+}
+
+/// Stops the member, empties its volume and restarts the agent, which must not start it.
+async fn assert_emptied_volume_is_refused(world: World) {
+    world.engine.exit(&world.only().0, 1);
+    std::fs::remove_file(world.dir.path().join("members/1/data/data/file")).unwrap();
+    let world = World { shared: open(world.dir.path(), &world.engine), ..world };
+    let plan = world.shared.state().host.plan().cloned().unwrap();
+    world.accept_plan(plan).await;
+    world.settle().await;
+    let state = world.state();
+    assert!(matches!(state, ContainerState::Refused { why: Refusal::VolumeLost { .. } }), "{state:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_is_recorded_while_docker_does_not_respond() {
+    let world = with_new_data(Vec::new()).await;
+    world.engine.freeze(true);
+    world.look_once().await;
+    world.engine.freeze(false);
+    assert_emptied_volume_is_refused(world).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_is_recorded_before_a_passed_probe_is_reported() {
+    let probe = Probe { timeout_ms: 1_000, ask: Ask::Exec { argv: vec!["true".to_owned()] } };
+    let world = with_new_data(vec![ProbeSpec { name: "ready".to_owned(), every_ms: 100, probe }]).await;
+    let passed = async {
+        while !world.shared.report().members[0].probes.iter().any(|probe| probe.answer.ok) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        _ = prober::run(Arc::clone(&world.shared), TaskGroup::new()) => panic!("the prober ended"),
+        passed = tokio::time::timeout(Duration::from_secs(30), passed) => passed.unwrap(),
+    }
+    assert_emptied_volume_is_refused(world).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -359,7 +410,7 @@ async fn only_a_container_apart_may_run_beside_its_member() {
     world.settle().await;
     let outcomes: Vec<TaskOutcome> =
         world.shared.report().answers.into_iter().map(|answer| answer.outcome).collect();
-    let refused = TaskOutcome::Refused { why: "the member runs".to_owned() };
+    let refused = TaskOutcome::Refused { why: "the member is running".to_owned() };
     assert_eq!(outcomes, [refused, TaskOutcome::Done { answer: "once".to_owned() }]);
     assert!(matches!(world.state(), ContainerState::Running { .. }));
 }

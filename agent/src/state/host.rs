@@ -98,7 +98,7 @@ impl Host {
         diff::diff(plan, seen, &self.facts(gates), now)
     }
 
-    /// For `diff` and `status`.
+    /// For `diff` and `report`.
     #[must_use]
     pub const fn facts<'a>(&'a self, gates: &'a Gates) -> Facts<'a> {
         Facts { memory: &self.memory, ledger: &self.ledger, gates, busy: &self.busy }

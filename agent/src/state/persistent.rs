@@ -77,10 +77,10 @@ pub enum TaskRecord {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanRefused {
     /// For another host.
-    #[error("plan is for host {0}, which this is not")]
+    #[error("plan is for a different host ({0})")]
     OtherHost(HostId),
     /// Of another platform.
-    #[error("plan is of platform {theirs}, this host belongs to {ours}")]
+    #[error("plan is for platform {theirs}, but this host belongs to {ours}")]
     OtherPlatform {
         /// Ours.
         ours: String,
@@ -88,7 +88,7 @@ pub enum PlanRefused {
         theirs: String,
     },
     /// Members of the platform before run here: nothing may be started beside them, and nothing stops them.
-    #[error("members of platform {0} run on this host as they are: no plan of another platform is taken")]
+    #[error("this host still runs members of platform {0}, so it rejects plans from another platform")]
     Found(String),
     /// Older than the present one.
     #[error("plan {offered} is older than {present}")]
@@ -99,7 +99,7 @@ pub enum PlanRefused {
         present: Generation,
     },
     /// Same generation, other content: two coordinators think they lead, or one is wrong.
-    #[error("plan {0} came twice with different content")]
+    #[error("plan {0} was received twice with different content")]
     OtherContent(Generation),
 }
 

@@ -51,10 +51,10 @@ pub enum UpdateError {
     #[error(transparent)]
     Refused(#[from] PlanRefused),
     /// The disk.
-    #[error("plan cannot be stored: {0}")]
+    #[error("cannot store the plan: {0}")]
     Store(#[from] StateError),
     /// The secrets.
-    #[error("secrets cannot be stored: {0}")]
+    #[error("cannot store secrets: {0}")]
     Secrets(#[from] SecretsError),
 }
 
@@ -215,7 +215,7 @@ impl Shared {
         // A disk without room: what runs is cared for all the same, and nothing is begun that could not be written down.
         let written = store.save_ledger(&host.ledger);
         if let Err(error) = &written {
-            tracing::error!(%error, "the ledger cannot be written");
+            tracing::error!(%error, "cannot write the agent state");
         }
         let found = host.ledger.former(&ours.platform).map(found_members);
         let engine = EngineStatus { answering: false, since: clock.now(), version: String::new() };
@@ -403,6 +403,22 @@ impl Shared {
         written.map_err(|error| error.to_string())
     }
 
+    /// Records on disk which of a member's volumes hold data, so that it never starts on one that is emptied later.
+    ///
+    /// Safety: this must not depend on Docker or on a coordinator. A running member initializes its volumes and passes its
+    /// probes while Docker is not responding, and the plan that says `has_data` may never arrive.
+    pub async fn record_data(&self, member: MemberId) {
+        let known = self.state().host.ledger.volumes.get(&member).cloned();
+        let Some(known) = known.filter(|known| !known.made.is_subset(&known.with_data)) else { return };
+        let Some((plan, planned)) = self.planned(member) else { return };
+        let with_data = self.volumes.check(&plan, &planned, Some(&known)).with_data;
+        let changed = self.state().host.data_seen(member, with_data);
+        if changed && let Err(error) = self.persist().await {
+            tracing::error!(error, "cannot write the agent state");
+            self.state().data_written = false;
+        }
+    }
+
     /// Says, in the name of one part of the agent, what an operator should know now.
     pub fn say(&self, who: &'static str, conditions: Vec<Condition>) {
         let mut state = self.state();
@@ -478,7 +494,8 @@ impl Shared {
 fn found_members(plan: &HostPlan) -> Condition {
     let slots: Vec<String> = plan.members.iter().map(|member| member.slot.to_string()).collect();
     let text = format!(
-        "found here, not in the spec: {}; of platform {}, they run on as they are, and nothing is placed beside them: \
+        "found members that are not in the spec: {}; they belong to platform {} and keep running \
+         unchanged, and no new member is placed on this host; see \
          docs/troubleshooting/control-plane-recovery.md",
         slots.join(", "),
         plan.platform

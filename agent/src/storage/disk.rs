@@ -107,19 +107,20 @@ impl Disk {
             FULL_PERCENT.. => (
                 DISK_FULL,
                 FULL_PERCENT,
-                "its reserve is let go, and nothing new is started here until there is room",
+                "the reserved space was released, and no new member starts here until space is freed",
             ),
             TOLD_PERCENT.. => (
                 DISK_NEARLY_FULL,
                 TOLD_PERCENT,
-                "nothing new is placed here, and from 95 % on nothing new is started",
+                "no new member is placed here, and above 95 % none is started",
             ),
             _ => return None,
         };
         Some(Condition {
             code: code.to_owned(),
             text: format!(
-                "the disk of {root} is more than {passed} % full; {effect}: make room, for example with `docker image prune` or by deleting what is no longer needed in {root}/quarantine"
+                "the disk of {root} is more than {passed} % full: {effect}; free up space, for example \
+                 with `docker image prune` or by deleting unneeded data in {root}/quarantine"
             ),
         })
     }

@@ -34,7 +34,7 @@ pub type SecretMap = BTreeMap<String, Secret<Vec<u8>>>;
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
     /// It names a secret that is not here.
-    #[error("secret {0} has not arrived")]
+    #[error("secret {0} has not been received")]
     SecretMissing(String),
     /// It would be written outside its directory.
     #[error("file path {0} is not allowed")]

@@ -68,8 +68,8 @@ pub fn judge(expected: &Expected, found: &Found) -> Verdict {
     match found {
         Found::Nothing if expected.had_data => lost("no directory"),
         Found::Nothing => Verdict::Make,
-        Found::NoMarker => lost("a directory without our marker"),
-        Found::NoDirectory if expected.had_data => lost("a marker without its directory"),
+        Found::NoMarker => lost("a directory without a marker file"),
+        Found::NoDirectory if expected.had_data => lost("a marker file without its directory"),
         Found::NoDirectory => Verdict::Make,
         Found::Marked { marker, empty } => {
             let own = Marker { system_id: None, ..marker.clone() };
@@ -82,7 +82,7 @@ pub fn judge(expected: &Expected, found: &Found) -> Verdict {
             let other_system =
                 matches!((&marker.system_id, &expected.marker.system_id), (Some(a), Some(b)) if a != b);
             if other_system {
-                lost("the data of another system")
+                lost("data with a different system id")
             } else if *empty && !expected.may_be_empty && (expected.had_data || marker.system_id.is_some()) {
                 lost("an empty directory")
             } else {

@@ -93,7 +93,7 @@ impl Volumes {
                 Verdict::Lost(what) => return Err(what),
                 Verdict::Use => {}
                 Verdict::Make => {
-                    let failed = |error: String| format!("volume {} cannot be made: {error}", volume.name);
+                    let failed = |error: String| format!("cannot create volume {}: {error}", volume.name);
                     self.make(member, &volume.name, &expected.marker).map_err(failed)?;
                 }
             }
@@ -128,7 +128,7 @@ impl Volumes {
     fn rename(&self, member: MemberId, target: &Path) -> Result<(), String> {
         match fs::rename(self.of(member), target) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(format!("{} cannot be moved aside: {error}", self.of(member).display()))
+                Err(format!("cannot move {}: {error}", self.of(member).display()))
             }
             _ => Ok(()),
         }
@@ -222,7 +222,7 @@ impl Volumes {
 fn remove(directory: &Path) -> Result<(), String> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(format!("{} cannot be deleted: {error}", directory.display()))
+            Err(format!("cannot delete {}: {error}", directory.display()))
         }
         _ => Ok(()),
     }

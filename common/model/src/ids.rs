@@ -14,7 +14,7 @@ pub const NAME_LEN_MAX: usize = 63;
 /// Why a string is not a [`Name`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{value}` is not a name: use 1 to 63 of a-z, 0-9 and `-`, beginning and ending with a letter or digit"
+    "`{value}` is not a name: use 1 to 63 characters (a-z, 0-9, `-`), starting and ending with a letter or digit"
 )]
 pub struct NameError {
     /// The refused text, cut to 80 characters.

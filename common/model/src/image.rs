@@ -78,7 +78,7 @@ impl FromStr for PushState {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|state| state.word() == text);
-        found.ok_or_else(|| format!("there is no state `{text}`"))
+        found.ok_or_else(|| format!("unknown push state `{text}`"))
     }
 }
 
@@ -159,10 +159,10 @@ pub fn check_build_arguments<'a>(
 ) -> Result<(), String> {
     for (count, (name, value)) in arguments.into_iter().enumerate() {
         if count >= BUILD_ARGUMENTS_MAX {
-            return Err(format!("the limit is {BUILD_ARGUMENTS_MAX} build arguments"));
+            return Err(format!("too many build arguments: the limit is {BUILD_ARGUMENTS_MAX}"));
         }
         if !(1..=64).contains(&name.len()) || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
-            return Err("the name of a build argument has 1 to 64 letters, digits and underscores".to_owned());
+            return Err("a build argument name must be 1 to 64 letters, digits or underscores".to_owned());
         }
         if value.len() > 1_024 || value.contains(char::is_control) {
             return Err(format!("the value of {name} must be one line of at most 1024 bytes"));

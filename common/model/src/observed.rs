@@ -269,7 +269,7 @@ impl fmt::Display for TaskOutcome {
         match self {
             Self::Done { .. } => f.write_str("done"),
             Self::Refused { why } | Self::Failed { why } => f.write_str(why),
-            Self::Interrupted => f.write_str("whether it was done is not known"),
+            Self::Interrupted => f.write_str("interrupted; the outcome is unknown"),
         }
     }
 }

@@ -278,7 +278,7 @@ const SIZE_UNITS: [(&str, u64); 9] = [
 impl FromStr for Size {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let refused = || format!("`{text}` is not a size: write for example 512MiB, 2GiB or 10GB");
+        let refused = || format!("`{text}` is not a size: use a value such as 512MiB, 2GiB or 10GB");
         let (number, unit) = SIZE_UNITS
             .iter()
             .find_map(|(suffix, unit)| text.strip_suffix(suffix).map(|n| (n, *unit)))
@@ -308,7 +308,7 @@ const SPAN_UNITS: [(&str, u64); 5] =
 impl FromStr for Span {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let refused = || format!("`{text}` is not a duration: write for example 500ms, 30s, 5m, 2h or 7d");
+        let refused = || format!("`{text}` is not a duration: use a value such as 500ms, 30s, 5m, 2h or 7d");
         let (number, unit) = SPAN_UNITS
             .iter()
             .find_map(|(suffix, unit)| text.strip_suffix(suffix).map(|n| (n, *unit)))

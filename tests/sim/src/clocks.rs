@@ -1,7 +1,7 @@
 //! Clocks that are wrong, and run fast or slow. Whoever leads stamps the log by its own, but never behind the log, as the coordinators'
 //! `LogTime` does, and counts silence by its monotonic one; hosts report times by theirs.
 
-use muster_core::kind::parts::GETS_TO_KNOW;
+use muster_core::kind::GETS_TO_KNOW;
 use muster_core::observe::liveness::{Outages, down_since, seen_since};
 use muster_core::reconcile::since_led;
 use muster_core::state::State;

@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use muster_core::facts::brake;
 use muster_core::reconcile::replace_refusal;
 use muster_core::state::command::{CommandKind, Verb};
-use muster_core::state::{NeedsOperator, Operation, OperationKind, Phase};
+use muster_core::state::{OperationKind, Phase};
 use muster_model::ids::{HostId, MemberId, Name, OperationId, Slot};
 use muster_model::time::Millis;
 
 use crate::engines::{ETCD, MARIADB, POSTGRES, REDIS, REPLICATED, S3};
 use crate::host::FakeHost;
+use crate::questions::{Question, Topic};
 use crate::rng::Rng;
 use crate::world::{FAIR, Weather, World, name};
 
@@ -196,43 +197,32 @@ fn trouble(world: &mut World, chance: &mut Rng) {
     }
 }
 
-/// Whether an operator who keeps their word says that the named hosts are gone for good.
-pub fn is_word(world: &mut World, asked: &NeedsOperator) -> bool {
-    let named = |name: &str| asked.reason.contains(&format!(" on {name} "));
-    let rows = world.state.hosts.iter().filter(|(_, row)| named(row.name.as_str()));
-    let mut hosts = rows.map(|(id, _)| world.hosts.iter().any(|host| host.id == *id && host.removed));
-    let Some(first) = hosts.next() else { return false };
-    let all = first && hosts.all(|gone| gone);
+/// Whether an operator confirms that the hosts in question are permanently lost: only if they all are.
+pub fn confirms_loss(world: &mut World, asked: &Question) -> bool {
+    let hosts = asked.hosts(world);
+    let all = !hosts.is_empty() && hosts.iter().all(|at| world.hosts[*at].removed);
     if all {
         world.words += 1;
-        if asked.reason.contains("every acknowledged row") {
+        if asked.topic == Topic::PostgresLost {
             world.engines.off_for_good(&world.hosts);
         }
     }
     all
 }
 
-/// Gives the word that MariaDB or a Redis waits for, if all hosts that do not answer are gone for good.
+/// Confirms what MariaDB or a Redis asks, if all unreachable hosts are permanently lost.
 fn answer(world: &mut World) {
-    let asks = |(id, op): (&OperationId, &Operation)| {
-        let asked = op.needs_operator.as_ref().filter(|_| op.outcome.is_none())?;
-        let here = [MARIADB, REDIS, REPLICATED].contains(&op.service.as_str());
-        here.then(|| (*id, op.service.clone(), asked.reason.clone()))
-    };
-    let open: Vec<(OperationId, Name, String)> = world.state.operations.iter().filter_map(asks).collect();
-    for (operation, service, reason) in open {
-        let silent = |name: &Name| {
-            let ways = [" does not answer", ", which does not answer", " is gone"];
-            ways.iter().any(|way| reason.contains(&format!(" on {name}{way}")))
-        };
-        let rows = world.state.hosts.iter().filter(|(_, row)| silent(&row.name));
-        let hosts: Vec<usize> =
-            rows.filter_map(|(id, _)| world.hosts.iter().position(|host| host.id == *id)).collect();
+    let asks = |id: &OperationId| Some((*id, world.questions.open(&world.state, *id)?));
+    let open = world.state.operations.iter().filter_map(|(id, _)| asks(id));
+    let open = open.filter(|(_, asked)| matches!(asked.topic, Topic::MariadbExcluded | Topic::RedisOff));
+    let open: Vec<(OperationId, Question)> = open.collect();
+    for (operation, asked) in open {
+        let hosts = asked.hosts(world);
         if hosts.is_empty() || !hosts.iter().all(|at| world.hosts[*at].removed) {
             continue;
         }
         hosts.into_iter().for_each(|at| world.engines.word(at, world.now));
-        if service.as_str() == MARIADB {
+        if asked.topic == Topic::MariadbExcluded {
             world.engines.begin_without();
         }
         world.words += 1;

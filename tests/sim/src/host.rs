@@ -208,6 +208,7 @@ impl FakeHost {
     /// One round of the agent: steps that have ended, then new ones.
     pub fn round(&mut self, now: u64, rng: &mut Rng, engines: &mut Engines, replies: &Replies) {
         if !self.engine(now) {
+            self.record_data();
             return;
         }
         let clock = self.stamp(now);
@@ -222,12 +223,7 @@ impl FakeHost {
             };
             self.agent.finish(clock, &step, outcome);
         }
-        let with_data: Vec<MemberId> =
-            self.volumes.iter().filter(|(_, volume)| volume.data).map(|(id, _)| *id).collect();
-        for member in with_data {
-            let names = self.agent.ledger.volumes.get(&member).map(|known| known.made.clone());
-            self.agent.data_seen(member, names.unwrap_or_default());
-        }
+        self.record_data();
         let list = self.list();
         self.agent.observe(clock, &list);
         for step in self.agent.steps(clock, &list, &self.gates()) {
@@ -236,6 +232,16 @@ impl FakeHost {
             }
             self.agent.begin(&step);
             self.steps.push((now + rng.between(100, 900), step));
+        }
+    }
+
+    /// As `Shared::record_data`: the agent reads the volumes itself, whether or not Docker responds.
+    fn record_data(&mut self) {
+        let with_data: Vec<MemberId> =
+            self.volumes.iter().filter(|(_, volume)| volume.data).map(|(id, _)| *id).collect();
+        for member in with_data {
+            let names = self.agent.ledger.volumes.get(&member).map(|known| known.made.clone());
+            self.agent.data_seen(member, names.unwrap_or_default());
         }
     }
 

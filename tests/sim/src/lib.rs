@@ -12,6 +12,7 @@ pub mod late;
 pub mod operators;
 pub mod oracle;
 pub mod plant;
+pub mod questions;
 pub mod rate;
 pub mod rng;
 pub mod scenario;

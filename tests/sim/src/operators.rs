@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use muster_core::reconcile::{maintenance_refusal, replace_refusal, rollback_of};
 use muster_core::state::command::{CommandKind, Verb};
-use muster_core::state::{Host, Operation, OperationKind, Phase};
+use muster_core::state::{Operation, OperationKind, Phase};
 use muster_model::ids::{OperationId, Slot};
 use muster_model::view::Scheduling;
 
-use crate::engines::{MARIADB, REDIS, REPLICATED};
+use crate::engines::{REDIS, REPLICATED};
 use crate::for_good;
+use crate::questions::{Question, Topic};
 use crate::spec::Platform;
 use crate::world::{World, host_id, name, stamp};
 
@@ -92,7 +93,7 @@ pub fn advise(world: &mut World, fair_since: u64) {
             OperationKind::Procedure(_) => (*id, Verb::Continue),
             _ if op.kind.is_rollout() => (*id, Verb::Continue),
             // The platform's own move of a leaving member's role may be late. Given up, it rests longer than any run lasts.
-            OperationKind::Switchover { .. } if is_late(op) => (*id, Verb::Continue),
+            OperationKind::Switchover { .. } if is_late(world, *id) => (*id, Verb::Continue),
             _ => (*id, Verb::Cancel),
         })
         .collect();
@@ -114,8 +115,8 @@ pub fn advise(world: &mut World, fair_since: u64) {
 }
 
 /// Everything was done for it, and nobody leads yet.
-fn is_late(op: &Operation) -> bool {
-    op.needs_operator.as_ref().is_some_and(|asked| asked.reason.contains("until the new leader is seen"))
+fn is_late(world: &World, operation: OperationId) -> bool {
+    world.questions.open(&world.state, operation).is_some_and(|asked| asked.topic == Topic::LateSwitchover)
 }
 
 /// As `volume lost` asks for.
@@ -146,35 +147,32 @@ pub fn answer(world: &mut World) {
 /// Whether an operator who keeps their word continues. To say that a host is off is to switch it off first. Fair weather may still be to come.
 fn may_continue(world: &mut World, operation: OperationId, fair_since: Option<u64>) -> bool {
     let Some(op) = world.state.operations.get(&operation) else { return false };
-    let Some(asked) = &op.needs_operator else { return false };
-    if op.service.as_str() == MARIADB && asked.reason.starts_with("left out") {
-        let reason = asked.reason.clone();
-        let silent = |row: &Host| reason.contains(&format!(" on {}, which does not answer", row.name));
-        let silent = world.state.hosts.iter().filter(|(_, row)| silent(row)).map(|(id, _)| id);
-        let silent: Vec<usize> =
-            silent.filter_map(|id| world.hosts.iter().position(|host| host.id == *id)).collect();
-        // It is about to be back.
-        if fair_since.is_some() && !silent.is_empty() {
-            return false;
-        }
-        silent.into_iter().for_each(|at| keep_off(world, at));
-        world.engines.begin_without();
-        return true;
-    }
-    if ![REDIS, REPLICATED].contains(&op.service.as_str()) {
-        let asked = asked.clone();
-        return !asked.remedy.contains("gone for good") || for_good::is_word(world, &asked);
-    }
-    let is_word = asked.reason.contains("does not answer:") || asked.remedy.contains("is off");
-    if !is_word {
-        return true;
+    if op.needs_operator.is_none() {
+        return false;
     }
     let replicated = op.service.as_str() == REPLICATED;
-    let named = |name: &str| asked.reason.contains(&format!(" on {name} "));
-    let rows = world.state.hosts.iter().filter(|(_, row)| named(row.name.as_str()));
-    let hosts: Vec<(usize, bool)> = rows
-        .filter_map(|(id, row)| Some((world.hosts.iter().position(|host| host.id == *id)?, row.is_up())))
-        .collect();
+    let Some(asked) = world.questions.open(&world.state, operation) else { return true };
+    match asked.topic {
+        Topic::LateSwitchover => true,
+        Topic::EtcdLost | Topic::PostgresLost => for_good::confirms_loss(world, &asked),
+        Topic::MariadbExcluded => {
+            let silent = asked.hosts(world);
+            // It is about to be back.
+            if fair_since.is_some() && !silent.is_empty() {
+                return false;
+            }
+            silent.into_iter().for_each(|at| keep_off(world, at));
+            world.engines.begin_without();
+            true
+        }
+        Topic::RedisOff => confirms_off(world, &asked, replicated, fair_since),
+    }
+}
+
+/// Whether an operator confirms that the hosts of some Redis members are off, after powering them off.
+fn confirms_off(world: &mut World, asked: &Question, replicated: bool, fair_since: Option<u64>) -> bool {
+    let is_up = |at: usize| world.state.hosts.get(&world.hosts[at].id).is_some_and(|row| row.is_up());
+    let hosts: Vec<(usize, bool)> = asked.hosts(world).into_iter().map(|at| (at, is_up(at))).collect();
     let now = world.now;
     for (at, up) in &hosts {
         match (up, fair_since) {

@@ -89,7 +89,7 @@ impl Oracle {
             let Some(facts) = service_facts(state, service, now) else { continue };
             let Some(kind) = state.services.get(service).and_then(kind_of) else { continue };
             if let Err(why) = kind.may_stop(&facts, *member) {
-                judged.0.push(format!("member {member} was taken down although {}", why.0));
+                judged.0.push(format!("member {member} was taken down although {why}"));
             }
             let ordered = seen.is_some_and(|seen| !seen.refused.is_empty());
             let on_purpose = ordered && kind.stops_on_purpose(&facts, *member);

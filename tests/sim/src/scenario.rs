@@ -24,6 +24,8 @@ const QUIET: u64 = 5_000;
 /// Where clocks are wrong another coordinator leads after so long, and none for a moment in between.
 const LED: u64 = 20_000;
 const LEADERLESS: u64 = 1_500;
+/// Odd seeds run as a group with a coordinator of 0.1, which stores reasons and member flags as text.
+const FORMAT_OF_0_1: u32 = 2;
 
 /// What a seed did.
 #[derive(Debug, Default, Clone)]
@@ -59,6 +61,9 @@ fn begin(seed: u64, plant: Option<Plant>) -> (World, Platform) {
     let extra = world.rng.below(3) as usize;
     if extra > 0 {
         world = World::new(seed ^ 0x5eed, 3 + extra, plant);
+    }
+    if seed % 2 == 1 {
+        world.format = FORMAT_OF_0_1;
     }
     if clocks::are_wrong(seed) {
         world.clocks = Some(Clocks::new(seed, &mut world.hosts));
@@ -98,7 +103,7 @@ fn history(world: &World) -> Vec<String> {
         lines.map(|e| format!("{:>7} {} {}: {}", e.at.0 - 1_000_000, e.index, e.about, e.text)).collect();
     lines.reverse();
     for (id, op) in world.state.operations.iter().filter(|(_, op)| op.outcome.is_none()) {
-        let needs = op.needs_operator.as_ref().map(|needs| &needs.reason);
+        let needs = op.needs_operator.as_ref().map(|needs| needs.reason.text());
         lines.push(format!(
             "operation {id} {} {}: {} needs {needs:?}",
             op.kind.name(),

@@ -7,7 +7,8 @@ use muster_core::facts::needed_secrets;
 use muster_core::observe::liveness::Tracker;
 use muster_core::observe::reports::from_report;
 use muster_core::state::command::{Command, CommandKind, HostRegistration, LogMeta, Rejected};
-use muster_core::state::{Member, State};
+use muster_core::state::format::REASONS_FORMAT;
+use muster_core::state::{Member, State, downgrade};
 use muster_core::{plan, reconcile};
 use muster_model::ids::{HostId, LogIndex, MemberId, Name, TaskId};
 use muster_model::observed::{EngineStatus, HostFacts, MemberStatus, Report, TaskAnswer};
@@ -20,6 +21,7 @@ use crate::engines::{Engines, Moment};
 use crate::host::FakeHost;
 use crate::oracle::Oracle;
 use crate::plant::{self, Plant};
+use crate::questions::{Question, Questions};
 use crate::rng::Rng;
 
 /// Length of one step of the simulation, milliseconds.
@@ -67,6 +69,10 @@ pub struct World {
     pub loses_leader: Option<(u64, u64)>,
     /// A bug that is planted to see it caught.
     pub plant: Option<Plant>,
+    /// The state format for which commands are proposed: 2 while the group has a coordinator of 0.1.
+    pub format: u32,
+    /// What operators were asked.
+    pub questions: Questions,
     /// Words that operators gave.
     pub words: u64,
     /// Entries that took effect, and that were refused.
@@ -127,6 +133,8 @@ impl World {
             clocks: None,
             loses_leader: None,
             plant,
+            format: REASONS_FORMAT,
+            questions: Questions::default(),
             words: 0,
             entries: (0, 0),
             tracker: Tracker::new(stamp(0)),
@@ -175,6 +183,9 @@ impl World {
     }
 
     fn agree(&mut self, command: &Command) -> Result<(), Rejected> {
+        let question = Question::asked_by(&self.state, command);
+        let proposed = downgrade::for_format(command, self.format);
+        let command: &Command = &proposed;
         let planted = self.plant.map(|plant| plant::on_entry(plant, &self.state, command.clone()));
         let command = planted.as_ref().unwrap_or(command);
         let meta = LogMeta { index: self.state.index.next(), at: self.clock() };
@@ -186,6 +197,9 @@ impl World {
         if result.is_ok() {
             self.entries.0 += 1;
             self.oracle.after(&self.state, judged);
+            if let Some((operation, question)) = question {
+                self.questions.record(operation, question);
+            }
         } else {
             self.entries.1 += 1;
         }

@@ -20,7 +20,8 @@ fn a_few_seeds_hold() {
 /// put back, which made a member that had moved away; another one that never learned the id of the data that it had; a Redis Cluster
 /// that lost a master between its hash slots and its first meeting; two agents whose older plan was put back, which began on emptied volumes;
 /// an arbitrator whose update waited for a member, and kept the operator from updating that one; the oracle, which had a restart of Redis
-/// wait for a member without directory and hash slots; an update of S3 that stood still beside two older orders.
+/// wait for a member without directory and hash slots; an update of S3 that stood still beside two older orders; an agent that did not
+/// record new data while Docker was not responding, and later started an S3 server on the emptied volume.
 #[test]
 fn found_seeds_hold() {
     for seed in [
@@ -41,6 +42,7 @@ fn found_seeds_hold() {
         7710,
         10_693,
         12_917,
+        55_238_449_513_870,
     ] {
         assert!(run(seed, None).is_ok(), "{seed}");
     }

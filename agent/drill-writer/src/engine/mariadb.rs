@@ -30,7 +30,7 @@ const SELECT: &str = "SELECT seq, hash FROM muster_drill WHERE run = ?";
 pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
     let mut servers: Vec<Box<dyn Engine>> = Vec::new();
     for endpoint in &config.endpoints {
-        let named = Server::all_of(endpoint).context("a connection string is wrong")?;
+        let named = Server::all_of(endpoint).context("invalid connection string")?;
         servers.extend(named.into_iter().map(|server| Box::new(server) as Box<dyn Engine>));
     }
     Ok(servers)
@@ -52,11 +52,11 @@ impl Server {
         let tls = match (mode.as_deref(), ca) {
             (Some("VERIFY_IDENTITY"), Some(ca)) => Some(believing(ca)?),
             (None, None) => None,
-            _ => bail!("TLS is spoken with ssl-mode=VERIFY_IDENTITY and ssl-ca, or not at all"),
+            _ => bail!("TLS requires both ssl-mode=VERIFY_IDENTITY and ssl-ca"),
         };
-        let rest = url.strip_prefix("mysql://").context("it does not begin with mysql://")?;
-        let (login, rest) = rest.rsplit_once('@').context("it names no user")?;
-        let (hosts, database) = rest.split_once('/').context("it names no database")?;
+        let rest = url.strip_prefix("mysql://").context("the URL must start with mysql://")?;
+        let (login, rest) = rest.rsplit_once('@').context("the URL has no user")?;
+        let (hosts, database) = rest.split_once('/').context("the URL has no database")?;
         let servers: Vec<Self> = hosts
             .split(',')
             .map(|host| {
@@ -67,7 +67,7 @@ impl Server {
                 Ok(Self { label: host.to_owned(), options: options.into() })
             })
             .collect::<anyhow::Result<_>>()?;
-        ensure!(!servers.is_empty(), "it names no server");
+        ensure!(!servers.is_empty(), "the URL has no server");
         Ok(servers)
     }
 }
@@ -95,7 +95,7 @@ impl Engine for Server {
         };
         match timeout(READY_TIMEOUT, ready).await {
             Ok(result) => result,
-            Err(_) => Err(format!("not connected within {READY_TIMEOUT:?}")),
+            Err(_) => Err(format!("connection timed out after {READY_TIMEOUT:?}")),
         }
     }
 }
@@ -115,7 +115,7 @@ impl Session for MariadbSession {
     async fn write(&mut self, run: &str, item: &Item) -> Outcome {
         let insert = self.connection.exec_drop(INSERT, (run, item.seq, &item.key, &item.value));
         match timeout(INSERT_TIMEOUT, insert).await {
-            Err(_) => Outcome::Unknown(format!("no answer within {INSERT_TIMEOUT:?}")),
+            Err(_) => Outcome::Unknown(format!("no response within {INSERT_TIMEOUT:?}")),
             Ok(Err(error)) => Outcome::Unknown(told(&error)),
             Ok(Ok(())) => match self.connection.affected_rows() {
                 1 => Outcome::Acked,
@@ -127,7 +127,7 @@ impl Session for MariadbSession {
     async fn present(&mut self, run: &str, _items: &[Item]) -> Result<BTreeMap<u64, String>, String> {
         let query = self.connection.exec::<(u64, String), _, _>(SELECT, (run,));
         let rows =
-            timeout(READ_TIMEOUT, query).await.map_err(|_| format!("not read within {READ_TIMEOUT:?}"))?;
+            timeout(READ_TIMEOUT, query).await.map_err(|_| format!("read timed out after {READ_TIMEOUT:?}"))?;
         Ok(rows.map_err(|error| told(&error))?.into_iter().collect())
     }
 }

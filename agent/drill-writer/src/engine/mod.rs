@@ -68,6 +68,6 @@ pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
         "postgres" => postgres::servers(config),
         "redis" => redis::servers(config),
         "s3" => s3::servers(config),
-        other => bail!("this writer does not know the engine `{other}`"),
+        other => bail!("unsupported engine `{other}`"),
     }
 }

@@ -31,7 +31,7 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS muster_drill \
 const INSERT: &str = "INSERT INTO muster_drill (run, seq, key, hash) VALUES ($1, $2, $3, $4)";
 const SELECT: &str = "SELECT seq, hash FROM muster_drill WHERE run = $1";
 
-/// The server says this when a wait for the standby was cut off: then the row is on one host only, and a failover
+/// PostgreSQL's warning when a wait for the standby was cut off: then the row is on one host only, and a failover
 /// loses it. The statement itself ends as if all were well.
 const NOT_REPLICATED: &str = "might not have been replicated";
 
@@ -39,7 +39,7 @@ const NOT_REPLICATED: &str = "might not have been replicated";
 pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
     let mut servers: Vec<Box<dyn Engine>> = Vec::new();
     for endpoint in &config.endpoints {
-        let named = Server::all_of(endpoint, config.any_server).context("a connection string is wrong")?;
+        let named = Server::all_of(endpoint, config.any_server).context("invalid connection string")?;
         servers.extend(named.into_iter().map(|server| Box::new(server) as Box<dyn Engine>));
     }
     Ok(servers)
@@ -62,7 +62,7 @@ impl Server {
         let tls = match (mode.as_deref(), ca) {
             (Some("verify-full"), Some(ca)) => Some(secured::believing(Path::new(&ca))?),
             (None, None) => None,
-            _ => anyhow::bail!("TLS is spoken with sslmode=verify-full and sslrootcert, or not at all"),
+            _ => anyhow::bail!("TLS requires both sslmode=verify-full and sslrootcert"),
         };
         let all: tokio_postgres::Config = url.parse()?;
         let (hosts, ports) = (all.get_hosts(), all.get_ports());
@@ -114,7 +114,7 @@ impl Engine for Server {
         };
         match timeout(READY_TIMEOUT, ready).await {
             Ok(result) => result,
-            Err(_) => Err(format!("not connected within {READY_TIMEOUT:?}")),
+            Err(_) => Err(format!("connection timed out after {READY_TIMEOUT:?}")),
         }
     }
 }
@@ -197,7 +197,7 @@ impl Session for PostgresSession {
             self.wire.drive(self.client.execute(&self.insert, &values)).await
         };
         match timeout(INSERT_TIMEOUT, insert).await {
-            Err(_) => Outcome::Unknown(format!("no answer within {INSERT_TIMEOUT:?}")),
+            Err(_) => Outcome::Unknown(format!("no response within {INSERT_TIMEOUT:?}")),
             Ok(Err(why)) => Outcome::Unknown(why),
             Ok(Ok(_)) if self.wire.warned => Outcome::Unknown("committed locally, not replicated".to_owned()),
             Ok(Ok(1)) => Outcome::Acked,
@@ -209,7 +209,7 @@ impl Session for PostgresSession {
         let values: [&(dyn ToSql + Sync); 1] = [&run];
         let query = self.wire.drive(self.client.query(SELECT, &values));
         let rows =
-            timeout(READ_TIMEOUT, query).await.map_err(|_| format!("not read within {READ_TIMEOUT:?}"))??;
+            timeout(READ_TIMEOUT, query).await.map_err(|_| format!("read timed out after {READ_TIMEOUT:?}"))??;
         let row = |row: &tokio_postgres::Row| Ok((row.try_get::<_, i64>(0)? as u64, row.try_get(1)?));
         rows.iter().map(row).collect::<Result<_, tokio_postgres::Error>>().map_err(|error| told(&error))
     }

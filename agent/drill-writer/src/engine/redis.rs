@@ -35,7 +35,7 @@ const TAGS: [&str; 16] =
 pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
     let mut servers: Vec<Box<dyn Engine>> = Vec::new();
     for endpoint in &config.endpoints {
-        let clients = Servers::read(endpoint).context("a connection string is wrong")?;
+        let clients = Servers::read(endpoint).context("invalid connection string")?;
         servers.extend(clients.into_iter().map(|server| Box::new(server) as Box<dyn Engine>));
     }
     Ok(servers)
@@ -54,14 +54,14 @@ impl Servers {
     /// `redis://USER:PASSWORD@HOST:PORT[,HOST:PORT...]/0[?cluster=true]`, or `rediss://` with `ssl_ca_certs=FILE`.
     fn read(url: &str) -> anyhow::Result<Vec<Self>> {
         let (url, ca) = secured::take(url, "ssl_ca_certs");
-        let (scheme, rest) = url.split_once("://").context("it is no URL")?;
+        let (scheme, rest) = url.split_once("://").context("not a URL")?;
         let ca = match (scheme, ca) {
             ("redis", None) => None,
             ("rediss", Some(path)) => Some(secured::read(Path::new(&path))?),
-            _ => bail!("TLS is spoken with rediss:// and ssl_ca_certs, or not at all"),
+            _ => bail!("TLS requires both rediss:// and ssl_ca_certs"),
         };
-        let (login, rest) = rest.split_once('@').context("it has no login")?;
-        let (hosts, options) = rest.split_once('/').context("it names no database")?;
+        let (login, rest) = rest.split_once('@').context("the URL has no credentials")?;
+        let (hosts, options) = rest.split_once('/').context("the URL has no database")?;
         let urls: Vec<String> = hosts.split(',').map(|host| format!("{scheme}://{login}@{host}/0")).collect();
         for url in &urls {
             Client::open(url.as_str())?;
@@ -69,7 +69,7 @@ impl Servers {
         if options.contains("cluster=true") {
             return Ok(vec![Self { label: hosts.to_owned(), urls, cluster: true, ca }]);
         }
-        ensure!(!urls.is_empty(), "it names no server");
+        ensure!(!urls.is_empty(), "the URL has no server");
         let single = |(label, url): (&str, String)| Self {
             label: label.to_owned(),
             urls: vec![url],
@@ -122,7 +122,7 @@ impl Engine for Servers {
         };
         match timeout(READY_TIMEOUT, Box::pin(ready)).await {
             Ok(result) => result.map_err(|error: RedisError| told(&error)),
-            Err(_) => Err(format!("not connected within {READY_TIMEOUT:?}")),
+            Err(_) => Err(format!("connection timed out after {READY_TIMEOUT:?}")),
         }
     }
 }
@@ -162,7 +162,7 @@ impl<C: Ask> Session for Keys<C> {
             command
         };
         match timeout(WRITE_TIMEOUT, self.all(self.tags.iter().map(set).collect())).await {
-            Err(_) => Outcome::Unknown(format!("no answer within {WRITE_TIMEOUT:?}")),
+            Err(_) => Outcome::Unknown(format!("no response within {WRITE_TIMEOUT:?}")),
             Ok(Err(error)) => Outcome::Unknown(told(&error)),
             Ok(Ok(answers)) if answers.iter().all(|answer| *answer == Value::Okay) => Outcome::Acked,
             Ok(Ok(answers)) => Outcome::Unknown(format!("{answers:?}").chars().take(200).collect()),
@@ -182,7 +182,7 @@ impl<C: Ask> Session for Keys<C> {
                 command
             };
             let asked = timeout(READ_TIMEOUT, self.all(self.tags.iter().map(get).collect())).await;
-            let late = |_| format!("not read within {READ_TIMEOUT:?}");
+            let late = |_| format!("read timed out after {READ_TIMEOUT:?}");
             let answers = asked.map_err(late)?.map_err(|error| told(&error))?;
             for answer in answers {
                 let values: Vec<Option<String>> =

@@ -48,22 +48,22 @@ pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
     let mut servers: Vec<Box<dyn Engine>> = Vec::new();
     for url in &config.endpoints {
         let (url, ca) = secured::take(url, "ca_bundle");
-        let (scheme, rest) = url.split_once("://").context("a connection string is no URL")?;
+        let (scheme, rest) = url.split_once("://").context("invalid connection string: not a URL")?;
         let tls = match (scheme, ca) {
             ("http", None) => None,
             ("https", Some(ca)) => Some(TlsConnector::from(Arc::new(secured::believing(Path::new(&ca))?))),
-            _ => bail!("TLS is spoken with https:// and ca_bundle, or not at all"),
+            _ => bail!("TLS requires both https:// and ca_bundle"),
         };
         let (login, rest) =
-            rest.split_once('@').context("a connection string is not http://USER:KEY@HOSTS/BUCKET")?;
-        let (user, key) = login.split_once(':').context("a connection string has no key")?;
-        let (hosts, bucket) = rest.split_once('/').context("a connection string has no bucket")?;
+            rest.split_once('@').context("invalid connection string: expected http://USER:KEY@HOSTS/BUCKET")?;
+        let (user, key) = login.split_once(':').context("invalid connection string: no secret key")?;
+        let (hosts, bucket) = rest.split_once('/').context("invalid connection string: no bucket")?;
         let bucket = bucket.trim_end_matches('?');
         for host in hosts.split(',') {
             let good = host
                 .rsplit_once(':')
                 .is_some_and(|(name, port)| !name.is_empty() && port.parse::<u16>().is_ok());
-            ensure!(good, "a connection string has no host and port where one belongs");
+            ensure!(good, "invalid connection string: expected HOST:PORT");
             servers.push(Box::new(Server {
                 address: host.to_owned(),
                 user: user.to_owned(),
@@ -103,7 +103,7 @@ impl Server {
         };
         let (sender, wire) = timeout(CONNECT_TIMEOUT, connect)
             .await
-            .map_err(|_| format!("not connected within {CONNECT_TIMEOUT:?}"))??;
+            .map_err(|_| format!("connection timed out after {CONNECT_TIMEOUT:?}"))??;
         Ok(Connection { server: self.clone(), sender, wire })
     }
 }
@@ -197,11 +197,11 @@ async fn read(server: &Server, item: &Item) -> Result<Option<String>, String> {
     let ask = async { server.open().await?.call("GET", &item.key, Vec::new()).await };
     match timeout(READ_TIMEOUT, ask).await {
         Ok(Ok((200, body))) if body == content(item) => Ok(Some(item.value.clone())),
-        Ok(Ok((200, body))) => Ok(Some(format!("{} bytes of something else", body.len()))),
+        Ok(Ok((200, body))) => Ok(Some(format!("{} bytes of unexpected content", body.len()))),
         Ok(Ok((404, _))) => Ok(None),
         Ok(Ok((status, body))) => Err(format!("{}: {}", item.key, told(status, &body))),
         Ok(Err(error)) => Err(format!("{}: {error}", item.key)),
-        Err(_) => Err(format!("{}: not read within {READ_TIMEOUT:?}", item.key)),
+        Err(_) => Err(format!("{}: read timed out after {READ_TIMEOUT:?}", item.key)),
     }
 }
 
@@ -237,7 +237,7 @@ async fn read_all(server: &Server, items: &[Item]) -> Found {
 impl Session for Connection {
     async fn write(&mut self, _run: &str, item: &Item) -> Outcome {
         match timeout(WRITE_TIMEOUT, self.call("PUT", &item.key, content(item))).await {
-            Err(_) => Outcome::Unknown(format!("no answer within {WRITE_TIMEOUT:?}")),
+            Err(_) => Outcome::Unknown(format!("no response within {WRITE_TIMEOUT:?}")),
             Ok(Err(why)) => Outcome::Unknown(why),
             Ok(Ok((200, _))) => Outcome::Acked,
             Ok(Ok((status, body))) => Outcome::Unknown(told(status, &body)),

@@ -83,7 +83,8 @@ impl DockerEngine {
             let version = client.client_version();
             if (version.major_version, version.minor_version) < API_MIN {
                 return Err(EngineError::Refused(format!(
-                    "Docker Engine speaks API {version}, at least {}.{} is needed: install Docker 20.10 or newer",
+                    "Docker Engine has API version {version}, but {}.{} or newer is required; install \
+                     Docker 20.10 or newer",
                     API_MIN.0, API_MIN.1
                 )));
             }
@@ -126,7 +127,7 @@ impl DockerEngine {
         };
         let found = within(READ, self.client().await?.list_images(Some(options))).await?;
         let first = found.into_iter().next();
-        first.map(|image| image.id).ok_or_else(|| EngineError::Refused(format!("no image {image}")))
+        first.map(|image| image.id).ok_or_else(|| EngineError::Refused(format!("image {image} not found")))
     }
 
     async fn make(&self, container: &NewContainer) -> Result<String, EngineError> {
@@ -173,7 +174,7 @@ impl DockerEngine {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        let late = || EngineError::Refused(format!("did not end within {deadline:?}"));
+        let late = || EngineError::Refused(format!("did not exit within {deadline:?}"));
         tokio::time::timeout(deadline, ended).await.map_err(|_| late())?
     }
 
@@ -266,7 +267,7 @@ impl ContainerRuntime for DockerEngine {
             let inspect = self.client().await?.inspect_container(id, None::<InspectContainerOptions>);
             let pid = within(READ, inspect).await?.state.and_then(|state| state.pid);
             let running = pid.and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
-            running.ok_or_else(|| EngineError::Gone("it does not run".to_owned()))
+            running.ok_or_else(|| EngineError::Gone("the container is not running".to_owned()))
         })
     }
 
@@ -295,7 +296,7 @@ impl ContainerRuntime for DockerEngine {
             if let (Err(_), Some(exec)) = (&ended, begun.filter(|_| deadline <= QUESTION)) {
                 kill(self.client().await?, &exec).await?;
             }
-            ended.map_err(|_| EngineError::Refused(format!("did not end within {deadline:?}")))?
+            ended.map_err(|_| EngineError::Refused(format!("did not exit within {deadline:?}")))?
         })
     }
 
@@ -324,7 +325,7 @@ impl ContainerRuntime for DockerEngine {
                     return Err(error);
                 }
                 // Stopped it does no harm, and must not keep the agent from everything else.
-                tracing::warn!(container = id, %error, "a container of a task cannot be removed");
+                tracing::warn!(container = id, %error, "cannot remove a leftover task container");
             }
             Ok(())
         })
@@ -401,7 +402,7 @@ pub(super) async fn within<T>(
 ) -> Result<T, EngineError> {
     match tokio::time::timeout(deadline, call).await {
         Ok(answer) => answer.map_err(refused),
-        Err(_) => Err(EngineError::NotAnswering(format!("no answer within {deadline:?}"))),
+        Err(_) => Err(EngineError::NotAnswering(format!("no response within {deadline:?}"))),
     }
 }
 
@@ -419,9 +420,9 @@ pub(super) fn refused(error: Error) -> EngineError {
     }
 }
 
-/// Said of a container that is not there.
+/// In Docker's error for a container that does not exist.
 const MISSING: &str = "No such container";
-/// Said of a container that somebody removes while we ask.
+/// In Docker's error for a container that is being removed.
 const LEAVING: &str = "marked for removal";
 
 const fn gone(error: &EngineError) -> bool {
@@ -433,7 +434,7 @@ fn exit_code(seen: Option<ContainerStatus>) -> Result<Option<i64>, EngineError> 
     match seen.map(|seen| seen.state) {
         Some(ContainerPhase::Stopped { code }) => Ok(Some(code)),
         Some(_) => Ok(None),
-        None => Err(EngineError::Gone("its container was removed by somebody else".to_owned())),
+        None => Err(EngineError::Gone("the container was removed outside Muster".to_owned())),
     }
 }
 
@@ -444,7 +445,7 @@ fn outcome(
 ) -> Result<Exited, EngineError> {
     match (ended, removed) {
         (Ok(exited), Err(error)) => {
-            tracing::warn!(%error, "the container of a task cannot be removed");
+            tracing::warn!(%error, "cannot remove the task container");
             Ok(exited)
         }
         // It may run on.

@@ -249,6 +249,15 @@ fn problem(code: ProblemCode, repository: &str, detail: &str) -> ImageProblem {
     ImageProblem { code, registry, detail: detail.chars().take(DETAIL_MAX).collect() }
 }
 
+/// Docker's and registries' error texts for a rate limit, in lower case.
+const RATE_LIMITED: &[&str] = &["toomanyrequests", "too many requests"];
+/// Docker's and registries' error texts for an image of another architecture, in lower case.
+const WRONG_PLATFORM: &[&str] = &["no matching manifest", "no match for platform"];
+/// Docker's and registries' error texts for denied access, in lower case.
+const DENIED: &[&str] = &["unauthorized", "access denied", "denied:", "no basic auth"];
+/// Docker's and registries' error texts for a missing image, in lower case.
+const NOT_FOUND: &[&str] = &["manifest unknown", "name unknown", "not found"];
+
 /// Docker passes a registry's error codes on only as text, and mostly with status 500. The result selects a hint; every
 /// failure is retried in the same way.
 fn classify(repository: &str, error: &Error) -> ImageProblem {
@@ -259,15 +268,15 @@ fn classify(repository: &str, error: &Error) -> ImageProblem {
     };
     let lower = message.to_lowercase();
     let has = |words: &[&str]| words.iter().any(|word| lower.contains(word));
-    let code = if status == 429 || has(&["toomanyrequests", "too many requests"]) {
+    let code = if status == 429 || has(RATE_LIMITED) {
         ProblemCode::RateLimited
-    } else if has(&["no matching manifest", "no match for platform"]) {
+    } else if has(WRONG_PLATFORM) {
         ProblemCode::WrongArchitecture
     } else if matches!(status, 401 | 403)
-        || has(&["unauthorized", "access denied", "denied:", "no basic auth"])
+        || has(DENIED)
     {
         ProblemCode::Denied
-    } else if status == 404 || has(&["manifest unknown", "name unknown", "not found"]) {
+    } else if status == 404 || has(NOT_FOUND) {
         ProblemCode::NotFound
     } else {
         ProblemCode::Unreachable

@@ -50,7 +50,7 @@ pub async fn read(socket: &str) -> Result<EngineFacts, String> {
     };
     let (docker, version, info) = tokio::time::timeout(DEADLINE, asked)
         .await
-        .map_err(|_| format!("no answer within {} s", DEADLINE.as_secs()))?
+        .map_err(|_| format!("no response within {} s", DEADLINE.as_secs()))?
         .map_err(|error| error.to_string())?;
     let networks = DockerNetworks::new(docker).networks().await.map_err(|error| error.to_string())?;
     let configured = info.default_address_pools.unwrap_or_default().into_iter().filter_map(|pool| pool.base);

@@ -17,6 +17,9 @@ use super::{Call, EngineError};
 use crate::container::profile::LABEL_IMAGE;
 use crate::images::engine::{EngineImage, ImageEngine, ImageStore};
 
+/// Starts the line with which Docker's containerd store reports a failed load.
+const UNPACK_FAILED: &str = "Error unpacking image";
+
 const READ: Duration = Duration::from_secs(10);
 /// For layers that are deleted on a slow disk.
 const REMOVE: Duration = Duration::from_secs(120);
@@ -63,7 +66,7 @@ impl ImageEngine for DockerEngine {
                 }
                 Ok(())
             };
-            let late = |_| EngineError::Refused(format!("not done within {LOAD:?}"));
+            let late = |_| EngineError::Refused(format!("image load timed out after {LOAD:?}"));
             tokio::time::timeout(LOAD, to_its_end).await.map_err(late)?
         })
     }
@@ -103,7 +106,7 @@ fn store_of(info: SystemInfo, containerd_config: &str) -> ImageStore {
 
 /// The failure that one message of a load reports. The containerd store reports a failed unpacking as ordinary output.
 fn load_failure(message: BuildInfo) -> Option<String> {
-    let unpacking = message.stream.filter(|text| text.starts_with("Error unpacking image"));
+    let unpacking = message.stream.filter(|text| text.starts_with(UNPACK_FAILED));
     message.error_detail.and_then(|detail| detail.message).or_else(|| Some(unpacking?.trim().to_owned()))
 }
 

@@ -68,6 +68,6 @@ impl Leftovers {
 async fn within<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
     match tokio::time::timeout(DEADLINE, call).await {
         Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", DEADLINE.as_secs())),
+        Err(_) => Err(format!("no response within {} s", DEADLINE.as_secs())),
     }
 }

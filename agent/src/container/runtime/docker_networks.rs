@@ -65,7 +65,7 @@ async fn within<T>(
     match tokio::time::timeout(deadline, call).await {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => Err(EngineError(error.to_string())),
-        Err(_) => Err(EngineError(format!("the engine did not answer within {} s", deadline.as_secs()))),
+        Err(_) => Err(EngineError(format!("Docker did not respond within {} s", deadline.as_secs()))),
     }
 }
 

@@ -74,7 +74,7 @@ pub async fn converse(
     };
     if gone {
         end(client, &exec, |pid| kill_process(pid, Signal::HUP)).await?;
-        return Err(EngineError::Refused("its operator went away".to_owned()));
+        return Err(EngineError::Refused("the client disconnected".to_owned()));
     }
     code(client, &exec).await
 }
@@ -87,7 +87,7 @@ async fn code(client: &Docker, exec: &str) -> Result<i64, EngineError> {
         match seen.exit_code {
             Some(code) if seen.running != Some(true) => return Ok(code),
             _ if begin.elapsed() > ASK => {
-                return Err(EngineError::Refused("it closed its output and runs on".to_owned()));
+                return Err(EngineError::Refused("the process closed its output but is still running".to_owned()));
             }
             _ => sleep(Duration::from_millis(20)).await,
         }
@@ -98,7 +98,7 @@ async fn code(client: &Docker, exec: &str) -> Result<i64, EngineError> {
 async fn resize(client: &Docker, exec: &str, size: Size) {
     let options = ResizeExecOptions { height: size.rows, width: size.columns };
     if let Err(error) = within(ASK, client.resize_exec(exec, options)).await {
-        tracing::debug!(%error, "a terminal keeps its size");
+        tracing::debug!(%error, "cannot resize the terminal");
     }
 }
 
@@ -128,5 +128,5 @@ async fn end(
             _ => sleep(Duration::from_millis(20)).await,
         }
     }
-    Err(EngineError::Refused("its time was over before it had started: it may run on".to_owned()))
+    Err(EngineError::Refused("timed out before the process started; it may still be running".to_owned()))
 }

@@ -15,7 +15,7 @@ const STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
 pub(super) fn resolvers() -> Option<Vec<String>> {
     let found = chosen(|path| std::fs::read_to_string(path).unwrap_or_default());
     if found.is_none() {
-        tracing::warn!("containers cannot ask this host's name servers: see docs/concepts/networking.md");
+        tracing::warn!("containers cannot use this host's DNS servers; see docs/concepts/networking.md");
     }
     found
 }

@@ -34,7 +34,7 @@ pub const LABEL_PLATFORM: &str = "muster.platform";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// No answer in time, or nobody listens: whether it was done is not known.
-    #[error("the container engine does not answer: {0}")]
+    #[error("Docker is not responding: {0}")]
     NotAnswering(String),
     /// It answered no.
     #[error("{0}")]

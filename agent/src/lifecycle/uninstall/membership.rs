@@ -32,7 +32,7 @@ pub async fn membership(state: &Path) -> Membership {
     }
     let link = match dir.link(SystemClock::shared()) {
         Ok(link) => link,
-        Err(error) => return Membership::Unknown(format!("the identity cannot be used: {error:#}")),
+        Err(error) => return Membership::Unknown(format!("cannot use the host identity: {error:#}")),
     };
     let tls = match link.tls.client_config() {
         Ok(tls) => tls,

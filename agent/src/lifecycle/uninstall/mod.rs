@@ -40,16 +40,16 @@ const SOCKETS: &str = "/run/wireguard";
 /// What may be removed.
 #[derive(Debug, Clone, Args)]
 pub struct UninstallArgs {
-    /// Do it; without this it is only said.
+    /// Remove the listed items; without this flag they are only listed.
     #[arg(long)]
     pub yes: bool,
-    /// Remove the data of members too.
+    /// Also delete the members' data.
     #[arg(long)]
     pub volumes: bool,
-    /// Although a coordinator still takes this host for one of its own.
+    /// Uninstall even if this host still belongs to a platform.
     #[arg(long)]
     pub force: bool,
-    /// Docker's socket.
+    /// Docker socket.
     #[arg(long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock")]
     pub docker: String,
     /// Directory of rendered files.
@@ -96,10 +96,10 @@ pub async fn run(args: &UninstallArgs, state: &Path) -> anyhow::Result<()> {
     let held = lock(state)?;
     refuse_members(membership(state).await, args)?;
     let engine = Leftovers::find(&args.docker).await.map_err(anyhow::Error::msg);
-    let engine = engine.context("the Docker Engine must answer, so that nothing of ours is left in it")?;
+    let engine = engine.context("Docker must be running so that Muster's containers and networks can be removed")?;
     let things = inventory(&engine, args, state).await?;
     if things.is_empty() {
-        println!("nothing of ours is on this host");
+        println!("nothing to remove on this host");
         return Ok(());
     }
     let verb = if args.yes { "removed" } else { "would remove" };
@@ -117,11 +117,11 @@ pub async fn run(args: &UninstallArgs, state: &Path) -> anyhow::Result<()> {
     drop(held);
     kept(args, state);
     if !args.yes {
-        println!("nothing was done: say it again with --yes");
+        println!("nothing was removed; run the command again with --yes");
     }
     if left > 0 {
         bail!(
-            "{left} of {} could not be removed: put right what is said above, and say it again",
+            "{left} of {} items could not be removed; fix the errors above and run the command again",
             things.len()
         );
     }
@@ -135,7 +135,8 @@ fn lock(state: &Path) -> anyhow::Result<Option<StateDir>> {
     match StateDir::open(state) {
         Ok(held) => Ok(Some(held)),
         Err(StateError::InUse { .. }) => {
-            bail!("the agent runs: `systemctl disable --now muster-agent muster-mesh muster-shutdown` first")
+            bail!("the agent is running; run `systemctl disable --now muster-agent muster-mesh \
+                 muster-shutdown` first")
         }
         Err(error) => Err(error.into()),
     }
@@ -144,12 +145,12 @@ fn lock(state: &Path) -> anyhow::Result<Option<StateDir>> {
 fn refuse_members(membership: Membership, args: &UninstallArgs) -> anyhow::Result<()> {
     match membership {
         Membership::Member if !args.force => bail!(
-            "a coordinator still takes this host for one of its own: `muster host drain` and `muster host remove` \
-             first, or --force if its members may be lost"
+            "this host still belongs to a platform; run `muster host drain` and `muster host remove` \
+             first, or use --force if its members may be lost"
         ),
-        Membership::Unknown(why) => println!("no coordinator answers ({why}); going on"),
+        Membership::Unknown(why) => println!("no coordinator is reachable ({why}); continuing"),
         Membership::Member => {
-            println!("a coordinator still takes this host for one of its own; going on (--force)");
+            println!("this host still belongs to a platform; continuing (--force)");
         }
         Membership::Removed | Membership::None => {}
     }
@@ -252,7 +253,7 @@ async fn remove(engine: &Leftovers, thing: &Thing) -> anyhow::Result<()> {
 fn kept(args: &UninstallArgs, state: &Path) {
     if !args.volumes && has_data(state) {
         println!(
-            "kept: data of members in {0}/members and {0}/quarantine (--volumes removes it)",
+            "kept: member data in {0}/members and {0}/quarantine (--volumes removes it)",
             state.display()
         );
     }
@@ -265,11 +266,11 @@ fn kept(args: &UninstallArgs, state: &Path) {
 /// The coordinator of this host, if there is one, stays what it is.
 fn programs(beside_coordinator: bool) -> &'static str {
     if beside_coordinator {
-        return "programs and units of this host's coordinator, and the agent's own (rm /etc/systemd/system/muster-agent.service \
-                /etc/systemd/system/muster-mesh.service /etc/systemd/system/muster-shutdown.service \
-                /usr/local/lib/muster/muster-agent)";
+        return "binaries and units of this host's coordinator, and the agent's own (rm \
+             /etc/systemd/system/muster-agent.service /etc/systemd/system/muster-mesh.service \
+             /etc/systemd/system/muster-shutdown.service /usr/local/lib/muster/muster-agent)";
     }
-    "programs and units (rm -r /etc/systemd/system/muster-*.service /usr/local/lib/muster /etc/muster)"
+    "binaries and units (rm -r /etc/systemd/system/muster-*.service /usr/local/lib/muster /etc/muster)"
 }
 
 #[cfg(test)]
@@ -352,6 +353,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("agent");
         let _held = StateDir::open(&state).unwrap();
-        assert!(lock(&state).unwrap_err().to_string().contains("the agent runs"));
+        assert!(lock(&state).unwrap_err().to_string().contains("the agent is running"));
     }
 }

@@ -130,7 +130,7 @@ impl Posts {
     async fn serve(&self, namespace: &Namespace, asker: &Asker) -> Result<DropGuard, Condition> {
         let sockets = Sockets::inside(&namespace.path()).await.map_err(|error| Condition {
             code: "no-dns".to_owned(),
-            text: format!("{} finds the services that it uses in /etc/hosts only: {error:#}", asker.slot),
+            text: format!("cannot start the DNS server of {}, so it resolves services only through /etc/hosts: {error:#}", asker.slot),
         })?;
         let (shared, domain, member) = (Arc::clone(&self.shared), self.domain.clone(), asker.member);
         let answer = move |question: &[u8], longest| {

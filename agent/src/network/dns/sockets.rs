@@ -47,8 +47,8 @@ impl Sockets {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .context("`nsenter` cannot be started")?;
-        let ended = timeout(DEADLINE, child.wait_with_output()).await.context("`nsenter` did not end")??;
+            .context("cannot run `nsenter`")?;
+        let ended = timeout(DEADLINE, child.wait_with_output()).await.context("`nsenter` did not exit")??;
         ensure!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr).trim());
         Self::take(&ours)
     }
@@ -59,7 +59,7 @@ impl Sockets {
         let flags = RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC;
         rustix::net::recvmsg(from, &mut [IoSliceMut::new(&mut [0])], &mut control, flags)?;
         let Some(RecvAncillaryMessage::ScmRights(mut sockets)) = control.drain().next() else {
-            bail!("no socket was handed over");
+            bail!("no socket was received");
         };
         let (udp, tcp) = sockets.next().zip(sockets.next()).context("a socket is missing")?;
         Ok(Self { udp: UdpSocket::from_std(udp.into())?, tcp: TcpListener::from_std(tcp.into())? })
@@ -71,7 +71,7 @@ impl Sockets {
 /// # Errors
 /// The port is taken, or standard input is no socket.
 pub fn hand_over() -> anyhow::Result<()> {
-    let open = |kind| bound(kind).with_context(|| format!("listening on {ADDRESS} in its container"));
+    let open = |kind| bound(kind).with_context(|| format!("cannot listen on {ADDRESS} in the container"));
     let (udp, tcp) = (open(SocketType::DGRAM)?, open(SocketType::STREAM)?);
     rustix::net::listen(&tcp, BACKLOG)?;
     let sockets = [udp.as_fd(), tcp.as_fd()];

@@ -46,7 +46,7 @@ async fn keep(shared: &Shared) {
             match measure(&mesh).await {
                 Ok(round) => tell(shared, &mesh, &round).await,
                 // `reset` says so to the operator, with the same kind of socket.
-                Err(error) => tracing::debug!(%error, "the mesh cannot be measured"),
+                Err(error) => tracing::debug!(%error, "cannot measure mesh connectivity"),
             }
         }
         tokio::time::sleep(PERIOD).await;

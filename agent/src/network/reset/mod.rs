@@ -40,9 +40,9 @@ async fn keep(shared: &Shared) {
             Err(error) => error,
         };
         shared.resets().asked_nobody();
-        tracing::warn!(error = %ended, "hosts cannot be asked for an echo; nothing is reset");
+        tracing::warn!(error = %ended, "cannot ping other hosts; connections to unreachable hosts will not be reset");
         let text =
-            format!("hosts cannot be asked for an echo ({ended}): no connection to a dark host is reset");
+            format!("cannot ping other hosts ({ended}), so connections to unreachable hosts are not reset");
         shared.say("reset", vec![Condition { code: "no-echo".to_owned(), text }]);
         tokio::time::sleep(Duration::from_secs(10)).await;
     }
@@ -110,7 +110,7 @@ impl Kernel {
             return;
         }
         if let Err(error) = dead::refuse(&wanted).await {
-            tracing::error!(%error, "connections to dark hosts cannot be refused");
+            tracing::error!(%error, "cannot reject connections to unreachable hosts");
             self.refused = None;
             return;
         }
@@ -118,13 +118,13 @@ impl Kernel {
         let before = self.refused.replace(wanted.clone()).unwrap_or_default();
         let new: Vec<Ipv4Addr> = wanted.difference(&before).copied().collect();
         if !new.is_empty() {
-            tracing::warn!(addresses = ?new, "dark: connections are refused, and destroyed in every member");
+            tracing::warn!(addresses = ?new, "addresses unreachable; rejecting new connections and closing open ones in every member");
             let begin = tokio::time::Instant::now();
             destroy(shared, &new).await;
-            tracing::info!(took_ms = begin.elapsed().as_millis(), "connections destroyed");
+            tracing::info!(took_ms = begin.elapsed().as_millis(), "connections closed");
         }
         if before.difference(&wanted).next().is_some() {
-            tracing::info!(addresses = ?wanted, "refusals lifted; these stay");
+            tracing::info!(addresses = ?wanted, "some addresses are no longer rejected; the listed ones still are");
         }
     }
 }
@@ -141,7 +141,7 @@ async fn destroy(shared: &Shared, addresses: &[Ipv4Addr]) {
     });
     for result in futures::future::join_all(inside).await {
         if let Err(error) = result {
-            tracing::warn!(error, "connections to dark hosts stay open inside a member until it uses them");
+            tracing::warn!(error, "cannot close a member's connections to unreachable hosts; they stay open until it uses them");
         }
     }
 }

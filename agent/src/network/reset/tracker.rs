@@ -103,14 +103,16 @@ impl Tracker {
                 (
                     "host-dark",
                     format!(
-                        "host {name} is down and dark from here: connections to its members are refused at once"
+                        "host {name} is down and unreachable from this host; connections to its members \
+                         are rejected immediately"
                     ),
                 )
             } else {
                 (
                     "agent-silent",
                     format!(
-                        "host {name}: agent silent, host answers: nothing is reset; look at `systemctl status muster-agent` there"
+                        "host {name} responds to ping but its agent sends no heartbeats, so connections \
+                         are not reset; check `systemctl status muster-agent` on it"
                     ),
                 )
             };

@@ -41,7 +41,7 @@ pub async fn delete(endpoints: &[SocketAddr], key: &str, value: &str, limit: Dur
     let read = json!({ "key": STANDARD.encode(key) });
     let found = post(endpoints, "/v3/kv/range", &read, limit).await?;
     let Some(kv) = found["kvs"].as_array().and_then(|kvs| kvs.first()) else {
-        return Err(format!("there is no key {key}"));
+        return Err(format!("key {key} does not exist"));
     };
     let has = decode(&kv["value"])?;
     if has != value {
@@ -64,7 +64,7 @@ pub async fn delete(endpoints: &[SocketAddr], key: &str, value: &str, limit: Dur
     match done {
         _ if ours => Err(format!("{key} is still `{value}`")),
         Ok(answer) if !answer["succeeded"].as_bool().unwrap_or(false) => {
-            Err(format!("{key} was written in between; nothing was deleted"))
+            Err(format!("{key} was modified concurrently; nothing was deleted"))
         }
         Ok(_) | Err(_) => Ok(()),
     }
@@ -89,7 +89,7 @@ async fn post(endpoints: &[SocketAddr], path: &str, body: &Value, limit: Duratio
                 last = format!("{endpoint}: {code} {}", text.chars().take(200).collect::<String>());
             }
             Ok(Err(error)) => last = error,
-            Err(_) => last = format!("{endpoint}: no answer within {limit:?}"),
+            Err(_) => last = format!("{endpoint}: no response within {limit:?}"),
         }
     }
     Err(last)

@@ -26,7 +26,7 @@ const BODY_MAX: usize = 256 * 1024;
 /// Asks as the plan says.
 pub(super) async fn ask(target: &Target, ask: &HttpAsk, limit: Duration) -> Result<Answer, String> {
     let address = target.at(ask.address, ask.port)?;
-    let missing = |name: String| format!("secret {name} has not arrived");
+    let missing = |name: String| format!("secret {name} has not been received");
     let body = fill_in(ask.body.as_deref().unwrap_or_default(), &target.secrets).map_err(missing)?;
     let request = |login: Option<&Secret<String>>| {
         let mut request = Request::builder().method(ask.method.as_str()).uri(&ask.path);

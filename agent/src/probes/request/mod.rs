@@ -69,7 +69,7 @@ async fn ask_whole(runtime: &dyn ContainerRuntime, target: &Target, probe: &Prob
     let patience = if matches!(probe.ask, Ask::Exec { .. }) { limit + CLEARING } else { limit };
     let answered = match tokio::time::timeout(patience, ask_it(runtime, target, &probe.ask, limit)).await {
         Ok(answered) => answered,
-        Err(_) => Err(format!("no answer within {limit:?}")),
+        Err(_) => Err(format!("no response within {limit:?}")),
     };
     answered.unwrap_or_else(|body| Answer { ok: false, code: None, body })
 }
@@ -84,7 +84,7 @@ pub async fn check(runtime: &dyn ContainerRuntime, target: &Target, guard: &Guar
         Ok(())
     } else {
         let seen: String = answer.body.chars().take(300).collect();
-        Err(format!("{}: does not hold, saw {} {seen}", guard.name, answer.code.unwrap_or_default()))
+        Err(format!("guard `{}` failed; response: {} {seen}", guard.name, answer.code.unwrap_or_default()))
     }
 }
 

@@ -21,9 +21,9 @@ const ERROR_MAX: usize = 200;
 
 /// Does the commands in their order, each at its address. Every one is tried; all must succeed for an answer that is ok.
 pub(super) async fn ask(target: &Target, ask: &RespAsk, limit: Duration) -> Result<Answer, String> {
-    let missing = || format!("secret {} has not arrived", ask.secret);
+    let missing = || format!("secret {} has not been received", ask.secret);
     let password = target.secrets.get(&ask.secret).ok_or_else(missing)?;
-    let password = std::str::from_utf8(password.expose()).map_err(|_| "a password is not text".to_owned())?;
+    let password = std::str::from_utf8(password.expose()).map_err(|_| "the password is not valid UTF-8".to_owned())?;
     let login =
         RedisConnectionInfo::default().set_username(&ask.user).set_password(password).set_skip_set_lib_name();
     let mut by_address: BTreeMap<SocketAddr, Vec<&RespCall>> = BTreeMap::new();
@@ -73,7 +73,7 @@ async fn talk(
                 }
             }
             if let Some(name) = missing {
-                answers.push((false, json!({ "error": format!("secret {name} has not arrived") })));
+                answers.push((false, json!({ "error": format!("secret {name} has not been received") })));
                 continue;
             }
             // What the server refuses comes as a value, not as an error.

@@ -14,6 +14,11 @@ use super::{Target, s3_heal, s3_users};
 /// Names of canaries that one agent uses in turn: what a failed one leaves behind is overwritten, never piled up.
 const CANARIES: u8 = 16;
 
+/// S3's error code for a missing bucket.
+const NO_SUCH_BUCKET: &str = "NoSuchBucket";
+/// S3's error code for creating a bucket that the caller already owns.
+const BUCKET_EXISTS: &str = "BucketAlreadyOwnedByYou";
+
 static CANARY: AtomicU8 = AtomicU8::new(0);
 
 /// Asks. A status that is not 2xx is an answer that is not ok.
@@ -30,7 +35,7 @@ pub(super) async fn ask(target: &Target, ask: &S3Ask, limit: Duration) -> Result
         S3What::Status => info(&caller).await.map(|info| text(status(&info).to_string())),
         S3What::DeploymentId => {
             let info = info(&caller).await?;
-            info["deploymentID"].as_str().map(|id| text(id.to_owned())).ok_or_else(|| "no id".to_owned())
+            info["deploymentID"].as_str().map(|id| text(id.to_owned())).ok_or_else(|| "the response has no deployment id".to_owned())
         }
         S3What::Request { method, path, body } => {
             caller.call(method, path, body.as_bytes().to_vec()).await.map(told)
@@ -56,10 +61,10 @@ async fn canary(caller: &Caller, bucket: &str) -> Result<String, String> {
     let path = format!("/{bucket}/{}-{turn}", caller.address.ip());
     let content = format!("{path} {}", SystemClock::shared().now_ms()).into_bytes();
     let mut put = caller.must("PUT", &path, content.clone()).await;
-    if put.as_ref().is_err_and(|error| error.contains("NoSuchBucket")) {
+    if put.as_ref().is_err_and(|error| error.is(NO_SUCH_BUCKET)) {
         let made = caller.must("PUT", &format!("/{bucket}"), Vec::new()).await;
         if let Err(error) = made
-            && !error.contains("BucketAlreadyOwnedByYou")
+            && !error.is(BUCKET_EXISTS)
         {
             return Err(format!("bucket {bucket}: {error}"));
         }
@@ -67,7 +72,7 @@ async fn canary(caller: &Caller, bucket: &str) -> Result<String, String> {
     }
     put?;
     if caller.must("GET", &path, Vec::new()).await? != content {
-        return Err("GET: other content than was written".to_owned());
+        return Err("GET: the content differs from what was written".to_owned());
     }
     caller.must("DELETE", &path, Vec::new()).await?;
     // Always the same words: answers are reported when they change.
@@ -185,6 +190,6 @@ mod tests {
             assert!(head.contains("x-amz-content-sha256: ") && !head.contains("hunter2"), "{head}");
         }
         let (answer, _) = canary(true, 2).await;
-        assert_eq!(answer.unwrap_err(), "GET: other content than was written");
+        assert_eq!(answer.unwrap_err(), "GET: the content differs from what was written");
     }
 }

@@ -39,7 +39,7 @@ impl Caller {
         let password = match &ask.secret {
             Some(name) => {
                 let secret =
-                    target.secrets.get(name).ok_or_else(|| format!("secret {name} has not arrived"))?;
+                    target.secrets.get(name).ok_or_else(|| format!("secret {name} has not been received"))?;
                 Secret::new(secret.expose().clone())
             }
             None => Secret::new(ask.user.clone().into_bytes()),
@@ -95,13 +95,38 @@ impl Caller {
         send(self.address, request, self.limit, answer_max).await
     }
 
-    /// The same, where anything but 2xx is an error that begins with what was tried.
-    pub(super) async fn must(&self, method: &str, path: &str, body: Vec<u8>) -> Result<Vec<u8>, String> {
+    /// Like [`Self::call`], but any status other than 2xx is an error.
+    pub(super) async fn must(&self, method: &str, path: &str, body: Vec<u8>) -> Result<Vec<u8>, S3Error> {
         match self.call(method, path, body).await {
-            Ok((code, body)) if (200..300).contains(&code) => Ok(body),
-            Ok((code, body)) => Err(format!("{method}: {code} {}", reason(&body))),
-            Err(error) => Err(format!("{method}: {error}")),
+            Ok((status, body)) if (200..300).contains(&status) => Ok(body),
+            Ok((status, body)) => Err(S3Error {
+                code: error_code(&String::from_utf8_lossy(&body)).map(str::to_owned),
+                message: format!("{method}: {status} {}", reason(&body)),
+            }),
+            Err(error) => Err(S3Error { code: None, message: format!("{method}: {error}") }),
         }
+    }
+}
+
+/// A failed S3 request.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct S3Error {
+    /// The `Code` element of the error response, if there was one.
+    code: Option<String>,
+    message: String,
+}
+
+impl S3Error {
+    /// Whether the server responded with this error code.
+    pub(super) fn is(&self, code: &str) -> bool {
+        self.code.as_deref() == Some(code)
+    }
+}
+
+impl From<S3Error> for String {
+    fn from(error: S3Error) -> Self {
+        error.message
     }
 }
 
@@ -112,6 +137,10 @@ fn now() -> SystemTime {
 /// The code of an S3 error, or the beginning of whatever was answered.
 pub(super) fn reason(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
-    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
-    code.map_or(&*text, |(code, _)| code).chars().take(REASON_MAX).collect()
+    error_code(&text).unwrap_or(&text).chars().take(REASON_MAX).collect()
+}
+
+/// The `Code` element of an S3 error response.
+fn error_code(body: &str) -> Option<&str> {
+    Some(body.split_once("<Code>")?.1.split_once("</Code>")?.0)
 }

@@ -19,6 +19,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 const MARGIN: Duration = Duration::from_secs(3);
 /// A server answers this start for a heal that it does not know, and calls it finished.
 const NEVER: &str = "0001-01-01";
+/// In MinIO's detail of an object that was deleted during the heal. The result has no error code.
+const DELETED: &str = "not found";
 
 #[derive(Deserialize)]
 struct Begun {
@@ -72,7 +74,7 @@ impl Item {
 
     /// Every drive that is there has its part, or it was deleted meanwhile.
     fn is_whole(&self) -> bool {
-        let deleted = self.detail.contains("not found");
+        let deleted = self.detail.contains(DELETED);
         let lacking = || self.after.count(|state| state != "ok" && state != "offline");
         deleted || self.detail.is_empty() && lacking() == 0
     }

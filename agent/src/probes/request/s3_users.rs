@@ -18,7 +18,7 @@ pub(super) fn archive(users: &[S3User], secrets: &SecretMap) -> Result<Vec<u8>, 
     let mut logins: BTreeMap<&str, Value> = BTreeMap::new();
     let mut mappings: BTreeMap<&str, Value> = BTreeMap::new();
     for user in users {
-        let missing = || format!("secret {} has not arrived", user.secret);
+        let missing = || format!("secret {} has not been received", user.secret);
         let secret = secrets.get(&user.secret).ok_or_else(missing)?;
         let key = String::from_utf8_lossy(secret.expose());
         logins.insert(&user.name, json!({ "secretKey": key, "status": "enabled" }));

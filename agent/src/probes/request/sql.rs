@@ -19,7 +19,7 @@ pub(super) async fn ask(target: &Target, ask: &SqlAsk, limit: Duration) -> Resul
 }
 
 async fn postgres(target: &Target, ask: &SqlAsk, limit: Duration) -> Result<Answer, String> {
-    let missing = || format!("secret {} has not arrived", ask.secret);
+    let missing = || format!("secret {} has not been received", ask.secret);
     let password = target.secrets.get(&ask.secret).ok_or_else(missing)?;
     let address = target.at(None, ask.port)?;
     let login = async |password: &Secret<Vec<u8>>| {

@@ -1,4 +1,4 @@
-//! Tests of `ask` against small servers on loopback.
+//! Tests of probe requests against small servers on loopback.
 
 use std::collections::BTreeMap;
 
@@ -213,12 +213,12 @@ async fn nobody_and_silence_are_answers_too() {
         address: None,
     };
     let silent = Probe { timeout_ms: 100, ask: Ask::Http(ask) };
-    assert!(super::ask(&fake, &target(), &silent).await.body.contains("no answer"));
+    assert!(super::ask(&fake, &target(), &silent).await.body.contains("no response"));
     // Port 1, because a free one may be taken by another test meanwhile.
     let nobody = super::ask(&fake, &target(), &tcp(1)).await;
     assert!(!nobody.ok && nobody.code.is_none());
     let guard = Guard { name: "port open".to_owned(), probe: tcp(1), accept: Predicate::Ok };
-    assert!(check(&fake, &target(), &guard).await.unwrap_err().starts_with("port open"));
+    assert!(check(&fake, &target(), &guard).await.unwrap_err().starts_with("guard `port open` failed"));
 }
 
 #[tokio::test]
@@ -255,7 +255,7 @@ async fn a_key_is_deleted_only_with_its_value_and_revision_and_read_back() {
     let (done, _) = delete_with([there, "{}", there]).await;
     assert!(done.unwrap_err().contains("still"));
     let (done, _) = delete_with([there, "{}", "{}"]).await;
-    assert!(done.unwrap_err().contains("in between"));
+    assert!(done.unwrap_err().contains("modified concurrently"));
     let other = r#"{"kvs":[{"key":"bGVhZGVy","value":"cGctMg==","mod_revision":"7"}]}"#;
     let (done, _) = delete_with([other, "", ""]).await;
     assert!(done.unwrap_err().contains("not `pg-1`"));
