@@ -8,7 +8,7 @@ muster_model::reasons! {
     "no-other-eligible-host" fn no_other_host() => "no other host is eligible";
     /// `error` is the scheduler's list of rejected hosts.
     "member-unplaceable" fn unplaceable(member: impl Display, error: impl Display) =>
-        "cannot place a replacement for {member}: {error}";
+        "{error}";
     "stop-guard-failed" fn stop_guard_failed(member: impl Display, guard: &str) [StopGuardFailed] =>
         "{member} cannot be stopped: guard `{guard}` failed";
 }

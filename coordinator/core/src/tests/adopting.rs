@@ -89,16 +89,16 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
     };
     let state = world.state.clone();
     let told = refused(&state, &before, "web");
-    assert!(told.contains("no host kept anything of `web`"), "{told}");
+    assert!(told.contains("no host has a recovery copy of `web`"), "{told}");
     let told = refused(&state, &before, "pg-main-etcd");
     assert!(told.contains("`muster service adopt pg-main`"), "{told}");
     let told = refused(&before, &before, "pg-main");
-    assert!(told.contains("apply the file that it was changed with"), "{told}");
+    assert!(told.contains("apply the spec that changed it"), "{told}");
 
     let mut silent = before.clone();
     silent.members.values_mut().filter(|row| row.host == host_id(2)).for_each(|row| row.rendering = None);
     let told = refused(&state, &silent, "pg-main");
-    assert!(told.contains("vps-2, which does not say what runs there"), "{told}");
+    assert!(told.contains("vps-2, which has not reported what it runs"), "{told}");
 
     let mut given = state.clone();
     let (network, net) = {
@@ -107,7 +107,7 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
     };
     given.blocks.entry(network).or_default().give(net, host_id(2));
     let told = refused(&given, &before, "pg-main");
-    assert!(told.contains("were given to vps-2 since"), "{told}");
+    assert!(told.contains("now belong to vps-2"), "{told}");
 
     let mut elsewhere = before.clone();
     let own = NetworkSpec { subnet: "172.31.60.0/24".parse().unwrap(), egress: Egress::Deny };
@@ -122,12 +122,12 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
     let mut taken = state.clone();
     write(&mut taken, "newnet");
     let told = refused(&taken, &elsewhere, "pg-main");
-    assert!(told.contains("its network shopnet was 172.31.60.0/24, where network newnet is here"), "{told}");
+    assert!(told.contains("its network shopnet had subnet 172.31.60.0/24, which now overlaps network newnet"), "{told}");
 
     let mut fewer = state;
     fewer.hosts.remove(&host_id(3));
     let told = refused(&fewer, &before, "pg-main");
-    assert!(told.contains("vps-3, which joined later: `muster-agent join --adopt`"), "{told}");
+    assert!(told.contains("vps-3, which joined after the recovered state was saved; run `muster-agent join --adopt`"), "{told}");
     // An operator removed it, so it never comes back.
     let row = Certificate {
         subject: format!("muster://demo/agent/{}", host_id(3)),
@@ -142,8 +142,8 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
 
     world.apply_spec(&spec(postgres()));
     let told = refused(&world.state, &before, "pg-main");
-    assert!(told.contains("if it is the one in use, there is nothing to take back"), "{told}");
-    assert!(told.contains("only if it is not: `muster service remove pg-main --keep-data`"), "{told}");
+    assert!(told.contains("if those are in use, there is nothing to adopt"), "{told}");
+    assert!(told.contains("only if they are not, run `muster service remove pg-main --keep-data`"), "{told}");
 }
 
 /// Root on a host can say anything. After the last number came 0 again, and new members took the place of old ones.
@@ -154,14 +154,14 @@ fn a_member_with_a_number_behind_which_there_are_none_is_refused() {
     let (_, row) = found.members.pop_last().unwrap();
     found.members.insert(MemberId(u64::MAX - 1), row);
     let why = world.propose(CommandKind::AdoptService(Box::new(found))).expect_err("no platform gave it out");
-    assert!(why.to_string().contains("no member ever had the number"), "{why}");
+    assert!(why.to_string().contains("is not a valid member number"), "{why}");
 }
 
 #[test]
 fn a_member_with_an_address_of_another_member_or_of_another_host_is_refused() {
     let (mut world, before, _) = set_back(postgres());
     let found = adoption::of(&world.state, &before, &name("pg-main")).unwrap();
-    for (same_host, said) in [(true, "is taken"), (false, "is in no block of host")] {
+    for (same_host, said) in [(true, "is in use"), (false, "is not in an address block of host")] {
         let mut found = found.clone();
         let (id, mut row) = found.members.pop_last().unwrap();
         let other = found.members.values().find(|other| (other.host == row.host) == same_host).unwrap();

@@ -66,7 +66,7 @@ fn a_spec_without_enough_hosts_waits_in_words_and_goes_on_when_they_join() {
     let view = crate::query::view::platform(&world.state, &local).unwrap();
     let etcd = view.services.iter().find(|s| s.name.as_str() == "pg-main-etcd").unwrap();
     let reasons = muster_model::reason::join(&etcd.health.reasons);
-    assert!(reasons.contains("already with a member of pg-main-etcd"), "{reasons}");
+    assert!(reasons.contains("already hosting a member of pg-main-etcd"), "{reasons}");
     world.join(3);
     world.run_until("all ready", |state| state.members.len() == 8 && all_ready(state));
 }

@@ -64,13 +64,13 @@ fn it_ends_when_every_agent_and_coordinator_has_followed_and_not_before() {
 fn a_second_one_is_refused_while_one_is_under_way_and_on_another_ca() {
     let (mut world, mark) = begun();
     let refused = world.propose(new_ca("C", "B")).unwrap_err();
-    assert!(refused.to_string().contains("under way already"), "{refused}");
+    assert!(refused.to_string().contains("already in progress"), "{refused}");
     for follower in world.state.ca_waits_for() {
         world.must(follow(follower, &mark));
     }
     world.run_for(Millis::seconds(1));
     let refused = world.propose(new_ca("C", "A")).unwrap_err();
-    assert!(refused.to_string().contains("changed meanwhile"), "{refused}");
+    assert!(refused.to_string().contains("changed in the meantime"), "{refused}");
     world.must(new_ca("C", "B"));
     assert_eq!(world.state.ca.as_ref().unwrap().bundle(), "C\nB\n");
     assert_eq!(world.state.ca_waits_for().len(), 3);
@@ -82,7 +82,7 @@ fn a_host_that_is_given_up_or_removed_is_not_waited_for() {
     world.must(follow(CaFollower::Coordinator(1), &mark));
     world.must(follow(CaFollower::Host(host_id(1)), &mark));
     let refused = world.propose(CommandKind::CaWithout { host: host_id(1) }).unwrap_err();
-    assert!(refused.to_string().contains("has a certificate of the new CA already"), "{refused}");
+    assert!(refused.to_string().contains("already has a certificate from the new CA"), "{refused}");
     assert!(world.propose(CommandKind::CaWithout { host: host_id(9) }).is_err());
     world.down(2);
     world.run_for(Millis::seconds(5));

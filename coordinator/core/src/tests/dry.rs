@@ -41,7 +41,7 @@ fn a_changed_image_re_creates_members_and_another_field_does_not() {
     assert_eq!(plan(&world, &quiet).changes[0].mark, "~");
     let major = json(r#"{"pg-main":{"kind":"postgres","image":"muster/postgres:16"}}"#);
     let refused = plan(&world, &major).refusals;
-    assert!(refused.len() == 1 && refused[0].message.contains("another major version"), "{refused:?}");
+    assert!(refused.len() == 1 && refused[0].message.contains("different major versions"), "{refused:?}");
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn what_a_command_changed_and_the_file_takes_back_is_said_in_words_of_the_file()
     let view = plan(&world, &written);
     let said = |text: &str| view.warnings.iter().any(|line| line.contains(text));
     assert!(
-        said("`members` was changed to 4 by a command") && said("this file says 3"),
+        said("`members` was changed to 4 by a command") && said("this file has 3"),
         "{:?}",
         view.warnings
     );
@@ -74,7 +74,7 @@ fn members_on_hosts_that_are_no_longer_allowed_are_named() {
     let world = World::with_postgres();
     let only = json(r#"{"pg-main":{"kind":"postgres","place":{"hosts":["vps-1","vps-2"]}}}"#);
     let view = plan(&world, &only);
-    let named = view.warnings.iter().filter(|line| line.contains("vps-3, which is not among `place.hosts`"));
+    let named = view.warnings.iter().filter(|line| line.contains("vps-3, which is not listed in `place.hosts`"));
     assert!(named.count() >= 2, "{:?}", view.warnings);
     assert!(view.warnings.iter().any(|line| line.contains("until `muster service replace pg-main/")));
 }
@@ -91,7 +91,7 @@ fn a_member_with_the_only_copy_is_not_said_to_be_replaceable() {
     world.run_until("all ready", |state| state.members.len() == 2 && all_ready(state));
     let view = plan(&world, &on("vps-2"));
     let line = view.warnings.iter().find(|line| line.starts_with("pg-main/1 is on host vps-1")).unwrap();
-    assert!(line.ends_with("it stays there: its data is nowhere else"), "{line}");
+    assert!(line.ends_with("it stays there because it has the only copy of its data"), "{line}");
 }
 
 #[test]
@@ -101,10 +101,10 @@ fn users_that_are_cut_off_or_led_elsewhere_are_named() {
         let text = r#"{"pg-main":{"kind":"postgres","users":[USERS]}}"#;
         plan(&world, &json(&text.replace("USERS", users))).warnings
     };
-    let cut = "pg-main: user `app` is cut off; to keep it, write it under `users:`";
+    let cut = "pg-main: user `app` will lose access; to keep it, list it under `users:`";
     assert_eq!(told(r#"{"name":"report"}"#), [cut]);
     let led = told(r#"{"name":"report"},{"name":"app"}"#);
-    assert!(led.len() == 1 && led[0].contains("user `app` lead to `report` instead of `app`"), "{led:?}");
+    assert!(led.len() == 1 && led[0].contains("user `app` will point to `report` instead of `app`"), "{led:?}");
     assert_eq!(told(r#"{"name":"app"},{"name":"report"}"#), Vec::<String>::new());
 }
 
@@ -139,7 +139,7 @@ fn a_strict_database_survives_a_host_with_three_members_and_not_with_two() {
     let judge = |world: &World| {
         assert_eq!(plan(world, &strict(3)).refusals, Vec::new());
         let found = plan(world, &strict(2)).refusals;
-        assert!(found.len() == 2 && found[0].message.contains("second copy"), "{found:?}");
+        assert!(found.len() == 2 && found[0].message.contains("until a replica confirms"), "{found:?}");
     };
     judge(&world);
     // The third one runs until it may leave, and is nothing to count on.

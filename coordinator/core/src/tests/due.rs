@@ -166,7 +166,7 @@ fn new_passwords_that_waited_for_a_member_in_vain_are_an_operators_matter() {
     world.apply_spec(&spec(serde_json::json!({ "shop": { "kind": "mariadb", "mode": "single" } })));
     let id = start(&mut world, "shop", work(rotate::NAME, false));
     let waits = next(&world, world.now).expect("it says what it waits for");
-    assert_eq!(waits.status.text(), "not every member is placed");
+    assert_eq!(waits.status.code(), "slots-unfilled");
     row(&mut world, id).needs_operator = Some(asks());
     assert_eq!(next(&world, world.now), None);
 }
@@ -181,7 +181,7 @@ fn other_work_goes_on_waiting_by_itself_once_its_question_is_settled() {
     let led = ("is told to lead @1".to_owned(), TaskOutcome::Done { answer: String::new() });
     operation.procedure = Some(Box::new(ProcedureProgress { asked: None, answers: vec![led] }));
     let goes_on = next(&world, world.now).expect("it goes on");
-    assert_eq!((goes_on.status.text(), goes_on.needs_operator), ("waits until it leads", None));
+    assert_eq!((goes_on.status.text(), goes_on.needs_operator), ("waiting for the promoted replica to become the primary", None));
 }
 
 /// Nothing came within the whole span, and the operator is asked.

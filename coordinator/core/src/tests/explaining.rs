@@ -32,7 +32,7 @@ fn nothing_is_said_of_forming_where_each_member_serves_by_itself() {
     let app = super::next_steps::web(1);
     let tells = |world: &World, service: &str| {
         let told = explain::service(&world.state, &name(service), world.now).expect("it is there");
-        told.sections.iter().flat_map(|section| &section.lines).any(|line| line.contains("formed"))
+        told.sections.iter().flat_map(|section| &section.lines).any(|line| line.contains("bootstrapped"))
     };
     assert!(tells(&database, "pg-main") && tells(&database, "pg-main-etcd"));
     assert!(!tells(&database, "pg-main-proxy") && !tells(&app, "web"));

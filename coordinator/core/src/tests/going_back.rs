@@ -35,7 +35,7 @@ fn what_the_newest_revision_may_have_written_cannot_be_left_once_it_served() {
     member.rendering.as_mut().expect("it runs").revision = revision(2);
     for kind in [OperationKind::Rollback, OperationKind::RollbackTo { revision: revision(1) }] {
         let why = refusal(&world, &kind).expect("its files belong to another user");
-        assert!(why.starts_with("the volumes of `web` belong to user 2000: "), "{why}");
+        assert!(why.starts_with("the volumes of `web` are owned by user 2000: "), "{why}");
     }
 }
 
@@ -54,7 +54,7 @@ fn servers_that_have_data_are_not_given_up_although_nobody_serves_now() {
     }
     let why = rollback_refusal(&world.state, &name("bus"), &OperationKind::Rollback);
     let why = why.expect("two of them would leave");
-    assert!(why.starts_with("streams of `bus` would be lost: 5 servers cannot become 3"), "{why}");
+    assert!(why.starts_with("`bus` cannot be scaled from 5 to 3 members: streams would be lost"), "{why}");
 }
 
 /// With these versions; what becomes of an update that fails is said, too.
@@ -119,7 +119,7 @@ fn a_database_goes_back_and_its_etcd_stays_with_the_version_that_served() {
         assert_eq!(versions(&world, "pg-main"), ["15".to_owned()].into());
         assert_eq!(versions(&world, "pg-main-etcd"), ["3.6.1".to_owned()].into());
         let page = crate::query::detail::details(&world.state, &name("pg-main"), world.now);
-        let told = "pg-main-etcd stays with muster/etcd:3.6.1: 3.5.9 is older than 3.6.1";
+        let told = "pg-main-etcd keeps image muster/etcd:3.6.1: 3.5.9 is older than 3.6.1";
         assert!(page.iter().any(|line| line.starts_with(told)), "{page:?}");
     }
 }
@@ -180,7 +180,7 @@ fn a_version_that_served_is_not_left_for_an_older_one_although_nobody_serves_now
     first(&mut world, "cache").observed.as_mut().expect("it runs").ready = false;
     let why = rollback_refusal(&world.state, &name("cache"), &OperationKind::Rollback);
     let why = why.expect("its files are newer");
-    assert!(why.starts_with("7.0.15 is older than 7.2.4, "), "{why}");
+    assert!(why.starts_with("7.0.15 is older than 7.2.4 and "), "{why}");
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn the_version_that_served_can_be_written_again_after_one_that_never_did() {
         plan.refusals.into_iter().map(|one| one.message).collect()
     };
     let older = refused("7.0.14");
-    assert!(older.len() == 1 && older[0].starts_with("7.0.14 is older than 7.0.15, "), "{older:?}");
+    assert!(older.len() == 1 && older[0].starts_with("7.0.14 is older than 7.0.15 and "), "{older:?}");
     assert_eq!(refused("7.0.15"), [""; 0]);
     world.apply_spec(&spec(cache("7.0.15", "pause")));
     world.run_until("it serves", is_at_rest);

@@ -27,7 +27,7 @@ fn once_it_is_full_its_oldest_line_goes_for_each_new_one() {
 #[test]
 fn an_agent_that_started_is_told_from_one_that_beats_again() {
     let mut world = World::new(1);
-    for (boot, text) in [("boot-1", "up: its agent beats again"), ("boot-2", "up: its agent started")] {
+    for (boot, text) in [("boot-1", "up: heartbeat resumed"), ("boot-2", "up: agent started")] {
         world.down(1);
         let boot = Some(BootId(boot.to_owned()));
         let up = CommandKind::HostLiveness { host: host_id(1), liveness: Liveness::Up, boot };
@@ -42,9 +42,9 @@ fn each_change_of_an_engine_and_each_new_complaint_of_a_host_is_told_once() {
     let (full, slow) = (complaint("disk-full"), complaint("disk-slow"));
     let steps = [
         (true, vec![], vec![]),
-        (false, vec![full.clone()], vec!["the Docker Engine does not answer", "disk-full: look there"]),
+        (false, vec![full.clone()], vec!["Docker is not responding", "disk-full: look there"]),
         (false, vec![full.clone(), slow.clone()], vec!["disk-slow: look there"]),
-        (true, vec![slow], vec!["the Docker Engine answers"]),
+        (true, vec![slow], vec!["Docker is responding"]),
         (true, vec![full], vec!["disk-full: look there"]),
     ];
     for (answers, conditions, lines) in steps {
@@ -80,9 +80,9 @@ fn each_change_of_a_member_that_matters_is_told_once() {
         (Some(runs.clone()), vec!["running"]),
         (Some(restarted), vec!["running"]),
         (Some(leads), vec!["role leader, ready"]),
-        (Some(stuck), vec!["writes do not get through"]),
+        (Some(stuck), vec!["write check fails"]),
         (Some(busy), vec![]),
-        (Some(follows), vec!["handed its leading role over, role replica"]),
+        (Some(follows), vec!["released the primary role, role replica"]),
         (Some(counted_anew), vec![]),
         (Some(stopped), vec!["stopped, not ready"]),
         (Some(runs), vec!["running"]),

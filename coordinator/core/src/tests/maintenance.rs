@@ -243,7 +243,7 @@ fn a_rest_that_was_decided_on_an_older_state_is_refused() {
     assert!(matches!(stale, Rejected::Stale { .. }), "{stale}");
     let seen = world.state.index;
     let open = world.propose(CommandKind::RestHost { host: host_id(2), seen }).unwrap_err();
-    assert!(open.to_string().contains("not being prepared"), "{open}");
+    assert!(open.to_string().contains("not entering maintenance"), "{open}");
 }
 
 #[test]

@@ -420,7 +420,7 @@ fn the_status_tells_of_an_update_that_was_stopped_while_it_has_something_left() 
     let mut world = World::with_postgres();
     let told = |state: &State| {
         let view = crate::query::view::platform(state, &crate::query::view::Local::default()).unwrap();
-        view.notices.iter().filter(|line| line.contains("`muster service update pg-main` goes on")).count()
+        view.notices.iter().filter(|line| line.contains("resume it with `muster service update pg-main`")).count()
     };
     let stop = |state: &mut State, stopped: bool| {
         let row = state.services.get_mut(&name("pg-main")).unwrap();

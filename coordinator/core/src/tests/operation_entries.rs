@@ -60,7 +60,7 @@ fn a_step_is_refused_once_its_operation_has_moved_on_or_ended() {
     let id = start(&mut world, "one", RESTART);
     let refused = |world: &mut World, next: Advance| {
         let why = world.propose(CommandKind::Advance(Box::new(next))).expect_err("it is late");
-        assert_eq!(why.to_string(), format!("operation {id} has moved on"));
+        assert_eq!(why.to_string(), format!("operation {id} has already advanced"));
     };
     let before = same(&world, id);
     advance(&mut world, id, |next| next);
@@ -181,12 +181,12 @@ fn an_answer_counts_for_the_question_that_was_read_only() {
     asks(&mut world, "is h1 off?");
     asks(&mut world, "is h2 off?");
     let why = world.propose(answer("is h1 off?")).expect_err("nobody read the second one");
-    assert_eq!(why.to_string(), "the question changed: `muster op ls`");
+    assert_eq!(why.to_string(), "the question changed; see `muster op ls`");
     assert!(world.state.operations[&id].needs_operator.is_some());
     world.must(answer("is h2 off?"));
     assert_eq!(world.state.operations[&id].needs_operator, None);
     let why = world.propose(answer("is h2 off?")).expect_err("it was answered");
-    assert!(why.to_string().contains("does not wait for an operator"), "{why}");
+    assert!(why.to_string().contains("is not paused"), "{why}");
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn what_belongs_to_a_service_goes_back_only_after_that_service() {
         seen: None,
     };
     let why = world.propose(back()).expect_err("its owner did not go back");
-    assert!(why.to_string().contains("belongs to `pg-main`: roll that back"), "{why}");
+    assert!(why.to_string().contains("is part of `pg-main`; roll back `pg-main`"), "{why}");
     world.apply_spec(&spec(serde_json::json!({ "pg-main": { "kind": "postgres", "replace_after": "1h" } })));
     let owner = name("pg-main");
     let seen = world.state.fence(&owner);

@@ -287,7 +287,7 @@ fn only_an_update_that_went_back_by_itself_is_said_to_have_done_so() {
     let said = |world: &World| {
         let local = crate::query::view::Local { now: world.now, ..Default::default() };
         let page = crate::query::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
-        page.iter().any(|line| line.starts_with("went back by itself"))
+        page.iter().any(|line| line.starts_with("rolled back automatically"))
     };
     assert!(said(&world));
     world.apply_spec(&image("15-next"));

@@ -29,15 +29,15 @@ fn two_services_and_the_mesh_are_named_with_their_lines() {
     let found = clashes(&file("", &two));
     assert_eq!(found.len(), 1, "{found:?}");
     assert_eq!((found[0].line, found[0].path.as_str()), (17, "services.b.ports.0.publish"));
-    let message = "host port 80/tcp is published by `a` already, see `services.a.ports.0.publish` in line 10";
+    let message = "host port 80/tcp is already published by `a`; see `services.a.ports.0.publish` on line 10";
     assert_eq!(found[0].message, message);
 
     let udp = [publishing("a", "0.0.0.0:51820", "        protocol: udp\n")];
     let found = clashes(&file("", &udp));
     assert_eq!(found.len(), 1, "{found:?}");
-    assert!(found[0].message.contains("the mesh's, see the default of `mesh.port`"), "{found:?}");
+    assert!(found[0].message.contains("used by the mesh; see the default of `mesh.port`"), "{found:?}");
     let found = clashes(&file("mesh:\n  port: 53\n", &[udp[0].replace("51820", "53")]));
-    assert!(found[0].message.contains("`mesh.port` in line 4") && found[0].line == 13, "{found:?}");
+    assert!(found[0].message.contains("`mesh.port` on line 4") && found[0].line == 13, "{found:?}");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_coordinators_port_is_refused_on_its_host_only() {
     let yaml = file("", &[publishing("a", "0.0.0.0:7443", "")]);
     let found = plan(&yaml, "203.0.113.2:7443");
     assert_eq!((found.len(), found[0].line), (1, 10), "{found:?}");
-    let message = "on host vps-2 port 7443/tcp is the coordinator's, which listens on 203.0.113.2:7443";
+    let message = "on host vps-2, port 7443/tcp is used by the coordinator, which listens on 203.0.113.2:7443";
     assert_eq!(found[0].message, message);
     assert_eq!(plan(&yaml, "203.0.113.2:7444"), Vec::new());
     assert_eq!(plan(&yaml, "203.0.113.9:7443"), Vec::new(), "a coordinator on a machine of its own");

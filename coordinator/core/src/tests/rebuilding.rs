@@ -134,14 +134,14 @@ fn plans_and_what_was_kept_may_be_of_different_ages() {
     untold.get_mut(&host).unwrap().members.retain(|member| member.member != lost);
     let rebuilt = older.clone().rebuild(&untold);
     assert!(!rebuilt.state.members.contains_key(&lost), "{:?}", rebuilt.notes);
-    assert!(rebuilt.notes[0].contains("was never told of pg-main-proxy/1"), "{:?}", rebuilt.notes);
+    assert!(rebuilt.notes[0].contains("never received pg-main-proxy/1"), "{:?}", rebuilt.notes);
     // Told, but not known yet.
     let mut unknown = older.clone();
     unknown.state.members.remove(lost);
     let rebuilt = unknown.rebuild(&old_plans);
     let row = &rebuilt.state.members[&lost];
     assert_eq!((row.slot.to_string().as_str(), row.started), ("pg-main-proxy/1", true));
-    assert!(rebuilt.notes[0].contains("newer than what was kept"), "{:?}", rebuilt.notes);
+    assert!(rebuilt.notes[0].contains("newer than the recovery copy"), "{:?}", rebuilt.notes);
     assert!(
         rebuilt.state.check().iter().all(|violation| violation.0.contains("newer")),
         "{:?}",
@@ -156,7 +156,7 @@ fn plans_and_what_was_kept_may_be_of_different_ages() {
     let rebuilt = other.rebuild(&old_plans);
     assert!(!rebuilt.state.members.contains_key(&lost));
     assert!(
-        rebuilt.notes.iter().any(|note| note.contains("is not known: it is left")),
+        rebuilt.notes.iter().any(|note| note.contains("but unknown; it is left")),
         "{:?}",
         rebuilt.notes
     );

@@ -88,7 +88,7 @@ fn what_members_bind_is_refused_at_its_field() {
             (
                 "missing",
                 with("  cache: {kind: redis}\n", "").replace("services:", "services: # <-"),
-                "`cache` is not in the spec",
+                "`cache` is missing from the spec",
                 "muster service remove cache --keep-data",
             ),
             (
@@ -100,44 +100,44 @@ fn what_members_bind_is_refused_at_its_field() {
             (
                 "a part's name",
                 with("  pg: {kind: postgres}\n", "  pg: {kind: postgres}\n  pg-etcd: {kind: redis} # <-\n"),
-                "belongs to another one",
+                "is used by a child service",
                 "choose another name",
             ),
             (
                 "a drill's own name",
                 with("  pg: {kind: postgres}\n", "  pg: {kind: postgres}\n  drill-7: {kind: redis} # <-\n"),
-                "kept for a drill's own client",
+                "reserved for a drill's writer",
                 "choose another name",
             ),
             (
                 "another kind",
                 with("{kind: redis}", "\n    kind: nats # <-"),
-                "cannot become `nats`",
+                "cannot be changed to `nats`",
                 "muster service remove cache",
             ),
             (
                 "another network",
                 with("{kind: redis}", "\n    kind: redis\n    network: dbnet # <-"),
                 "has members in cachenet",
-                "as they were",
+                "restore the previous networks",
             ),
             (
                 "other networks",
                 with(", networks: [own]}", ",\n    networks: [dbnet]} # <-"),
                 "has members in own",
-                "as they were",
+                "restore the previous networks",
             ),
             (
                 "postgres becomes single",
                 with("{kind: postgres}", "\n    kind: postgres\n    mode: single # <-"),
-                "cannot become `single`",
+                "cannot change to `mode: single`",
                 "members: 2",
             ),
             (
                 "mariadb becomes single",
                 with("{kind: mariadb}", "\n    kind: mariadb\n    mode: single # <-"),
                 "mode of `my`",
-                "another service",
+                "a new service",
             ),
             (
                 "redis becomes single",
@@ -154,14 +154,14 @@ fn what_members_bind_is_refused_at_its_field() {
             (
                 "s3 grows by a host",
                 with("{kind: s3}", "\n    kind: s3\n    hosts: 4 # <-"),
-                "neither grow nor shrink",
-                "second s3 service",
+                "cannot be resized",
+                "new s3 service",
             ),
             (
                 "s3 grows by drives",
                 with("{kind: s3}", "\n    kind: s3\n    drives: 2 # <-"),
-                "neither grow nor shrink",
-                "second s3 service",
+                "cannot be resized",
+                "new s3 service",
             ),
         ],
     );
@@ -170,7 +170,7 @@ fn what_members_bind_is_refused_at_its_field() {
 #[test]
 fn another_version_of_an_engine_is_refused_once_there_are_files_of_the_present_one() {
     for (image, service, why) in [
-        ("image: muster/postgres:16", "pg", "another major version"),
+        ("image: muster/postgres:16", "pg", "different major versions"),
         ("etcd_image: muster/etcd:3.5.9", "pg-etcd", "is older than"),
     ] {
         let mut world = with_members();
@@ -227,7 +227,7 @@ fn what_is_being_removed_is_refused_at_its_name() {
     let mut world = with_members();
     world.must(CommandKind::RemoveService { service: name("cache"), destroy: false });
     let yaml = PLACED.replace("  cache: {kind: redis}\n", "  cache: {kind: redis} # <-\n");
-    check(&world, vec![("removing", yaml, "still being removed", "take it out of the file")]);
+    check(&world, vec![("removing", yaml, "still being removed", "remove it from the spec")]);
 }
 
 #[test]
@@ -274,13 +274,13 @@ fn what_no_host_has_room_for_is_refused_at_what_asks_too_much() {
             (
                 "a label nobody has",
                 service("    kind: redis\n    mode: single\n    place:\n      labels: {disk: ssd} # <-\n"),
-                "without label disk=ssd",
+                "missing label disk=ssd",
                 "allow other hosts",
             ),
             (
                 "hosts that are too few",
                 service("    kind: postgres\n    place:\n      hosts: [vps-1] # <-\n"),
-                "not among `place.hosts`",
+                "not listed in `place.hosts`",
                 "allow other hosts",
             ),
             (
@@ -288,14 +288,14 @@ fn what_no_host_has_room_for_is_refused_at_what_asks_too_much() {
                 service(
                     "    kind: postgres\n    place:\n      hosts:\n        - vps-1\n        - vsp-2 # <-\n",
                 ),
-                "no host is called `vsp-2`",
+                "host `vsp-2` does not exist",
                 "did you mean `vps-2`?",
             ),
             (
                 "memory",
                 service("    kind: postgres\n    mode: single\n    resources:\n      memory: 64GiB # <-\n"),
                 "short of memory",
-                "write less",
+                "lower this value",
             ),
             (
                 "cores",
@@ -303,13 +303,13 @@ fn what_no_host_has_room_for_is_refused_at_what_asks_too_much() {
                     "    kind: app\n    image: a:1\n    replicas: 3\n    resources:\n      cpus: 30 # <-\n",
                 ),
                 "short of CPU",
-                "write less",
+                "lower this value",
             ),
             (
                 "survive",
                 service("    kind: postgres\n    mode: single\n    survive: host # <-\n"),
-                "must survive it",
-                "leave `survive` out",
+                "does not meet `survive`",
+                "remove `survive`",
             ),
         ],
     );
@@ -326,8 +326,8 @@ fn what_members_have_no_room_for_where_they_stay_is_refused_at_what_asks_too_muc
     check(
         &world,
         vec![
-            ("memory", database("64GiB"), "short of memory", "write less"),
-            ("cores", cores, "short of CPU", "write less"),
+            ("memory", database("64GiB"), "short of memory", "lower this value"),
+            ("cores", cores, "short of CPU", "lower this value"),
         ],
     );
     assert_eq!(plan(&world.state, world.now, &database("1GiB")).refusals, Vec::new());
@@ -337,7 +337,7 @@ fn what_members_have_no_room_for_where_they_stay_is_refused_at_what_asks_too_muc
     world.apply_spec(&Arc::new(parse(&two("")).unwrap().spec));
     world.run_until("ready", |state| state.members.len() == 2 && super::all_ready(state));
     let open = two("    ports: # <-\n      - {port: 80, audience: public, publish: '0.0.0.0:80'}\n");
-    check(&world, vec![("a port", open, "port 80/tcp taken by x", "another port")]);
+    check(&world, vec![("a port", open, "port 80/tcp for x", "another port")]);
 }
 
 #[test]
@@ -376,7 +376,7 @@ fn a_name_that_no_host_has_is_a_warning_while_there_is_room() {
     let view = plan(&world.state, world.now, &yaml);
     assert_eq!(view.refusals, Vec::new());
     assert!(
-        view.warnings.iter().any(|line| line.contains("no host is called `vps-11`: did you mean `vps-1`?")),
+        view.warnings.iter().any(|line| line.contains("host `vps-11` does not exist: did you mean `vps-1`?")),
         "{view:?}"
     );
 }
@@ -390,7 +390,7 @@ fn the_parts_of_services_count_among_the_services_that_there_can_be() {
     };
     let view = plan(&world.state, world.now, &services(200));
     let why: Vec<&str> = view.refusals.iter().map(|one| one.message.as_str()).collect();
-    assert!(why.len() == 1 && why[0].contains("these are 600 services, the limit is 500"), "{why:?}");
+    assert!(why.len() == 1 && why[0].contains("600 services including child services; the limit is 500"), "{why:?}");
 }
 
 #[test]
@@ -404,5 +404,5 @@ fn a_full_network_with_members_is_not_said_to_be_enlarged() {
     let mut world = platform(1);
     world.apply_spec(&Arc::new(parse(&file(2)).unwrap().spec));
     world.run_until("ready", |state| state.members.len() == 2 && super::all_ready(state));
-    check(&world, vec![("full", file(99), "is full", "cannot be made larger")]);
+    check(&world, vec![("full", file(99), "is full", "its subnet cannot grow")]);
 }

@@ -112,7 +112,7 @@ fn an_etcd_member_is_replaced_by_being_taken_off_the_list_and_put_on_it_again() 
     let at = |text: &str| {
         log.iter().position(|line| line.contains(text)).unwrap_or_else(|| panic!("{text}: {log:#?}"))
     };
-    assert!(at("taken off the list") < at("put on the list") && at("put on the list") < at("gets its vote"));
+    assert!(at("from the member list") < at("as a learner") && at("as a learner") < at("to a voting member"));
     assert_eq!(world.locks.names().len(), 3);
 }
 

@@ -48,9 +48,13 @@ fn a_users_password_changes_and_the_one_before_is_forgotten() {
     let place = |what: &str| {
         log.iter().position(|line| line.contains(what)).unwrap_or_else(|| panic!("{what}: {log:?}"))
     };
-    assert!(place("changed pg-main/user-app") < place("is given the new passwords"));
-    assert!(place("is given the new passwords") < place("deleted the previous secret values"));
-    assert!(place("deleted the previous secret values") < place("app logs in with the new password"));
+    let verified = log.iter().rposition(|line| line.contains("the new passwords")).unwrap();
+    assert!(place("changed pg-main/user-app") < place("the new passwords"));
+    assert!(place("the new passwords") < place("deleted the previous secret values"));
+    assert!(place("deleted the previous secret values") < verified);
+    let tasks = world.operation(id).procedure.as_ref().unwrap();
+    assert!(tasks.answers[0].0.contains("is given the new passwords"), "{tasks:?}");
+    assert!(tasks.asked.as_ref().unwrap().contains("app logs in with the new password"), "{tasks:?}");
     // Nothing was restarted for it.
     let restarts = world.restarts.len();
     world.run_for(Millis::seconds(20));
@@ -116,7 +120,7 @@ fn new_passwords_are_given_up_for_work_that_cannot_wait() {
     assert_eq!(ended.state(), OperationState::Failed, "{}", ended.status);
     assert!(ended.status.text().contains("interrupted by the urgent procedure `reclone`"), "{}", ended.status);
     let runs = |op: &&crate::state::Operation| op.outcome.is_none();
-    assert!(world.state.operations.values().find(runs).is_some_and(|op| op.status.text().contains("copies")));
+    assert!(world.state.operations.values().find(runs).is_some_and(|op| op.status.code() == "postgres-recloning"));
 }
 
 #[test]
@@ -150,8 +154,8 @@ fn what_cannot_be_changed_is_refused_with_the_reason() {
         serde_json::json!({ "pg-main": { "kind": "postgres" }, "bus": { "kind": "nats" } }),
     ));
     world.run_until("made", |state| state.secrets.contains_key("bus/user-app"));
-    assert!(refused(&world, "bus", "app").contains("`nats` cannot"));
-    assert!(refused(&world, "bus", "").contains("`nats` cannot"));
+    assert!(refused(&world, "bus", "app").contains("not supported for a service of kind `nats`"));
+    assert!(refused(&world, "bus", "").contains("not supported for a service of kind `nats`"));
 }
 
 /// A service of a kind with its secrets, and what the procedure does next.

@@ -42,7 +42,7 @@ fn a_single_database_becomes_a_cluster_on_the_same_data_etcd_member_by_member() 
     let places = muster_spec::Places::default();
     let view = crate::query::dry_run::plan(&world.state, &spec(postgres()), &places, world.now, &[]);
     assert_eq!(view.refusals, Vec::new());
-    assert!(view.placement.iter().any(|line| line.contains("one after the other")), "{:?}", view.placement);
+    assert!(view.placement.iter().any(|line| line.contains("one at a time")), "{:?}", view.placement);
     world.apply_spec(&spec(postgres()));
     let mut most_unknown = 0;
     for _ in 0..1_000 {

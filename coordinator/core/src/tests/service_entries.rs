@@ -99,7 +99,7 @@ fn a_block_that_holds_another_one_or_is_part_of_it_is_taken() {
     take(&mut world, 1, "10.44.0.16/28").expect("nobody has it");
     for net in ["10.44.0.16/28", "10.44.0.0/27", "10.44.0.24/29"] {
         let refused = take(&mut world, 2, net).expect_err(net);
-        assert!(refused.to_string().contains(&format!("block {net} of own is taken")), "{refused}");
+        assert!(refused.to_string().contains(&format!("block {net} of network own is in use")), "{refused}");
     }
     take(&mut world, 2, "10.44.0.32/28").expect("nobody has it");
 }

@@ -84,7 +84,7 @@ fn nothing_is_given_up_while_one_host_has_not_heard_of_it() {
     assert_eq!(refusing(&world.state, lost), 1);
     assert_eq!(world.state.members[&lost].phase, Phase::Active);
     let why = crate::reconcile::replace_refusal(&world.state, &name("files"), 1, false, world.now).unwrap();
-    assert!(why.text().contains("files/1 is not refused by every other host yet"), "{why}");
+    assert!(why.text().contains("files/1 on vps-1 is not fenced off by all other hosts yet"), "{why}");
     // It comes back before that: it is one of them again.
     world.up(number_of(&row.host), "boot-2");
     world.silent.clear();

@@ -20,7 +20,7 @@ fn a_spec_with_a_service_that_is_being_removed_or_belongs_to_another_one_is_refu
     let refused = |world: &mut World, services: serde_json::Value, service: &str| {
         let what = CommandKind::ApplySpec { spec: spec(services), yaml: "".into(), at: None };
         let why = world.propose(what).expect_err("that name is taken").to_string();
-        assert!(why.contains(&format!("service `{service}` is being removed, or belongs to")), "{why}");
+        assert!(why.contains(&format!("service `{service}` is being removed, or is part of")), "{why}");
     };
     let mut services = postgres();
     services["pg-main-etcd"] = serde_json::json!({ "kind": "redis" });

@@ -27,7 +27,7 @@ fn two_of_three_hosts_stop_what_one_does_not() {
     let mut world = World::with_postgres();
     let one = of_database(&world, &[1]);
     assert!(one.writes && one.reads && !one.bears_another, "{one:?}");
-    assert_eq!((one.copies, one.copies_left, one.repair.as_str()), (3, 2, "when the host is back"));
+    assert_eq!((one.copies, one.copies_left, one.repair.as_str()), (3, 2, "when the host returns"));
     let two = of_database(&world, &[1, 2]);
     assert!(!two.writes && two.copies_left == 1, "{two:?}");
     world.join(4);
@@ -66,7 +66,7 @@ fn a_lost_master_of_a_replicated_redis_waits_for_an_operator_and_a_replica_does_
     let repair = |lost: &HostId| {
         hosts_down(&world.state, std::slice::from_ref(lost), world.now, &[]).services.remove(0).repair
     };
-    assert_eq!(repair(&hosts[0]), "when the host is back, or after `muster op continue`", "it leads first");
+    assert_eq!(repair(&hosts[0]), "when the host returns, or after `muster op continue`", "it leads first");
     assert_eq!(repair(&hosts[1]), "elsewhere, after 15m");
 }
 
@@ -90,7 +90,7 @@ fn coordinators_are_counted_wherever_they_are_lost() {
     let told = |hosts: &[HostId]| hosts_down(&world.state, hosts, world.now, &group()).control_plane;
     assert!(told(&[host_id(1)]).is_some_and(|line| line.contains("2 of 3") && line.contains("0 more")));
     assert!(
-        told(&[host_id(1), host_id(3)]).is_some_and(|line| line.contains("1 of 3") && line.contains("stop"))
+        told(&[host_id(1), host_id(3)]).is_some_and(|line| line.contains("1 of 3") && line.contains("quorum is lost"))
     );
     let alone = coordinators_down(&[2], &group());
     assert!(alone.services.is_empty() && alone.host == "203.0.113.2:7400");
@@ -103,11 +103,11 @@ fn a_coordinator_that_is_dead_already_is_not_left() {
     let mut group = group();
     group[2].reachable = Some(false);
     let told = |number| hosts_down(&world.state, &[host_id(number)], world.now, &group).control_plane;
-    assert!(told(2).is_some_and(|line| line.contains("1 of 3") && line.contains("changes stop")));
-    assert!(told(3).is_some_and(|line| line.contains("2 of 3") && line.contains("go on")), "nothing new");
+    assert!(told(2).is_some_and(|line| line.contains("1 of 3") && line.contains("quorum is lost")));
+    assert!(told(3).is_some_and(|line| line.contains("2 of 3") && line.contains("quorum holds")), "nothing new");
     let lines = crate::facts::survivability::coordinator_lines(&world.state, &group);
     let stops = ["vps-1", "vps-2"].map(|host| {
-        format!("losing host {host} stops changes: 1 of 3 coordinators are left; what runs goes on")
+        format!("losing host {host} stops changes: 1 of 3 coordinators would remain, which is no quorum; services keep running")
     });
     assert_eq!(lines, stops);
 }
@@ -125,6 +125,6 @@ fn a_strict_database_of_two_stops_writes_with_either_of_them() {
         hosts_down(&world.state, &[host], world.now, &group()).services.remove(0)
     };
     let two = strict(2);
-    assert!(!two.writes && two.reads && two.why.contains("second copy"), "{two:?}");
+    assert!(!two.writes && two.reads && two.why.contains("until a replica confirms"), "{two:?}");
     assert!(strict(3).writes);
 }
