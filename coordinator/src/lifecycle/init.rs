@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn a_context_is_imported_under_the_name_that_it_has_where_it_was_brought_to() {
         let told = bring(Path::new("/var/lib/muster/coordinator/admin.context.json"));
-        assert!(told.starts_with("bring /var/lib/muster/coordinator/admin.context.json "), "{told}");
+        assert!(told.starts_with("copy /var/lib/muster/coordinator/admin.context.json "), "{told}");
         assert!(told.ends_with("\n  muster context import admin.context.json"), "{told}");
     }
 }

@@ -192,7 +192,7 @@ mod tests {
                     (0, None, None, handshake);
             })
         };
-        assert!(wrong(silent(None)).contains("open 51820/udp towards h2"));
+        assert!(wrong(silent(None)).contains("open 51820/udp to h2"));
         assert!(wrong(silent(Some(300))).contains("open 51820/udp"));
         assert!(wrong(silent(Some(20))).contains("handshake was 20 s ago"));
         let narrow = wrong(pair(|one, _| first(one).packet = Some(1_280)));
