@@ -131,7 +131,7 @@ impl Platform {
     pub fn history(&self) -> String {
         let Some(parts) = self.members.iter().find_map(|member| member.parts()) else { return String::new() };
         let state = parts.replica.state();
-        let events = state.events.iter().filter(|event| !event.text.contains("spec"));
+        let events = state.events.iter().filter(|event| event.code != "spec-applied");
         let line = |at: u64| at.saturating_sub(EPOCH_MS);
         events.map(|event| format!("{:>6} ms {}: {}\n", line(event.at.0), event.about, event.text)).collect()
     }
