@@ -317,7 +317,8 @@ impl World {
                 ProcedureStep::Record { key, value } => drop(self.records.insert(key, value)),
                 ProcedureStep::NeedsOperator { reason, .. } if !self.gone.is_empty() => {
                     self.agreed.push(reason.clone());
-                    answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
+                    answers
+                        .push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
                 }
                 ProcedureStep::Wait(_) => tokio::time::sleep(Duration::from_millis(100)).await,
                 other => panic!("{what}: {other:?}"),
@@ -453,7 +454,10 @@ async fn a_cluster_is_made_broken_and_mended() {
     assert_eq!(request::check(world.engine.as_ref(), &replica, &guard).await, Ok(()));
     let master = world.target(&world.nodes[&11]);
     assert!(
-        request::check(world.engine.as_ref(), &master, &guard).await.unwrap_err().contains("` failed; response")
+        request::check(world.engine.as_ref(), &master, &guard)
+            .await
+            .unwrap_err()
+            .contains("` failed; response")
     );
 }
 
@@ -547,7 +551,9 @@ async fn a_hash_slot_with_keys_at_three_masters_is_mended() {
     let later = BEGIN.after(Millis(100_000));
     let facts = world.facts(world.members().await, later);
     let due = procedures(world.kind()).due(&facts).unwrap();
-    let ProcedureStep::Task { task, .. } = procedures(world.kind()).proceed(&facts, &due, &[]) else { panic!("{due:?}") };
+    let ProcedureStep::Task { task, .. } = procedures(world.kind()).proceed(&facts, &due, &[]) else {
+        panic!("{due:?}")
+    };
     let node = world.nodes.values().find(|node| node.peer.member == task.member).unwrap();
     let outcome = world.carry_out(node, &task).await;
     assert_eq!(procedures(world.kind()).due(&world.facts(world.members().await, later)), None, "{outcome:?}");

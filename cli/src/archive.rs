@@ -102,7 +102,8 @@ impl Archive {
     pub fn saved(name: &str) -> Result<Self> {
         let mut docker = Command::new("docker");
         docker.args(["save", name]).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let hint = "pass a file written by `docker save`, or an image that `docker image ls` lists on this machine";
+        let hint =
+            "pass a file written by `docker save`, or an image that `docker image ls` lists on this machine";
         let no_docker = |error: io::Error| {
             Failure::new(
                 Exit::Error,

@@ -447,7 +447,13 @@ The file holds the private key: hand it over safely. There: muster context impor
         /// The operator's name
         name: Name,
         /// Reason, for the audit log
-        #[arg(long = "reason", alias = "why", default_value = "", hide_default_value = true, value_name = "TEXT")]
+        #[arg(
+            long = "reason",
+            alias = "why",
+            default_value = "",
+            hide_default_value = true,
+            value_name = "TEXT"
+        )]
         why: String,
     },
 }
@@ -570,7 +576,8 @@ impl FromStr for Target {
             let service = Name::new(text).map_err(|error| error.to_string())?;
             return Ok(Self { service, slot: None });
         }
-        let slot: Slot = text.parse().map_err(|_| "expected SERVICE or SERVICE/SLOT, for example pg-main/2")?;
+        let slot: Slot =
+            text.parse().map_err(|_| "expected SERVICE or SERVICE/SLOT, for example pg-main/2")?;
         Ok(Self { service: slot.service.clone(), slot: Some(slot) })
     }
 }
@@ -661,7 +668,8 @@ mod tests {
             ("token host --life 5m", "token host --ttl 5m"),
             ("ca rotate --within 5m", "ca rotate --timeout 5m"),
         ] {
-            let parse = |line| format!("{:?}", Cli::try_parse_from(format!("muster {line}").split(' ')).unwrap());
+            let parse =
+                |line| format!("{:?}", Cli::try_parse_from(format!("muster {line}").split(' ')).unwrap());
             assert_eq!(parse(released), parse(present));
         }
     }

@@ -122,7 +122,8 @@ impl Client {
         let path = std::path::absolute(self.path.with_extension("ca.pem"))?;
         let pem = self.context().ca_pem;
         if std::fs::read(&path).ok().as_deref() != Some(pem.as_bytes()) {
-            let failed = || "cannot write the CA certificate; save it with `muster ca > FILE` and pass `--ca FILE`";
+            let failed =
+                || "cannot write the CA certificate; save it with `muster ca > FILE` and pass `--ca FILE`";
             write_atomic(&path, pem.as_bytes(), 0o644).with_context(failed)?;
         }
         Ok(path)
@@ -402,8 +403,11 @@ pub fn decode<T: DeserializeOwned + Any>(view: &View) -> Result<T> {
 /// As [`decode`].
 pub fn decode_json<T: DeserializeOwned + Any>(json: &[u8]) -> Result<T> {
     let mut view: T = serde_json::from_slice(json).map_err(|error| {
-        let message = format!("cannot read the coordinator's response: {}", muster_spec::plain(&error.to_string()));
-        Failure::new(Exit::Error, message).code("invalid-response").hint("use the same version of `muster` as the coordinators")
+        let message =
+            format!("cannot read the coordinator's response: {}", muster_spec::plain(&error.to_string()));
+        Failure::new(Exit::Error, message)
+            .code("invalid-response")
+            .hint("use the same version of `muster` as the coordinators")
     })?;
     translate(&mut view);
     Ok(view)
@@ -454,7 +458,8 @@ mod tests {
         for read in [sent(&old), sent(&vec![old]).remove(0), sent(&platform).operations.remove(0)] {
             assert!(read.has(Signal::NeedsConfirmation));
         }
-        let host = br#"{"about":"h1","sections":[{"title":"Members","lines":["pg/1 stays: pinned"]}],"events":[]}"#;
+        let host =
+            br#"{"about":"h1","sections":[{"title":"Members","lines":["pg/1 stays: pinned"]}],"events":[]}"#;
         assert!(decode_json::<ExplainView>(host).unwrap().members[0].stays);
     }
 

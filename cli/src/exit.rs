@@ -241,7 +241,9 @@ fn status_hint(status: &Status) -> Option<&'static str> {
             "check that a majority of the coordinators is running (`systemctl status muster-coordinator`) and that \
              this machine can reach one of the addresses in `muster context ls`",
         ),
-        (None, Code::PermissionDenied) => Some("ask an admin of this platform, or use a context with that role"),
+        (None, Code::PermissionDenied) => {
+            Some("ask an admin of this platform, or use a context with that role")
+        }
         (None, _) => None,
     }
 }
@@ -310,12 +312,18 @@ mod tests {
 
     #[test]
     fn hints_and_codes_do_not_depend_on_wording() {
-        let revoked = error_code::attach(Status::permission_denied("any wording"), ErrorCode::Revoked.as_str());
+        let revoked =
+            error_code::attach(Status::permission_denied("any wording"), ErrorCode::Revoked.as_str());
         let revoked = anyhow::Error::from(revoked).context("listing");
-        assert_eq!((hint(&revoked).unwrap().as_str(), code(&revoked).as_str()), (NEW_CONTEXT, "certificate-revoked"));
+        assert_eq!(
+            (hint(&revoked).unwrap().as_str(), code(&revoked).as_str()),
+            (NEW_CONTEXT, "certificate-revoked")
+        );
         assert_eq!(code(&Failure::new(Exit::Refused, "x").into()), "refused");
         assert_eq!(code(&Failure::new(Exit::Paused, "x").code("timeout").into()), "timeout");
-        assert!(!has_heading(&anyhow!("a --> b")) && has_heading(&Failure::invalid_file("x".to_owned()).into()));
+        assert!(
+            !has_heading(&anyhow!("a --> b")) && has_heading(&Failure::invalid_file("x".to_owned()).into())
+        );
     }
 
     #[test]
@@ -323,7 +331,11 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), r#"{"format": "one"}"#).unwrap();
         let error = anyhow::Error::from(muster_runtime::context::Context::load(file.path()).err().unwrap());
-        assert!(describe(&error).contains("line 1") && !describe(&error).contains("u32"), "{}", describe(&error));
+        assert!(
+            describe(&error).contains("line 1") && !describe(&error).contains("u32"),
+            "{}",
+            describe(&error)
+        );
         assert_eq!(code(&error), "invalid-context");
         let other = anyhow::Error::from(serde_json::from_str::<Vec<u8>>("{}").unwrap_err());
         assert!(describe(&other).starts_with("expected a list, but found a mapping"), "{}", describe(&other));

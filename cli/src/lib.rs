@@ -53,7 +53,9 @@ pub async fn run(cli: Cli, mut console: Console) -> Exit {
     if console.is_json() {
         // Standard output is for results only, so this is the last line of standard error.
         let (code, hint) = (exit::code(&error), exit::hint(&error));
-        console.note(serde_json::json!({ "code": code, "error": exit::describe(&error), "hint": hint }).to_string());
+        console.note(
+            serde_json::json!({ "code": code, "error": exit::describe(&error), "hint": hint }).to_string(),
+        );
     }
     exit::of(&error)
 }

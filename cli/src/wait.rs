@@ -74,7 +74,10 @@ pub fn judge(view: &OperationView) -> Result<()> {
     let hint = match (&view.remedy, view.state) {
         (Some(remedy), _) => remedy.clone(),
         (None, OperationState::NeedsOperator) => {
-            format!("resume it with `muster op continue {0}`, or cancel it with `muster op cancel {0}`", view.id)
+            format!(
+                "resume it with `muster op continue {0}`, or cancel it with `muster op cancel {0}`",
+                view.id
+            )
         }
         _ => format!("`muster op watch {}` shows its log", view.id),
     };
@@ -228,7 +231,12 @@ fn unhealthy(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     }
     for one in view.services.iter().filter(|one| belongs(&one.name, services, &view.services)) {
         if one.health.word != HealthWord::Healthy {
-            lines.push(format!("{} is {}: {}", one.name, health_word(one).0, reason::join(&one.health.reasons)));
+            lines.push(format!(
+                "{} is {}: {}",
+                one.name,
+                health_word(one).0,
+                reason::join(&one.health.reasons)
+            ));
         }
     }
     lines
@@ -250,7 +258,10 @@ fn outdated(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     let line = |(name, slots): (&Name, &String)| {
         // Its parts follow an owner by themselves; updated before it, they may wait for it.
         let first = Some(root(name, &view.services)).filter(|owner| left.contains_key(*owner));
-        format!("{slots} at an older revision: resume the update with `muster service update {}`", first.unwrap_or(name))
+        format!(
+            "{slots} at an older revision: resume the update with `muster service update {}`",
+            first.unwrap_or(name)
+        )
     };
     left.iter().map(line).collect()
 }
@@ -260,7 +271,8 @@ fn judge_revisions(view: &PlatformView, services: &BTreeSet<Name>) -> Result<()>
     if left.is_empty() {
         return Ok(());
     }
-    let message = format!("all services are healthy, but some members are outdated:\n  {}", left.join("\n  "));
+    let message =
+        format!("all services are healthy, but some members are outdated:\n  {}", left.join("\n  "));
     Err(Failure::new(Exit::Paused, message).code("members-outdated").into())
 }
 
@@ -268,12 +280,12 @@ fn too_late(view: &PlatformView, services: &BTreeSet<Name>, timeout: Duration) -
     let mut lines = waiting_for(view, services);
     let ours = view.services.iter().filter(|one| belongs(&one.name, services, &view.services));
     let stuck = ours.flat_map(|one| &one.members).filter(|member| !member.ready && !member.detail.is_empty());
-    lines.extend(stuck.map(|member| format!("{} on {}: {}", member.slot, member.host, clean(&member.detail))));
+    lines
+        .extend(stuck.map(|member| format!("{} on {}: {}", member.slot, member.host, clean(&member.detail))));
     for one in &view.operations {
         lines.push(format!("{}: {}", operation_title(one), one.step));
     }
-    let message =
-        format!(
+    let message = format!(
         "timed out after {timeout:?}; the change continues in the background. Still waiting for:\n  {}",
         lines.join("\n  ")
     );
@@ -362,7 +374,9 @@ mod tests {
         let error = judge_revisions(&view, &services).unwrap_err();
         assert_eq!(exit::of(&error), Exit::Paused);
         assert!(
-            error.to_string().contains("web/1 at an older revision: resume the update with `muster service update web`"),
+            error
+                .to_string()
+                .contains("web/1 at an older revision: resume the update with `muster service update web`"),
             "{error}"
         );
 

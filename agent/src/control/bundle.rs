@@ -24,7 +24,9 @@ pub fn write(state: &Path, out: &Path) -> anyhow::Result<String> {
     write_atomic(out, bundle.encode().expose(), PRIVATE)?;
     let of = match &bundle.kept {
         Some(kept) => format!("incarnation {}, index {}", kept.incarnation, kept.index),
-        None => "no recovery copy of the platform state (its coordinators were too old to send one)".to_owned(),
+        None => {
+            "no recovery copy of the platform state (its coordinators were too old to send one)".to_owned()
+        }
     };
     let members = bundle.plan.as_ref().map_or(0, |plan| plan.members.len());
     Ok(format!(

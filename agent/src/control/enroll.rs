@@ -53,7 +53,9 @@ pub struct JoinOptions {
 /// # Errors
 /// The host has joined already, the token is wrong, or no coordinator agrees.
 pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
-    let held = StateDir::open(state).context("cannot open the state directory; if the agent is running, run `systemctl stop muster-agent` first")?;
+    let held = StateDir::open(state).context(
+        "cannot open the state directory; if the agent is running, run `systemctl stop muster-agent` first",
+    )?;
     let state = held.path();
     let dir = IdentityDir::new(state);
     if dir.exists() && !wish.adopt {
@@ -103,7 +105,10 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
     };
     let reply = ask(&wish.coordinators, &token, request).await?;
     let host = HostId::new(reply.id.clone())?;
-    ensure!(host.as_str() == key.digest().short(), "the coordinator issued a certificate for a different key");
+    ensure!(
+        host.as_str() == key.digest().short(),
+        "the coordinator issued a certificate for a different key"
+    );
     let coordinators = reply.coordinators.iter().map(|endpoint| Coordinator {
         address: endpoint.address.clone(),
         key: endpoint.key_digest.parse().ok(),

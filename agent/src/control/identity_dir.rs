@@ -103,7 +103,10 @@ impl IdentityDir {
         let text = state_dir::read_text(&path)?;
         let record: Record = serde_json::from_str(&text).map_err(|e| StateError::invalid(&path, e))?;
         if record.format != FORMAT {
-            return Err(StateError::invalid(&path, format!("unsupported format {} (expected {FORMAT})", record.format)));
+            return Err(StateError::invalid(
+                &path,
+                format!("unsupported format {} (expected {FORMAT})", record.format),
+            ));
         }
         Ok(record)
     }
@@ -250,7 +253,8 @@ pub fn mesh_key(state: &Path) -> anyhow::Result<String> {
         state_dir::write_atomic(&path, key::generate()?.expose().as_bytes(), PRIVATE)?;
     }
     let text = state_dir::read_private(&path)?;
-    key::public(text.expose()).ok_or_else(|| anyhow::anyhow!("{} does not contain a WireGuard key", path.display()))
+    key::public(text.expose())
+        .ok_or_else(|| anyhow::anyhow!("{} does not contain a WireGuard key", path.display()))
 }
 
 /// Where the host's WireGuard key is.

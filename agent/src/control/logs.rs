@@ -49,7 +49,8 @@ impl Readers {
         self.open.retain(|_, token| !token.is_cancelled());
         // A member that says nothing must not hold up the end of the session: the next one would wait for it.
         let token = self.group.token().child_token();
-        let refusal = (self.open.len() >= READERS_MAX).then(|| "too many log streams on this host".to_owned());
+        let refusal =
+            (self.open.len() >= READERS_MAX).then(|| "too many log streams on this host".to_owned());
         self.open.insert(request.request, token.clone());
         let (shared, out, request) = (Arc::clone(&self.shared), self.out.clone(), *request);
         self.group.spawn("logs", OnError::Log, async move {

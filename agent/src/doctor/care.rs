@@ -58,7 +58,10 @@ fn huge_pages(root: &Path) -> Finding {
              transparent_hugepage=madvise to the kernel command line to make it permanent",
         );
     }
-    Finding::ok(check, if enabled.is_empty() { "not supported by the kernel" } else { "not enabled by default" })
+    Finding::ok(
+        check,
+        if enabled.is_empty() { "not supported by the kernel" } else { "not enabled by default" },
+    )
 }
 
 fn swap(root: &Path) -> Finding {

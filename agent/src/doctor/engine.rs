@@ -104,8 +104,10 @@ fn pools(facts: &EngineFacts, subnets: &[Ipv4Net]) -> Finding {
         None => Finding::ok("address pools", "Docker's address pools do not overlap the platform's subnets"),
         Some(pool) => Finding::warn(
             "address pools",
-            format!("Docker's address pool {pool} overlaps the platform's subnets, so Docker may assign them \
-                 to other networks"),
+            format!(
+                "Docker's address pool {pool} overlaps the platform's subnets, so Docker may assign them \
+                 to other networks"
+            ),
             r#"add {"default-address-pools": [{"base": "10.200.0.0/16", "size": 24}]} to /etc/docker/daemon.json"#,
         ),
     }

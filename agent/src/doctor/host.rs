@@ -160,9 +160,11 @@ pub async fn coordinator(address: &str) -> Finding {
         Ok(Ok(_)) => {
             Finding::ok("coordinator", format!("{address} responds in {} ms", start.elapsed().as_millis()))
         }
-        Ok(Err(error)) => {
-            Finding::fail("coordinator", format!("{address}: {error}"), "start the coordinator, or open its port")
-        }
+        Ok(Err(error)) => Finding::fail(
+            "coordinator",
+            format!("{address}: {error}"),
+            "start the coordinator, or open its port",
+        ),
         Err(_) => Finding::fail(
             "coordinator",
             format!("{address} did not respond within {} s", CONNECT.as_secs()),
@@ -195,7 +197,11 @@ pub fn disk(dir: &Path) -> Finding {
     let stat = match rustix::fs::statvfs(existing) {
         Ok(stat) if stat.f_blocks > 0 => stat,
         Ok(_) => {
-            return Finding::warn("disk", format!("{} reports a size of zero", existing.display()), "use a real disk");
+            return Finding::warn(
+                "disk",
+                format!("{} reports a size of zero", existing.display()),
+                "use a real disk",
+            );
         }
         Err(error) => {
             return Finding::fail("disk", format!("{}: {error}", existing.display()), "check the mount");

@@ -25,7 +25,8 @@ const LOOK: Duration = Duration::from_millis(500);
 /// It does not run, or cannot be frozen; then it is not.
 pub async fn freeze(shared: &Shared, member: MemberId, lasts: Millis) -> Result<String, NotDone> {
     let failed = |error: String| NotDone::Failed(error);
-    let container = shared.target(member).container.ok_or_else(|| failed("the member is not running".to_owned()))?;
+    let container =
+        shared.target(member).container.ok_or_else(|| failed("the member is not running".to_owned()))?;
     let process =
         shared.runtime.first_process(&container).await.map_err(|error| failed(error.to_string()))?;
     let switch = freezer::switch(process).map_err(failed)?;

@@ -76,7 +76,9 @@ impl Line {
         }
         if !tokio::task::block_in_place(|| spool.is_whole(&offer.sha256)).map_err(disk)? {
             spool.remove(&offer.sha256);
-            return Err(FetchError::Failed("checksum mismatch in the received archive; push it again".to_owned()));
+            return Err(FetchError::Failed(
+                "checksum mismatch in the received archive; push it again".to_owned(),
+            ));
         }
         Ok(path)
     }

@@ -126,7 +126,8 @@ impl ImageManager {
             Ok(state) => Some((state, String::new())),
             Err(FetchError::Failed(why)) => Some((PushState::Failed, why)),
             Err(FetchError::Interrupted(why)) => self.lacks_engine().then(|| {
-                let remedy = "check `systemctl status docker` on that host, and push again once Docker responds";
+                let remedy =
+                    "check `systemctl status docker` on that host, and push again once Docker responds";
                 (PushState::Failed, format!("{why}; {remedy}"))
             }),
         }
@@ -320,7 +321,11 @@ fn has(images: &[EngineImage], offer: &ImageOffer) -> bool {
 fn removal(removed: &[Idle]) -> Condition {
     let names: Vec<&str> = removed.iter().flat_map(|idle| &idle.names).map(String::as_str).collect();
     let bytes: u64 = removed.iter().map(|idle| idle.bytes).sum();
-    let text = format!("removed images that no member on this host uses: {} ({} MiB)", names.join(", "), bytes >> 20);
+    let text = format!(
+        "removed images that no member on this host uses: {} ({} MiB)",
+        names.join(", "),
+        bytes >> 20
+    );
     Condition { code: "images-removed".to_owned(), text }
 }
 

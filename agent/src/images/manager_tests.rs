@@ -160,7 +160,10 @@ async fn an_engine_that_is_silent_for_long_is_named_as_the_reason() {
     assert_eq!(word(), None, "it may only start again");
     silent_for(61);
     let (state, why) = word().expect("the operator waits");
-    assert!(state == PushState::Failed && why.contains("no such file; check `systemctl status docker`"), "{why}");
+    assert!(
+        state == PushState::Failed && why.contains("no such file; check `systemctl status docker`"),
+        "{why}"
+    );
     keeper.shared.state().engine.answering = true;
     assert_eq!(word(), None, "it is the way to the coordinator that was lost");
 }

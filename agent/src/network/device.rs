@@ -86,7 +86,10 @@ async fn make(program: Option<PathBuf>) -> anyhow::Result<Option<Child>> {
     let mut waited = Duration::ZERO;
     while !interface_exists(DEVICE) {
         if let Some(status) = child.try_wait()? {
-            bail!("{} exited with {status} before creating the device; check /dev/net/tun", program.display());
+            bail!(
+                "{} exited with {status} before creating the device; check /dev/net/tun",
+                program.display()
+            );
         }
         if waited > APPEARS {
             bail!("{} did not create {DEVICE} within {} s", program.display(), APPEARS.as_secs());

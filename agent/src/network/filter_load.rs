@@ -91,10 +91,7 @@ impl Filter {
 }
 
 fn failed(error: CommandError) -> Problem {
-    Problem::everything(
-        "net-filter",
-        format!("cannot load the firewall rules, so no member starts: {error}"),
-    )
+    Problem::everything("net-filter", format!("cannot load the firewall rules, so no member starts: {error}"))
 }
 
 /// Loads both tables, or only the first where the kernel has no filter for bridges or cannot tell ours from others. Says whether frames are filtered.

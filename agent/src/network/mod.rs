@@ -96,8 +96,7 @@ impl<E: NetworkEngine> Network<E> {
                 Some(networks)
             }
             Err(error) => {
-                problems
-                    .push(Problem::note("net-engine", format!("cannot list Docker networks: {error}")));
+                problems.push(Problem::note("net-engine", format!("cannot list Docker networks: {error}")));
                 None
             }
         };
@@ -197,8 +196,10 @@ fn mesh_impossible(mesh: &Mesh, routes: &[Route], ours: &BTreeSet<String>) -> Op
     (!interface_exists(DEVICE)).then(|| {
         Problem::note(
             "mesh-device",
-            format!("device {DEVICE} is missing, so members on other hosts are unreachable; run `systemctl \
-                 restart muster-mesh`"),
+            format!(
+                "device {DEVICE} is missing, so members on other hosts are unreachable; run `systemctl \
+                 restart muster-mesh`"
+            ),
         )
     })
 }

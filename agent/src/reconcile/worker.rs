@@ -416,13 +416,16 @@ fn say_refusals(shared: &Shared, steps: &[Step]) {
             // The member's status has the progress or the cause.
             Refusal::ImageMissing { detail, .. } if !detail.is_empty() => continue,
             // An archive has no digests: only a registry gives an image under such a name.
-            Refusal::ImageMissing { image, .. } if image.contains("@sha256:") => {
-                ("image-missing", format!("image {image} is not on this host; run `docker pull {image}` on it"))
-            }
+            Refusal::ImageMissing { image, .. } if image.contains("@sha256:") => (
+                "image-missing",
+                format!("image {image} is not on this host; run `docker pull {image}` on it"),
+            ),
             Refusal::ImageMissing { image, .. } => (
                 "image-missing",
-                format!("image {image} is not on this host; run `muster image push {image}` on a machine \
-                     that has it"),
+                format!(
+                    "image {image} is not on this host; run `muster image push {image}` on a machine \
+                     that has it"
+                ),
             ),
             Refusal::VolumeLost { found } => (
                 "volume-lost",

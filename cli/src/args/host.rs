@@ -56,7 +56,13 @@ If a host does not return or a service does not recover, no further host is rebo
         /// The host's name or id
         host: Name,
         /// Reason, for the audit log
-        #[arg(long = "reason", alias = "why", default_value = "", hide_default_value = true, value_name = "TEXT")]
+        #[arg(
+            long = "reason",
+            alias = "why",
+            default_value = "",
+            hide_default_value = true,
+            value_name = "TEXT"
+        )]
         why: String,
     },
     /// Remove a host permanently; it must have no members that are still needed

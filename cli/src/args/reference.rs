@@ -48,7 +48,9 @@ fn row(argument: &Arg) -> String {
         if !choices.is_empty() {
             write!(help, " ({})", choices.join(", ")).unwrap();
         }
-        if let Some(default) = argument.get_default_values().first().filter(|_| !argument.is_hide_default_value_set()) {
+        if let Some(default) =
+            argument.get_default_values().first().filter(|_| !argument.is_hide_default_value_set())
+        {
             write!(help, " [default: {}]", default.to_string_lossy()).unwrap();
         }
     }

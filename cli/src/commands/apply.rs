@@ -123,7 +123,12 @@ async fn services(client: &Client, file: &SpecFile) -> Result<BTreeSet<Name>> {
     Ok(view.services.into_iter().filter(|one| one.owner.is_none()).map(|one| one.name).collect())
 }
 
-fn report(app: &App, plan: &PlanView, applied: LogIndex, reached: &Result<Option<PlatformView>>) -> Result<()> {
+fn report(
+    app: &App,
+    plan: &PlanView,
+    applied: LogIndex,
+    reached: &Result<Option<PlatformView>>,
+) -> Result<()> {
     let (console, view) = (&app.console, reached.as_ref().ok().and_then(Option::as_ref));
     if console.is_json() {
         let mut result = json!({ "index": applied, "plan": plan, "reached": view.is_some() });
@@ -137,8 +142,7 @@ fn report(app: &App, plan: &PlanView, applied: LogIndex, reached: &Result<Option
             "Applied at index {applied}. All services are healthy.\n\n{}",
             pages::platform(view, console.paint)
         )),
-        None => {
-            console.say(format!("Applied at index {applied}. Follow the progress with `muster status --watch`."))
-        }
+        None => console
+            .say(format!("Applied at index {applied}. Follow the progress with `muster status --watch`.")),
     }
 }

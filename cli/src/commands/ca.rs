@@ -102,7 +102,10 @@ async fn begin(app: &App, client: &Client, without: &[Name]) -> Result<()> {
     let question = if names.is_empty() {
         "Rotate the platform's CA?".to_owned()
     } else {
-        format!("Finish the rotation without {}? A skipped host loses access and must join again.", names.join(", "))
+        format!(
+            "Finish the rotation without {}? A skipped host loses access and must join again.",
+            names.join(", ")
+        )
     };
     let care = without.first().map_or(Care::Disruptive, |first| Care::Destructive(first.as_str()));
     app.agree(care, &question)?;

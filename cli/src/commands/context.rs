@@ -36,7 +36,8 @@ fn import(app: &App, contexts: &Contexts, file: &Path, name: Option<&Name>) -> R
     let path = contexts.path(name);
     if !app.globals.yes && Context::load(&path).is_ok_and(|stored| loses_a_key(&stored, &context)) {
         let message = format!("context {name} already exists with a different key, which would be lost");
-        let hint = "import it under another name with --name NAME, or pass --yes to replace the existing context";
+        let hint =
+            "import it under another name with --name NAME, or pass --yes to replace the existing context";
         return Err(Failure::new(Exit::Refused, message).hint(hint).into());
     }
     context.store(&path)?;
@@ -132,7 +133,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let contexts = Contexts::in_dir(&dir.path().join("muster"));
         let (console, out, _) = Console::buffered(Format::Json, "");
-        let globals = Globals { context: None, output: Format::Json, yes: false, verbose: false, no_color: true };
+        let globals =
+            Globals { context: None, output: Format::Json, yes: false, verbose: false, no_color: true };
         let mut app = App { console, globals };
         let ca = |now| Ca::create(&Name::new("shop").unwrap(), now).unwrap();
         let (old, rebuilt) = (ca(1_000_000_000), ca(2_000_000_000));

@@ -62,7 +62,9 @@ async fn run_file(app: &App, args: DrillArgs) -> Result<Exit> {
 async fn cancelled(client: &Client, id: OperationId, error: anyhow::Error) -> anyhow::Error {
     match op::steer(client, id, "cancel").await {
         Ok(()) => error.context(format!("drill {id} was cancelled")),
-        Err(_) => error.context(format!("drill {id} may still be running; cancel it with `muster op cancel {id}`")),
+        Err(_) => {
+            error.context(format!("drill {id} may still be running; cancel it with `muster op cancel {id}`"))
+        }
     }
 }
 
@@ -195,7 +197,8 @@ fn waiting_host(view: &OperationView) -> Option<String> {
 
 fn report(app: &App, view: &OperationView) -> Result<Exit> {
     let result = view.result.as_ref().filter(|result| result.is_object());
-    let mut parsed: Option<DrillReport> = result.and_then(|result| serde_json::from_value(result.clone()).ok());
+    let mut parsed: Option<DrillReport> =
+        result.and_then(|result| serde_json::from_value(result.clone()).ok());
     if let Some(report) = parsed.as_mut().filter(|_| app.console.verbose || !app.console.err_is_terminal) {
         report.omit(&view.log);
     }
@@ -228,7 +231,9 @@ fn verdict(view: &OperationView, report: Option<&DrillReport>) -> Result<Exit> {
         }
         (_, Some(report)) if report.failure.is_none() && !report.passed => Ok(Exit::Missed),
         (OperationState::Done, _) => Ok(Exit::Ok),
-        _ => Err(Failure::new(Exit::Error, format!("the drill failed: {why}")).code(wait::operation_code(view)).into()),
+        _ => Err(Failure::new(Exit::Error, format!("the drill failed: {why}"))
+            .code(wait::operation_code(view))
+            .into()),
     }
 }
 

@@ -79,9 +79,7 @@ async fn converse(
             }
         };
         let Some(ExecOutput { data, errors: wrong, end }) = message else {
-            return Err(
-                Status::unknown("the connection was lost; the command may still be running").into()
-            );
+            return Err(Status::unknown("the connection was lost; the command may still be running").into());
         };
         if app.console.is_json() {
             output.extend_from_slice(&data);

@@ -85,16 +85,18 @@ struct Exposure {
 
 pub async fn run(app: &App, args: &ExposureArgs) -> Result<Exit> {
     let file = SpecFile::read(&args.file, app.console.err_paint)?;
-    let parsed = muster_spec::parse(&file.filled).map_err(|wrong| {
-        Failure::invalid_file(diagnostics::render(&file, &wrong, app.console.err_paint))
-    })?;
+    let parsed = muster_spec::parse(&file.filled)
+        .map_err(|wrong| Failure::invalid_file(diagnostics::render(&file, &wrong, app.console.err_paint)))?;
     let client = app.client()?;
     let differs = !plan::of_spec(&client, &app.console, &file).await?.changes.is_empty();
     let status = client.status(PATIENCE).await?;
     let timeout = Duration::from_millis(args.timeout.0.0).min(TIMEOUT_MAX);
     let mut exposure = scan(&parsed.spec, &status, args, timeout).await?;
     if differs {
-        exposure.notices.push(format!("{} differs from the applied spec; `muster plan` shows the differences", args.file));
+        exposure.notices.push(format!(
+            "{} differs from the applied spec; `muster plan` shows the differences",
+            args.file
+        ));
     }
     let shown = show(app, &exposure);
     // An open port is one, whoever has read it.

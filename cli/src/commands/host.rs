@@ -64,8 +64,10 @@ async fn list(app: &App) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&view.hosts)?;
     } else if view.hosts.is_empty() {
-        app.console.say("No hosts yet: `muster host add USER@HOST` adds one over SSH; `muster token host` \
-            prints the manual commands.")?;
+        app.console.say(
+            "No hosts yet: `muster host add USER@HOST` adds one over SSH; `muster token host` \
+            prints the manual commands.",
+        )?;
     } else {
         app.console.say(pages::hosts(&view.hosts, view.at, app.console.paint))?;
     }
@@ -161,8 +163,7 @@ async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Ex
         if app.console.is_json() {
             app.console.json(&serde_json::json!({ "host": name, "stays": null }))?;
         } else {
-            app.console
-                .note(format!("draining {name}; `muster explain {name}` shows the progress"));
+            app.console.note(format!("draining {name}; `muster explain {name}` shows the progress"));
         }
         return Ok(Exit::Ok);
     }
@@ -170,8 +171,9 @@ async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Ex
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "host": name, "stays": left }))?;
     } else if left.is_empty() {
-        app.console
-            .say(format!("{name} is drained and accepts no new members until `muster host uncordon {name}`"))?;
+        app.console.say(format!(
+            "{name} is drained and accepts no new members until `muster host uncordon {name}`"
+        ))?;
     }
     if left.is_empty() {
         return Ok(Exit::Ok);
@@ -190,7 +192,9 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
     let host = find(&status, name)?;
     let name = &host.name;
     let question = if host.liveness == Liveness::Down {
-        format!("Permanently remove {name}? It is down; confirm only if the server will not return with its current data.")
+        format!(
+            "Permanently remove {name}? It is down; confirm only if the server will not return with its current data."
+        )
     } else {
         format!("Permanently remove {name}? Its agent is disconnected and its key is revoked.")
     };
@@ -211,7 +215,8 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
         ));
     }
     if host.liveness != Liveness::Down {
-        app.console.note("nothing was changed on the server; to uninstall Muster, see docs/guides/uninstall.md");
+        app.console
+            .note("nothing was changed on the server; to uninstall Muster, see docs/guides/uninstall.md");
     }
     Ok(Exit::Ok)
 }
@@ -232,7 +237,8 @@ async fn settle(app: &App, name: &Name) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "index": changed.index }))?;
     } else {
-        app.console.say(format!("retiring the orphaned members on {name}; the host is fully managed again"))?;
+        app.console
+            .say(format!("retiring the orphaned members on {name}; the host is fully managed again"))?;
     }
     Ok(Exit::Ok)
 }

@@ -158,23 +158,26 @@ async fn rest(app: &App, client: &Client, name: &Name, deadline: Instant) -> Res
         let view = explain::fetch(client, name.as_str()).await?;
         let lines = waits(&view);
         if Instant::now() >= deadline {
-            let message = format!("timed out waiting for the members on {name} to stop:\n  {}", lines.join("\n  "));
+            let message =
+                format!("timed out waiting for the members on {name} to stop:\n  {}", lines.join("\n  "));
             let hint = format!(
                 "it is still entering maintenance (`muster explain {name}`); to cancel, run `muster host uncordon {name}`"
             );
             return Err(Failure::new(Exit::Paused, message).code("timeout").hint(hint).into());
         }
-        progress.waiting(status.at, name.as_str(), "stopping", &format!("entering maintenance: {}", lines.join("; ")));
+        progress.waiting(
+            status.at,
+            name.as_str(),
+            "stopping",
+            &format!("entering maintenance: {}", lines.join("; ")),
+        );
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// What a host's maintenance waits for. Only shown: without a section of the released title, all sections are.
+/// What a host's maintenance waits for.
 fn waits(view: &ExplainView) -> Vec<String> {
-    const TITLE: &str = "Maintenance";
-    let found = view.sections.iter().find(|section| section.title == TITLE);
-    let sections = found.map_or(&view.sections[..], std::slice::from_ref);
-    sections.iter().flat_map(|section| &section.lines).map(|line| clean(line)).collect()
+    view.maintenance.iter().map(|line| clean(line)).collect()
 }
 
 /// Waits until the host's agent has restarted; not for long if the command `failed` and the host never went away.
@@ -201,7 +204,8 @@ async fn back(
         }
         if begin.elapsed() >= span {
             let hint = format!("it stays in maintenance; once it is up, run `muster host uncordon {name}`");
-            return Err(Failure::new(Exit::Paused, format!("{name} did not come back before the timeout")).code("timeout")
+            return Err(Failure::new(Exit::Paused, format!("{name} did not come back before the timeout"))
+                .code("timeout")
                 .hint(hint)
                 .into());
         }
@@ -226,11 +230,15 @@ async fn well(app: &App, client: &Client, name: &Name, deadline: Instant) -> Res
             continue;
         };
         if Instant::now() >= deadline {
-            let hint =
-                "no further host is rebooted; fix the problem, then run the command again with the remaining hosts";
+            let hint = "no further host is rebooted; fix the problem, then run the command again with the remaining hosts";
             return Err(Failure::new(Exit::Paused, why).code("timeout").hint(hint).into());
         }
-        progress.waiting(status.at, name.as_str(), "recovering", &format!("waiting for a healthy platform: {why}"));
+        progress.waiting(
+            status.at,
+            name.as_str(),
+            "recovering",
+            &format!("waiting for a healthy platform: {why}"),
+        );
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
@@ -242,12 +250,11 @@ fn trouble(status: &PlatformView) -> Option<String> {
     let operation = status.operations.first();
     host.map(|host| format!("host {} is not ready", host.name))
         .or_else(|| {
-            service
-                .map(|one| format!("{} is {}: {}", one.name, health_word(one).0, reason::join(&one.health.reasons)))
+            service.map(|one| {
+                format!("{} is {}: {}", one.name, health_word(one).0, reason::join(&one.health.reasons))
+            })
         })
-        .or_else(|| {
-            operation.map(|one| format!("{} has not finished: {}", operation_title(one), one.step))
-        })
+        .or_else(|| operation.map(|one| format!("{} has not finished: {}", operation_title(one), one.step)))
 }
 
 #[cfg(test)]

@@ -54,20 +54,36 @@ pub async fn watch(app: &App, client: &Client, id: OperationId) -> Result<Exit> 
     }
     wait::judge(&view)?;
     if !app.console.is_json() {
-        app.console.say(format!("{}: {}", pages::operation_title(&view), pages::operation_word(view.state)))?;
+        app.console.say(format!(
+            "{}: {}",
+            pages::operation_title(&view),
+            pages::operation_word(view.state)
+        ))?;
     }
     Ok(Exit::Ok)
 }
 
 /// A request to start an operation. Its parameter is also written as the text that a coordinator of 0.1 reads.
-pub fn request(kind: &str, service: &str, slot: String, parameter: Option<Parameter>) -> StartOperationRequest {
+pub fn request(
+    kind: &str,
+    service: &str,
+    slot: String,
+    parameter: Option<Parameter>,
+) -> StartOperationRequest {
     let argument = match &parameter {
         Some(Parameter::Image(text) | Parameter::DrillYaml(text) | Parameter::Secret(text)) => text.clone(),
         Some(Parameter::Members(members)) => members.to_string(),
         Some(Parameter::ConfirmLost(true)) => "confirm-lost".to_owned(),
         Some(Parameter::ConfirmLost(false)) | None => String::new(),
     };
-    StartOperationRequest { caller: None, kind: kind.to_owned(), service: service.to_owned(), slot, argument, parameter }
+    StartOperationRequest {
+        caller: None,
+        kind: kind.to_owned(),
+        service: service.to_owned(),
+        slot,
+        argument,
+        parameter,
+    }
 }
 
 /// Starts an operation; 0 = there was nothing to do.
@@ -115,7 +131,8 @@ async fn steer_and_say(app: &App, id: OperationId, verb: &str, question: String)
     if app.console.is_json() {
         app.console.json(&client.operation(id, PATIENCE).await?)?;
     } else {
-        app.console.say(format!("Sent `{verb}` to operation {id}. Follow it with `muster op watch {id}`."))?;
+        app.console
+            .say(format!("Sent `{verb}` to operation {id}. Follow it with `muster op watch {id}`."))?;
     }
     Ok(Exit::Ok)
 }

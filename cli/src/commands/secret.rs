@@ -61,7 +61,8 @@ async fn rotate(app: &App, service: &Name, which: &str, detach: bool) -> Result<
     let found = fetch(&client, Some(service)).await?;
     let (care, question) = question(service, which, &found)?;
     app.agree(care, &question)?;
-    let request = op::request("rotate", service.as_str(), String::new(), Some(Parameter::Secret(which.to_owned())));
+    let request =
+        op::request("rotate", service.as_str(), String::new(), Some(Parameter::Secret(which.to_owned())));
     let id = op::start(&client, request).await?;
     op::follow(app, &client, id, detach).await
 }

@@ -56,7 +56,9 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
         }
         ServiceCommand::Replace { slot, confirm_lost, wait } => {
             let question = if confirm_lost {
-                format!("Replace {slot}? Its host must be permanently off; data that exists only there is lost.")
+                format!(
+                    "Replace {slot}? Its host must be permanently off; data that exists only there is lost."
+                )
             } else {
                 format!("Replace {slot}? The new member copies its data from the others.")
             };

@@ -228,7 +228,10 @@ fn check_start(
     }) {
         let message =
             format!("{} on {} runs {}, which is older than {version}", step.program, step.host, step.version);
-        return refuse(message, "omit --downgrade, or set MUSTER_BIN_DIR to the binaries of the older version");
+        return refuse(
+            message,
+            "omit --downgrade, or set MUSTER_BIN_DIR to the binaries of the older version",
+        );
     }
     let retried = steps.first().filter(|step| step.machine.facts.pending_restarts.contains(step.program));
     let mut others = group.clone();

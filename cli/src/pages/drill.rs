@@ -56,7 +56,8 @@ impl DrillReport {
 
     /// Removes the timeline's events for these lines of the operation's log, which were printed as progress.
     pub fn omit(&mut self, log: &[(Timestamp, String)]) {
-        self.timeline.retain(|(at, _, event)| !log.iter().any(|(when, line)| when == at && event.contains(line)));
+        self.timeline
+            .retain(|(at, _, event)| !log.iter().any(|(when, line)| when == at && event.contains(line)));
     }
 
     fn losses(&self) -> String {

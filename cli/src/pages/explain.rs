@@ -116,7 +116,13 @@ mod tests {
     #[test]
     fn an_explanation_has_its_sections_in_order() {
         let sections = vec![ExplainSection { title: "Gates".to_owned(), lines: vec!["healthy".to_owned()] }];
-        let view = ExplainView { about: "pg-main".to_owned(), sections, events: Vec::new(), members: Vec::new() };
+        let view = ExplainView {
+            about: "pg-main".to_owned(),
+            sections,
+            events: Vec::new(),
+            members: Vec::new(),
+            maintenance: Vec::new(),
+        };
         assert_eq!(explanation(&view, Paint::new(false)), "pg-main\n\nGates\n  healthy\n");
     }
 }

@@ -56,7 +56,8 @@ fn coordinators(all: &[CoordinatorView], paint: Paint) -> String {
 /// One line while all is well, one more for each host that is not.
 fn host_line(all: &[HostView], paint: Paint) -> String {
     if all.is_empty() {
-        return "hosts         none yet: add one with `muster host add USER@HOST` or `muster token host`\n".to_owned();
+        return "hosts         none yet: add one with `muster host add USER@HOST` or `muster token host`\n"
+            .to_owned();
     }
     let ready = all.iter().filter(|host| host.liveness == Liveness::Ready).count();
     let tone = if ready == all.len() { Tone::Plain } else { Tone::Bad };
@@ -236,7 +237,8 @@ Notices
     #[test]
     fn a_service_that_was_never_available_is_creating() {
         let mut view = sample::platform();
-        (view.services[0].creating, view.services[0].health.word) = (true, muster_model::view::HealthWord::Down);
+        (view.services[0].creating, view.services[0].health.word) =
+            (true, muster_model::view::HealthWord::Down);
         let text = platform(&view, Paint::new(false));
         assert!(text.contains("postgres   creating"), "{text}");
         let text = crate::pages::service(&view, &view.services[0], Paint::new(false));

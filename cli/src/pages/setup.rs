@@ -57,7 +57,10 @@ pub fn choices(settings: &Settings, round_trip: Option<Duration>, tunnel: bool) 
         format!("subnets  {} (the defaults overlap the hosts' networks)", moved.join(", "))
     });
     if settings.mesh.mtu != defaults.mesh.mtu {
-        lines.push(format!("MTU      {} (the MTU of a host's interface is too small for the default)", settings.mesh.mtu));
+        lines.push(format!(
+            "MTU      {} (the MTU of a host's interface is too small for the default)",
+            settings.mesh.mtu
+        ));
     }
     if tunnel {
         lines.push("access   `muster` reaches the coordinators through SSH tunnels".to_owned());

@@ -109,8 +109,10 @@ impl Settings {
             format!("{preset:<34}# an unreachable host counts as down after: lan 2.5s, vps 5s, wan 10s\n");
         let MeshSpec { subnet, port, mtu } = self.mesh;
         if self.mesh != MeshSpec::default() || !self.networks.is_empty() {
-            yaml.push_str("\n# The defaults do not fit the hosts' own networks. Keep these lines in every spec \
-                of this platform.\n");
+            yaml.push_str(
+                "\n# The defaults do not fit the hosts' own networks. Keep these lines in every spec \
+                of this platform.\n",
+            );
         }
         if self.mesh != MeshSpec::default() {
             writeln!(yaml, "mesh: {{ subnet: {subnet}, port: {port}, mtu: {mtu} }}").ok();
@@ -145,8 +147,10 @@ fn take_free_range(used: &mut Vec<Ipv4Net>) -> Result<Ipv4Net> {
         ranges.map(|[first, second]| Ipv4Net::new_assert(Ipv4Addr::new(first, second, 0, 0), 16));
     let free = ranges.find(|range| !used.iter().any(|other| overlap(*other, *range))).ok_or_else(|| {
         Failure::new(Exit::Refused, "the hosts' routes leave no free /16 in 10.0.0.0/8 or 172.16.0.0/12")
-            .hint("narrow those routes (`ip route`), or choose smaller subnets yourself: \
-                docs/getting-started/install-manual.md")
+            .hint(
+                "narrow those routes (`ip route`), or choose smaller subnets yourself: \
+                docs/getting-started/install-manual.md",
+            )
     })?;
     used.push(free);
     Ok(free)

@@ -35,7 +35,8 @@ impl Services {
 
     pub fn show(&mut self, view: &PlatformView, wanted: &BTreeSet<Name>) {
         for owner in view.services.iter().filter(|one| wanted.contains(&one.name)) {
-            let in_group = |one: &&ServiceView| one.name == owner.name || one.owner.as_ref() == Some(&owner.name);
+            let in_group =
+                |one: &&ServiceView| one.name == owner.name || one.owner.as_ref() == Some(&owner.name);
             let group: Vec<&ServiceView> = view.services.iter().filter(in_group).collect();
             let holds = |one: &&OperationView| group.iter().any(|service| service.name == one.service);
             let operations: Vec<&OperationView> = view.operations.iter().filter(holds).collect();
@@ -50,8 +51,10 @@ impl Services {
             }
             self.failing(view.at, &group);
 
-            let steps: Vec<_> = operations.iter().map(|one| (one.id, one.log.last().map(|line| line.0))).collect();
-            let is_stalled = self.progress.is_stalled(view.at, owner.name.as_str(), &format!("{line}{steps:?}"));
+            let steps: Vec<_> =
+                operations.iter().map(|one| (one.id, one.log.last().map(|line| line.0))).collect();
+            let is_stalled =
+                self.progress.is_stalled(view.at, owner.name.as_str(), &format!("{line}{steps:?}"));
             if is_stalled && (tone != Tone::Good || !operations.is_empty()) {
                 self.explain(view, &group, &operations);
             }
@@ -67,8 +70,10 @@ impl Services {
                 self.creating.insert(one.name.clone());
             }
         }
-        let (new, old): (Vec<&&ServiceView>, Vec<_>) = group.iter().partition(|one| self.creating.contains(&one.name));
-        let worst = old.iter().map(|one| one.health.word).max_by_key(|word| (*word == HealthWord::Down, *word));
+        let (new, old): (Vec<&&ServiceView>, Vec<_>) =
+            group.iter().partition(|one| self.creating.contains(&one.name));
+        let worst =
+            old.iter().map(|one| one.health.word).max_by_key(|word| (*word == HealthWord::Down, *word));
         let worst = worst.unwrap_or(HealthWord::Healthy);
         if new.iter().any(|one| one.owner.is_none()) || (!new.is_empty() && worst == HealthWord::Healthy) {
             return (CREATING.to_owned(), Tone::Plain);
@@ -292,7 +297,8 @@ mod tests {
         let log = vec![(Timestamp(1), "stopping".to_owned())];
         let mut at = |seconds: u64, step: &str| {
             let (state, step, log) = (OperationState::Running, step.to_owned(), log.clone());
-            display.show(Timestamp(seconds * 1000), &OperationView { state, step, log, ..sample::operation() });
+            display
+                .show(Timestamp(seconds * 1000), &OperationView { state, step, log, ..sample::operation() });
             printed(&err)
         };
         assert_eq!(at(0, "stopping"), ["pg-main  stopping"]);

@@ -25,7 +25,8 @@ async fn apply_prints_only_changes_of_phase_and_a_new_service_is_creating() {
     let mut new = status(0, HealthWord::Down, vec![]);
     new.services[0].creating = true;
     let healthy = |at| status(at, HealthWord::Healthy, vec![]);
-    world.script().status = [new.clone(), status(1, HealthWord::Critical, vec![]), healthy(2), healthy(4_000)].into();
+    world.script().status =
+        [new.clone(), status(1, HealthWord::Critical, vec![]), healthy(2), healthy(4_000)].into();
     let event = json!({ "index": 815, "at": 0, "about": "web/1", "text": "placed", "code": "member-placed" });
     world.script().events = vec![serde_json::from_value(event).unwrap()];
     let (exit, _, err) = world.run(&["apply", &file, "--yes"]).await;
@@ -34,7 +35,8 @@ async fn apply_prints_only_changes_of_phase_and_a_new_service_is_creating() {
 
     world.script().status = [new].into();
     assert!(world.run(&["status"]).await.1.contains("creating"));
-    let json = async |command| serde_json::from_str::<Value>(&world.run(&[command, "-o", "json"]).await.1).unwrap();
+    let json =
+        async |command| serde_json::from_str::<Value>(&world.run(&[command, "-o", "json"]).await.1).unwrap();
     assert_eq!(json("status").await["services"][0]["health"]["word"], "down");
     assert_eq!(json("events").await[0]["code"], "member-placed");
 }
@@ -68,10 +70,14 @@ async fn a_drill_prints_each_line_once_and_takes_its_host_from_the_data() {
 #[tokio::test]
 async fn continue_prompts_by_signal_and_for_0_1_by_phrase() {
     let world = World::new(1, 1).await;
-    let (paused, phrase) = (OperationState::NeedsOperator, Some("`muster op continue 9` is that word".to_owned()));
+    let (paused, phrase) =
+        (OperationState::NeedsOperator, Some("`muster op continue 9` is that word".to_owned()));
     for (view, exit) in [
         (typed("takeover", paused, "is h1 off?", &[Signal::NeedsConfirmation]), Exit::Usage),
-        (OperationView { remedy: phrase.clone(), ..operation("takeover", paused, "is h1 off?") }, Exit::Usage),
+        (
+            OperationView { remedy: phrase.clone(), ..operation("takeover", paused, "is h1 off?") },
+            Exit::Usage,
+        ),
         (OperationView { remedy: phrase, ..typed("update", paused, "not ready", &[]) }, Exit::Ok),
     ] {
         world.script().operation = [view].into();
@@ -87,7 +93,8 @@ async fn a_drain_ends_when_only_members_that_stay_are_left() {
     view.hosts[0].members = 1;
     world.script().status = [view].into();
     let members = json!([{ "text": "web/1 is pinned", "stays": true }]);
-    world.script().explanation = Some(json!({ "about": "h-far", "sections": [], "events": [], "members": members }));
+    world.script().explanation =
+        Some(json!({ "about": "h-far", "sections": [], "events": [], "members": members }));
     let began = std::time::Instant::now();
     let (exit, _, err) = world.run(&["host", "drain", "h-far", "-y", "--timeout", "1m"]).await;
     assert!(exit == Exit::Refused && err.contains("\n  web/1 is pinned\n"), "{err}");
@@ -122,6 +129,9 @@ async fn with_json_a_failure_has_a_code() {
     world.script().status = [status(0, HealthWord::Degraded, vec![paused])].into();
     let (exit, out, err) = world.run(&["apply", &file, "-y", "-o", "json"]).await;
     let result: Value = serde_json::from_str(&out).unwrap();
-    assert_eq!((exit, &result["code"], &result["reached"]), (Exit::Paused, &json!("some-code"), &json!(false)));
+    assert_eq!(
+        (exit, &result["code"], &result["reached"]),
+        (Exit::Paused, &json!("some-code"), &json!(false))
+    );
     assert_eq!(last_json(&err)["code"], "some-code");
 }

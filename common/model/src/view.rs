@@ -393,6 +393,9 @@ pub struct ExplainView {
     /// For a host: its members, which one of the sections lists too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<HostMember>,
+    /// For a host in maintenance: its progress, which one of the sections lists too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub maintenance: Vec<String>,
 }
 
 /// What a drain would do with one member of a host.

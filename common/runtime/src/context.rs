@@ -66,13 +66,16 @@ impl Context {
     /// It is missing, readable by others, or malformed.
     pub fn load(path: &Path) -> Result<Self, ContextError> {
         let bytes = read_private(path)?;
-        let file: File =
-            serde_json::from_slice(bytes.expose()).map_err(|error| {
-                let (line, column) = (error.line(), error.column());
-                StateError::invalid(path, format!("is not a valid context file (line {line}, column {column})"))
-            })?;
+        let file: File = serde_json::from_slice(bytes.expose()).map_err(|error| {
+            let (line, column) = (error.line(), error.column());
+            StateError::invalid(path, format!("is not a valid context file (line {line}, column {column})"))
+        })?;
         if file.format != 1 {
-            return Err(StateError::invalid(path, format!("has format {}, but only format 1 is supported", file.format)).into());
+            return Err(StateError::invalid(
+                path,
+                format!("has format {}, but only format 1 is supported", file.format),
+            )
+            .into());
         }
         let pins = file.pins.iter().map(|pin| pin.parse()).collect::<Result<_, _>>();
         Ok(Self {

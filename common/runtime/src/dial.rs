@@ -132,7 +132,10 @@ pub async fn connect_to(
         async move {
             let (stream, certificate) = connect(&to, &tls).await?;
             if certificate.key != key {
-                return Err(io::Error::other(format!("unexpected key: the server is {}", certificate.identity)));
+                return Err(io::Error::other(format!(
+                    "unexpected key: the server is {}",
+                    certificate.identity
+                )));
             }
             Ok(TokioIo::new(stream))
         }

@@ -22,8 +22,10 @@ pub enum SealError {
     #[error("cannot generate random bytes: {0}")]
     Random(std::io::Error),
     /// Too short, of another version, changed, sealed with another key or for another place.
-    #[error("cannot decrypt sealed data: it was modified, or sealed with a different key or for a different \
-         name")]
+    #[error(
+        "cannot decrypt sealed data: it was modified, or sealed with a different key or for a different \
+         name"
+    )]
     Refused,
 }
 

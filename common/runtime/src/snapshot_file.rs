@@ -45,7 +45,9 @@ pub enum SnapshotError {
     #[error("not a Muster snapshot")]
     Other,
     /// Written by a newer version.
-    #[error("the snapshot has format {0}, but this version reads formats up to {FORMAT}: use a newer version")]
+    #[error(
+        "the snapshot has format {0}, but this version reads formats up to {FORMAT}: use a newer version"
+    )]
     Newer(u32),
     /// Cut off or changed.
     #[error("the snapshot is corrupt: {0}; use another one")]
@@ -84,7 +86,8 @@ pub fn decode(file: &[u8]) -> Result<(Head, &[u8]), SnapshotError> {
     if format.muster_snapshot > FORMAT {
         return Err(SnapshotError::Newer(format.muster_snapshot));
     }
-    let head: Head = serde_json::from_slice(line).map_err(|_| SnapshotError::Damaged("its header is malformed"))?;
+    let head: Head =
+        serde_json::from_slice(line).map_err(|_| SnapshotError::Damaged("its header is malformed"))?;
     if head.length != body.len() as u64 {
         return Err(SnapshotError::Damaged("its length does not match its header"));
     }

@@ -42,7 +42,11 @@ fn too_many(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     let counts =
         [("networks", spec.networks.len(), NETWORKS_MAX), ("services", spec.services.len(), SERVICES_MAX)];
     let told = |(what, count, most): (&str, usize, usize)| {
-        places.diagnostic(what, format!("too many {what} ({count}); the limit is {most}"), "split the platform")
+        places.diagnostic(
+            what,
+            format!("too many {what} ({count}); the limit is {most}"),
+            "split the platform",
+        )
     };
     counts.into_iter().filter(|(_, count, most)| count > most).map(told).collect()
 }
@@ -167,11 +171,7 @@ fn check_service(name: &Name, service: &ServiceSpec, places: &Places, found: &mu
         && !(cpus.is_finite() && (0.01..=1024.0).contains(&cpus))
     {
         let message = format!("a CPU limit of {cpus} is out of range");
-        found.push(places.diagnostic(
-            &path("resources.cpus"),
-            message,
-            "use 0.01 to 1024, for example 0.5",
-        ));
+        found.push(places.diagnostic(&path("resources.cpus"), message, "use 0.01 to 1024, for example 0.5"));
     }
     if let Some(memory) = service.resources.memory
         && memory.0 < 8 << 20

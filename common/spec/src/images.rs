@@ -28,7 +28,9 @@ pub(crate) fn check(images: &ImageSettings, places: &Places) -> Vec<Diagnostic> 
     if images.mirrors.len() > REGISTRIES_MAX
         || images.mirrors.values().any(|mirrors| mirrors.len() > MIRRORS_MAX)
     {
-        let message = format!("too many mirrors; the limit is {REGISTRIES_MAX} registries with {MIRRORS_MAX} mirrors each");
+        let message = format!(
+            "too many mirrors; the limit is {REGISTRIES_MAX} registries with {MIRRORS_MAX} mirrors each"
+        );
         refuse("mirrors", message, "remove some mirrors");
     }
     for (registry, mirrors) in images.mirrors.iter().take(REGISTRIES_MAX) {
@@ -44,11 +46,7 @@ pub(crate) fn check(images: &ImageSettings, places: &Places) -> Vec<Diagnostic> 
         }
     }
     if let Err(message) = muster_model::image::check_build_arguments(&images.build_args) {
-        refuse(
-            "build_args",
-            message,
-            "use NAME: value, such as DEBIAN_MIRROR: http://mirror.example/debian",
-        );
+        refuse("build_args", message, "use NAME: value, such as DEBIAN_MIRROR: http://mirror.example/debian");
     }
     found
 }

@@ -9,8 +9,7 @@ use crate::limits::{ALIASES_MAX, DEPTH_MAX, NODES_MAX, TEXT_MAX, TEXT_SHOWN};
 
 const TEXT: &str = "text";
 const LIMIT_HELP: &str = "make the file shorter: use less nesting and fewer anchors and aliases";
-const SYNTAX_HELP: &str =
-    "fix the YAML here: indent with spaces, and quote text that contains `: ` or starts with a special character";
+const SYNTAX_HELP: &str = "fix the YAML here: indent with spaces, and quote text that contains `: ` or starts with a special character";
 
 /// Rewords an error message of serde. Any other message is returned unchanged.
 ///
@@ -87,7 +86,8 @@ fn wrong_length(message: &str) -> Option<String> {
 /// What serde says that a type expects. Muster's own types already say it plainly.
 fn expected(wanted: &str) -> String {
     let begins = |prefixes: &[&str]| prefixes.iter().any(|prefix| wanted.starts_with(prefix));
-    let size = ["a tuple of size ", "an array of length "].iter().find_map(|start| wanted.strip_prefix(start));
+    let size =
+        ["a tuple of size ", "an array of length "].iter().find_map(|start| wanted.strip_prefix(start));
     if let Some(size) = size {
         return format!("a list of length {size}");
     }
@@ -115,7 +115,9 @@ fn expected(wanted: &str) -> String {
         _ if begins(&["a sequence", "tuple struct ", "tuple variant"]) => "a list",
         _ if begins(&["fewer elements in "]) => "fewer entries",
         _ if begins(&["struct ", "internally tagged enum ", "adjacently tagged enum "]) => "a mapping",
-        _ if begins(&["enum ", "variant ", "unit variant", "newtype variant"]) => "one of the supported values",
+        _ if begins(&["enum ", "variant ", "unit variant", "newtype variant"]) => {
+            "one of the supported values"
+        }
         other => other,
     };
     plain.to_owned()
@@ -251,7 +253,10 @@ mod tests {
             (told::<String>(json!([])), "expected text, but found a list"),
             (told::<u64>(json!(3.0)), "expected an integer of 0 or more, but found the number 3.0"),
             (told::<u16>(json!(-1)), "expected an integer from 0 to 65535, but found the number -1"),
-            (told::<bool>(json!("a, expected b")), "expected true or false, but found the text \"a, expected b\""),
+            (
+                told::<bool>(json!("a, expected b")),
+                "expected true or false, but found the text \"a, expected b\"",
+            ),
             (told::<Vec<u8>>(json!({})), "expected a list, but found a mapping"),
             (told::<BTreeMap<String, u8>>(Value::Null), "expected a mapping, but found no value"),
             (told::<(u8, u8)>(json!([1])), "expected a list of length 2, but found a list of length 1"),
@@ -285,7 +290,9 @@ mod tests {
 
     #[test]
     fn no_syntax_error_names_the_parser_or_its_options() {
-        for yaml in ["a: 1\na: 2\n", "a: 1\n---\nb: 1\n", "a: &a [*a]\n", "a: .nan\n", "~: 1\n", "a: !!binary /w==\n"] {
+        for yaml in
+            ["a: 1\na: 2\n", "a: 1\n---\nb: 1\n", "a: &a [*a]\n", "a: .nan\n", "~: 1\n", "a: !!binary /w==\n"]
+        {
             let message = crate::parse(yaml).unwrap_err().remove(0).message;
             for word in ["deserialize", "Option", "Policy", "policy", "from_", "weak"] {
                 assert!(!message.contains(word), "{yaml}: {message}");

@@ -73,7 +73,10 @@ impl Consensus {
         if let Some(known) = self.node(node.id)
             && known != node
         {
-            return Err(ChangeError::Refused(format!("node {} is already registered at {}", known.id, known.endpoint)));
+            return Err(ChangeError::Refused(format!(
+                "node {} is already registered at {}",
+                known.id, known.endpoint
+            )));
         }
         let id = node.id;
         self.change(within, self.core.raft.add_learner(id, node.into(), false)).await
@@ -98,7 +101,9 @@ impl Consensus {
     /// See [`ChangeError`]; only the leader can, and not itself: it hands leadership over first.
     pub async fn remove(&self, id: NodeId, within: Duration) -> Result<(), ChangeError> {
         if id == self.core.id {
-            return Err(ChangeError::Refused("the leader cannot remove itself: transfer leadership first".into()));
+            return Err(ChangeError::Refused(
+                "the leader cannot remove itself: transfer leadership first".into(),
+            ));
         }
         let status = self.status();
         let Some(member) = status.members.iter().find(|member| member.node.id == id) else {
@@ -163,8 +168,9 @@ impl Consensus {
         if !status.am_leader {
             return Err(ChangeError::NotLeader { leader: self.core.leader_hint() });
         }
-        let target = successor(&status, to, self.core.timings.election_max * SILENCES)
-            .ok_or_else(|| ChangeError::Refused("there is no other voter to transfer leadership to".into()))?;
+        let target = successor(&status, to, self.core.timings.election_max * SILENCES).ok_or_else(|| {
+            ChangeError::Refused("there is no other voter to transfer leadership to".into())
+        })?;
         self.core.raft.trigger().transfer_leader(target).await.map_err(|_| ChangeError::Stopped)?;
         // A task of its own: whoever asked may not wait until the end.
         self.spawn(succession::resign(self.core.raft.clone(), target, self.core.timings.append()));

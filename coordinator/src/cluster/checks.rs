@@ -14,7 +14,9 @@ pub fn write_checks(request: &mut pb::HelloRequest, checks: &Checks) {
 #[must_use]
 pub fn read_checks(request: &pb::HelloRequest) -> Checks {
     match request.checks.clone() {
-        Some(pb::Checks { key_digest, reachability, clock_ms }) => Checks { key_digest, reachability, clock_ms },
+        Some(pb::Checks { key_digest, reachability, clock_ms }) => {
+            Checks { key_digest, reachability, clock_ms }
+        }
         None => Checks::read(&request.features),
     }
 }
@@ -66,7 +68,10 @@ mod tests {
             let mut reply = pb::HelloReply::default();
             write_findings(&mut reply, &checks(), findings);
             assert_eq!(reply.features, [feature]);
-            assert_eq!(read_findings(&pb::HelloReply { findings: None, ..reply.clone() }, &checks()), findings);
+            assert_eq!(
+                read_findings(&pb::HelloReply { findings: None, ..reply.clone() }, &checks()),
+                findings
+            );
             assert_eq!(read_findings(&pb::HelloReply { features: Vec::new(), ..reply }, &checks()), findings);
         }
     }

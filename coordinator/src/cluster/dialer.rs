@@ -17,8 +17,10 @@ impl Dialer for TlsDialer {
         let (tls, node) = (self.0.client_config(), node.clone());
         Box::pin(async move {
             let tls = tls.map_err(|error| DialError(error.to_string()))?;
-            let key =
-                node.key.parse().map_err(|_| DialError(format!("{} has no valid key digest", node.endpoint)))?;
+            let key = node
+                .key
+                .parse()
+                .map_err(|_| DialError(format!("{} has no valid key digest", node.endpoint)))?;
             connect_to(&node.endpoint, &key, tls).await.map_err(|error| DialError(error.to_string()))
         })
     }

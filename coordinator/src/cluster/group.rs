@@ -151,9 +151,6 @@ pub(crate) mod tests {
         assert_eq!(refusal(&status(&[up, (false, None)]), 2), None);
         assert_eq!(refusal(&status(&[up, up, up, dead, never]), 5), None);
         let why = refusal(&status(&[up, up, up, dead, never]), 3).unwrap();
-        assert!(
-            why.contains("only 2 of the 4 remaining voters respond") && why.contains("needs 3"),
-            "{why}"
-        );
+        assert!(why.contains("only 2 of the 4 remaining voters respond") && why.contains("needs 3"), "{why}");
     }
 }

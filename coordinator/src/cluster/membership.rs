@@ -145,7 +145,10 @@ pub async fn lost(home: &DataDir, node: &NodeFile, parts: &Parts) -> Lost {
         match look(home, node, parts, turn, &mut unreached, &mut pause).await {
             Ok(Some(lost)) => return lost,
             Ok(None) => {}
-            Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot check whether this coordinator is still a member"),
+            Err(error) => tracing::warn!(
+                error = format!("{error:#}"),
+                "cannot check whether this coordinator is still a member"
+            ),
         }
         turn += 1;
         tokio::time::sleep(LOOK).await;
@@ -226,7 +229,10 @@ async fn ask_the_way(
         );
     }
     if let Some(next) = unreached.make_way(&parts.consensus.status(), parts.clock.monotonic()) {
-        tracing::warn!(next, "transferring leadership: this coordinator is unreachable at its advertised address");
+        tracing::warn!(
+            next,
+            "transferring leadership: this coordinator is unreachable at its advertised address"
+        );
         // The next leader cannot connect to this one either, so it may not be heard of here.
         if let Err(error) = parts.consensus.transfer_leader(Some(next), HANDOVER).await {
             tracing::info!(

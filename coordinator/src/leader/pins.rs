@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use muster_core::images::{self, Adoption, Need, Origin};
-use muster_core::state::{State, registry_of};
 use muster_core::state::command::CommandKind;
 use muster_core::state::format::STATE_FORMAT;
+use muster_core::state::{State, registry_of};
 use muster_model::ids::Name;
 use muster_model::image::pin::{Content, PINS_FEATURE};
 use muster_model::image::query::Pin;

@@ -161,7 +161,10 @@ impl Pushes {
         let others: Vec<String> =
             all.values().filter(active).map(|push| push.order.names.join(", ")).collect();
         if others.len() >= UNDER_WAY {
-            return Err(format!("{} are being pushed: wait until one of them completes", others.join(" and ")));
+            return Err(format!(
+                "{} are being pushed: wait until one of them completes",
+                others.join(" and ")
+            ));
         }
         if all.len() >= REMEMBERED {
             all.retain(|_, push| !push.is_over());
@@ -194,7 +197,9 @@ impl Pushes {
         if let Some(push) = self.all().get_mut(sha256) {
             push.ready = right;
             if !right {
-                push.fail_all("the archive that the coordinator received has the wrong checksum: push the image again");
+                push.fail_all(
+                    "the archive that the coordinator received has the wrong checksum: push the image again",
+                );
             }
         }
     }

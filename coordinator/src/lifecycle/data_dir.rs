@@ -199,9 +199,10 @@ impl DataDir {
     /// It is missing or malformed.
     pub fn node(&self) -> Result<NodeFile> {
         let path = self.identity("node.json");
-        let text = read_text(&path)
-            .context("this coordinator is not initialized: run `muster-coordinator init` or `muster-coordinator \
-                 join`")?;
+        let text = read_text(&path).context(
+            "this coordinator is not initialized: run `muster-coordinator init` or `muster-coordinator \
+                 join`",
+        )?;
         serde_json::from_str(&text)
             .map_err(|error| anyhow::anyhow!(muster_spec::plain(&error.to_string())))
             .with_context(|| format!("{} is malformed", path.display()))

@@ -58,13 +58,15 @@ pub fn rebuild(home: &DataDir, wish: &Rebuild) -> Result<Vec<String>> {
     home.ensure_fresh()?;
     let bundles = read_all(&wish.from)?;
     let (kept, mut lines) = newest(&bundles)?;
-    let keepsake = StateCopy::decode(kept.body.as_bytes()).context("reading the agents' recovery copy of the state")?;
+    let keepsake =
+        StateCopy::decode(kept.body.as_bytes()).context("reading the agents' recovery copy of the state")?;
     let lost = missing(&keepsake.state, &bundles, &wish.without)?;
     let plans = bundles.iter().filter_map(|one| Some((one.host.clone(), one.plan.clone()?)));
     let rebuilt = keepsake.rebuild(&plans.collect());
     let (mut state, notes) = (rebuilt.state, rebuilt.notes);
     lines.extend(notes);
-    let platform = state.platform.clone().context("the agents' recovery copy of the state contains no platform")?;
+    let platform =
+        state.platform.clone().context("the agents' recovery copy of the state contains no platform")?;
     let seal = if home.path("seal.key").exists() { home.seal_key()? } else { SealKey::generate()? };
     let at_ms = SystemClock::shared().now_ms();
     lines.extend(reseal(&mut state, &bundles, &seal, Timestamp(at_ms))?);

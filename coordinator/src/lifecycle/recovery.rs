@@ -553,7 +553,10 @@ mod tests {
         };
         let (first, second) = (begin_anew(), begin_anew());
         assert!(!first.contains("the previous log"), "{first}");
-        assert!(second.contains("the previous log is kept in") && second.contains("log.before-3"), "{second}");
+        assert!(
+            second.contains("the previous log is kept in") && second.contains("log.before-3"),
+            "{second}"
+        );
         std::fs::remove_dir_all(root).expect("the directory is ours");
     }
 

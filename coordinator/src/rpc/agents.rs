@@ -149,7 +149,8 @@ impl Agents for AgentSessions {
         let host = host_of(&request)?;
         let mut from = request.into_inner();
         let first = tokio::time::timeout(HELLO, from.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
+        let first =
+            first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
         let number = first.map_or(0, |message| message.request);
         let (to, out) = mpsc::channel(4);
         if !self.programs.arrived(&host, number, ExecStreams { from, to }) {

@@ -52,6 +52,12 @@ pub fn refused(action: &str, reason: &Reason) -> Status {
     error_code::attach(Status::failed_precondition(format!("cannot {action}: {reason}")), reason.code())
 }
 
+/// A refusal whose text lists several findings, under one stable code.
+#[must_use]
+pub fn refused_as(code: &str, text: String) -> Status {
+    error_code::attach(Status::failed_precondition(text), code)
+}
+
 fn code(rejected: &Rejected) -> Code {
     match rejected {
         Rejected::Stale { .. } => Code::Aborted,
@@ -108,7 +114,10 @@ mod tests {
         assert_eq!(name(unfit("")), "failed-precondition", "from a leader of 0.1");
         let status = refused("scale pg", &too_few(2));
         assert_eq!(status.message(), "cannot scale pg: only 2 members are ready");
-        assert_eq!((status.code(), error_code::name(&status).as_str()), (Code::FailedPrecondition, "too-few"));
+        assert_eq!(
+            (status.code(), error_code::name(&status).as_str()),
+            (Code::FailedPrecondition, "too-few")
+        );
         let outdated = change(&ChangeError::Propose(ProposeError::Unreadable));
         assert_eq!(error_code::of(&outdated), Some(ErrorCode::LeaderFault));
     }

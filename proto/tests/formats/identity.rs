@@ -65,7 +65,8 @@ pub fn first() -> Vec<Example> {
 
 pub fn second() -> Vec<Example> {
     let checks = Checks { key_digest: Some("01ab".into()), reachability: true, clock_ms: Some(17) };
-    let findings = Findings { key_unknown: true, caller_unreachable: true, clock_agrees: true, disk_full: true };
+    let findings =
+        Findings { key_unknown: true, caller_unreachable: true, clock_agrees: true, disk_full: true };
     vec![
         Example::of(HelloRequest { checks: Some(checks), ..HelloRequest::default() }),
         Example::of(HelloReply { findings: Some(findings), ..HelloReply::default() }),

@@ -4,7 +4,18 @@ use std::collections::BTreeMap;
 
 /// The modules of `muster-core`. Each may import only those before it.
 pub const CORE_LAYERS: &[&str] = &[
-    "model", "state", "apply", "kind", "kinds", "facts", "observe", "placement", "images", "plan", "reconcile", "recovery",
+    "model",
+    "state",
+    "apply",
+    "kind",
+    "kinds",
+    "facts",
+    "observe",
+    "placement",
+    "images",
+    "plan",
+    "reconcile",
+    "recovery",
     "query",
 ];
 
@@ -12,7 +23,10 @@ pub const CORE_LAYERS: &[&str] = &[
 #[must_use]
 pub fn product_code(path: &str, text: &str) -> String {
     let helpers = ["golden.rs", "examples.rs", "injection.rs", "properties.rs"];
-    if path.contains("tests/") || path.ends_with("tests.rs") || helpers.iter().any(|name| path.ends_with(name)) {
+    if path.contains("tests/")
+        || path.ends_with("tests.rs")
+        || helpers.iter().any(|name| path.ends_with(name))
+    {
         return String::new();
     }
     let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
@@ -47,7 +61,8 @@ pub fn reason_codes(code: &str) -> impl Iterator<Item = &str> {
 pub fn bad_codes<'a>(codes: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut counts = BTreeMap::new();
     codes.for_each(|code| *counts.entry(code).or_insert(0) += 1);
-    let is_kebab = |code: &str| code.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
+    let is_kebab =
+        |code: &str| code.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
     counts.into_iter().filter(|(code, count)| *count > 1 || !is_kebab(code)).map(|(code, _)| code).collect()
 }
 

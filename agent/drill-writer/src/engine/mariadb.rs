@@ -126,8 +126,9 @@ impl Session for MariadbSession {
 
     async fn present(&mut self, run: &str, _items: &[Item]) -> Result<BTreeMap<u64, String>, String> {
         let query = self.connection.exec::<(u64, String), _, _>(SELECT, (run,));
-        let rows =
-            timeout(READ_TIMEOUT, query).await.map_err(|_| format!("read timed out after {READ_TIMEOUT:?}"))?;
+        let rows = timeout(READ_TIMEOUT, query)
+            .await
+            .map_err(|_| format!("read timed out after {READ_TIMEOUT:?}"))?;
         Ok(rows.map_err(|error| told(&error))?.into_iter().collect())
     }
 }

@@ -208,8 +208,9 @@ impl Session for PostgresSession {
     async fn present(&mut self, run: &str, _items: &[Item]) -> Result<BTreeMap<u64, String>, String> {
         let values: [&(dyn ToSql + Sync); 1] = [&run];
         let query = self.wire.drive(self.client.query(SELECT, &values));
-        let rows =
-            timeout(READ_TIMEOUT, query).await.map_err(|_| format!("read timed out after {READ_TIMEOUT:?}"))??;
+        let rows = timeout(READ_TIMEOUT, query)
+            .await
+            .map_err(|_| format!("read timed out after {READ_TIMEOUT:?}"))??;
         let row = |row: &tokio_postgres::Row| Ok((row.try_get::<_, i64>(0)? as u64, row.try_get(1)?));
         rows.iter().map(row).collect::<Result<_, tokio_postgres::Error>>().map_err(|error| told(&error))
     }

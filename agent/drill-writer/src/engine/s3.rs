@@ -54,8 +54,9 @@ pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
             ("https", Some(ca)) => Some(TlsConnector::from(Arc::new(secured::believing(Path::new(&ca))?))),
             _ => bail!("TLS requires both https:// and ca_bundle"),
         };
-        let (login, rest) =
-            rest.split_once('@').context("invalid connection string: expected http://USER:KEY@HOSTS/BUCKET")?;
+        let (login, rest) = rest
+            .split_once('@')
+            .context("invalid connection string: expected http://USER:KEY@HOSTS/BUCKET")?;
         let (user, key) = login.split_once(':').context("invalid connection string: no secret key")?;
         let (hosts, bucket) = rest.split_once('/').context("invalid connection string: no bucket")?;
         let bucket = bucket.trim_end_matches('?');

@@ -272,9 +272,7 @@ fn classify(repository: &str, error: &Error) -> ImageProblem {
         ProblemCode::RateLimited
     } else if has(WRONG_PLATFORM) {
         ProblemCode::WrongArchitecture
-    } else if matches!(status, 401 | 403)
-        || has(DENIED)
-    {
+    } else if matches!(status, 401 | 403) || has(DENIED) {
         ProblemCode::Denied
     } else if status == 404 || has(NOT_FOUND) {
         ProblemCode::NotFound

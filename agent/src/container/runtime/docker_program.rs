@@ -87,7 +87,9 @@ async fn code(client: &Docker, exec: &str) -> Result<i64, EngineError> {
         match seen.exit_code {
             Some(code) if seen.running != Some(true) => return Ok(code),
             _ if begin.elapsed() > ASK => {
-                return Err(EngineError::Refused("the process closed its output but is still running".to_owned()));
+                return Err(EngineError::Refused(
+                    "the process closed its output but is still running".to_owned(),
+                ));
             }
             _ => sleep(Duration::from_millis(20)).await,
         }

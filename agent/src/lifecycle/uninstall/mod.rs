@@ -96,7 +96,8 @@ pub async fn run(args: &UninstallArgs, state: &Path) -> anyhow::Result<()> {
     let held = lock(state)?;
     refuse_members(membership(state).await, args)?;
     let engine = Leftovers::find(&args.docker).await.map_err(anyhow::Error::msg);
-    let engine = engine.context("Docker must be running so that Muster's containers and networks can be removed")?;
+    let engine =
+        engine.context("Docker must be running so that Muster's containers and networks can be removed")?;
     let things = inventory(&engine, args, state).await?;
     if things.is_empty() {
         println!("nothing to remove on this host");
@@ -135,8 +136,10 @@ fn lock(state: &Path) -> anyhow::Result<Option<StateDir>> {
     match StateDir::open(state) {
         Ok(held) => Ok(Some(held)),
         Err(StateError::InUse { .. }) => {
-            bail!("the agent is running; run `systemctl disable --now muster-agent muster-mesh \
-                 muster-shutdown` first")
+            bail!(
+                "the agent is running; run `systemctl disable --now muster-agent muster-mesh \
+                 muster-shutdown` first"
+            )
         }
         Err(error) => Err(error.into()),
     }

@@ -141,7 +141,10 @@ async fn destroy(shared: &Shared, addresses: &[Ipv4Addr]) {
     });
     for result in futures::future::join_all(inside).await {
         if let Err(error) = result {
-            tracing::warn!(error, "cannot close a member's connections to unreachable hosts; they stay open until it uses them");
+            tracing::warn!(
+                error,
+                "cannot close a member's connections to unreachable hosts; they stay open until it uses them"
+            );
         }
     }
 }

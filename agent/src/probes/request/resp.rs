@@ -23,7 +23,8 @@ const ERROR_MAX: usize = 200;
 pub(super) async fn ask(target: &Target, ask: &RespAsk, limit: Duration) -> Result<Answer, String> {
     let missing = || format!("secret {} has not been received", ask.secret);
     let password = target.secrets.get(&ask.secret).ok_or_else(missing)?;
-    let password = std::str::from_utf8(password.expose()).map_err(|_| "the password is not valid UTF-8".to_owned())?;
+    let password =
+        std::str::from_utf8(password.expose()).map_err(|_| "the password is not valid UTF-8".to_owned())?;
     let login =
         RedisConnectionInfo::default().set_username(&ask.user).set_password(password).set_skip_set_lib_name();
     let mut by_address: BTreeMap<SocketAddr, Vec<&RespCall>> = BTreeMap::new();

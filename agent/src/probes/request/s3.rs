@@ -35,7 +35,10 @@ pub(super) async fn ask(target: &Target, ask: &S3Ask, limit: Duration) -> Result
         S3What::Status => info(&caller).await.map(|info| text(status(&info).to_string())),
         S3What::DeploymentId => {
             let info = info(&caller).await?;
-            info["deploymentID"].as_str().map(|id| text(id.to_owned())).ok_or_else(|| "the response has no deployment id".to_owned())
+            info["deploymentID"]
+                .as_str()
+                .map(|id| text(id.to_owned()))
+                .ok_or_else(|| "the response has no deployment id".to_owned())
         }
         S3What::Request { method, path, body } => {
             caller.call(method, path, body.as_bytes().to_vec()).await.map(told)

@@ -75,7 +75,8 @@ impl Findings {
     #[must_use]
     pub fn write(self, checks: &Checks) -> Vec<String> {
         let found = [self.key_unknown, self.caller_unreachable, self.clock_agrees];
-        let repeated = checks.features().into_iter().zip(found).filter_map(|(sent, found)| sent.filter(|_| found));
+        let repeated =
+            checks.features().into_iter().zip(found).filter_map(|(sent, found)| sent.filter(|_| found));
         repeated.chain(self.disk_full.then(|| NO_ROOM.to_owned())).collect()
     }
 }

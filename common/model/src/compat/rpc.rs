@@ -21,9 +21,10 @@ impl Error {
 
     const fn phrases(self) -> &'static [Phrase] {
         match self {
-            Self::LeaderFault => {
-                &[Phrase::Anywhere("the leading coordinator"), Phrase::Anywhere("the coordinator cannot keep")]
-            }
+            Self::LeaderFault => &[
+                Phrase::Anywhere("the leading coordinator"),
+                Phrase::Anywhere("the coordinator cannot keep"),
+            ],
             Self::Revoked => &[Phrase::End("was revoked")],
             Self::NewContextRequired => &[Phrase::Anywhere("admin issue")],
             Self::UnknownMethod => &[Phrase::End("no such method")],
@@ -63,7 +64,10 @@ mod tests {
             ("on the leading coordinator the disk of /x has 9 MiB free: make room there", Error::LeaderFault),
             ("the coordinator cannot keep the archive: disk full", Error::LeaderFault),
             ("/x/Hello: certificate of admin ann was revoked", Error::Revoked),
-            ("root on a coordinator makes a new context, `muster-coordinator admin issue`", Error::NewContextRequired),
+            (
+                "root on a coordinator makes a new context, `muster-coordinator admin issue`",
+                Error::NewContextRequired,
+            ),
             ("/muster.control.v1.Control/BeginImage: no such method", Error::UnknownMethod),
         ] {
             assert_eq!(Error::read(message, true), Some(error), "{message}");

@@ -9,6 +9,8 @@ use crate::view::{ExplainView, OperationView};
 /// The section of a host's explanation that the CLI of 0.1 reads during a drain, and its mark for a member that cannot move.
 const MEMBERS: &str = "Members";
 const STAYS: Phrase = Phrase::Anywhere(" stays: ");
+/// The section that it shows while a host enters maintenance.
+const MAINTENANCE: &str = "Maintenance";
 
 /// Fills in the signals of an operation that a coordinator of 0.1 sent, or that it stored. Other views are unchanged.
 pub fn read_operation(view: &mut OperationView) {
@@ -49,6 +51,9 @@ pub fn write_operation(view: &mut OperationView) {
 
 /// Fills in the members of a host's explanation that a coordinator of 0.1 sent.
 pub fn read_explanation(view: &mut ExplainView) {
+    if let Some(section) = view.sections.iter().find(|section| section.title == MAINTENANCE) {
+        view.maintenance.clone_from(&section.lines);
+    }
     let Some(section) = view.sections.iter().find(|section| section.title == MEMBERS) else { return };
     if view.members.is_empty() {
         let member = |line: &String| crate::view::HostMember { text: line.clone(), stays: STAYS.is_in(line) };
@@ -58,6 +63,10 @@ pub fn read_explanation(view: &mut ExplainView) {
 
 /// Adds the phrases that the CLI of 0.1 looks for in a host's explanation.
 pub fn write_explanation(view: &mut ExplainView) {
+    for section in view.sections.iter_mut().filter(|it| !it.lines.is_empty() && it.lines == view.maintenance)
+    {
+        MAINTENANCE.clone_into(&mut section.title);
+    }
     let lines: Vec<String> = view.members.iter().map(|member| member.text.clone()).collect();
     let Some(section) = view.sections.iter_mut().find(|section| !lines.is_empty() && section.lines == lines)
     else {

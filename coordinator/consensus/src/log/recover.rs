@@ -115,7 +115,11 @@ fn scan(disk: &Arc<dyn Disk>, log: [u8; 16], repair: bool) -> Result<Option<Scan
             if repair {
                 cut(&*file, walk.end as u64, torn as u64)?;
                 let file = disk.describe(&name);
-                tracing::warn!(file, offset = walk.end, "truncated an incomplete write at the end of the log");
+                tracing::warn!(
+                    file,
+                    offset = walk.end,
+                    "truncated an incomplete write at the end of the log"
+                );
             }
         }
         tail = Some(Tail {

@@ -265,7 +265,9 @@ fn size(body: &WireBody) -> u64 {
 }
 
 async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<SnapshotChunk>, Status> {
-    timeout(CHUNK_LIMIT, chunks.message()).await.map_err(|_| Status::deadline_exceeded("timed out waiting for a snapshot chunk"))?
+    timeout(CHUNK_LIMIT, chunks.message())
+        .await
+        .map_err(|_| Status::deadline_exceeded("timed out waiting for a snapshot chunk"))?
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {

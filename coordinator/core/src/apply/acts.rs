@@ -74,10 +74,12 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Stop { member } => change(state, name, *member, meta, &reason::member_stop_requested(), |row| {
             (row.started, row.parked, row.told) = (false, true, None);
         }),
-        Act::Restart { member } => change(state, name, *member, meta, &reason::member_restart_requested(), |row| {
-            row.restarts += 1;
-            (row.unguarded, row.told) = (false, None);
-        }),
+        Act::Restart { member } => {
+            change(state, name, *member, meta, &reason::member_restart_requested(), |row| {
+                row.restarts += 1;
+                (row.unguarded, row.told) = (false, None);
+            })
+        }
         Act::Relieve { member } => {
             let text = reason::member_outgoing(member);
             change(state, name, *member, meta, &text, |row| {
@@ -272,7 +274,8 @@ fn render(state: &mut State, name: &Name, id: MemberId, rendering: &Rendering) -
 
 fn adopt(state: &mut State, name: &Name, id: MemberId, meta: LogMeta) -> Result<(), Refusal> {
     let row = member(state, name, id)?;
-    let pending = row.pending.take().ok_or_else(|| unfit(&refusals::member_without_pending_revision(&row.slot)))?;
+    let pending =
+        row.pending.take().ok_or_else(|| unfit(&refusals::member_without_pending_revision(&row.slot)))?;
     let text = reason::member_recreation_requested(pending.revision);
     row.rendering = Some(pending);
     row.unguarded = false;

@@ -60,7 +60,10 @@ const TEXTS: &[(&str, &str)] = &[
     ("member-without-pending-revision", "{slot} has nothing new"),
     ("no-such-earlier-revision", "`{service}` has no such earlier revision"),
     ("spec-for-other-platform", "the spec is for platform {written}, this is {platform}"),
-    ("service-missing-from-spec", "service `{service}` is not in the spec; absence never deletes: `muster service remove {service} --keep-data|--destroy-data` first"),
+    (
+        "service-missing-from-spec",
+        "service `{service}` is not in the spec; absence never deletes: `muster service remove {service} --keep-data|--destroy-data` first",
+    ),
     ("service-name-unavailable", "service `{service}` is being removed, or belongs to another service"),
 ];
 
@@ -75,8 +78,12 @@ pub fn ending(refusal: &Refusal) -> String {
 
 fn of_rejected(rejected: &Rejected) -> String {
     match rejected {
-        Rejected::Stale { about, seen, now } => format!("decided on entry {seen}, but {about} changed at {now}"),
-        Rejected::NotInitialised => "the platform is not initialised: run `muster-coordinator init`".to_owned(),
+        Rejected::Stale { about, seen, now } => {
+            format!("decided on entry {seen}, but {about} changed at {now}")
+        }
+        Rejected::NotInitialised => {
+            "the platform is not initialised: run `muster-coordinator init`".to_owned()
+        }
         Rejected::Unknown { what, name } => format!("there is no {what} `{name}`"),
         Rejected::Exists { what, name } => format!("{what} `{name}` exists already"),
         Rejected::Held { service, operation, kind } => {
@@ -106,8 +113,14 @@ mod tests {
     #[test]
     fn a_refusal_is_audited_in_the_words_of_0_1() {
         for (refusal, text) in [
-            (unfit(&refusals::operation_not_paused(OperationId(4))), "operation 4 does not wait for an operator"),
-            (unfit(&refusals::secret_version_conflict("{present}", 2, 1)), "secret `{present}` has version 2, not 1"),
+            (
+                unfit(&refusals::operation_not_paused(OperationId(4))),
+                "operation 4 does not wait for an operator",
+            ),
+            (
+                unfit(&refusals::secret_version_conflict("{present}", 2, 1)),
+                "secret `{present}` has version 2, not 1",
+            ),
             (unknown("host", "h9"), "there is no host `h9`"),
         ] {
             assert_eq!(ending(&refusal), format!(": refused, {text}"));

@@ -64,11 +64,7 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
 }
 
 /// One that is new here may have members of a time that is not known here: they are not stopped before its agent has named them.
-pub fn register_found(
-    state: &mut State,
-    new: &HostRegistration,
-    meta: LogMeta,
-) -> Result<Ipv4Addr, Refusal> {
+pub fn register_found(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Result<Ipv4Addr, Refusal> {
     let is_new = !state.hosts.contains_key(&new.id);
     let address = register(state, new, meta)?;
     if let Some(host) = state.hosts.get_mut(&new.id).filter(|_| is_new) {

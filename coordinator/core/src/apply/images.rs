@@ -61,8 +61,7 @@ pub fn pin(
     service.pins.set(&pin.image, revision, pin.content.clone());
     service.version = meta.index;
     if replaces.and_then(Content::id).is_some() {
-        let text =
-            &reason::image_repinned(&pin.image, &pin.content.short());
+        let text = &reason::image_repinned(&pin.image, &pin.content.short());
         event(state, meta, name.as_str(), &text);
     }
     Ok(())

@@ -22,12 +22,12 @@ use std::sync::Arc;
 
 use crate::state::format::REASONS_FORMAT;
 pub(crate) use acts::SERVICES_MAX;
-pub(crate) use reason::{MEMBER_READY, SERVICE_CREATED};
 use muster_model::compat;
 use muster_model::ids::{HostId, LogIndex, Name};
 use muster_model::reason::{Reason, UNTYPED};
 use muster_model::time::Timestamp;
 use muster_model::view::EventView;
+pub(crate) use reason::{MEMBER_READY, SERVICE_CREATED};
 
 use crate::state::command::{Caller, Command, CommandKind, LogMeta, Rejected, Reply};
 use crate::state::{EVENTS_KEPT, State};
@@ -203,12 +203,16 @@ fn storable(state: &State, reason: &Reason) -> Reason {
 fn event(state: &mut State, meta: LogMeta, about: &str, reason: &Reason) {
     let text = storable(state, reason).to_string();
     let (code, signals) = (reason.code().to_owned(), reason.signals());
-    push_event(state, EventView { index: meta.index, at: meta.at, about: about.to_owned(), text, code, signals });
+    push_event(
+        state,
+        EventView { index: meta.index, at: meta.at, about: about.to_owned(), text, code, signals },
+    );
 }
 
 /// Adds an event that quotes an operation's note or final status, under the code of what it quotes.
 fn operation_event(state: &mut State, meta: LogMeta, service: &Name, reason: &Reason) {
-    let code = reason.codes().nth(1).filter(|code| *code != UNTYPED).unwrap_or_else(|| reason.code()).to_owned();
+    let code =
+        reason.codes().nth(1).filter(|code| *code != UNTYPED).unwrap_or_else(|| reason.code()).to_owned();
     let (about, text, signals) = (service.to_string(), reason.to_string(), reason.signals());
     push_event(state, EventView { index: meta.index, at: meta.at, about, text, code, signals });
 }

@@ -7,7 +7,9 @@ use muster_model::observed::TaskOutcome;
 use muster_model::plan::Task;
 use muster_model::reason::Reason;
 
-use super::{PLATFORM, Refusal, acts, event, fresh, operation_event, reason, refusals, storable, unfit, unknown};
+use super::{
+    PLATFORM, Refusal, acts, event, fresh, operation_event, reason, refusals, storable, unfit, unknown,
+};
 use crate::model::drill::{DrillProgress, DrillStep};
 use crate::model::procedure::{OPERATORS_WORD, ProcedureProgress};
 use crate::state::command::{Act, Advance, LogMeta, Rejected, TaskDraft, Verb};

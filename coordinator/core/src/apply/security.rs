@@ -73,7 +73,9 @@ pub fn create_token(
         return Err(unfit(&refusals::join_token_limit(TOKENS_MAX)));
     }
     if state.tokens.contains_key(hash) {
-        return Err(Rejected::Exists { what: "token".to_owned(), name: hash.chars().take(8).collect() }.into());
+        return Err(
+            Rejected::Exists { what: "token".to_owned(), name: hash.chars().take(8).collect() }.into()
+        );
     }
     state.tokens.insert(hash.to_owned(), TokenRow { role, expires, used_by: None });
     Ok(())

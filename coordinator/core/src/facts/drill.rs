@@ -5,8 +5,8 @@ use muster_model::spec::{FailureDomain, Span};
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::HealthWord;
 
-use crate::facts::{reason, survivability};
 use crate::facts::{kind_of, layout_of, service_facts};
+use crate::facts::{reason, survivability};
 use crate::kind::{Kind, MemberFacts, REPLACE_DATA_AFTER, ServiceFacts};
 use crate::model::drill::{DrillSpec, Fault, Hand, Target};
 use crate::state::{OperationKind, State};
@@ -107,9 +107,8 @@ fn given_up(state: &State, name: &Name, away: Millis) -> Option<Reason> {
     let row = state.services.get(name)?;
     let layout = layout_of(name, row)?;
     let after = row.spec.replace_after.unwrap_or(Span(REPLACE_DATA_AFTER));
-    (layout.has_data && !layout.exclusive && after.0 <= away).then(|| {
-        reason::drill_neighbour_would_replace(name, after, Span(away), state.root(name))
-    })
+    (layout.has_data && !layout.exclusive && after.0 <= away)
+        .then(|| reason::drill_neighbour_would_replace(name, after, Span(away), state.root(name)))
 }
 
 /// The member that a drill would be done to now.

@@ -200,7 +200,7 @@ pub fn brake(state: &State) -> Option<String> {
     (most > allowed).then(|| {
         format!(
             "{most} hosts went down within a minute (mass-failure hold): no member is retired or replaced until they return; if they are \
-             permanently lost, run `muster host release-brake`"
+             permanently lost, run `muster host release-hold`"
         )
     })
 }

@@ -42,7 +42,11 @@ pub fn users(fields: &mut Fields<'_>, reserved: &Reserved) -> Vec<String> {
     let users = fields.list("users", USERS_MAX, "write a list of `- name: NAME`", |user| {
         let name: String = user.required("name", "write the user's name")?;
         if !is_identifier(&name) {
-            user.problem("name", "invalid user name", "use at most 63 of a-z, 0-9 and `_`, and do not start with a digit");
+            user.problem(
+                "name",
+                "invalid user name",
+                "use at most 63 of a-z, 0-9 and `_`, and do not start with a digit",
+            );
         } else if reserved.users.contains(&name.as_str())
             || reserved.prefixes.iter().any(|prefix| name.starts_with(prefix))
         {

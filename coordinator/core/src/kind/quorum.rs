@@ -65,7 +65,12 @@ pub fn health(service: &ServiceFacts<'_>) -> Health {
 pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
     let need = parts::majority(service.slots as usize);
     let lost = parts::left_without_host(service.members.iter()).into_iter().filter(|(_, left)| *left < need);
-    let why = |left| format!("only {left} of {} members of {} would remain, which is no quorum", service.slots, service.name);
+    let why = |left| {
+        format!(
+            "only {left} of {} members of {} would remain, which is no quorum",
+            service.slots, service.name
+        )
+    };
     Survivability { stops_writes: lost.map(|(host, left)| (host, why(left))).collect(), ..Default::default() }
 }
 

@@ -173,11 +173,20 @@ fn next_task(
         Some(TaskOutcome::Failed { why } | TaskOutcome::Refused { why }) => why.as_str(),
         _ => "the agent was interrupted",
     };
-    let slot = service.members.iter().find(|member| member.member == task.member).map_or(1, |member| member.slot);
+    let slot =
+        service.members.iter().find(|member| member.member == task.member).map_or(1, |member| member.slot);
     if tries.len() >= TRIES_MAX {
-        return Some(ProcedureStep::stuck(service.name.as_str(), 1, reason::rotation_task_failed(service.name, slot, why)));
+        return Some(ProcedureStep::stuck(
+            service.name.as_str(),
+            1,
+            reason::rotation_task_failed(service.name, slot, why),
+        ));
     }
-    Some(ProcedureStep::Task { label, status: reason::rotation_task(service.name, slot), task: Box::new(task) })
+    Some(ProcedureStep::Task {
+        label,
+        status: reason::rotation_task(service.name, slot),
+        task: Box::new(task),
+    })
 }
 
 /// The task was given before, without success as far as is known, and a member that serves can do it now.

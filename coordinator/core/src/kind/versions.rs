@@ -93,7 +93,11 @@ mod tests {
         {
             assert_eq!(LINE.refusal(from, to), None, "{from} to {to}");
         }
-        assert!(LINE.refusal("15.3", "16.1").unwrap().contains("Thing 15.3 and 16.1 are different major versions"));
+        assert!(
+            LINE.refusal("15.3", "16.1")
+                .unwrap()
+                .contains("Thing 15.3 and 16.1 are different major versions")
+        );
         assert!(LINE.refusal("v16", "15").unwrap().contains("major"));
         assert!(LINE.refusal("7.2.4", "7.0.15").unwrap().contains("older"));
         assert_eq!(ReleaseLine { back: true, ..LINE }.refusal("7.2.4", "7.0.15"), None);

@@ -132,7 +132,10 @@ impl DrillSpec {
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         if self.drill != DRILL_FORMAT {
-            return Some(format!("`drill: {}` is not supported; this version reads format {DRILL_FORMAT}", self.drill));
+            return Some(format!(
+                "`drill: {}` is not supported; this version reads format {DRILL_FORMAT}",
+                self.drill
+            ));
         }
         if !(20..=WRITES_PER_SECOND_MAX).contains(&self.writes_per_second) {
             return Some(format!("`writes_per_second` must be 20 to {WRITES_PER_SECOND_MAX}"));

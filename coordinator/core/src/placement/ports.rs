@@ -26,7 +26,8 @@ pub fn clashes(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
         for port in published(name, service) {
             let path = publisher(name, service, port);
             if port == mesh {
-                let message = format!("host port {port} is used by the mesh; see {}", place(places, "mesh.port"));
+                let message =
+                    format!("host port {port} is used by the mesh; see {}", place(places, "mesh.port"));
                 found.push(places.diagnostic(&path, message, OTHER_PORT));
             }
             let others = taken.entry(port).or_default();
@@ -34,7 +35,8 @@ pub fn clashes(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
             if let Some(other) = other {
                 let there = place(places, &publisher(other, &spec.services[*other], port));
                 let message = format!("host port {port} is already published by `{other}`; see {there}");
-                let help = "publish on another port, or put the two services on different hosts with `place.hosts`";
+                let help =
+                    "publish on another port, or put the two services on different hosts with `place.hosts`";
                 found.push(places.diagnostic(&path, message, help));
             }
             others.push(name);

@@ -78,9 +78,7 @@ pub fn rotation_of(state: &State, service: &Name, which: &str) -> Result<Operati
         let mut found = rows(state, service, row).filter(|(name, _)| names.contains(name));
         let found = found.next().map(|(name, secret)| (secret.version, name.clone()));
         let (version, name) = found.ok_or_else(|| {
-            format!(
-                "`{service}` has no user or password `{which}`; see `muster secret ls {service}`"
-            )
+            format!("`{service}` has no user or password `{which}`; see `muster secret ls {service}`")
         })?;
         rotation(row, &name)?;
         wanted.insert(name, version.to_string());

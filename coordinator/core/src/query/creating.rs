@@ -32,7 +32,8 @@ pub fn is_creating(state: &State, name: &Name, now: Timestamp) -> bool {
         for index in layout_of(service, row).map(|layout| layout.indexes()).unwrap_or_default() {
             let member = members.get(&index).map(|(_, member)| *member);
             let ready = member.and_then(Member::seen).is_some_and(|seen| seen.ready);
-            let was_ready = were_ready.contains(Slot { service: service.clone(), index }.to_string().as_str());
+            let was_ready =
+                were_ready.contains(Slot { service: service.clone(), index }.to_string().as_str());
             if was_ready && !ready || member.is_some_and(|member| has_failed(state, member, now)) {
                 return false;
             }

@@ -67,8 +67,11 @@ fn versions(facts: &ServiceFacts<'_>) -> Option<String> {
 /// When the leading role moved last, as far as the history goes back.
 fn moved(state: &State, name: &Name, now: Timestamp) -> Option<String> {
     let prefix = format!("{name}/");
-    let last =
-        state.events.iter().rev().find(|event| event.about.starts_with(&prefix) && event.has(Signal::BecamePrimary))?;
+    let last = state
+        .events
+        .iter()
+        .rev()
+        .find(|event| event.about.starts_with(&prefix) && event.has(Signal::BecamePrimary))?;
     Some(format!("{} has been the primary for {}", last.about, now.since(last.at)))
 }
 

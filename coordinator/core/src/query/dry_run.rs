@@ -81,7 +81,9 @@ fn logins(kind: &dyn Kind, name: &Name, present: &ServiceSpec, written: &Service
     let line = |need: SecretNeed| {
         let user = rotate::what(&need.name).strip_prefix("user-")?;
         if !kept.contains(&need) {
-            return Some(format!("{name}: user `{user}` will lose access; to keep it, list it under `users:`"));
+            return Some(format!(
+                "{name}: user `{user}` will lose access; to keep it, list it under `users:`"
+            ));
         }
         let old = leads_to(kind, name, present, user)?;
         let new = leads_to(kind, name, written, user).filter(|new| *new != old)?;

@@ -30,7 +30,13 @@ pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<ExplainView
         let service = about.split('/').next().unwrap_or_default();
         family.iter().any(|name| name.as_str() == service)
     };
-    Some(ExplainView { about: name.to_string(), sections, events: events(state, about), members: Vec::new() })
+    Some(ExplainView {
+        about: name.to_string(),
+        sections,
+        events: events(state, about),
+        members: Vec::new(),
+        maintenance: Vec::new(),
+    })
 }
 
 /// One slot of a service; absent if it has none of this number.
@@ -52,7 +58,13 @@ pub fn slot(state: &State, slot: &Slot, now: Timestamp) -> Option<ExplainView> {
         section(&mut sections, "Gates", gates.collect());
     }
     let events = events(state, |about| about == slot.to_string());
-    Some(ExplainView { about: slot.to_string(), sections, events, members: Vec::new() })
+    Some(ExplainView {
+        about: slot.to_string(),
+        sections,
+        events,
+        members: Vec::new(),
+        maintenance: Vec::new(),
+    })
 }
 
 /// A host: what is on it, and whether that could leave it.
@@ -68,13 +80,12 @@ pub fn host(state: &State, id: &HostId, now: Timestamp) -> Option<ExplainView> {
     lines.extend(brake(state));
     lines.extend(row.conditions.iter().map(|c| format!("{}: {}", c.code, c.text)));
     section(&mut sections, "Host", lines);
-    if row.is_in_maintenance() {
-        section(&mut sections, "Maintenance", prepared(state, id, now));
-    }
+    let maintenance = if row.is_in_maintenance() { prepared(state, id, now) } else { Vec::new() };
+    section(&mut sections, "Maintenance", maintenance.clone());
     let members = on_host(state, id, now);
     section(&mut sections, "Members", members.iter().map(|member| member.text.clone()).collect());
     let events = events(state, |about| about == row.name.as_str());
-    Some(ExplainView { about: row.name.to_string(), sections, events, members })
+    Some(ExplainView { about: row.name.to_string(), sections, events, members, maintenance })
 }
 
 /// How far a host in maintenance is.
@@ -136,8 +147,11 @@ fn gates(state: &State, facts: &ServiceFacts<'_>, now: Timestamp) -> Vec<String>
     let reasons = health.reasons.iter().map(|reason| format!(": {reason}"));
     lines.push(format!("{}{}", health.word, reasons.collect::<String>()));
     if kind.is_made_once(facts.name, facts.spec) {
-        let formed =
-            if facts.formed { "bootstrapped; it will not be initialized again" } else { "not bootstrapped yet" };
+        let formed = if facts.formed {
+            "bootstrapped; it will not be initialized again"
+        } else {
+            "not bootstrapped yet"
+        };
         lines.push(formed.to_owned());
     }
     if let Err(why) = kind.may_place(facts) {
@@ -166,9 +180,8 @@ fn member_gates(state: &State, facts: &ServiceFacts<'_>, member: &MemberFacts, n
         return format!("{title} cannot start yet: {why}");
     }
     let stop = kind.map_or(Ok(()), |kind| kind.may_stop(facts, member.member));
-    let stop = stop
-        .err()
-        .map_or_else(|| "can be stopped".to_owned(), |why| format!("cannot be stopped: {why}"));
+    let stop =
+        stop.err().map_or_else(|| "can be stopped".to_owned(), |why| format!("cannot be stopped: {why}"));
     let replace = replace_refusal(state, facts.name, member.slot, false, now);
     let replace =
         replace.map_or_else(|| "can be replaced".to_owned(), |why| format!("cannot be replaced: {why}"));
@@ -180,11 +193,16 @@ fn on_host(state: &State, id: &HostId, now: Timestamp) -> Vec<HostMember> {
     here.map(|(member_id, member)| {
         let (service, slot) = (&member.slot.service, member.slot.index);
         if state.members_of(service).get(&slot).is_none_or(|(active, _)| *active != member_id) {
-            return HostMember { text: format!("{} is being removed", member.title(member_id)), stays: false };
+            return HostMember {
+                text: format!("{} is being removed", member.title(member_id)),
+                stays: false,
+            };
         }
         match crate::reconcile::stays(state, service, slot, id, now) {
             Some(why) => HostMember { text: format!("{} cannot be moved: {why}", member.slot), stays: true },
-            None => HostMember { text: format!("{} can be moved to another host", member.slot), stays: false },
+            None => {
+                HostMember { text: format!("{} can be moved to another host", member.slot), stays: false }
+            }
         }
     })
     .collect()

@@ -39,7 +39,9 @@ fn remedy(state: &State, member: &Member, up: bool) -> String {
     }
     if is_only_copy(state, member) {
         let root = state.root(&slot.service);
-        return format!("{slot}: it had the only copy of its data; run `muster service remove {root} --keep-data`");
+        return format!(
+            "{slot}: it had the only copy of its data; run `muster service remove {root} --keep-data`"
+        );
     }
     let layout = state.services.get(&slot.service).and_then(|row| layout_of(&slot.service, row));
     let lost = if layout.is_some_and(|layout| layout.exclusive) { " --confirm-lost" } else { "" };

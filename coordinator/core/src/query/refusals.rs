@@ -24,7 +24,8 @@ pub fn before(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagno
     };
     let mut found = Vec::new();
     if spec.platform != platform.name {
-        let message = format!("the spec is for platform `{}`, but this platform is `{}`", spec.platform, platform.name);
+        let message =
+            format!("the spec is for platform `{}`, but this platform is `{}`", spec.platform, platform.name);
         let help =
             format!("write `platform: {}`, or choose the other platform with --context", platform.name);
         found.push(places.diagnostic("platform", message, help));
@@ -39,7 +40,11 @@ pub fn before(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagno
     found.extend(too_many(spec, places));
     if !spec.images.is_empty() && !state.pins_images() {
         let message = "`images` needs Muster 0.2.0 or later on every coordinator and on at least one host";
-        found.push(places.diagnostic("images", message, "`muster upgrade` lists those that still need an upgrade"));
+        found.push(places.diagnostic(
+            "images",
+            message,
+            "`muster upgrade` lists those that still need an upgrade",
+        ));
     }
     subnets(state, platform.spec.as_ref(), spec, places, &mut found);
     found
@@ -78,13 +83,17 @@ fn absent(spec: &PlatformSpec, places: &Places, name: &Name, service: &Service) 
     }
     if let Some((new, _)) = spec.services.iter().find(|(_, s)| s.renamed_from.as_ref() == Some(name)) {
         let message = format!("service `{name}` cannot be renamed to `{new}`");
-        let help =
-            format!("keep the name `{name}`: removing it would quarantine its data, and `{new}` would start empty");
+        let help = format!(
+            "keep the name `{name}`: removing it would quarantine its data, and `{new}` would start empty"
+        );
         return Some(places.diagnostic(&format!("services.{new}.renamed_from"), message, help));
     }
-    let message = format!("service `{name}` is missing from the spec; removing a service from the spec does not delete it");
-    let help =
-        format!("run `muster service remove {name} --keep-data` or `--destroy-data`, or add it back to the spec");
+    let message = format!(
+        "service `{name}` is missing from the spec; removing a service from the spec does not delete it"
+    );
+    let help = format!(
+        "run `muster service remove {name} --keep-data` or `--destroy-data`, or add it back to the spec"
+    );
     Some(places.diagnostic("services", message, help))
 }
 
@@ -102,7 +111,8 @@ fn present(
         found.push(places.diagnostic(&format!("services.{name}"), message, "choose another name"));
     } else if service.removing.is_some() {
         let message = format!("service `{name}` is still being removed");
-        let help = "remove it from the spec; to re-create it, wait for the removal to finish (`muster op ls`)";
+        let help =
+            "remove it from the spec; to re-create it, wait for the removal to finish (`muster op ls`)";
         found.push(places.diagnostic(&format!("services.{name}"), message, help));
     } else if written.kind != service.spec.kind {
         let (old, new) = (&service.spec.kind, &written.kind);
@@ -201,11 +211,7 @@ fn subnets(
             "subnet" => "hosts have addresses in the mesh, so its subnet cannot be changed".to_owned(),
             _ => continue,
         };
-        found.push(places.diagnostic(
-            &format!("mesh.{key}"),
-            message,
-            format!("restore `{key}: {old}`"),
-        ));
+        found.push(places.diagnostic(&format!("mesh.{key}"), message, format!("restore `{key}: {old}`")));
     }
 }
 
@@ -319,7 +325,8 @@ pub fn demands(
                 (format!("zone {zone}"), "zones")
             }
         };
-        let message = format!("service `{name}` does not meet `survive`: losing {lost} stops its writes: {why}");
+        let message =
+            format!("service `{name}` does not meet `survive`: losing {lost} stops its writes: {why}");
         let help = format!("add members on more {more}, or remove `survive`");
         places.diagnostic(&format!("services.{name}.survive"), message, help)
     };

@@ -160,10 +160,8 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
     let row = state.services.get(name)?;
     let facts = service_facts(state, name, local.now);
     let health = facts.zip(kind_of(row)).map(|(facts, kind)| kind.health(&facts));
-    let unknown = || Health {
-        word: HealthWord::Unknown,
-        reasons: vec![reason::kind_not_supported(&row.spec.kind)],
-    };
+    let unknown =
+        || Health { word: HealthWord::Unknown, reasons: vec![reason::kind_not_supported(&row.spec.kind)] };
     let mut health = health.unwrap_or_else(unknown);
     let unplaced = not_placed(state, name);
     let creating = unplaced.is_none() && is_creating(state, name, local.now);
@@ -239,7 +237,11 @@ fn condition(
     host_up: bool,
 ) -> (&'static str, String) {
     if !row.is_planned() {
-        let text = if host_up { "being removed from its host" } else { "waiting for its host to confirm the removal" };
+        let text = if host_up {
+            "being removed from its host"
+        } else {
+            "waiting for its host to confirm the removal"
+        };
         return ("retiring", text.to_owned());
     }
     if let Some(guard) = row.refused().filter(|_| state.hosts.get(&row.host).is_some_and(Host::is_up)) {

@@ -72,7 +72,9 @@ fn control_plane(lost: &[u64], coordinators: &[CoordinatorView]) -> Option<Strin
     Some(if left >= majority {
         format!("{left} of {all} coordinators remain: quorum holds, {} more may be lost", left - majority)
     } else {
-        format!("{left} of {all} coordinators remain: quorum is lost, so no changes are possible; services keep running")
+        format!(
+            "{left} of {all} coordinators remain: quorum is lost, so no changes are possible; services keep running"
+        )
     })
 }
 
@@ -142,7 +144,7 @@ fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_wor
         return String::new();
     }
     if brake(after).is_some() {
-        return "when the hosts return, or after `muster host release-brake`".to_owned();
+        return "when the hosts return, or after `muster host release-hold`".to_owned();
     }
     let room =
         |slot: &u32| choose(after, name, &layout, *slot).is_ok_and(|choice| !hosts.contains(&choice.host));

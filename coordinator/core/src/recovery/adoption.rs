@@ -27,7 +27,9 @@ pub fn of(state: &State, before: &State, name: &Name) -> Result<Adoption, String
         return Err(format!("`{name}` is part of `{0}`; run `muster service adopt {0}`", parent.owner));
     }
     if row.removing.is_some() {
-        return Err(format!("`{name}` was being removed; finish that with `muster host settle HOST`"));
+        return Err(format!(
+            "`{name}` was being removed; finish that with `muster host retire-orphans HOST`"
+        ));
     }
     is_unknown(state, before, name)?;
     let services: Services = before.family(name).map(|(name, row)| (name.clone(), row.clone())).collect();
@@ -99,7 +101,11 @@ fn members(state: &State, before: &State, services: &Services) -> Result<Members
             None => {}
         }
     }
-    if taken.values().any(Member::is_planned) { Ok(taken) } else { Err("the service has no running members".to_owned()) }
+    if taken.values().any(Member::is_planned) {
+        Ok(taken)
+    } else {
+        Err("the service has no running members".to_owned())
+    }
 }
 
 fn networks(state: &State, before: &State, members: &Members) -> Result<BTreeMap<Name, NetworkSpec>, String> {
@@ -153,7 +159,7 @@ fn blocks(state: &State, before: &State, members: &Members) -> Result<Vec<(HostI
             if let Some(other) = owner(state, network, *net) {
                 return Err(format!(
                     "its addresses in {network} ({net}) now belong to {other}, so it cannot be adopted; copy its \
-                     data out, then run `muster host settle {}`; see docs/troubleshooting/control-plane-recovery.md",
+                     data out, then run `muster host retire-orphans {}`; see docs/troubleshooting/control-plane-recovery.md",
                     before.host_name(host)
                 ));
             }

@@ -109,7 +109,10 @@ impl State {
         let mut held = BTreeSet::new();
         for (id, operation) in self.operations.iter().filter(|(_, op)| op.outcome.is_none()) {
             if !held.insert(self.root(&operation.service)) {
-                found.push(Violation(format!("two operations are in progress on `{}`, one of them {id}", operation.service)));
+                found.push(Violation(format!(
+                    "two operations are in progress on `{}`, one of them {id}",
+                    operation.service
+                )));
             }
         }
         for (id, task) in &self.tasks {

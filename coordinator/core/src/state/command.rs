@@ -663,7 +663,9 @@ pub enum Rejected {
         name: String,
     },
     /// Another operation holds the service.
-    #[error("operation {operation} ({kind}) is in progress on `{service}`; see `muster op watch {operation}`")]
+    #[error(
+        "operation {operation} ({kind}) is in progress on `{service}`; see `muster op watch {operation}`"
+    )]
     Held {
         /// The service.
         service: Name,

@@ -28,7 +28,9 @@ pub const STATE_FORMAT: u32 = HISTORY[HISTORY.len() - 1].0;
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     /// Written by a newer version.
-    #[error("written in format {found}, but this version reads only up to {STATE_FORMAT}; install the newer version")]
+    #[error(
+        "written in format {found}, but this version reads only up to {STATE_FORMAT}; install the newer version"
+    )]
     Newer {
         /// The format found.
         found: u32,

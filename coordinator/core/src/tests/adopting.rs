@@ -122,12 +122,20 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
     let mut taken = state.clone();
     write(&mut taken, "newnet");
     let told = refused(&taken, &elsewhere, "pg-main");
-    assert!(told.contains("its network shopnet had subnet 172.31.60.0/24, which now overlaps network newnet"), "{told}");
+    assert!(
+        told.contains("its network shopnet had subnet 172.31.60.0/24, which now overlaps network newnet"),
+        "{told}"
+    );
 
     let mut fewer = state;
     fewer.hosts.remove(&host_id(3));
     let told = refused(&fewer, &before, "pg-main");
-    assert!(told.contains("vps-3, which joined after the recovered state was saved; run `muster-agent join --adopt`"), "{told}");
+    assert!(
+        told.contains(
+            "vps-3, which joined after the recovered state was saved; run `muster-agent join --adopt`"
+        ),
+        "{told}"
+    );
     // An operator removed it, so it never comes back.
     let row = Certificate {
         subject: format!("muster://demo/agent/{}", host_id(3)),

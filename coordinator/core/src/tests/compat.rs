@@ -99,7 +99,8 @@ fn a_question_of_0_1_keeps_waiting_for_confirmation_and_a_timeout_does_not() {
     assert_eq!(world.operation(1).needs_operator, Some(asked));
 
     pause_as_0_1(&mut world, "waits until the members have stopped", RETRY);
-    let question = next(&world).and_then(|next| next.needs_operator).expect("the kind's question replaces it");
+    let question =
+        next(&world).and_then(|next| next.needs_operator).expect("the kind's question replaces it");
     assert!(question.reason.is_typed(), "{question:?}");
 }
 
@@ -217,7 +218,8 @@ fn in_format_2_a_lost_volume_is_proposed_once_with_the_phrase_of_0_1() {
 }
 
 fn start_host_drill(world: &mut World, until: DrillStep) -> OperationId {
-    let file = json!({ "drill": 1, "name": "test", "service": "pg-main", "fault": "kill-host", "by": "outside" });
+    let file =
+        json!({ "drill": 1, "name": "test", "service": "pg-main", "fault": "kill-host", "by": "outside" });
     let id = start(world, "pg-main", OperationKind::Drill(Box::new(serde_json::from_value(file).unwrap())));
     world.run_until("the step", |state| state.operations[&id].step == Step::Drill(until));
     id

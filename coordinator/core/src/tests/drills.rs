@@ -146,7 +146,9 @@ fn an_agent_loses_its_host_when_every_service_on_it_can_bear_that() {
     let mut world = World::with_postgres();
     let spec = DrillSpec { hold: Span(Millis::seconds(30)), ..drill("kill-host") };
     assert_eq!(refusal(&world.state, &spec, world.now), None);
-    assert!(refusal(&world.state, &drill("kill-host"), world.now).unwrap().text().contains("`hold` must be 1s"));
+    assert!(
+        refusal(&world.state, &drill("kill-host"), world.now).unwrap().text().contains("`hold` must be 1s")
+    );
     let short = DrillSpec { observe: Span(Millis::seconds(45)), ..spec.clone() };
     let why = refusal(&world.state, &short, world.now).unwrap();
     assert!(why.code() == "drill-observe-too-short" && why.text().contains(" 45s"), "{why}");

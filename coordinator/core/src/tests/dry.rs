@@ -74,7 +74,8 @@ fn members_on_hosts_that_are_no_longer_allowed_are_named() {
     let world = World::with_postgres();
     let only = json(r#"{"pg-main":{"kind":"postgres","place":{"hosts":["vps-1","vps-2"]}}}"#);
     let view = plan(&world, &only);
-    let named = view.warnings.iter().filter(|line| line.contains("vps-3, which is not listed in `place.hosts`"));
+    let named =
+        view.warnings.iter().filter(|line| line.contains("vps-3, which is not listed in `place.hosts`"));
     assert!(named.count() >= 2, "{:?}", view.warnings);
     assert!(view.warnings.iter().any(|line| line.contains("until `muster service replace pg-main/")));
 }
@@ -104,7 +105,10 @@ fn users_that_are_cut_off_or_led_elsewhere_are_named() {
     let cut = "pg-main: user `app` will lose access; to keep it, list it under `users:`";
     assert_eq!(told(r#"{"name":"report"}"#), [cut]);
     let led = told(r#"{"name":"report"},{"name":"app"}"#);
-    assert!(led.len() == 1 && led[0].contains("user `app` will point to `report` instead of `app`"), "{led:?}");
+    assert!(
+        led.len() == 1 && led[0].contains("user `app` will point to `report` instead of `app`"),
+        "{led:?}"
+    );
     assert_eq!(told(r#"{"name":"app"},{"name":"report"}"#), Vec::<String>::new());
 }
 

@@ -181,7 +181,10 @@ fn other_work_goes_on_waiting_by_itself_once_its_question_is_settled() {
     let led = ("is told to lead @1".to_owned(), TaskOutcome::Done { answer: String::new() });
     operation.procedure = Some(Box::new(ProcedureProgress { asked: None, answers: vec![led] }));
     let goes_on = next(&world, world.now).expect("it goes on");
-    assert_eq!((goes_on.status.text(), goes_on.needs_operator), ("waiting for the promoted replica to become the primary", None));
+    assert_eq!(
+        (goes_on.status.text(), goes_on.needs_operator),
+        ("waiting for the promoted replica to become the primary", None)
+    );
 }
 
 /// Nothing came within the whole span, and the operator is asked.

@@ -82,7 +82,10 @@ fn a_host_rests_only_when_its_guards_hold_or_an_outage_was_accepted() {
     let told = explain::host(&world.state, &host_id(1), world.now).unwrap();
     let not_stopped = "is not stopped: guard failed: another member leads";
     let lines: Vec<String> = told.sections.into_iter().flat_map(|section| section.lines).collect();
-    assert!(lines.iter().any(|line| line.contains("waiting: pg-main/") && line.contains(not_stopped)), "{lines:?}");
+    assert!(
+        lines.iter().any(|line| line.contains("waiting: pg-main/") && line.contains(not_stopped)),
+        "{lines:?}"
+    );
     world.refusing = false;
     world.run_until("at rest", |s| rests(s, &host_id(1)));
     maintain(&mut world, Scheduling::Open, false);

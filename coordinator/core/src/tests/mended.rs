@@ -381,7 +381,8 @@ fn an_update_that_is_held_up_gives_way_to_one_that_comes_first() {
     let ends = |commands: &[Command]| {
         commands.iter().any(|command| match &command.what {
             CommandKind::Advance(advance) => {
-                advance.operation.0 == id && advance.status.text().starts_with("deferred until pg-main is updated")
+                advance.operation.0 == id
+                    && advance.status.text().starts_with("deferred until pg-main is updated")
             }
             _ => false,
         })
@@ -420,7 +421,10 @@ fn the_status_tells_of_an_update_that_was_stopped_while_it_has_something_left() 
     let mut world = World::with_postgres();
     let told = |state: &State| {
         let view = crate::query::view::platform(state, &crate::query::view::Local::default()).unwrap();
-        view.notices.iter().filter(|line| line.contains("resume it with `muster service update pg-main`")).count()
+        view.notices
+            .iter()
+            .filter(|line| line.contains("resume it with `muster service update pg-main`"))
+            .count()
     };
     let stop = |state: &mut State, stopped: bool| {
         let row = state.services.get_mut(&name("pg-main")).unwrap();

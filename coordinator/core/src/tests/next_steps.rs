@@ -174,11 +174,9 @@ fn a_member_that_serves_again_must_stay_so_for_a_while() {
 fn whoever_is_waited_for_is_told_with_what_it_lacks() {
     let mut world = web(1);
     settles(&mut world, RESTART, 1);
-    for (running, ready, lacks) in [
-        (false, false, "not running"),
-        (true, false, "not ready"),
-        (true, true, "has not caught up"),
-    ] {
+    for (running, ready, lacks) in
+        [(false, false, "not running"), (true, false, "not ready"), (true, true, "has not caught up")]
+    {
         let seen = seen(&mut world, "web/1");
         (seen.running, seen.ready, seen.caught_up) = (running, ready, false);
         assert_eq!(told(&world), format!("waiting for web/1 on vps-1: {lacks}"));

@@ -59,7 +59,10 @@ fn an_image_that_never_becomes_healthy_pauses_after_one_member_and_rolls_back() 
     world.run_until("paused", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     assert_eq!(world.restarts.len() - since, 1, "one member only");
     let reason = world.operation(1).needs_operator.clone().unwrap();
-    assert!(reason.reason.text().contains("pg-main/") && reason.reason.text().contains("not ready"), "{reason:?}");
+    assert!(
+        reason.reason.text().contains("pg-main/") && reason.reason.text().contains("not ready"),
+        "{reason:?}"
+    );
     assert!(reason.remedy.contains("muster service rollback pg-main"), "{reason:?}");
     let back = world.must(CommandKind::StartOperation {
         service: name("pg-main"),

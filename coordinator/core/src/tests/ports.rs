@@ -72,7 +72,8 @@ fn a_coordinators_port_is_refused_on_its_host_only() {
     let yaml = file("", &[publishing("a", "0.0.0.0:7443", "")]);
     let found = plan(&yaml, "203.0.113.2:7443");
     assert_eq!((found.len(), found[0].line), (1, 10), "{found:?}");
-    let message = "on host vps-2, port 7443/tcp is used by the coordinator, which listens on 203.0.113.2:7443";
+    let message =
+        "on host vps-2, port 7443/tcp is used by the coordinator, which listens on 203.0.113.2:7443";
     assert_eq!(found[0].message, message);
     assert_eq!(plan(&yaml, "203.0.113.2:7444"), Vec::new());
     assert_eq!(plan(&yaml, "203.0.113.9:7443"), Vec::new(), "a coordinator on a machine of its own");

@@ -172,7 +172,10 @@ fn it_asks_an_operator_and_judges_afresh_when_told_to_go_on() {
     assert!(play(&mut world, id, question()));
     let needs = operation(&world.state, id).needs_operator.clone().unwrap();
     assert_eq!(needs.signal(id), None);
-    assert!(needs.reason == test_reason("two uuids") && needs.remedy.contains("muster op continue"), "{needs:?}");
+    assert!(
+        needs.reason == test_reason("two uuids") && needs.remedy.contains("muster op continue"),
+        "{needs:?}"
+    );
     world.lead();
     assert_eq!(operation(&world.state, id).state(), OperationState::NeedsOperator);
     world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Continue });
@@ -216,7 +219,11 @@ fn an_answered_task_is_kept_with_its_outcome() {
     let member = *world.state.members.keys().next().unwrap();
     let task = TaskDraft { member, guard: None, what: TaskKind::Kill { hold_ms: 0 }, timeout_ms: 1_000 };
     let task = Box::new(task);
-    assert!(play(&mut world, id, ProcedureStep::Task { label: "kill".to_owned(), status: test_reason("killing"), task }));
+    assert!(play(
+        &mut world,
+        id,
+        ProcedureStep::Task { label: "kill".to_owned(), status: test_reason("killing"), task }
+    ));
     world.round();
     world.round();
     let turn_done = operation(&world.state, id)

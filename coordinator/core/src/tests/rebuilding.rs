@@ -155,11 +155,7 @@ fn plans_and_what_was_kept_may_be_of_different_ages() {
     other.state.members.insert(MemberId(500), row);
     let rebuilt = other.rebuild(&old_plans);
     assert!(!rebuilt.state.members.contains_key(&lost));
-    assert!(
-        rebuilt.notes.iter().any(|note| note.contains("but unknown; it is left")),
-        "{:?}",
-        rebuilt.notes
-    );
+    assert!(rebuilt.notes.iter().any(|note| note.contains("but unknown; it is left")), "{:?}", rebuilt.notes);
     // A host whose disk is lost too: its members are known, what they were made of is found out anew.
     let first = id(&world, "pg-main/1");
     let gone = world.state.members[&first].host.clone();

@@ -390,7 +390,10 @@ fn the_parts_of_services_count_among_the_services_that_there_can_be() {
     };
     let view = plan(&world.state, world.now, &services(200));
     let why: Vec<&str> = view.refusals.iter().map(|one| one.message.as_str()).collect();
-    assert!(why.len() == 1 && why[0].contains("600 services including child services; the limit is 500"), "{why:?}");
+    assert!(
+        why.len() == 1 && why[0].contains("600 services including child services; the limit is 500"),
+        "{why:?}"
+    );
 }
 
 #[test]

@@ -63,7 +63,11 @@ fn a_member_of_galera_runs_on_until_the_new_one_and_all_others_serve() {
     world.down(away);
     world.run_for(Millis::seconds(20));
     assert!(world.state.members[&old].is_planned(), "another one is away");
-    assert!(world.operation(id).status.text().contains("waiting for all members to catch up"), "{}", world.operation(id).status);
+    assert!(
+        world.operation(id).status.text().contains("waiting for all members to catch up"),
+        "{}",
+        world.operation(id).status
+    );
     world.up(away, "boot-2");
     assert_eq!(world.await_end(id), OperationState::Done);
     world.run_until("the old one is gone", |s| !s.members.contains_key(&old) && all_ready(s));
@@ -190,7 +194,9 @@ fn what_would_be_unsafe_is_refused_with_the_reason() {
     let mut world = World::with_postgres();
     world.join(4);
     let why = |world: &World, service: &str, slot: u32, lost: bool| {
-        replace_refusal(&world.state, &name(service), slot, lost, world.now).map(|why| why.to_string()).unwrap_or_default()
+        replace_refusal(&world.state, &name(service), slot, lost, world.now)
+            .map(|why| why.to_string())
+            .unwrap_or_default()
     };
     assert_eq!(why(&world, "pg-main", 2, false), "");
     assert!(why(&world, "pg-main", 9, false).contains("no member in slot 9"));
@@ -236,7 +242,10 @@ fn a_silent_host_is_no_reason_to_take_a_copy_away_while_another_one_does_not_ser
     world.down((1..=3).find(|number| host_id(*number) == silent).unwrap());
     let refusal = |lost| replace_refusal(&world.state, &name("pg-main"), others[0].0, lost, world.now);
     let why = refusal(false).unwrap();
-    assert!(why.code() == "replace-peer-not-ready-host-lost" && why.text().contains("--confirm-lost"), "{why}");
+    assert!(
+        why.code() == "replace-peer-not-ready-host-lost" && why.text().contains("--confirm-lost"),
+        "{why}"
+    );
     assert_eq!(refusal(true), None, "nobody runs there");
 }
 
@@ -249,7 +258,9 @@ fn a_member_whose_data_is_nowhere_else_is_replaced_only_when_its_host_is_said_to
     world.run_until("ready", |s| s.members.len() == 1 && all_ready(s));
     world.run_for(Millis::seconds(5));
     let refused = |world: &World, lost| {
-        replace_refusal(&world.state, &name("web"), 1, lost, world.now).map(|why| why.to_string()).unwrap_or_default()
+        replace_refusal(&world.state, &name("web"), 1, lost, world.now)
+            .map(|why| why.to_string())
+            .unwrap_or_default()
     };
     assert!(refused(&world, true).contains("has the only copy"), "{}", refused(&world, true));
     let host = host_of(&world, "web", 1);
@@ -258,7 +269,11 @@ fn a_member_whose_data_is_nowhere_else_is_replaced_only_when_its_host_is_said_to
     };
     maintain(&mut world, Scheduling::Maintenance);
     world.run_until("at rest", |s| rests(s, &host));
-    assert!(refused(&world, true).contains("has the only copy"), "its agent beats: {}", refused(&world, true));
+    assert!(
+        refused(&world, true).contains("has the only copy"),
+        "its agent beats: {}",
+        refused(&world, true)
+    );
     assert!(refused(&world, false).contains("muster host uncordon"), "{}", refused(&world, false));
     maintain(&mut world, Scheduling::Open);
     world.run_until("as before", all_ready);

@@ -70,8 +70,7 @@ fn a_guard_that_holds_at_last_is_not_looked_at_once_more() {
     let id = start(&mut world, "web", REPLACE);
     let reason = guard_failed();
     let operation = world.state.operations.get_mut(&id).expect("it runs");
-    (operation.needs_operator, operation.deadline) =
-        (Some(paused(reason)), Some(world.now));
+    (operation.needs_operator, operation.deadline) = (Some(paused(reason)), Some(world.now));
     world.must(CommandKind::Advance(Box::new(next(&world).expect("its agent looks again"))));
     let task = world.state.tasks.values_mut().next().expect("the look");
     task.answer = Some((world.now, TaskOutcome::Done { answer: String::new() }));

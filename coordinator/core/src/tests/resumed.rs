@@ -156,7 +156,11 @@ fn asks_on(reason: impl Fn(&str) -> Reason, late: bool) -> Option<(String, Optio
 fn a_question_about_what_does_not_come_stays_and_tells_how_that_is_now() {
     let now = "it: starting".to_owned();
     assert_eq!(asks_on(|who| member_not_ready(who, &not_running()), true), Some((now.clone(), Some(now))));
-    assert_eq!(asks_on(|who| member_not_ready(who, &crate::kind::reason::member_condition("starting")), true), None, "nothing is new");
+    assert_eq!(
+        asks_on(|who| member_not_ready(who, &crate::kind::reason::member_condition("starting")), true),
+        None,
+        "nothing is new"
+    );
     assert_eq!(asks_on(|_| member_not_ready("another one", &not_running()), true), None);
     assert_eq!(asks_on(|who| member_not_ready(who, &not_running()), false), None, "its kind asked");
 }

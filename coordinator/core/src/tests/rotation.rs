@@ -118,9 +118,15 @@ fn new_passwords_are_given_up_for_work_that_cannot_wait() {
     }
     let ended = world.operation(id);
     assert_eq!(ended.state(), OperationState::Failed, "{}", ended.status);
-    assert!(ended.status.text().contains("interrupted by the urgent procedure `reclone`"), "{}", ended.status);
+    assert!(
+        ended.status.text().contains("interrupted by the urgent procedure `reclone`"),
+        "{}",
+        ended.status
+    );
     let runs = |op: &&crate::state::Operation| op.outcome.is_none();
-    assert!(world.state.operations.values().find(runs).is_some_and(|op| op.status.code() == "postgres-recloning"));
+    assert!(
+        world.state.operations.values().find(runs).is_some_and(|op| op.status.code() == "postgres-recloning")
+    );
 }
 
 #[test]

@@ -5,7 +5,6 @@ use crate::reconcile::may_start;
 use crate::state::command::Act;
 use crate::state::{OperationKind, Phase};
 
-
 /// A service of one member.
 fn web() -> World {
     let mut world = World::new(1);

@@ -63,7 +63,11 @@ fn a_deadline_that_passed_long_ago_passed_while_nobody_led_and_is_set_anew() {
     let deadline = turn(&world).operation.deadline.expect("the step has one");
     let fails = |ago: u64| {
         let later = Turn { now: deadline.after(Millis(ago)), ..turn(&world) };
-        later.wait(Millis::seconds(60), &test_reason("a host is away")).expect("it goes on").needs_operator.is_some()
+        later
+            .wait(Millis::seconds(60), &test_reason("a host is away"))
+            .expect("it goes on")
+            .needs_operator
+            .is_some()
     };
     assert!(fails(17_000));
     assert!(!fails(17_001));

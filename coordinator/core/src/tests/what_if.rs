@@ -90,7 +90,8 @@ fn coordinators_are_counted_wherever_they_are_lost() {
     let told = |hosts: &[HostId]| hosts_down(&world.state, hosts, world.now, &group()).control_plane;
     assert!(told(&[host_id(1)]).is_some_and(|line| line.contains("2 of 3") && line.contains("0 more")));
     assert!(
-        told(&[host_id(1), host_id(3)]).is_some_and(|line| line.contains("1 of 3") && line.contains("quorum is lost"))
+        told(&[host_id(1), host_id(3)])
+            .is_some_and(|line| line.contains("1 of 3") && line.contains("quorum is lost"))
     );
     let alone = coordinators_down(&[2], &group());
     assert!(alone.services.is_empty() && alone.host == "203.0.113.2:7400");
@@ -104,7 +105,10 @@ fn a_coordinator_that_is_dead_already_is_not_left() {
     group[2].reachable = Some(false);
     let told = |number| hosts_down(&world.state, &[host_id(number)], world.now, &group).control_plane;
     assert!(told(2).is_some_and(|line| line.contains("1 of 3") && line.contains("quorum is lost")));
-    assert!(told(3).is_some_and(|line| line.contains("2 of 3") && line.contains("quorum holds")), "nothing new");
+    assert!(
+        told(3).is_some_and(|line| line.contains("2 of 3") && line.contains("quorum holds")),
+        "nothing new"
+    );
     let lines = crate::facts::survivability::coordinator_lines(&world.state, &group);
     let stops = ["vps-1", "vps-2"].map(|host| {
         format!("losing host {host} stops changes: 1 of 3 coordinators would remain, which is no quorum; services keep running")

@@ -51,7 +51,8 @@ impl Controls {
         let bundles = self.bundles(&state).await;
         let before = before(&state, &bundles, &service)
             .ok_or_else(|| Status::failed_precondition(nothing_found(&state, &service)))?;
-        let mut found = adoption::of(&state, &before, &service).map_err(Status::failed_precondition)?;
+        let mut found = adoption::of(&state, &before, &service)
+            .map_err(|why| errors::refused_as("adoption-refused", why))?;
         let sealed = self.seal_found(&state, &mut found, &bundles);
         let made_anew = sealed.map_err(|error| errors::internal(&error))?;
         let reply = self.propose(actor, request.caller, CommandKind::AdoptService(Box::new(found))).await?;
@@ -133,7 +134,10 @@ async fn whole(mut from: mpsc::Receiver<LogChunk>) -> anyhow::Result<Secret<Vec<
     loop {
         let chunk = from.recv().await.context("its session ended")?;
         anyhow::ensure!(chunk.error.is_empty(), "{}", chunk.error);
-        anyhow::ensure!(file.len() + chunk.data.len() <= BUNDLE_MAX, "the bundle is larger than {BUNDLE_MAX} bytes");
+        anyhow::ensure!(
+            file.len() + chunk.data.len() <= BUNDLE_MAX,
+            "the bundle is larger than {BUNDLE_MAX} bytes"
+        );
         file.extend_from_slice(&chunk.data);
         if chunk.end {
             return Ok(Secret::new(file));
@@ -163,7 +167,9 @@ fn nothing_found(state: &State, service: &Name) -> String {
              adopt"
         );
     }
-    format!("no host has an unknown service `{service}` to adopt: `muster status` lists those that were found")
+    format!(
+        "no host has an unknown service `{service}` to adopt: `muster status` lists those that were found"
+    )
 }
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ impl Controls {
                 .host_named(&host)
                 .and_then(|(id, _)| maintenance_refusal(&state, id, outage, &coordinators, self.now(&state)));
             if let Some(why) = refusal {
-                return Err(Status::failed_precondition(why));
+                return Err(errors::refused_as("maintenance-refused", why));
             }
         }
         let index = self.change_host(actor, request.caller, &host, |host| CommandKind::SetScheduling {
@@ -183,7 +183,7 @@ impl Controls {
         }
         let (id, _) = host_of(&state, "host", &request.host)?;
         if let Some(why) = host_removal::refusal(&state, id) {
-            return Err(Status::failed_precondition(why));
+            return Err(errors::refused_as("host-not-empty", why));
         }
         let what = CommandKind::RemoveHost { host: id.clone() };
         let reply = self.propose(actor, request.caller, what).await?;
@@ -240,9 +240,12 @@ impl Controls {
             Requested::Image(image) => {
                 return self.change_image(actor, request.caller, &state, &service, image).await;
             }
-            Requested::Scale(count) => return self.scale(actor, request.caller, &state, &service, count).await,
-            Requested::Rotate(secret) => rotation_of(&state, &service, &secret)
-                .map_err(|why| Status::failed_precondition(format!("cannot rotate secrets of {service}: {why}")))?,
+            Requested::Scale(count) => {
+                return self.scale(actor, request.caller, &state, &service, count).await;
+            }
+            Requested::Rotate(secret) => rotation_of(&state, &service, &secret).map_err(|why| {
+                errors::refused_as("rotation-refused", format!("cannot rotate secrets of {service}: {why}"))
+            })?,
             Requested::Rollback => {
                 if let Some(owner) = row.parent.as_ref().map(|parent| &parent.owner) {
                     return Err(Status::failed_precondition(format!(
@@ -254,7 +257,7 @@ impl Controls {
             Requested::Operation(kind) => kind,
         };
         if let Some(why) = rollback_refusal(&state, &service, &kind) {
-            return Err(Status::failed_precondition(format!("cannot roll back {service}: {why}")));
+            return Err(errors::refused_as("rollback-refused", format!("cannot roll back {service}: {why}")));
         }
         if matches!(kind, OperationKind::Switchover { .. })
             && let Some(why) = role_refusal(&state, &service)
@@ -324,9 +327,8 @@ impl Controls {
         let (spec, kind) = row
             .and_then(|row| Some((&row.spec, kind_of_service(row)?)))
             .ok_or_else(|| Status::failed_precondition("this version does not support the service's kind"))?;
-        let (key, value) = kind
-            .scaled(spec, count)
-            .map_err(|why| errors::refused(&format!("scale {service}"), &why))?;
+        let (key, value) =
+            kind.scaled(spec, count).map_err(|why| errors::refused(&format!("scale {service}"), &why))?;
         let advice = format!("set `{key}: {value}` under `services.{service}`");
         self.change_setting(actor, caller, state, service, (key, value)).await?;
         Ok(Response::new(pb::Started { operation: 0, advice }))
@@ -419,7 +421,12 @@ impl Controls {
     }
 
     /// Undoes the rewording of a question for a client of 0.1. The question is still checked when the entry is applied.
-    async fn stored_question(&self, client: Client, id: OperationId, echoed: String) -> Result<String, Status> {
+    async fn stored_question(
+        &self,
+        client: Client,
+        id: OperationId,
+        echoed: String,
+    ) -> Result<String, Status> {
         if client.reads_typed_reasons() {
             return Ok(echoed);
         }
@@ -521,7 +528,9 @@ impl Controls {
             .await?;
         let state = self.read().await?;
         let row = state.tokens.get(&hash).ok_or_else(|| {
-            Status::failed_precondition("the token created by this retried request has expired: create a new one")
+            Status::failed_precondition(
+                "the token created by this retried request has expired: create a new one",
+            )
         })?;
         Ok(Response::new(pb::Token {
             token: token.reveal().expose().clone(),
@@ -588,7 +597,9 @@ impl Controls {
         }
         let state = self.read().await?;
         let row = state.certificates.get(&fresh.serial);
-        let row = row.ok_or_else(|| Status::failed_precondition("this request ID was already used for a different request"))?;
+        let row = row.ok_or_else(|| {
+            Status::failed_precondition("this request ID was already used for a different request")
+        })?;
         if row.key_digest != fresh.key.to_string() || row.subject != identity.uri() {
             return Err(Status::failed_precondition(
                 "this request ID was already used for a different key or operator: send a new request",

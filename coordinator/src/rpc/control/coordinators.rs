@@ -74,12 +74,19 @@ impl Controls {
             let greeted =
                 answers.filter(|(_, answer)| matches!(answer, Answered::Hello(..))).map(|(id, _)| id);
             if let Some(why) = group::removal_refusal(&group, node, &greeted.collect()) {
-                return Err(Status::failed_precondition(format!("cannot remove coordinator {}: {why}", request.coordinator)));
+                return Err(Status::failed_precondition(format!(
+                    "cannot remove coordinator {}: {why}",
+                    request.coordinator
+                )));
             }
             if node == group.node {
                 return Err(self.give_way(&group).await);
             }
-            tracing::info!(node, endpoint = member.node.endpoint, "removing a coordinator from the Raft group");
+            tracing::info!(
+                node,
+                endpoint = member.node.endpoint,
+                "removing a coordinator from the Raft group"
+            );
             consensus.remove(node, CHANGE).await.map_err(|error| unchanged(&error))?;
         } else if let Some(living) = same_key(&state, &group, node) {
             return Err(Status::failed_precondition(format!(
@@ -98,9 +105,7 @@ impl Controls {
             |m: &&Member| m.voter && m.node.id != group.node && group::reachable(group, m) == Some(true);
         let next = group.members.iter().filter(answers).max_by_key(|member| member.matched);
         let Some(next) = next.map(|member| member.node.id) else {
-            return Status::unavailable(
-                "cannot transfer leadership: no other voter responds",
-            );
+            return Status::unavailable("cannot transfer leadership: no other voter responds");
         };
         match self.parts.consensus.transfer_leader(Some(next), CHANGE).await {
             Ok(_) => errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()),

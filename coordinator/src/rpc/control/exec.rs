@@ -39,7 +39,9 @@ impl Controls {
         let (member, host) = super::streams::member_in(&state, &begin.slot)?;
         let away = || {
             let name = state.host_name(&host);
-            Status::unavailable(format!("the agent on {name} is not connected; use `docker exec` on the host"))
+            Status::unavailable(format!(
+                "the agent on {name} is not connected; use `docker exec` on the host"
+            ))
         };
         // The caller tries again, and each try that gets further is in the audit log.
         if !self.parts.sessions.views().contains_key(&host) {
@@ -78,7 +80,8 @@ async fn first(from: &mut Streaming<pb::ExecInput>) -> Result<pb::ExecBegin, Sta
     let first = tokio::time::timeout(FIRST, from.message()).await;
     let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
     let begin = first.and_then(|message| message.begin);
-    let begin = begin.ok_or_else(|| Status::invalid_argument("the first message must contain the command"))?;
+    let begin =
+        begin.ok_or_else(|| Status::invalid_argument("the first message must contain the command"))?;
     let length: usize = begin.argv.iter().map(String::len).sum();
     if begin.argv.is_empty() || begin.argv.len() > ARGV_MAX || length > ARGV_LEN_MAX {
         let limits = format!("argv: 1 to {ARGV_MAX} arguments with at most {ARGV_LEN_MAX} bytes in total");

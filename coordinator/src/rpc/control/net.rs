@@ -57,7 +57,9 @@ fn matrix(hosts: &BTreeMap<HostId, Known>) -> NetView {
 /// What is wrong with the host itself.
 fn of_host(host: &Known) -> Vec<String> {
     if !host.up {
-        return vec!["down: no heartbeat from its agent; run `systemctl status muster-agent` on the host".to_owned()];
+        return vec![
+            "down: no heartbeat from its agent; run `systemctl status muster-agent` on the host".to_owned(),
+        ];
     }
     let concerns = |condition: &&Condition| {
         let code = condition.code.as_str();

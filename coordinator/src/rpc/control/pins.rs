@@ -175,10 +175,9 @@ impl Controls {
 
 /// The pins of an `ApplyPinned` call.
 pub(super) fn read_pins(state: &State, json: &[u8]) -> Result<BTreeMap<Name, Pin>, Status> {
-    let pins: BTreeMap<Name, Pin> =
-        serde_json::from_slice(json).map_err(|error| {
-            Status::invalid_argument(format!("pins: {}", muster_spec::plain(&error.to_string())))
-        })?;
+    let pins: BTreeMap<Name, Pin> = serde_json::from_slice(json).map_err(|error| {
+        Status::invalid_argument(format!("pins: {}", muster_spec::plain(&error.to_string())))
+    })?;
     let is_valid = |Pin { image, content }: &Pin| {
         let text = match content {
             Content::Registry { repository, .. } => repository,

@@ -1,8 +1,8 @@
 //! Registry logins: sealed secrets that a host receives only for the registries of its own members.
 
-use muster_core::state::registry_of;
 use muster_core::state::command::CommandKind;
 use muster_core::state::login_secret;
+use muster_core::state::registry_of;
 use muster_model::image::pin::RegistryLogin;
 use muster_model::image::query::RegistryView;
 use muster_model::image::reference::is_registry_host;
@@ -53,7 +53,9 @@ impl Controls {
         request: pb::RegistryLogoutRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         if !is_registry_host(&request.registry) {
-            return Err(Status::invalid_argument("registry: expected a name as shown by `muster registry ls`"));
+            return Err(Status::invalid_argument(
+                "registry: expected a name as shown by `muster registry ls`",
+            ));
         }
         if !self.read().await?.pins_images() {
             return Err(Status::failed_precondition(

@@ -38,13 +38,16 @@ pub fn parse(request: &StartOperationRequest, service: &Name) -> Result<Requeste
         ("switchover", None) => OperationKind::Switchover { to: slot()? },
         ("restart", None) => OperationKind::Restart { slot: slot()? },
         ("replace", Some(Parameter::ConfirmLost(confirm_lost))) => {
-            let slot = slot()?.ok_or_else(|| Status::invalid_argument("slot: specify the slot to replace"))?;
+            let slot =
+                slot()?.ok_or_else(|| Status::invalid_argument("slot: specify the slot to replace"))?;
             OperationKind::Replace { slot, confirm_lost }
         }
         ("update", Some(Parameter::Image(_))) => slot().map(|_| OperationKind::Update)?,
         ("drill", Some(Parameter::DrillYaml(yaml))) => slot().and_then(|_| drill(&yaml, service))?,
         (kind, Some(_)) => {
-            return Err(Status::invalid_argument(format!("parameter: not valid for an operation of kind `{kind}`")));
+            return Err(Status::invalid_argument(format!(
+                "parameter: not valid for an operation of kind `{kind}`"
+            )));
         }
         (kind, None) => return Err(Status::invalid_argument(format!("kind: `{kind}` is not an operation"))),
     };

@@ -162,7 +162,9 @@ impl Controls {
         let asked = self.parts.sessions.logs(&host, LogRequest { member: member.0, ..ask });
         asked.ok_or_else(|| {
             let name = state.host_name(&host);
-            Status::unavailable(format!("the agent on {name} is not connected; use `docker logs` on the host"))
+            Status::unavailable(format!(
+                "the agent on {name} is not connected; use `docker logs` on the host"
+            ))
         })
     }
 

@@ -75,7 +75,8 @@ impl Engines {
             return None;
         }
         let seen = answer(self.ask(hosts, at, member, &guard.probe.ask, now));
-        (!guard.accept.holds(&seen)).then(|| format!("guard `{}` failed; response: {}", guard.name, seen.body))
+        (!guard.accept.holds(&seen))
+            .then(|| format!("guard `{}` failed; response: {}", guard.name, seen.body))
     }
 
     /// The same request to members on other hosts too.

@@ -83,7 +83,8 @@ impl Kind for App {
         };
         if !seen.ready {
             seen.detail =
-                if answer.is_some() { "health check fails" } else { "waiting for the first health check" }.to_owned();
+                if answer.is_some() { "health check fails" } else { "waiting for the first health check" }
+                    .to_owned();
         }
         seen.caught_up = seen.ready;
         seen
@@ -123,7 +124,11 @@ impl Configurable for App {
             return Ok(());
         }
         let message = format!("the volumes of `{name}` are owned by user {}", old.user);
-        Err(Problem::new("user", message, "restore the previous value, or create another service and copy the data"))
+        Err(Problem::new(
+            "user",
+            message,
+            "restore the previous value, or create another service and copy the data",
+        ))
     }
 
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
@@ -137,13 +142,17 @@ impl Configurable for App {
     fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
         let (present, written) = (Settings::of(present), Settings::of(written));
         let leave = present.replicas.saturating_sub(written.replicas);
-        let line = || format!("{name}: {leave} members will be removed, and their data quarantined on their hosts");
+        let line =
+            || format!("{name}: {leave} members will be removed, and their data quarantined on their hosts");
         let aside = (leave > 0 && !present.volumes.is_empty()).then(line);
         // A volume is known by its name: under another one it begins empty.
         let left =
             present.volumes.iter().filter(|old| written.volumes.iter().all(|new| new.name != old.name));
         let unused = left.map(|old| {
-            format!("{name}: volume `{}` will no longer be mounted; its data stays on the host, unused", old.name)
+            format!(
+                "{name}: volume `{}` will no longer be mounted; its data stays on the host, unused",
+                old.name
+            )
         });
         aside.into_iter().chain(unused).collect()
     }

@@ -128,7 +128,11 @@ fn judge_argv(fields: &mut Fields<'_>, key: &str, argv: &[String]) {
         return;
     }
     if argv.first().is_some_and(|program| !program_is_good(program)) {
-        fields.problem(&format!("{key}.0"), "invalid executable", "write its name or path, for example /bin/true");
+        fields.problem(
+            &format!("{key}.0"),
+            "invalid executable",
+            "write its name or path, for example /bin/true",
+        );
     }
     for (index, word) in argv.iter().enumerate().skip(1) {
         if word.contains('\0') || word.len() > 32 * 1024 {
@@ -188,11 +192,7 @@ fn read_networks(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Ve
     for (index, name) in networks.iter().enumerate() {
         let path = format!("networks.{index}");
         if platform.is_some_and(|platform| platform.network(name).is_none()) {
-            fields.problem(
-                &path,
-                format!("network `{name}` is not defined"),
-                "define it under `networks:`",
-            );
+            fields.problem(&path, format!("network `{name}` is not defined"), "define it under `networks:`");
         }
         if networks[..index].contains(name) {
             fields.problem(&path, format!("`{name}` is listed twice"), "remove one of them");
@@ -290,7 +290,9 @@ fn read_ports(fields: &mut Fields<'_>) -> Vec<PortSpec> {
                     "write audience: public, or remove `publish`",
                 );
             }
-            (_, Some(address)) if address.port() == 0 => entry.problem("publish", "port 0 is not valid", help),
+            (_, Some(address)) if address.port() == 0 => {
+                entry.problem("publish", "port 0 is not valid", help)
+            }
             (_, Some(address)) if !published.insert((address.port(), protocol)) => {
                 let message = format!("host port {} is listed twice", address.port());
                 entry.problem("publish", message, "publish on another port");

@@ -8,7 +8,7 @@ use muster_model::reason::Reason;
 
 use super::observe::is_in_step;
 use super::{join, reason};
-use crate::kind::{ MemberFacts, ProcedureStep, ServiceFacts, parts};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::procedure::Procedure;
 
 /// The procedure's name.

@@ -158,9 +158,7 @@ pub fn proceed(
         },
         None if full => lift(service, &rows, answers),
         // Seen a moment ago; another operation would begin for it.
-        None if service.members.iter().any(is_full) => {
-            ProcedureStep::Wait(reason::awaiting_alarm_cleared())
-        }
+        None if service.members.iter().any(is_full) => ProcedureStep::Wait(reason::awaiting_alarm_cleared()),
         None => ProcedureStep::Done(reason::defragmented()),
     }
 }
@@ -298,6 +296,12 @@ fn draft(member: &MemberFacts, words: &[&str], timeout_ms: u64) -> TaskDraft {
     TaskDraft { member: member.member, guard: None, what: TaskKind::Exec { argv }, timeout_ms }
 }
 
-fn run(member: &MemberFacts, label: String, status: Reason, words: &[&str], timeout_ms: u64) -> ProcedureStep {
+fn run(
+    member: &MemberFacts,
+    label: String,
+    status: Reason,
+    words: &[&str],
+    timeout_ms: u64,
+) -> ProcedureStep {
     ProcedureStep::Task { label, status, task: Box::new(draft(member, words, timeout_ms)) }
 }

@@ -181,7 +181,10 @@ fn nothing_is_touched_while_a_member_is_missing_or_behind() {
     };
     let away = |members: &mut Vec<MemberFacts>| (members[2].host_up, members[2].seen) = (false, None);
     let (due, step) = judge(&away);
-    assert_eq!((due, step), (None, ProcedureStep::Failed(member_not_ready("locks/3 on host-3", &host_down()))));
+    assert_eq!(
+        (due, step),
+        (None, ProcedureStep::Failed(member_not_ready("locks/3 on host-3", &host_down())))
+    );
     let (due, step) = judge(&|members| drop(members.pop()));
     assert_eq!((due, step), (None, ProcedureStep::Failed(reason::members_not_placed(&name("locks"), 2, 3))));
     let behind = |members: &mut Vec<MemberFacts>, since: u64| {
@@ -238,7 +241,10 @@ fn keys_that_fill_the_file_are_an_operators_matter() {
         reason == reason::quota_exhausted(&name("locks"), 480, 512) && remedy.contains("muster exec locks/1"),
         "{reason} {remedy}"
     );
-    assert!(remedy.contains("keep Patroni's keys under /muster "), "who deletes those has no leader: {remedy}");
+    assert!(
+        remedy.contains("keep Patroni's keys under /muster "),
+        "who deletes those has no leader: {remedy}"
+    );
 }
 
 #[test]

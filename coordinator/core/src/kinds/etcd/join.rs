@@ -86,7 +86,10 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     Some(Procedure {
         name: JOIN.to_owned(),
         can_wait: false,
-        why: format!("adding the new member {}/{} on {} to the cluster", service.name, new.slot, new.host_name),
+        why: format!(
+            "adding the new member {}/{} on {} to the cluster",
+            service.name, new.slot, new.host_name
+        ),
         arguments: BTreeMap::from([("member".to_owned(), new.member.to_string())]),
     })
 }
@@ -220,7 +223,13 @@ fn status(service: &ServiceFacts<'_>, label: &str) -> Reason {
 }
 
 /// A call to the member itself, only while it has a leader.
-fn task(service: &ServiceFacts<'_>, teller: &MemberFacts, label: String, verb: &str, body: &Value) -> ProcedureStep {
+fn task(
+    service: &ServiceFacts<'_>,
+    teller: &MemberFacts,
+    label: String,
+    verb: &str,
+    body: &Value,
+) -> ProcedureStep {
     let health = Probe { timeout_ms: 2_000, ask: Ask::Http(parts::http("GET", CLIENT_PORT, HEALTH)) };
     let http = muster_model::plan::HttpAsk {
         body: Some(body.to_string()),

@@ -95,7 +95,12 @@ impl Kind for Etcd {
         let mut problems = Settings::read(spec, Some(platform)).1;
         problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
         // Its client port knows no passwords, so it must never be what an application connects to.
-        problems.extend(parts::refuse_alone(name, platform, "etcd", "remove it: a `postgres` service creates its own etcd"));
+        problems.extend(parts::refuse_alone(
+            name,
+            platform,
+            "etcd",
+            "remove it: a `postgres` service creates its own etcd",
+        ));
         problems
     }
 

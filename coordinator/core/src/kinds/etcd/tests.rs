@@ -69,7 +69,9 @@ fn roles_and_alarms_are_read() {
     let learner = it(&ok, &json!({"header":{"member_id":"9"},"isLearner":true}), &quiet);
     assert_eq!((learner.role.as_deref(), learner.detail.as_str()), (Some("learner"), "no leader"));
     let full = it(&ok, &status, &json!({"alarms":[{"memberID":"7","alarm":"NOSPACE"}]}));
-    assert!(!full.ready && full.caught_up && full.detail.starts_with("alarm NOSPACE: database quota exceeded"));
+    assert!(
+        !full.ready && full.caught_up && full.detail.starts_with("alarm NOSPACE: database quota exceeded")
+    );
     let corrupt = it(&ok, &status, &json!({"alarms":[{"memberID":"7","alarm":"CORRUPT"}]}));
     assert_eq!((corrupt.ready, corrupt.detail.as_str()), (false, "alarm CORRUPT"));
     let away = it(&json!({"health":"false"}), &status, &json!({"alarms":[{"alarm":"NOSPACE"}]}));
@@ -150,7 +152,10 @@ fn an_operator_is_asked_after_twenty_tries_to_let_a_member_in() {
     let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
     let new = MemberFacts { joins_existing: true, ..member(3, "", false) };
     let it = facts(&service, &spec, vec![member(1, "leader", true), member(2, "follower", true), new]);
-    let failed = ("locks-3-3 is put on the list".to_owned(), TaskOutcome::Failed { why: "unhealthy cluster".to_owned() });
+    let failed = (
+        "locks-3-3 is put on the list".to_owned(),
+        TaskOutcome::Failed { why: "unhealthy cluster".to_owned() },
+    );
     let after = |tries| Etcd.proceed(&it, &joining(), &vec![failed.clone(); tries]);
     assert!(matches!(after(19), ProcedureStep::Task { .. }));
     let ProcedureStep::NeedsOperator { reason, .. } = after(20) else { panic!("nobody was asked") };

@@ -196,7 +196,8 @@ fn cold_start(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> 
             continue;
         }
         let place = format!("slot {} on {}", member.slot, member.host_name);
-        let remedy = format!("bring {} back online, and the cold start resumes automatically", member.host_name);
+        let remedy =
+            format!("bring {} back online, and the cold start resumes automatically", member.host_name);
         unread.note(format!("{place} (unreachable)"), Some(remedy));
     }
     for member in unread_holders(service) {
@@ -211,8 +212,9 @@ fn cold_start(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> 
             Read::Asks(step) => return *step,
             Read::Failed(why) => {
                 let place = format!("slot {} on {}", member.slot, member.host_name);
-                let remedy =
-                    format!("repair {place} ({why}) and cancel this operation, so that the next cold start reads every volume again");
+                let remedy = format!(
+                    "repair {place} ({why}) and cancel this operation, so that the next cold start reads every volume again"
+                );
                 unread.note(format!("{place} (unreadable)"), Some(remedy));
             }
         }
@@ -363,7 +365,11 @@ fn choose(
             Some((_, TaskOutcome::Failed { why } | TaskOutcome::Refused { why })) => why.as_str(),
             _ => "the agent was interrupted",
         };
-        return ProcedureStep::stuck(service.name.as_str(), best.member.slot, reason::mark_failed(&member, error));
+        return ProcedureStep::stuck(
+            service.name.as_str(),
+            best.member.slot,
+            reason::mark_failed(&member, error),
+        );
     }
     let at = format!("{}:{}", best.position.uuid, best.position.seqno);
     one_shot(label, reason::marking_bootstrap(&member, &at), best.member.member, &["mark", &at])

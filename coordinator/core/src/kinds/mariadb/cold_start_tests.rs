@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::tests::{HA, UUID, cluster};
 use super::{HISTORY, HOLDERS, Mariadb};
-use crate::kind::{Lifecycle, Procedures, MemberFacts, ProcedureStep, ServiceFacts};
+use crate::kind::{Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts};
 use crate::kinds::golden::{facts, member, name, spec};
 use crate::model::procedure::{OPERATORS_WORD, Procedure};
 

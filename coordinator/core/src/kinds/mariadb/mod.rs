@@ -55,12 +55,7 @@ const PROXIES: u32 = 2;
 const NEW_SERVICE: &str = "restore the previous value, or create a new service and copy the data";
 /// A series (10.11) is what other engines call a major version: its tables are upgraded once, and members of two series
 /// replicate only by luck.
-const LINE: ReleaseLine = ReleaseLine {
-    engine: "MariaDB",
-    fixed: 2,
-    back: true,
-    instead: NEW_SERVICE,
-};
+const LINE: ReleaseLine = ReleaseLine { engine: "MariaDB", fixed: 2, back: true, instead: NEW_SERVICE };
 /// Record: the history that all members of the cluster belong to.
 const HISTORY: &str = "history";
 /// Record: the members that had everything when all were in step.
@@ -213,7 +208,11 @@ impl Configurable for Mariadb {
             return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), NEW_SERVICE));
         }
         if Settings::of(present).router != Settings::of(written).router {
-            return Err(Problem::new("router", format!("the router of `{name}` cannot be changed"), NEW_SERVICE));
+            return Err(Problem::new(
+                "router",
+                format!("the router of `{name}` cannot be changed"),
+                NEW_SERVICE,
+            ));
         }
         LINE.judge("image", &Settings::of(present).image, &Settings::of(written).image)
     }

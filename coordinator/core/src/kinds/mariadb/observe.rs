@@ -31,7 +31,10 @@ const NOT_RESPONDING: &str = "not responding";
 /// Fixed phrases in the `why` of `muster-mariadb`, which released images report, and how each is displayed.
 const WHY_PHRASES: [(&str, &str); 10] = [
     (WHY_AWAITS_BOOTSTRAP, "waiting for the other members"),
-    ("waits until the others have noticed that it was gone", "waiting to be evicted from the old view before rejoining"),
+    (
+        "waits until the others have noticed that it was gone",
+        "waiting to be evicted from the old view before rejoining",
+    ),
     (
         "its data is ahead of the others: waits until they have applied what they received",
         "ahead of the other members: waiting for them to apply their queued writes",

@@ -238,7 +238,11 @@ fn read_parameters(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
         } else if name.starts_with("ssl") {
             fields.problem(&path, "is managed by Muster", "remove it and use the service's `tls:` setting");
         } else if !is_value(value) {
-            fields.problem(&path, "invalid value", "use a number, true, false, or one line of text without `#` or `${`");
+            fields.problem(
+                &path,
+                "invalid value",
+                "use a number, true, false, or one line of text without `#` or `${`",
+            );
         }
     }
     parameters

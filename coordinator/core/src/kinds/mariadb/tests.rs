@@ -12,7 +12,9 @@ use super::arbitrator::Arbitrator;
 use super::observe::QUEUE_MAX;
 use super::router::PROXYSQL;
 use crate::kind::tls::Tls;
-use crate::kind::{Configurable, Failover, Lifecycle, Provider, SecretRotation, Kind, MemberFacts, ServiceFacts, UpdateStep};
+use crate::kind::{
+    Configurable, Failover, Kind, Lifecycle, MemberFacts, Provider, SecretRotation, ServiceFacts, UpdateStep,
+};
 use crate::kinds::golden::{
     arbitrated, arbitrator_of, child_of, compare, facts, member, name, owner_of, peer, platform, problems,
     refused, running, spec,
@@ -198,7 +200,8 @@ fn a_member_is_ready_only_in_step_and_with_a_history() {
 
 #[test]
 fn flags_follow_the_status_that_the_image_reports() {
-    let seen = |change| Mariadb.interpret(&spec(HA), &running("orders", 1, 4, &[("status", true, said(change))]));
+    let seen =
+        |change| Mariadb.interpret(&spec(HA), &running("orders", 1, 4, &[("status", true, said(change))]));
     let flags = |change| Vec::from_iter(seen(change).flags.unwrap());
     let waits = |leaving: bool| json!({ "synced": false, "why": "waits for the others", "leaving": leaving });
     assert_eq!(flags(json!({})), []);
@@ -207,7 +210,10 @@ fn flags_follow_the_status_that_the_image_reports() {
     assert_eq!(flags(waits(false)), [MemberFlag::AwaitsBootstrap]);
     assert_eq!(flags(waits(true)), []);
     assert_eq!(seen(waits(false)).detail, "waiting for the other members");
-    assert_eq!(seen(json!({ "synced": false, "why": "does not answer: 2002" })).detail, "not responding: 2002");
+    assert_eq!(
+        seen(json!({ "synced": false, "why": "does not answer: 2002" })).detail,
+        "not responding: 2002"
+    );
 }
 
 /// A formed cluster whose members have these roles; those with an empty role are not ready.

@@ -129,8 +129,7 @@ impl Kind for Nats {
     }
 
     fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        let may_lose =
-            "messages that are not stored in a stream, and single-replica streams if their server's disk fails";
+        let may_lose = "messages that are not stored in a stream, and single-replica streams if their server's disk fails";
         Survivability { may_lose: may_lose.to_owned(), ..quorum::survivability(service) }
     }
 

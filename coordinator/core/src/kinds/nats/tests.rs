@@ -212,11 +212,15 @@ fn a_peer_that_is_already_removed_ends_the_procedure() {
     let (bus, spec) = (name("bus"), spec(NATS));
     let it = facts(&bus, &spec, vec![member(1, "leader", true)]);
     let arguments = BTreeMap::from([("id".to_owned(), "2FlO0da7".to_owned())]);
-    let removal = Procedure { name: "forget-server".to_owned(), why: String::new(), can_wait: true, arguments };
+    let removal =
+        Procedure { name: "forget-server".to_owned(), why: String::new(), can_wait: true, arguments };
     let after = |outcome| Nats.proceed(&it, &removal, &[("x".to_owned(), outcome)]);
     let removed = ProcedureStep::Done(super::reason::peer_removed("2FlO0da7"));
     assert_eq!(after(TaskOutcome::Done { answer: String::new() }), removed);
-    assert_eq!(after(TaskOutcome::Failed { why: "server is not a member of the cluster".to_owned() }), removed);
+    assert_eq!(
+        after(TaskOutcome::Failed { why: "server is not a member of the cluster".to_owned() }),
+        removed
+    );
     assert!(matches!(after(TaskOutcome::Interrupted), ProcedureStep::Task { .. }));
 }
 

@@ -38,9 +38,7 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
         Some((_, TaskOutcome::Refused { why } | TaskOutcome::Failed { why })) => {
             ProcedureStep::Failed(reason::etcd_leader_move_failed(why))
         }
-        Some((_, TaskOutcome::Interrupted)) => {
-            ProcedureStep::Failed(reason::etcd_leader_move_interrupted())
-        }
+        Some((_, TaskOutcome::Interrupted)) => ProcedureStep::Failed(reason::etcd_leader_move_interrupted()),
     }
 }
 

@@ -108,9 +108,7 @@ pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     lines.push(match (settings.synchronous, standby.as_str()) {
         (false, _) => "asynchronous replication: a failover can lose the latest writes".to_owned(),
         (true, "") if settings.strict => "no synchronous standby: writes are blocked".to_owned(),
-        (true, "") => {
-            "no synchronous standby: only the primary has the latest writes".to_owned()
-        }
+        (true, "") => "no synchronous standby: only the primary has the latest writes".to_owned(),
         (true, slots) => format!("synchronous replication: every acknowledged write is also on slot {slots}"),
     });
     let behind = of(&|m| m.seen.as_ref().is_some_and(|seen| seen.running && !seen.caught_up));
@@ -173,10 +171,7 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Re
         at_least(HealthWord::Critical, reason::several_primaries());
     }
     if slots > 1 && replicas == 0 {
-        at_least(
-            HealthWord::Critical,
-            reason::no_streaming_replica(),
-        );
+        at_least(HealthWord::Critical, reason::no_streaming_replica());
     } else if settings.synchronous
         && !members.iter().any(|m| parts::is_ready(m) && parts::has_role(m, SYNC_STANDBY))
     {
@@ -339,14 +334,20 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
     }
     if let Some(host) = keeps_every_row(service).filter(|_| settings.synchronous) {
         let both = format!("the primary of {} and its synchronous standby", service.name);
-        stop(host, false, format!("{both} are lost together: no other replica can be promoted automatically"));
+        stop(
+            host,
+            false,
+            format!("{both} are lost together: no other replica can be promoted automatically"),
+        );
     }
     result.may_lose = match (service.slots, settings.synchronous) {
         (1, _) => "all data, if the disk of its only host is lost".to_owned(),
         (_, true) => String::new(),
-        (_, false) => "the latest acknowledged writes if the primary is lost: up to 1 MiB of WAL plus the writes of \
+        (_, false) => {
+            "the latest acknowledged writes if the primary is lost: up to 1 MiB of WAL plus the writes of \
                        the last 20 s (30 s with `detection: wan`)"
-            .to_owned(),
+                .to_owned()
+        }
     };
     result
 }

@@ -230,7 +230,8 @@ impl Configurable for Postgres {
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
         if (Settings::of(old).mode, Settings::of(new).mode) == (Mode::Ha, Mode::Single) {
-            let message = format!("service `{name}` cannot change to `mode: single`: its etcd cannot be scaled down");
+            let message =
+                format!("service `{name}` cannot change to `mode: single`: its etcd cannot be scaled down");
             return Err(Problem::new("mode", message, "use `mode: ha` with `members: 2` instead"));
         }
         let (old, new) = (Settings::of(old), Settings::of(new));
@@ -249,7 +250,9 @@ impl Configurable for Postgres {
         let settings = Settings::of(spec);
         let strict = settings.strict.then(|| {
             let two = if settings.members == 2 { ", including during every update" } else { "" };
-            format!("{name}: writes stop while no synchronous standby is available{two} (`synchronous_strict`)")
+            format!(
+                "{name}: writes stop while no synchronous standby is available{two} (`synchronous_strict`)"
+            )
         });
         strict.into_iter().collect()
     }
@@ -260,9 +263,7 @@ impl Configurable for Postgres {
         let stops = written.mode == Mode::Ha && !lowered.is_empty();
         let line = || {
             let what = lowered.join("`, `");
-            format!(
-                "{name}: lowering `{what}` restarts the primary in place: writes stop for some seconds"
-            )
+            format!("{name}: lowering `{what}` restarts the primary in place: writes stop for some seconds")
         };
         stops.then(line).into_iter().collect()
     }

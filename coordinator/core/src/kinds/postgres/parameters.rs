@@ -74,10 +74,9 @@ fn stops(name: &str, text: &str) -> Option<(String, String)> {
         "datestyle" if !is_order_of_dates(&text) => {
             ("invalid date style; PostgreSQL would not start", "use ISO with DMY, MDY or YMD")
         }
-        "timezone" | "log_timezone" if !TIME_ZONES.lines().any(|zone| zone.eq_ignore_ascii_case(&text)) => (
-            "unknown time zone; PostgreSQL would not start",
-            "use a time zone name such as Europe/Berlin",
-        ),
+        "timezone" | "log_timezone" if !TIME_ZONES.lines().any(|zone| zone.eq_ignore_ascii_case(&text)) => {
+            ("unknown time zone; PostgreSQL would not start", "use a time zone name such as Europe/Berlin")
+        }
         "default_transaction_isolation" if text == "serializable" => (
             "replicas reject all queries at this isolation level, including Patroni's, so failover would be impossible",
             "use `repeatable read`, or set it per database: \

@@ -74,9 +74,7 @@ pub fn proceed(
         Some((_, TaskOutcome::Refused { why } | TaskOutcome::Failed { why })) => {
             ProcedureStep::Failed(reason::reclone_failed(&title, why))
         }
-        Some((_, TaskOutcome::Interrupted)) => {
-            ProcedureStep::Failed(reason::reclone_interrupted(&title))
-        }
+        Some((_, TaskOutcome::Interrupted)) => ProcedureStep::Failed(reason::reclone_interrupted(&title)),
     }
 }
 

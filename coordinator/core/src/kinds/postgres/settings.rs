@@ -189,8 +189,7 @@ impl Settings {
         let image = parts::image(fields, "image", IMAGE);
         let etcd_image = parts::image(fields, "etcd_image", etcd::IMAGE);
         let proxy_image = parts::image(fields, "proxy_image", haproxy::IMAGE);
-        let synchronous =
-            fields.get("synchronous", "use true or false").unwrap_or(true) && mode == Mode::Ha;
+        let synchronous = fields.get("synchronous", "use true or false").unwrap_or(true) && mode == Mode::Ha;
         let strict = fields.get("synchronous_strict", "use true or false").unwrap_or(false);
         if strict && !synchronous {
             let help = "set `mode: ha` and `synchronous: true`, or remove this setting";
@@ -267,7 +266,11 @@ fn read_parameters(fields: &mut Fields<'_>, image: &str) -> BTreeMap<String, Val
         if name.len() > 63 {
             fields.problem(&path, "invalid parameter name", "use a-z, 0-9, `_` and `.`");
         } else if name == "synchronous_commit" || name == "synchronous_standby_names" {
-            fields.problem(&path, "cannot be set directly: it controls the durability of acknowledged writes", "set `synchronous:` instead");
+            fields.problem(
+                &path,
+                "cannot be set directly: it controls the durability of acknowledged writes",
+                "set `synchronous:` instead",
+            );
         } else if FORBIDDEN.contains(&name.as_str())
             || name.starts_with("recovery_")
             || name.starts_with("ssl_")

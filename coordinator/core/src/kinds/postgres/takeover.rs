@@ -211,7 +211,9 @@ mod tests {
         };
         assert!(remedy.contains("it/4 on host-3 is then promoted"), "{remedy}");
         answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
-        let ProcedureStep::Task { label, task, .. } = step(&members, &answers) else { panic!("nobody leads") };
+        let ProcedureStep::Task { label, task, .. } = step(&members, &answers) else {
+            panic!("nobody leads")
+        };
         let TaskKind::Act { act: Act::Http(ask) } = &task.what else { panic!("{task:?}") };
         assert_eq!(
             (ask.path.as_str(), ask.body.as_deref()),

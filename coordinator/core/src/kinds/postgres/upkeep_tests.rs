@@ -219,7 +219,8 @@ fn strict_writes_that_wait_for_a_replica_do_not_keep_one_from_being_made() {
     assert_eq!(Postgres.due(&it).map(|due| due.name).as_deref(), Some("reclone"));
     let health = Postgres.health(&it);
     assert!(
-        health.word == HealthWord::Down && health.reasons.iter().any(|r| r.code() == "postgres-writes-blocked")
+        health.word == HealthWord::Down
+            && health.reasons.iter().any(|r| r.code() == "postgres-writes-blocked")
     );
     let it = waiting(&parts, &usual);
     assert!(!Postgres.is_formed(&it) && Postgres.may_replace(&it, MemberId(2)).is_err());

@@ -95,7 +95,10 @@ pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
         Mode::Cluster => {
             let masters = nodes(service).iter().filter(|n| n.leads() && parts::is_ready(n.fact)).count();
             let all = settings.shards as usize;
-            vec![format!("quorum: {masters} of {all} primaries, {} needed", parts::majority(all)), asynchronous]
+            vec![
+                format!("quorum: {masters} of {all} primaries, {} needed", parts::majority(all)),
+                asynchronous,
+            ]
         }
     }
 }

@@ -67,12 +67,8 @@ const BUS_PORT: u16 = 16_379;
 /// What the server needs for itself.
 const MAXMEMORY_MIN: u64 = 4 * parts::MIB;
 /// A replica may be newer than its master, never older: it could not read what it is sent.
-const LINE: ReleaseLine = ReleaseLine {
-    engine: "Redis/Valkey",
-    fixed: 1,
-    back: false,
-    instead: MIGRATE_INSTEAD,
-};
+const LINE: ReleaseLine =
+    ReleaseLine { engine: "Redis/Valkey", fixed: 1, back: false, instead: MIGRATE_INSTEAD };
 /// The hint for a setting that cannot be changed in place.
 const MIGRATE_INSTEAD: &str = "restore the previous value, or create a new service and copy the keys to it";
 
@@ -227,7 +223,11 @@ impl Configurable for Redis {
     fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
         let (present, written) = (Settings::of(present), Settings::of(written));
         if present.mode != written.mode {
-            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), MIGRATE_INSTEAD));
+            return Err(Problem::new(
+                "mode",
+                format!("the mode of `{name}` cannot be changed"),
+                MIGRATE_INSTEAD,
+            ));
         }
         if present.flavour != written.flavour {
             let message = format!(

@@ -23,7 +23,12 @@ pub struct Need {
 
 impl Need {
     /// Work that one task performs. See [`Step::Task`] for the label.
-    pub fn task(procedure: &'static str, label: impl Into<String>, status: Reason, task: Box<TaskDraft>) -> Self {
+    pub fn task(
+        procedure: &'static str,
+        label: impl Into<String>,
+        status: Reason,
+        task: Box<TaskDraft>,
+    ) -> Self {
         Self { procedure, status, step: Step::Task { label: label.into(), task } }
     }
 }

@@ -213,8 +213,7 @@ fn writes(facts: &mut BTreeMap<String, String>, status: &MemberStatus) -> Option
         words.iter().any(|word| error.starts_with(word))
     };
     // A key of another shard, or of a replica: no answer about writes.
-    let own: Vec<&Value> =
-        beats.values().filter(|beat| !fails(beat, &ERRORS_WRONG_NODE)).collect();
+    let own: Vec<&Value> = beats.values().filter(|beat| !fails(beat, &ERRORS_WRONG_NODE)).collect();
     for (word, fact) in [(ERROR_OOM, FULL), (ERROR_NO_REPLICAS, LACKS)] {
         if own.iter().any(|beat| fails(beat, &[word])) {
             facts.insert(fact.to_owned(), "yes".to_owned());

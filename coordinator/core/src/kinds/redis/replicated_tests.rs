@@ -14,7 +14,10 @@ use super::observe::{FULL, interpret};
 use super::settings::Settings;
 use super::succession::Loss;
 use super::{Redis, reason, term};
-use crate::kind::{Configurable, Failover, Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, Provider, ServiceFacts, UpdateStep};
+use crate::kind::{
+    Configurable, Failover, Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, Provider, ServiceFacts,
+    UpdateStep,
+};
 use crate::kinds::golden::{
     child_of, compare, facts, member, name, owner_of, peer, problems, refused, running, spec,
 };
@@ -414,7 +417,8 @@ fn a_host_that_is_silent_proves_nothing_and_an_operators_word_does() {
             panic!("{:?}", step(facts, &[]))
         };
         assert!(
-            reason == reason::possible_primary_unresponsive("cache/1 on host-1") && remedy.contains("is powered off"),
+            reason == reason::possible_primary_unresponsive("cache/1 on host-1")
+                && remedy.contains("is powered off"),
             "{reason}: {remedy}"
         );
         let much_later = ServiceFacts { now: Timestamp(facts.now.0 + 86_400_000), ..facts.clone() };

@@ -14,7 +14,9 @@ const TIMEOUT_MS: u64 = 5_000;
 
 pub fn rotation(what: &str) -> Result<Rotation, Reason> {
     Ok(Rotation::smooth(match what {
-        "admin" | "replica" | WHAT => "clients are not affected: only Muster and the members use this password",
+        "admin" | "replica" | WHAT => {
+            "clients are not affected: only Muster and the members use this password"
+        }
         _ => {
             "existing connections stay open; the old password also works until every member accepts the new one"
         }

@@ -252,11 +252,7 @@ fn read_users(fields: &mut Fields<'_>) -> Vec<String> {
         if name.is_empty() || name.len() > 63 || !name.chars().all(inner) {
             user.problem("name", "invalid user name", "use a-z, 0-9, `_` and `-`, at most 63 characters");
         } else if name == "default" || name.starts_with("muster-") {
-            user.problem(
-                "name",
-                format!("`{name}` is reserved for Redis or Muster"),
-                "choose another name",
-            );
+            user.problem("name", format!("`{name}` is reserved for Redis or Muster"), "choose another name");
         } else if !seen.insert(name.clone()) {
             user.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }

@@ -45,7 +45,11 @@ pub fn need(
     let status = reason::taking_over_shard(&reason::slot_name(service, heir.fact.slot));
     let label = format!("slot {} leads its shard without a vote", heir.fact.slot);
     let (reason, remedy) = question(service, settings, heir, orphans.len());
-    Some(Need { procedure: NAME, status, step: Step::Ask { reason, remedy, label, task: take_over(service, heir) } })
+    Some(Need {
+        procedure: NAME,
+        status,
+        step: Step::Ask { reason, remedy, label, task: take_over(service, heir) },
+    })
 }
 
 /// A replica whose master cannot come back by itself, in a shard that nobody leads.

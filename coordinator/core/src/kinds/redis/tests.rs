@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 
 use super::settings::Settings;
 use super::{Redis, observe, reason, render};
-use crate::kind::{Configurable, Failover, Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, UpdateStep};
+use crate::kind::{
+    Configurable, Failover, Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, UpdateStep,
+};
 use crate::kinds::golden::{Scene, compare, facts, name, peer, platform, refused, running, spec};
 use crate::model::observed::Observed;
 use crate::model::procedure::OPERATORS_WORD;

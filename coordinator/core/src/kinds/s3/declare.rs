@@ -97,18 +97,33 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
     let versioned = versioned(service);
     for bucket in &settings.buckets {
         let name = &bucket.name;
-        calls.push(put(format!("bucket {name}"), reason::creating_bucket(name), format!("/{name}"), String::new()));
+        calls.push(put(
+            format!("bucket {name}"),
+            reason::creating_bucket(name),
+            format!("/{name}"),
+            String::new(),
+        ));
         let state = match (bucket.versioning, versioned.contains(&mark(name))) {
             (true, _) => "Enabled",
             (false, true) => "Suspended",
             (false, false) => continue,
         };
         let body = format!("<VersioningConfiguration><Status>{state}</Status></VersioningConfiguration>");
-        calls.push(put(format!("versioning of {name}"), reason::setting_versioning(name), format!("/{name}?versioning="), body));
+        calls.push(put(
+            format!("versioning of {name}"),
+            reason::setting_versioning(name),
+            format!("/{name}?versioning="),
+            body,
+        ));
     }
     for (name, document) in &settings.policies {
         let path = format!("/minio/admin/v3/add-canned-policy?name={name}");
-        calls.push(put(format!("policy {name}"), reason::applying_policy(name), path, Value::to_string(document)));
+        calls.push(put(
+            format!("policy {name}"),
+            reason::applying_policy(name),
+            path,
+            Value::to_string(document),
+        ));
     }
     let user = |user: &super::settings::User| S3User {
         name: user.name.clone(),
@@ -116,7 +131,11 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
         policy: user.policy.clone(),
     };
     let users = settings.users.iter().map(user).collect();
-    calls.push(Call { label: "users".to_owned(), status: reason::applying_users(), what: S3What::ImportUsers(users) });
+    calls.push(Call {
+        label: "users".to_owned(),
+        status: reason::applying_users(),
+        what: S3What::ImportUsers(users),
+    });
     let (known, named) = (before(service, USERS), user_names(settings));
     calls.extend(known.difference(&named).map(|gone| remove_user(format!("{GONE}{gone}"), gone)));
     calls
@@ -233,9 +252,7 @@ pub fn rotation(what: &str) -> Rotation {
         let clients = "all members are restarted together: reads and writes stop for about 10 s";
         return Rotation { clients: clients.to_owned(), stops: true };
     }
-    Rotation::smooth(
-        "a user has one key: requests signed with the old one are rejected within a second",
-    )
+    Rotation::smooth("a user has one key: requests signed with the old one are rejected within a second")
 }
 
 /// The users' next keys. From then on the servers take no others.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::tests::{RICH, THREE, trio};
 use super::{S3, Settings, declare};
-use crate::kind::{Procedures, ProcedureStep, ServiceFacts};
+use crate::kind::{ProcedureStep, Procedures, ServiceFacts};
 use crate::kinds::golden::{facts, name, problems, spec};
 use crate::kinds::injection::payloads;
 use crate::model::procedure::OPERATORS_WORD;

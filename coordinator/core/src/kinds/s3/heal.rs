@@ -84,7 +84,10 @@ fn lacking<'a>(service: &'a ServiceFacts<'_>) -> impl Iterator<Item = &'a Member
 pub fn unfinished(service: &ServiceFacts<'_>, lost: Option<MemberId>) -> Option<String> {
     healed_at(service)?;
     let member = lacking(service).find(|other| Some(other.member) != lost)?;
-    Some(format!("{}/{} may still lack objects that were written while it was offline", service.name, member.slot))
+    Some(format!(
+        "{}/{} may still lack objects that were written while it was offline",
+        service.name, member.slot
+    ))
 }
 
 /// Members that were shut out since the last heal, which may have taken objects until then together with too few others.
@@ -131,8 +134,7 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
         && service.members.iter().all(is_calm)
         && halfway(service).is_none();
     let away = lacking(service).map(|m| (m, "was offline: healing the objects that it missed"));
-    let out =
-        untried(service).map(|m| (m, "is fenced off: checking for objects that only it has"));
+    let out = untried(service).map(|m| (m, "is fenced off: checking for objects that only it has"));
     let (member, why) = away.chain(out).next().filter(|_| can)?;
     Some(Procedure {
         name: NAME.to_owned(),
@@ -208,7 +210,13 @@ fn through<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
     serving(service).next()
 }
 
-fn task(service: &ServiceFacts<'_>, label: String, status: Reason, token: Option<&str>, timeout_ms: u64) -> ProcedureStep {
+fn task(
+    service: &ServiceFacts<'_>,
+    label: String,
+    status: Reason,
+    token: Option<&str>,
+    timeout_ms: u64,
+) -> ProcedureStep {
     let Some(through) = through(service) else { return ProcedureStep::Wait(reason::no_ready_member()) };
     let what = S3What::Heal { token: token.map(str::to_owned), except: BUCKET.to_owned() };
     let what = TaskKind::Act { act: Act::S3(signed(service.name, what)) };
@@ -255,7 +263,9 @@ fn incomplete(
     let bring = match (away.is_empty(), kept_out) {
         (true, _) => "check the server logs".to_owned(),
         (_, true) => {
-            format!("cancel this operation to unfence {names}, which heals the objects, and retry the replacement afterwards")
+            format!(
+                "cancel this operation to unfence {names}, which heals the objects, and retry the replacement afterwards"
+            )
         }
         (_, false) => format!("bring {names} back online, and the heal resumes automatically"),
     };

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::tests::{THREE, trio};
 use super::{S3, heal, reason};
 use crate::facts::service_facts;
-use crate::kind::{Lifecycle, Procedures, Kind, MemberFacts, ProcedureStep, ServiceFacts, ShutOut};
+use crate::kind::{Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, ShutOut};
 use crate::kinds::golden::{facts, name, spec};
 use crate::model::procedure::OPERATORS_WORD;
 use crate::observe::liveness::seen_since;
@@ -148,7 +148,9 @@ fn step(answers: &[(String, TaskOutcome)], now: u64) -> ProcedureStep {
 
 /// The task that comes next: its label and the token.
 fn asked(answers: &[(String, TaskOutcome)], now: u64) -> (String, Option<String>) {
-    let ProcedureStep::Task { label, task, .. } = step(answers, now) else { panic!("{:?}", step(answers, now)) };
+    let ProcedureStep::Task { label, task, .. } = step(answers, now) else {
+        panic!("{:?}", step(answers, now))
+    };
     let TaskKind::Act { act: Act::S3(ask) } = task.what else { panic!("{label}") };
     let S3What::Heal { token, .. } = ask.what else { panic!("{label}") };
     (label, token)
@@ -255,7 +257,11 @@ fn a_member_that_is_shut_out_and_has_its_data_can_be_let_in_again_to_complete_th
             other => panic!("{other:?}"),
         }
     };
-    assert!(remedy(false).starts_with("cancel this operation to unfence files/3 on host-3"), "{}", remedy(false));
+    assert!(
+        remedy(false).starts_with("cancel this operation to unfence files/3 on host-3"),
+        "{}",
+        remedy(false)
+    );
     assert!(!remedy(true).contains("unfence"), "{}", remedy(true));
 }
 

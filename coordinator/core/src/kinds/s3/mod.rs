@@ -238,9 +238,8 @@ impl Configurable for S3 {
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
         let (old, new) = (Settings::of(old), Settings::of(new));
         if old.mode == new.mode && old.console_network != new.console_network {
-            let message = format!(
-                "the proxies of `{name}` have permanent addresses and cannot join other networks"
-            );
+            let message =
+                format!("the proxies of `{name}` have permanent addresses and cannot join other networks");
             return Err(Problem::new("console_network", message, "restore the previous value"));
         }
         let changed = [

@@ -248,7 +248,8 @@ fn read_policies(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
     let help = "use a list of `- {name: NAME, document: {Version: ..., Statement: [...]}}`";
     let read = fields.list("policies", DECLARED_MAX, help, |policy| {
         let name: String = policy.required("name", "specify the policy name")?;
-        let document: Map<String, Value> = policy.required("document", "specify the policy document as a mapping")?;
+        let document: Map<String, Value> =
+            policy.required("document", "specify the policy document as a mapping")?;
         if !is_key(&name) || is_ours(&name) {
             policy.problem(
                 "name",
@@ -306,7 +307,11 @@ fn read_users(
             }
         }
         if let Some(policy) = policy.as_ref().filter(|policy| !policies.contains_key(*policy)) {
-            user.problem("policy", format!("policy `{policy}` is not defined"), "add it to `policies:` first");
+            user.problem(
+                "policy",
+                format!("policy `{policy}` is not defined"),
+                "add it to `policies:` first",
+            );
         } else if policy.is_some() && access.is_some() {
             user.problem("policy", "cannot be combined with `access`", "remove one of them");
         }

@@ -14,7 +14,10 @@ use serde_json::json;
 
 use super::observe::{NEEDED, WAITING};
 use super::{PORT, S3, Settings, declare, metrics};
-use crate::kind::{Configurable, Lifecycle, Procedures, Provider, CONSOLE, Kind, MemberFacts, Peer, ProcedureStep, ServiceFacts, UpdateStep, rotate};
+use crate::kind::{
+    CONSOLE, Configurable, Kind, Lifecycle, MemberFacts, Peer, ProcedureStep, Procedures, Provider,
+    ServiceFacts, UpdateStep, rotate,
+};
 use crate::kinds::golden::{
     Scene, child_of, compare, facts, member, name, owner_of, platform, problems, refused, relays_of, running,
     spec,

@@ -9,7 +9,7 @@ use muster_model::plan::Rendered;
 
 use super::{CONSOLE_PORT, PORT, S3, TLS_PORT};
 use crate::kind::tls::{self, Tls};
-use crate::kind::{Provider, Kind, Peer};
+use crate::kind::{Kind, Peer, Provider};
 use crate::kinds::golden::{Scene, compare, name, platform, problems, refused, spec};
 
 fn written(tls: &str) -> String {

@@ -9,7 +9,7 @@ use muster_model::time::Timestamp;
 
 use super::observe::WAITING;
 use super::{S3, Settings, heal};
-use crate::kind::{Lifecycle, Procedures, MemberFacts, ProcedureStep, ServiceFacts, ShutOut, UpdateStep};
+use crate::kind::{Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, ShutOut, UpdateStep};
 use crate::kinds::golden::{facts, member, name, spec};
 
 /// A service that serves in the variant `old`.

@@ -101,7 +101,12 @@ impl Kind for Writer {
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::refuse_alone(name, platform, "writer", "remove it: `muster drill run` creates the writer"));
+        problems.extend(parts::refuse_alone(
+            name,
+            platform,
+            "writer",
+            "remove it: `muster drill run` creates the writer",
+        ));
         problems
     }
 

@@ -63,7 +63,9 @@ impl Exclusion {
     #[must_use]
     pub const fn network(&self) -> Option<&Name> {
         match self {
-            Self::NetworkUndefined(name) | Self::SubnetChanged(name) | Self::NetworkFull(name, _) => Some(name),
+            Self::NetworkUndefined(name) | Self::SubnetChanged(name) | Self::NetworkFull(name, _) => {
+                Some(name)
+            }
             _ => None,
         }
     }
@@ -84,7 +86,9 @@ impl fmt::Display for Exclusion {
             Self::MissingLabel { key, value } => write!(f, "missing label {key}={value}"),
             Self::HasMemberOf(service) => write!(f, "already hosting a member of {service}"),
             Self::HasSlot(slot) => write!(f, "already hosting {slot}"),
-            Self::ZoneTaken { zone, service } => write!(f, "in zone {zone}, which already has a member of {service}"),
+            Self::ZoneTaken { zone, service } => {
+                write!(f, "in zone {zone}, which already has a member of {service}")
+            }
             Self::CapacityUnknown => f.write_str("capacity not reported yet"),
             Self::Memory { free, wanted } => {
                 write!(f, "short of memory ({} free, {} needed)", Size(*free), Size(*wanted))
@@ -92,9 +96,13 @@ impl fmt::Display for Exclusion {
             Self::TooFewCores { millis, wanted } => {
                 write!(f, "short of CPU (has {}, one member needs {})", cores(millis), cores(wanted))
             }
-            Self::CpuOvercommitted { used, limit } => write!(f, "short of CPU ({used} of {limit} millicores allocated)"),
+            Self::CpuOvercommitted { used, limit } => {
+                write!(f, "short of CPU ({used} of {limit} millicores allocated)")
+            }
             Self::PortTaken { port, by } => write!(f, "already publishing port {port} for {by}"),
-            Self::NetworkUndefined(network) => write!(f, "cannot join network {network}, which does not exist"),
+            Self::NetworkUndefined(network) => {
+                write!(f, "cannot join network {network}, which does not exist")
+            }
             Self::SubnetChanged(network) => {
                 write!(f, "cannot get an address: the subnet of network {network} has changed")
             }

@@ -143,7 +143,10 @@ fn cpu(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion>
     let used = promised(request, id, |l| u64::from(l.cpu_millis));
     let wanted = u64::from(request.layout.limits.cpu_millis);
     // Docker refuses to create a container whose limit exceeds the number of cores.
-    pass_if(wanted <= host.facts.cpu_millis, || Exclusion::TooFewCores { millis: host.facts.cpu_millis, wanted })?;
+    pass_if(wanted <= host.facts.cpu_millis, || Exclusion::TooFewCores {
+        millis: host.facts.cpu_millis,
+        wanted,
+    })?;
     pass_if(used + wanted <= has, || Exclusion::CpuOvercommitted { used, limit: has })
 }
 

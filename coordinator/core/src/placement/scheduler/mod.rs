@@ -160,8 +160,7 @@ fn fit(request: &Request<'_>, id: &HostId, host: &Host) -> Result<Choice, Exclus
     for filter in filter::ALL {
         filter(request, id, host)?;
     }
-    let (addresses, blocks) =
-        find_addresses(request, id)?;
+    let (addresses, blocks) = find_addresses(request, id)?;
     Ok(Choice { host: id.clone(), addresses, blocks })
 }
 

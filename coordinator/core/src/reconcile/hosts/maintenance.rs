@@ -92,14 +92,19 @@ fn stops(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<Stri
 #[must_use]
 pub fn waits(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<String> {
     let leaving = state.members_on(id).filter(|(_, member)| member.phase != Phase::Active);
-    let mut why: Vec<String> = leaving.map(|(_, member)| format!("{} is being removed", member.slot)).collect();
+    let mut why: Vec<String> =
+        leaving.map(|(_, member)| format!("{} is being removed", member.slot)).collect();
     why.extend(services_on(state, id).into_iter().filter_map(|name| waits_for(state, name, id, outage, now)));
     why
 }
 
 fn waits_for(state: &State, name: &Name, id: &HostId, outage: bool, now: Timestamp) -> Option<String> {
     if let Some((operation, row)) = state.holder(name) {
-        return Some(format!("{name}: operation {operation} ({}) is running on {}", row.kind.name(), row.service));
+        return Some(format!(
+            "{name}: operation {operation} ({}) is running on {}",
+            row.kind.name(),
+            row.service
+        ));
     }
     let (kind, facts) = (kind_of(state.services.get(name)?)?, service_facts(state, name, now)?);
     if let Some(why) = stops(state, name, id, now) {
@@ -115,7 +120,8 @@ fn waits_for(state: &State, name: &Name, id: &HostId, outage: bool, now: Timesta
         return Some(format!("{name}/{} is the primary", leader.slot));
     }
     let mut elsewhere = state.members_of(name).into_values().filter(|(_, member)| member.host != *id);
-    let ordered = |(_, member): (_, &Member)| Some(stop_guard_failed(&member.slot, member.refused()?).to_string());
+    let ordered =
+        |(_, member): (_, &Member)| Some(stop_guard_failed(&member.slot, member.refused()?).to_string());
     let ordered = elsewhere.find_map(ordered);
     ordered.or_else(|| behind(&facts, id)).or_else(|| may_not_stop(kind, &facts, &here))
 }
@@ -188,6 +194,9 @@ fn loses_quorum(host: &Host, coordinators: &[CoordinatorView]) -> Option<String>
         .filter(|voter| !survivability::is_silent(voter))
         .partition(|voter| survivability::endpoint_is_on(&voter.endpoint, &address));
     (!here.is_empty() && left.len() <= total / 2).then(|| {
-        format!("the control plane loses quorum: {} of {total} coordinators remain; services keep running", left.len())
+        format!(
+            "the control plane loses quorum: {} of {total} coordinators remain; services keep running",
+            left.len()
+        )
     })
 }

@@ -3,7 +3,7 @@
 use crate::facts::policy_of;
 use muster_model::ids::{MemberId, Name};
 
-use crate::facts::{has_secrets,  secrets_of};
+use crate::facts::{has_secrets, secrets_of};
 use crate::plan::draft::Source;
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};

@@ -355,8 +355,7 @@ mod tests {
         let may_return = |state: &State, seconds: u64| {
             let (_, row) = state.members_of(&service)[&1];
             let now = began.after(Millis::seconds(seconds));
-            is_lost(state, &service, &state.services[&service], row, now)
-                == Err(reason::host_may_return())
+            is_lost(state, &service, &state.services[&service], row, now) == Err(reason::host_may_return())
         };
         assert!(!may_return(&world.state, 10), "by the log's time alone");
         assert_eq!([880, 895].map(|seconds| may_return(&corrected, seconds)), [true, false]);

@@ -85,13 +85,7 @@ struct Drill<'a> {
 }
 
 impl Drill<'_> {
-    fn to(
-        &self,
-        step: DrillStep,
-        span: Millis,
-        status: Reason,
-        progress: DrillProgress,
-    ) -> Advance {
+    fn to(&self, step: DrillStep, span: Millis, status: Reason, progress: DrillProgress) -> Advance {
         let next = self.turn.to(Step::Drill(step), Some(span), status);
         Advance { drill: Some(Box::new(progress)), ..next }
     }

@@ -18,9 +18,7 @@ use crate::plan::draft::Source;
 use crate::reconcile::members::unguard::order;
 use crate::reconcile::reason::{service_being_removed, stop_guard_failed};
 use crate::state::command::{Act, Advance, Command, LogMeta};
-use crate::state::{
-    Host, Member,  Operation, OperationKind, Outcome, Rendering, SERVED_IMAGE, State, Step,
-};
+use crate::state::{Host, Member, Operation, OperationKind, Outcome, Rendering, SERVED_IMAGE, State, Step};
 
 /// At most one command per running operation.
 ///
@@ -109,8 +107,7 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
         }
         Step::Choose if asked.reason.has(Signal::UpdateRejected) => {
             let waits = matches!(kind.next_update(&facts), UpdateStep::Fail(_) | UpdateStep::Wait(_));
-            (!waits)
-                .then(|| turn.to(Step::Choose, None, reason::resumed_update_accepted()))
+            (!waits).then(|| turn.to(Step::Choose, None, reason::resumed_update_accepted()))
         }
         Step::Choose if not_held && others_are_as_ordered(turn) => {
             Some(turn.to(Step::Choose, None, reason::resumed_stops_completed()))
@@ -313,9 +310,7 @@ fn held_up(turn: &Turn<'_>, facts: &ServiceFacts<'_>, why: &Reason) -> Option<Ad
     let first =
         rollout::next_in_family(turn.state, turn.root()).filter(|first| place(first) < place(facts.name));
     match first.filter(|_| turn.operation.kind == OperationKind::Update) {
-        Some(first) => {
-            Some(turn.end(Outcome::Done, update::deferred(first, why)))
-        }
+        Some(first) => Some(turn.end(Outcome::Done, update::deferred(first, why))),
         None => turn.wait(turn.policy().deadline.0, why),
     }
 }

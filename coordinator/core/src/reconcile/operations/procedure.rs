@@ -176,9 +176,7 @@ pub fn changed(turn: &Turn<'_>) -> Option<Advance> {
     // Format 2 may append a phrase to the stored text, which hides the subject of a reason without details.
     let same_subject = |why: &Reason| asked.reason.has_same_subject(why) || asked.reason.is_same(why);
     match next(kind, &facts, procedure, &progress) {
-        ProcedureStep::Wait(why) if late && same_subject(&why) => {
-            asks_on(turn, asked, why)
-        }
+        ProcedureStep::Wait(why) if late && same_subject(&why) => asks_on(turn, asked, why),
         _ if !kind.procedures()?.resumes_automatically(&facts, procedure) => None,
         // What it waits for was waited for long enough.
         ProcedureStep::Wait(_) if procedure.name == rotate::NAME => None,
@@ -192,7 +190,11 @@ pub fn changed(turn: &Turn<'_>) -> Option<Advance> {
 fn asks_on(turn: &Turn<'_>, asked: &NeedsOperator, why: Reason) -> Option<Advance> {
     (!asked.reason.is_same(&why)).then(|| Advance {
         status: why.clone(),
-        needs_operator: Some(NeedsOperator { reason: why, remedy: asked.remedy.clone(), signal: asked.signal(turn.id) }),
+        needs_operator: Some(NeedsOperator {
+            reason: why,
+            remedy: asked.remedy.clone(),
+            signal: asked.signal(turn.id),
+        }),
         ..turn.same()
     })
 }
@@ -336,20 +338,15 @@ fn over(turn: &Turn<'_>, outcome: Outcome, text: Reason) -> Advance {
 
 /// A drill is never left waiting for an operator: it ends by its own deadline. What the question rests on is kept: judged
 /// anew without it, the procedure would ask for it again and take its question back.
-fn stuck(
-    turn: &Turn<'_>,
-    why: Reason,
-    remedy: &str,
-    confirms: bool,
-    progress: ProcedureProgress,
-) -> Advance {
+fn stuck(turn: &Turn<'_>, why: Reason, remedy: &str, confirms: bool, progress: ProcedureProgress) -> Advance {
     if matches!(turn.operation.kind, OperationKind::Drill(_)) {
         return over(turn, Outcome::Failed, why);
     }
     let id = turn.id;
     let continues = if confirms { "confirm" } else { "retry" };
-    let remedy =
-        format!("{remedy}; {continues} with `muster op continue {id}`, or cancel with `muster op cancel {id}`");
+    let remedy = format!(
+        "{remedy}; {continues} with `muster op continue {id}`, or cancel with `muster op cancel {id}`"
+    );
     let signal = confirms.then_some(Signal::NeedsConfirmation);
     Advance {
         deadline: None,

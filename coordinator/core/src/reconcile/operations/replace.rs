@@ -126,7 +126,11 @@ fn ask(
 /// An operator was asked because a guard did not hold. The agent looks again from time to time, and the
 /// question stands until it holds: an operation that went on only to look would soon ask the same again.
 pub fn resumed(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
-    let asked = turn.operation.needs_operator.as_ref().filter(|asked| asked.reason.has(Signal::RemovalGuardFailed))?;
+    let asked = turn
+        .operation
+        .needs_operator
+        .as_ref()
+        .filter(|asked| asked.reason.has(Signal::RemovalGuardFailed))?;
     let old = facts.members.iter().find(|member| turn.operation.todo.contains(&member.member))?;
     let status = reason::resumed(facts.name, old.slot);
     let goes_on = turn.to(Step::Choose, None, status);

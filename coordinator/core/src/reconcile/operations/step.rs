@@ -136,7 +136,8 @@ impl<'a> Turn<'a> {
             let acts = vec![(self.root().clone(), vec![Act::GoBack])];
             return Advance { acts, ..self.end(Outcome::RolledBack, update::rolling_back(why)) };
         }
-        let paused = NeedsOperator { reason: why.clone(), remedy: self.remedy(), signal: Some(Signal::StepFailed) };
+        let paused =
+            NeedsOperator { reason: why.clone(), remedy: self.remedy(), signal: Some(Signal::StepFailed) };
         Advance {
             deadline: None,
             needs_operator: Some(paused),
@@ -187,13 +188,7 @@ impl<'a> Turn<'a> {
 
     /// The end.
     pub fn end(&self, outcome: Outcome, status: Reason) -> Advance {
-        Advance {
-            outcome: Some(outcome),
-            deadline: None,
-            status,
-            clear_tasks: true,
-            ..self.same()
-        }
+        Advance { outcome: Some(outcome), deadline: None, status, clear_tasks: true, ..self.same() }
     }
 
     /// The service at the top of its family.

@@ -74,13 +74,9 @@ pub fn switching(
         return Some(arrived(turn, facts, kind, leader));
     }
     match turn.answer() {
-        Some(Some(TaskOutcome::Refused { why })) => {
-            Some(turn.retry(Step::Choose, &reason::refused(why)))
-        }
+        Some(Some(TaskOutcome::Refused { why })) => Some(turn.retry(Step::Choose, &reason::refused(why))),
         Some(Some(TaskOutcome::Failed { why })) => Some(turn.retry(Step::Choose, &reason::failed(why))),
-        Some(Some(TaskOutcome::Interrupted)) => {
-            Some(turn.retry(Step::Choose, &reason::interrupted()))
-        }
+        Some(Some(TaskOutcome::Interrupted)) => Some(turn.retry(Step::Choose, &reason::interrupted())),
         Some(Some(TaskOutcome::Done { .. })) => turn.wait(SWITCH_SPAN, &reason::awaiting_primary()),
         Some(None) | None => turn.wait(SWITCH_SPAN, &reason::awaiting_agent()),
     }

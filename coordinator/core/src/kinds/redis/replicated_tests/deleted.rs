@@ -34,7 +34,10 @@ fn a_master_that_starts_anew_without_the_key_is_asked_for_the_others() {
         let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = &asks else {
             panic!("{asks:?}")
         };
-        assert!(reason.text().contains("cache/1 on host-1 has no key `muster:master`"), "it led last: {reason}");
+        assert!(
+            reason.text().contains("cache/1 on host-1 has no key `muster:master`"),
+            "it led last: {reason}"
+        );
         assert!(remedy.contains("power off host-1 first"), "{remedy}");
         let much_later = ServiceFacts { now: facts.now.after(Millis::seconds(86_400)), ..facts.clone() };
         let still = step(&much_later, std::slice::from_ref(&told));
