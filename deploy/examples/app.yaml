@@ -1,4 +1,4 @@
-# A program of your own, published on every host that runs it.
+# Your own container, published on every host that runs it.
 muster: 1
 platform: demo
 

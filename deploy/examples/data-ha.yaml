@@ -1,4 +1,4 @@
-# All four engines on three hosts, two databases of one kind among them; each survives the loss of any host.
+# PostgreSQL, MariaDB, Redis and S3 on three hosts; each service survives the loss of any host.
 muster: 1
 platform: demo
 
@@ -25,7 +25,7 @@ services:
     resources: { memory: 512MiB }
 
   sessions:
-    kind: redis             # 3 masters, each with a replica on another host
+    kind: redis             # 3 primaries, each with a replica on another host
     shards: 3
     replicas: 1
     survive: host

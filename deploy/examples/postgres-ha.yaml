@@ -1,12 +1,12 @@
-# Three hosts, one PostgreSQL that survives the loss of any of them, and a small program that uses it.
+# Three hosts, one PostgreSQL cluster that survives the loss of any of them, and a small app that uses it.
 muster: 1
 platform: demo
 
 services:
   pg-main:
     kind: postgres
-    mode: ha                # 3 members, 3 etcd, 2 proxies, each on hosts of their own
-    synchronous: true       # an acknowledged row is on two hosts
+    mode: ha                # 3 members, 3 etcd, 2 proxies, spread over the hosts
+    synchronous: true       # an acknowledged commit is on two hosts
     survive: host
     users:
       - name: app

@@ -6,9 +6,9 @@ services:
   cache:
     kind: redis
     mode: cluster
-    shards: 3               # masters, each on a host of its own
-    replicas: 1             # of each master, never on its host
-    node_timeout: 5s        # silence after which the others elect a replica
+    shards: 3               # primaries, each on its own host
+    replicas: 1             # per primary, never on the same host
+    node_timeout: 5s        # time without a response before a failover
     survive: host
     users:
       - name: app           # `muster conn cache` prints its connection string

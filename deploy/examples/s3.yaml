@@ -5,8 +5,8 @@ platform: demo
 services:
   files:
     kind: s3
-    hosts: 3                # members, each on a host of its own; for life
-    drives: 1               # of each host
+    hosts: 3                # members, each on its own host; cannot be changed
+    drives: 1               # per host
     survive: host
     buckets:
       - name: photos

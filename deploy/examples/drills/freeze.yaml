@@ -1,5 +1,4 @@
-# The container of the member that takes writes stands still for a while, then goes on. Refused for PostgreSQL: Patroni
-# must never be frozen.
+# Freezes the primary's container for `hold`, then resumes it. Refused for PostgreSQL: Patroni must never be frozen.
 drill: 1
 name: freeze
 service: cache

@@ -1,4 +1,4 @@
-# Every member of the service is killed at once and held back for a while; then all of it must come back by itself.
+# Kills all members at once and keeps them down for `hold`. The service must then recover automatically.
 drill: 1
 name: full-outage
 service: pg-main

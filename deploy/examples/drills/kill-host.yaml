@@ -1,5 +1,5 @@
-# The host of the member that takes writes is lost under a writer: its agent kills and cuts off everything of ours on it
-# and falls silent for as long as `hold` says. For a real power cut add --fault-command (docs/guides/drills.md).
+# Simulates the loss of the primary's host: its agent isolates and kills its members, and stops reporting for `hold`.
+# For a real power cut, add --fault-command (docs/guides/drills.md).
 drill: 1
 name: kill-host
 service: pg-main

@@ -1,4 +1,4 @@
-# The container of the member that takes writes is killed under a writer; its agent restarts it, or lets another take over.
+# Kills the primary's container while a client writes. Its agent restarts it, or a replica takes over.
 drill: 1
 name: kill-primary
 service: pg-main

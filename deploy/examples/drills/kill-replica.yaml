@@ -1,4 +1,4 @@
-# The container of a member that does not lead is killed under a writer: clients should notice next to nothing.
+# Kills a replica's container while a client writes. Clients should hardly be affected.
 drill: 1
 name: kill-replica
 service: pg-main
