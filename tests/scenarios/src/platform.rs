@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use muster_model::reason;
 use muster_model::view::{HealthWord, HostView, Liveness, MemberView, PlatformView, ServiceView};
 use muster_testbed::{Host, Testbed, archives};
 
@@ -265,7 +266,7 @@ impl Platform {
                 service.health.word == HealthWord::Healthy,
                 "{}: {}",
                 service.health.word,
-                service.health.reasons.join("; ")
+                reason::join(&service.health.reasons)
             );
             Ok(service)
         })

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use muster_model::ids::MemberId;
+use muster_model::reason;
 use muster_model::view::{
     CoordinatorView, HealthWord, HostView, Liveness, OperationState, PlatformView, Scheduling, ServiceView,
 };
@@ -220,7 +221,7 @@ impl Part {
     fn of_service(service: &ServiceView) -> Self {
         let members = service.members.iter().filter(|member| member.state != LEAVES).count();
         let health = &service.health;
-        let how = || format!("{}: {}", health.word, health.reasons.join("; "));
+        let how = || format!("{}: {}", health.word, reason::join(&health.reasons));
         // One that is being removed may be healthy: only a reason tells.
         let well = health.word == HealthWord::Healthy && health.reasons.is_empty();
         Self { made: format!("{} with {members} members", service.kind), wrong: (!well).then(how) }

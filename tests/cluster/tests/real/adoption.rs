@@ -64,7 +64,7 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
         let token = rebuilt.token("host").await;
         let agent = Agent::join_with(key, at, &token, "h1", &rebuilt.clock()).await.expect("the same key");
         let session = agent.session(at, "boot").await.expect("a session");
-        let text = "found here, not in the spec: pg-main/1".to_owned();
+        let text = "found members that are not in the spec: pg-main/1".to_owned();
         let found = Condition { code: FOUND_MEMBERS.to_owned(), text };
         session.report_with(Generation::default(), Vec::new(), vec![found]).await;
         until("the members that were found are told", async || {
@@ -77,7 +77,7 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
         let plan =
             within(ANSWER, rebuilt.operator(0).control().plan(request)).await.expect("a plan").into_inner();
         let plan = String::from_utf8_lossy(&plan.plan).into_owned();
-        assert!(plan.contains("h1 with members of another platform"), "{plan}");
+        assert!(plan.contains("h1 running members of another platform"), "{plan}");
     }))
     .await;
 }

@@ -333,11 +333,11 @@ fn oversized() -> Vec<(&'static str, String, &'static str)> {
     let networks = format!("{app}  networks: [{}]\n", each(30_000, &|n| format!("n{n},")));
     vec![
         ("100,000 services", apps(100_000), MESSAGE),
-        ("8,000 services", apps(8_000), "8000 services, the limit is 500"),
+        ("8,000 services", apps(8_000), "too many services (8000); the limit is 500"),
         ("1,000,000 labels", labels(1_000_000), MESSAGE),
-        ("15,000 labels", labels(15_000), "15000 labels, the limit is 100"),
+        ("15,000 labels", labels(15_000), "too many labels (15000); the limit is 100"),
         ("a name of 1 MiB", name(1 << 20), MESSAGE),
-        ("a name of 200 KiB", name(200 << 10), "use 1 to 63 of"),
+        ("a name of 200 KiB", name(200 << 10), "use 1 to 63 characters"),
         ("10,000 lists in brackets", format!("x: {}{}\n", "[".repeat(10_000), "]".repeat(10_000)), DEPTH),
         ("10,000 lists with dashes", format!("x:\n{}x\n", "- ".repeat(10_000)), DEPTH),
         ("aliases of aliases", format!("a0: &a0 [x]\n{laughs}"), NODES),
@@ -354,7 +354,7 @@ fn oversized() -> Vec<(&'static str, String, &'static str)> {
             file(app + &each(15_000, &|n| format!("  k{n}: 1\n"))),
             "unknown field `k",
         ),
-        ("30,000 networks of one service", file(networks), "between 1 and 16 networks"),
+        ("30,000 networks of one service", file(networks), "expected 1 to 16 networks"),
     ]
 }
 
@@ -459,7 +459,7 @@ async fn nobody_writes_lines_or_colours_into_the_log() {
         }
         until("all of it was logged", async || {
             let said = node.said();
-            let count = said.lines().filter(|line| line.contains("report cannot be read")).count();
+            let count = said.lines().filter(|line| line.contains("cannot decode an agent's report")).count();
             if count > HOSTILE.len() && said.contains("FORGED") { Ok(()) } else { Err(count) }
         })
         .await;

@@ -93,7 +93,7 @@ async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
         assert!(told.err.contains("host h1") && told.err.contains("host h2"), "{told:?}");
         let mut control = cluster.operator(leader).control();
         let refused = control.rotate_ca(RotateCaRequest::default()).await.expect_err("one is under way");
-        assert!(refused.message().contains("under way already"), "{refused}");
+        assert!(refused.message().contains("already in progress"), "{refused}");
 
         // A token from before is good until the end.
         let mut third = Agent::join(at, &token, "h3", &cluster.clock()).await.expect("an old token joins");
@@ -136,7 +136,7 @@ async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
                 old_operator(&cluster, &slept, node).await.err().ok_or("let in")
             })
             .await;
-            assert!(why.contains("rotated meanwhile"), "{why}");
+            assert!(why.contains("the CA was rotated"), "{why}");
         }
         let said = cluster.cli(&slept, &["status"]).await;
         assert!(!said.ok && said.err.contains("admin issue"), "{said:?}");
@@ -151,7 +151,7 @@ async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
         assert!(thief.session(at, "again").await.is_err(), "a certificate of the CA before opens no session");
         let refused =
             Agent::join(at, &late, "h5", &cluster.clock()).await.err().expect("a token from before");
-        assert!(format!("{refused:?}").contains("before a rotation"), "{refused:?}");
+        assert!(format!("{refused:?}").contains("predates a CA rotation"), "{refused:?}");
 
         let audit = cluster.operator(leader).audit().await.expect("the audit log");
         assert!(audit.iter().any(|line| line.contains("begin a rotation of the CA")), "{audit:#?}");

@@ -80,10 +80,10 @@ async fn a_long_step_of_a_clock_is_followed_only_with_most_coordinators() {
         let leader = &cluster.nodes[cluster.leader().await];
         set_clock(leader, "+10y");
         assert_eq!(hours_ahead(&cluster).await, 0);
-        let doubts = async || leader.said().contains("do not confirm").then_some(()).ok_or("not yet");
+        let doubts = async || leader.said().contains("no majority of coordinators confirms").then_some(()).ok_or("not yet");
         until("it has asked the others", doubts).await;
         assert_eq!(hours_ahead(&cluster).await, 0);
-        assert!(!leader.said().contains("own certificate renewed"), "{}", leader.said());
+        assert!(!leader.said().contains("renewed this coordinator's certificate"), "{}", leader.said());
 
         cluster.nodes.iter().for_each(|node| set_clock(node, "+3h"));
         until("the step of all is followed", async || match hours_ahead(&cluster).await {

@@ -83,7 +83,7 @@ async fn one_becomes_three_and_five_and_one_again_while_changes_go_on() {
             }
             cluster.voters(1).await;
             let last = remove(&cluster, "fifth").await;
-            assert!(!last.ok && last.err.contains("the last one"), "{last:?}");
+            assert!(!last.ok && last.err.contains("the last voter"), "{last:?}");
             assert_eq!(last.code, Some(3), "{last:?}");
             done.store(true, Ordering::Relaxed);
         };
@@ -117,7 +117,7 @@ async fn a_dead_coordinator_is_replaced_and_its_ghost_stops_by_itself() {
         // At once: a removal that is begun cannot be taken back, and would need the dead one's word.
         let refused = remove(&cluster, names[other]).await;
         assert_eq!(refused.code, Some(3), "{refused:?}");
-        assert!(refused.err.contains("must answer, or be removed first"), "{refused:?}");
+        assert!(refused.err.contains("bring back or remove"), "{refused:?}");
         let removed = remove(&cluster, names[dead]).await;
         assert!(removed.ok, "{removed:?}");
         let left = group(&cluster).await;
@@ -150,9 +150,9 @@ async fn without_a_majority_the_list_is_still_there() {
         .await;
         assert_eq!(left.coordinators.iter().filter(|one| one.reachable).count(), 1, "{left:?}");
         let shown = cluster.cli(&cluster.context, &["coordinator", "ls"]).await;
-        assert!(shown.ok && shown.err.contains("no majority answers"), "{shown:?}");
+        assert!(shown.ok && shown.err.contains("no quorum ("), "{shown:?}");
         let refused = remove(&cluster, "second").await;
-        assert!(!refused.ok && refused.err.contains("no majority"), "{refused:?}");
+        assert!(!refused.ok && refused.err.contains("have no quorum"), "{refused:?}");
     }))
     .await;
 }

@@ -139,7 +139,7 @@ async fn a_coordinator_that_cannot_keep_snapshots_still_ends_in_order() {
         node.start();
         until("it has tried", async || {
             let said = node.said();
-            if said.contains("a snapshot could not be kept") { Ok(()) } else { Err(said) }
+            if said.contains("cannot save a scheduled snapshot") { Ok(()) } else { Err(said) }
         })
         .await;
         let ended = node.terminate().await;
@@ -277,7 +277,7 @@ async fn a_host_and_its_clone_do_not_take_turns_and_are_named_until_one_is_left(
         })
         .await;
         println!("{told}");
-        for part in ["host h1", "127.0.0.1 is connected", "127.0.0.1 is turned away", "muster-agent join"] {
+        for part in ["host h1", "127.0.0.1 is connected", "127.0.0.1 was rejected", "muster-agent join"] {
             assert!(told.contains(part), "{part}: {told}");
         }
         for _ in 0..4 {

@@ -103,11 +103,11 @@ async fn refuses(cluster: &Cluster, agent: &Agent, heard: &Heard, whole: &str) {
     let empty = HostBundle { kept: None, ..bundle(agent, heard) };
     let empty = write(&empty, cluster.path().join("empty.bundle"));
     let nothing = rebuild(cluster, &[&empty], &[]).await;
-    assert!(!nothing.ok && nothing.err.contains("none of these hosts kept anything"), "{nothing:?}");
+    assert!(!nothing.ok && nothing.err.contains("none of these hosts has a recovery copy"), "{nothing:?}");
     let twice = rebuild(cluster, &[whole, whole], &[]).await;
     assert!(!twice.ok && twice.err.contains("given twice"), "{twice:?}");
     let both = rebuild(cluster, &[whole], &["--without", "h1"]).await;
-    assert!(!both.ok && both.err.contains("which one is it"), "{both:?}");
+    assert!(!both.ok && both.err.contains("both --from and --without"), "{both:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -144,7 +144,7 @@ async fn a_platform_without_any_coordinator_is_rebuilt_from_what_its_agents_kept
             view.services
         );
         assert!(
-            view.notices.iter().any(|notice| notice.contains("inventory is awaited")),
+            view.notices.iter().any(|notice| notice.contains("waiting for its inventory")),
             "{:?}",
             view.notices
         );

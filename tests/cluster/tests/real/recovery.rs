@@ -47,14 +47,14 @@ async fn the_survivor_that_knows_most_goes_on_alone_and_the_others_are_shut_out(
         cordon(&cluster, 0, "cordoned").await;
         cluster.nodes[0].kill().await;
         let living = recover(&cluster, 0, &["--i-have-compared"]).await;
-        assert!(!living.ok && living.err.contains("a majority"), "{living:?}");
+        assert!(!living.ok && living.err.contains("forms a quorum"), "{living:?}");
         cluster.nodes[1].kill().await;
         let dirs: Vec<String> = cluster.nodes.iter().map(|node| node.dir.display().to_string()).collect();
         let alone = recover(&cluster, 2, &[]).await;
         assert!(!alone.ok && alone.err.contains("--i-have-compared"), "{alone:?}");
         assert!(alone.err.contains("last index"), "{alone:?}");
         let stale = recover(&cluster, 2, &["--others", &dirs[0], "--others", &dirs[1]]).await;
-        assert!(!stale.ok && stale.err.contains("knows more than this one"), "{stale:?}");
+        assert!(!stale.ok && stale.err.contains("has a newer log than this coordinator"), "{stale:?}");
         // Of the two that had a majority either may have the last entry.
         let first = recover(&cluster, 0, &["--others", &dirs[1], "--others", &dirs[2]]).await;
         let (best, done) = if first.ok {
@@ -70,7 +70,7 @@ async fn the_survivor_that_knows_most_goes_on_alone_and_the_others_are_shut_out(
         assert_eq!(view.coordinators.len(), 1, "{:?}", view.coordinators);
         assert_eq!(view.hosts[0].scheduling, Scheduling::Cordoned);
         assert!(
-            view.notices.iter().any(|notice| notice.contains("inventory is awaited")),
+            view.notices.iter().any(|notice| notice.contains("waiting for its inventory")),
             "{:?}",
             view.notices
         );
@@ -83,7 +83,7 @@ async fn the_survivor_that_knows_most_goes_on_alone_and_the_others_are_shut_out(
         // Both others come back as they were: a majority of the group before, and still nothing.
         let others: Vec<usize> = (0..3).filter(|at| *at != best).collect();
         let second = recover(&cluster, others[0], &["--i-have-compared"]).await;
-        assert!(!second.ok && second.err.contains("goes on at"), "{second:?}");
+        assert!(!second.ok && second.err.contains("is running at"), "{second:?}");
         for at in &others {
             cluster.nodes[*at].start();
         }
@@ -128,7 +128,7 @@ async fn a_saved_snapshot_is_whole_private_and_restored_only_when_meant() {
         let mode = std::fs::metadata(&file).expect("the file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let again = cluster.cli(&cluster.context, &["snapshot", "save", &path]).await;
-        assert!(!again.ok && again.err.contains("is there already"), "{again:?}");
+        assert!(!again.ok && again.err.contains("already exists"), "{again:?}");
         let viewer = cluster.issue(0, "eve", "operator").await.expect("an operator");
         let other = cluster.path().join("other").display().to_string();
         let refused = cluster.cli(&viewer, &["snapshot", "save", &other]).await;
@@ -149,12 +149,12 @@ async fn a_saved_snapshot_is_whole_private_and_restored_only_when_meant() {
         let bytes = std::fs::read(&file).expect("the file");
         std::fs::write(&other, &bytes[..bytes.len() - 1]).expect("a file");
         let damaged = cluster.nodes[0].once(&["restore", "--older", "--from", &other]).await;
-        assert!(!damaged.ok && damaged.err.contains("damaged"), "{damaged:?}");
+        assert!(!damaged.ok && damaged.err.contains("the snapshot is corrupt"), "{damaged:?}");
         let stranger = Cluster::single().await;
         let theirs = stranger.cli(&stranger.context, &["snapshot", "save", &format!("{other}.2")]).await;
         assert!(theirs.ok, "{theirs:?}");
         let foreign = cluster.nodes[0].once(&["restore", "--older", "--from", &format!("{other}.2")]).await;
-        assert!(!foreign.ok && foreign.err.contains("is of platform shop"), "{foreign:?}");
+        assert!(!foreign.ok && foreign.err.contains("belongs to platform shop"), "{foreign:?}");
 
         let restored = cluster.nodes[0].once(&["restore", "--older", "--from", &path]).await;
         assert!(restored.ok, "{restored:?}");
@@ -223,7 +223,7 @@ async fn a_stolen_snapshot_gives_no_secret_without_the_key_that_sealed_them() {
         assert!(!without.ok && without.err.contains("seal.key"), "{without:?}");
         SealKey::generate().and_then(|other| other.store_new(&key)).expect("another key");
         let foreign = cluster.nodes[0].once(&restore).await;
-        assert!(!foreign.ok && foreign.err.contains("sealed with another key"), "{foreign:?}");
+        assert!(!foreign.ok && foreign.err.contains("sealed with a different key"), "{foreign:?}");
         std::fs::rename(&aside, &key).expect("the key can be moved back");
         let owner = cluster.nodes[0].once(&restore).await;
         assert!(owner.ok, "{owner:?}");

@@ -102,7 +102,7 @@ async fn a_coordinator_refuses_to_join_by_a_wrong_token() {
         let other = join(&foreign(&token)).await;
         assert!(!other.ok && other.err.contains("another platform"), "{other:?}");
         let host = join(&cluster.token("host").await).await;
-        assert!(!host.ok && host.err.contains("lets a agent join"), "{host:?}");
+        assert!(!host.ok && host.err.contains("this token is for a agent"), "{host:?}");
         let unknown = join(&forged(&token)).await;
         assert!(!unknown.ok && unknown.err.contains("is not known"), "{unknown:?}");
         assert!(!joiner.dir.join("identity").exists());

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
-use crate::scenarios::mariadb::cluster;
+use crate::scenarios::mariadb::cluster as mariadb;
 use crate::scenarios::network::audiences::container;
-use crate::scenarios::redis::cluster;
+use crate::scenarios::redis::cluster as redis;
 
 pub const TAKEOVER: Scenario = Scenario {
     name: "redis-takeover",
@@ -40,11 +40,15 @@ const ASKED: Duration = Duration::from_secs(180);
 const SPELL: Duration = Duration::from_secs(15);
 const WHOLE: Duration = Duration::from_secs(180);
 
-/// The operation that waits for an operator because of this; it waits on.
-pub fn asked(platform: &Platform, about: &str) -> Result<OperationView> {
+/// The operation that stays paused with one of these codes, and whose question contains `about`.
+pub fn asked(platform: &Platform, codes: &[&str], about: &str) -> Result<OperationView> {
     let ask = || {
         let operations: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
-        let asks = |op: &OperationView| op.state == OperationState::NeedsOperator && op.step.contains(about);
+        let asks = |op: &OperationView| {
+            op.state == OperationState::NeedsOperator
+                && codes.contains(&op.code.as_str())
+                && op.step.contains(about)
+        };
         operations.into_iter().find(asks).with_context(|| format!("nobody asks about \"{about}\""))
     };
     let first = wait("a question", ASKED, ask)?;
@@ -61,10 +65,10 @@ fn kill_quietly(host: &Host, member: &MemberView) -> Result<()> {
 }
 
 fn takeover(platform: &Platform) -> Result<Value> {
-    let writer = cluster::writer(platform, "takeover")?;
+    let writer = redis::writer(platform, "takeover")?;
     sleep(Duration::from_secs(5));
-    let members = cluster::members(platform)?;
-    let (master, dark) = cluster::master(platform)?;
+    let members = redis::members(platform)?;
+    let (master, dark) = redis::master(platform)?;
     let of_shard = |m: &&MemberView| m.slot.index / 10 == master.slot.index / 10 && m.slot != master.slot;
     let replica = members.iter().find(of_shard).context("no replica")?;
     let host = platform.testbed.host(replica.host.as_str())?;
@@ -72,7 +76,8 @@ fn takeover(platform: &Platform) -> Result<Value> {
     kill_quietly(&host, replica)?;
     host.unit_start("muster-agent")?;
     let begin = Instant::now();
-    let question = asked(platform, "no replica is elected")?;
+    let codes = ["redis-shard-primary-lost", "redis-shard-members-lost"];
+    let question = asked(platform, &codes, "no replica was elected")?;
     let asked_s = begin.elapsed().as_secs_f64() - SPELL.as_secs_f64();
     let said = Instant::now();
     platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
@@ -84,7 +89,7 @@ fn takeover(platform: &Platform) -> Result<Value> {
     })?;
     let leads_s = said.elapsed().as_secs_f64();
     platform.testbed.start(dark.name())?;
-    let mut samples = cluster::finish(platform, writer, 100, 600_000)?;
+    let mut samples = redis::finish(platform, writer, 100, 600_000)?;
     samples["question"] = json!(question.step);
     samples["asked_after_s"] = json!(asked_s);
     samples["leads_after_word_s"] = json!(leads_s);
@@ -92,9 +97,9 @@ fn takeover(platform: &Platform) -> Result<Value> {
 }
 
 fn cold_start(platform: &Platform) -> Result<Value> {
-    let (writer, ..) = cluster::writing(platform, "volume-lost")?;
-    let service = cluster::healthy(platform)?;
-    let before = cluster::history(platform, &service)?;
+    let (writer, ..) = mariadb::writing(platform, "volume-lost")?;
+    let service = mariadb::healthy(platform)?;
+    let before = mariadb::history(platform, &service)?;
     for host in platform.hosts()? {
         host.unit_stop("muster-agent")?;
     }
@@ -109,7 +114,7 @@ fn cold_start(platform: &Platform) -> Result<Value> {
     for host in platform.hosts()? {
         host.unit_start("muster-agent")?;
     }
-    let question = asked(platform, "whose data is gone")?;
+    let question = asked(platform, &["mariadb-volumes-excluded"], "(data lost)")?;
     platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
     let name = platform.settings.mariadb.as_str();
     wait("the others take writes", WHOLE, || {
@@ -120,11 +125,11 @@ fn cold_start(platform: &Platform) -> Result<Value> {
     })?;
     let begin = Instant::now();
     platform.cli.run(&["--yes", "service", "replace", &lost.slot.to_string()])?;
-    let service = cluster::healthy(platform)?;
+    let service = mariadb::healthy(platform)?;
     let replaced_s = begin.elapsed().as_secs_f64();
-    let after = cluster::history(platform, &service)?;
+    let after = mariadb::history(platform, &service)?;
     ensure!(before == after, "the history was {before}, is {after}");
-    let mut samples = cluster::judged(writer, 100, 600_000)?;
+    let mut samples = mariadb::judged(writer, 100, 600_000)?;
     samples["question"] = json!(question.step);
     samples["replaced_s"] = json!(replaced_s);
     Ok(samples)

@@ -46,7 +46,7 @@ fn drain(platform: &Platform) -> Result<Value> {
     platform.cli.run(&["host", "uncordon", host.name()])?;
     let left: Vec<String> = on(&after, host).map(|member| member.slot.to_string()).collect();
     for slot in &left {
-        ensure!(said.contains(&format!("{slot} stays: ")), "{slot} stays without a reason: {said}");
+        ensure!(said.contains(&format!("{slot} cannot be moved: ")), "{slot} stays without a reason: {said}");
     }
     ensure!(left.len() < members, "nothing left the host: {said}");
     wait_whole(platform)?;

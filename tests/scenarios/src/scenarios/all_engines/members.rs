@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::run::Scenario;
-use crate::scenarios::mariadb::cluster;
+use crate::scenarios::mariadb::cluster as mariadb;
 use crate::scenarios::network::audiences::container;
-use crate::scenarios::redis::cluster;
-use crate::scenarios::s3::cluster;
+use crate::scenarios::redis::cluster as redis;
+use crate::scenarios::s3::cluster as s3;
 
 const DEADLINE: Duration = Duration::from_secs(300);
 
@@ -86,23 +86,23 @@ pub fn hosts_needed(platform: &Platform, count: usize) -> Result<()> {
 
 fn mariadb_replace(platform: &Platform) -> Result<Value> {
     hosts_needed(platform, 4)?;
-    let before = cluster::healthy(platform)?;
-    let history = cluster::history(platform, &before)?;
-    let (writer, leader, _) = cluster::writing(platform, "replace")?;
+    let before = mariadb::healthy(platform)?;
+    let history = mariadb::history(platform, &before)?;
+    let (writer, leader, _) = mariadb::writing(platform, "replace")?;
     let begin = Instant::now();
     let (fewest, beside) = while_replaced(platform, &leader)?;
     let took = begin.elapsed().as_secs_f64();
     // The new one and who gives it the copy are not in step; without the old one, that would leave one.
     ensure!(fewest >= 2 && beside, "{fewest} in step at least; the old one beside the new one: {beside}");
     let after = wait("the old one to be gone", DEADLINE, || {
-        let after = cluster::healthy(platform)?;
+        let after = mariadb::healthy(platform)?;
         ensure!(after.members.iter().all(|member| member.member != leader.member), "{:?}", after.members);
         Ok(after)
     })?;
     let new = after.members.iter().find(|m| m.slot == leader.slot).context("the slot is empty")?;
     ensure!(new.host != leader.host, "{leader:?} became {new:?}");
-    ensure!(cluster::history(platform, &after)? == history, "another history than {history}");
-    let mut samples = cluster::judged(writer, 200, 5_000)?;
+    ensure!(mariadb::history(platform, &after)? == history, "another history than {history}");
+    let mut samples = mariadb::judged(writer, 200, 5_000)?;
     samples["replaced_s"] = json!(took);
     samples["fewest_in_step"] = json!(fewest);
     Ok(samples)
@@ -133,21 +133,21 @@ fn while_replaced(platform: &Platform, old: &MemberView) -> Result<(usize, bool)
 
 fn mariadb_scale(platform: &Platform) -> Result<Value> {
     hosts_needed(platform, 5)?;
-    let usual = cluster::usual(platform);
-    let (writer, ..) = cluster::writing(platform, "scale")?;
+    let usual = mariadb::usual(platform);
+    let (writer, ..) = mariadb::writing(platform, "scale")?;
     let mut spans = Vec::new();
     for count in [5, 3] {
         let begin = Instant::now();
         let line = "    mode: ha\n";
         platform.apply(&usual.replace(line, &format!("{line}    members: {count}\n")))?;
         wait(&format!("{count} members"), DEADLINE, || {
-            let service = cluster::healthy(platform)?;
+            let service = mariadb::healthy(platform)?;
             ensure!(service.members.len() == count, "{} members", service.members.len());
-            cluster::history(platform, &service)
+            mariadb::history(platform, &service)
         })?;
         spans.push(begin.elapsed().as_secs_f64());
     }
-    let mut samples = cluster::judged(writer, 300, 5_000)?;
+    let mut samples = mariadb::judged(writer, 300, 5_000)?;
     samples["out_s"] = json!(spans[0]);
     samples["in_s"] = json!(spans[1]);
     Ok(samples)
@@ -155,44 +155,44 @@ fn mariadb_scale(platform: &Platform) -> Result<Value> {
 
 fn redis_replace(platform: &Platform) -> Result<Value> {
     hosts_needed(platform, 4)?;
-    let writer = cluster::writer(platform, "replace")?;
+    let writer = redis::writer(platform, "replace")?;
     sleep(Duration::from_secs(3));
-    let (leader, host) = cluster::master(platform)?;
+    let (leader, host) = redis::master(platform)?;
     let begin = Instant::now();
     platform.cli.run(&["--yes", "service", "replace", &leader.slot.to_string()])?;
     let took = begin.elapsed().as_secs_f64();
-    let after = cluster::members(platform)?;
+    let after = redis::members(platform)?;
     let new = after.iter().find(|m| m.slot == leader.slot).context("the slot is empty")?;
     ensure!(new.member != leader.member, "{leader:?} is still there");
-    cluster::judge_placement(&after)?;
-    cluster::judge_known(platform, &after)?;
-    let mut samples = cluster::finish(platform, writer, 200, 10_000)?;
+    redis::judge_placement(&after)?;
+    redis::judge_known(platform, &after)?;
+    let mut samples = redis::finish(platform, writer, 200, 10_000)?;
     samples["replaced_s"] = json!(took);
     samples["hosts"] = json!([host.name(), new.host]);
     Ok(samples)
 }
 
 fn redis_kill_all(platform: &Platform) -> Result<Value> {
-    let writer = cluster::writer(platform, "kill-all")?;
+    let writer = redis::writer(platform, "kill-all")?;
     sleep(Duration::from_secs(5));
-    let members = cluster::members(platform)?;
-    let had = cluster::keys_of_all(platform, &members)?;
-    cluster::kill_at_once(platform, &members)?;
+    let members = redis::members(platform)?;
+    let had = redis::keys_of_all(platform, &members)?;
+    redis::kill_at_once(platform, &members)?;
     let begin = Instant::now();
     sleep(Duration::from_secs(4));
-    let members = cluster::members(platform)?;
+    let members = redis::members(platform)?;
     let whole = begin.elapsed().as_secs_f64();
-    let has = cluster::keys_of_all(platform, &members)?;
+    let has = redis::keys_of_all(platform, &members)?;
     ensure!(has >= had, "{has} keys, there were {had}");
-    cluster::judge_placement(&members)?;
-    let mut samples = cluster::finish(platform, writer, 200, 60_000)?;
+    redis::judge_placement(&members)?;
+    let mut samples = redis::finish(platform, writer, 200, 60_000)?;
     samples["healthy_after_s"] = json!(whole);
     samples["keys"] = json!([had, has]);
     Ok(samples)
 }
 
 fn s3_refusals(platform: &Platform) -> Result<Value> {
-    let name = cluster::name(platform);
+    let name = s3::name(platform);
     let before = platform.wait_healthy(name, DEADLINE)?;
     let slots: Vec<String> = before.members.iter().map(|m| m.member.to_string()).collect();
     let mut said = Vec::new();
@@ -204,7 +204,7 @@ fn s3_refusals(platform: &Platform) -> Result<Value> {
     }
     let running: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
     ensure!(running.is_empty(), "what was refused holds the service: {running:?}");
-    let more = cluster::spec(platform, crate::specs::S3_IMAGE)
+    let more = s3::spec(platform, crate::specs::S3_IMAGE)
         .replace("    kind: s3\n", "    kind: s3\n    hosts: 4\n");
     let path = platform.write_spec("four.yaml", &more)?;
     let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;

@@ -13,8 +13,8 @@ use crate::platform::Platform;
 use crate::run::Scenario;
 use crate::scenarios::hosts::faults::MISSED;
 use crate::scenarios::hosts::partial_faults::wait_well;
-use crate::scenarios::mariadb::cluster;
-use crate::scenarios::redis::cluster;
+use crate::scenarios::mariadb::cluster as mariadb;
+use crate::scenarios::redis::cluster as redis;
 use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, WRITES_PER_SECOND, Writer, judge_losses_within};
 
@@ -118,16 +118,16 @@ impl Away {
 
 fn galera(platform: &Platform, away: Away) -> Result<Value> {
     write_beside_a_proxy(platform)?;
-    let (writer, _, host) = cluster::writing(platform, "away")?;
-    let shown = away.show(platform, (&host, &writer), cluster::witnesses(platform, None)?, (0, 0))?;
-    cluster::history(platform, &cluster::healthy(platform)?)?;
+    let (writer, _, host) = mariadb::writing(platform, "away")?;
+    let shown = away.show(platform, (&host, &writer), mariadb::witnesses(platform, None)?, (0, 0))?;
+    mariadb::history(platform, &mariadb::healthy(platform)?)?;
     with_losses(shown, writer, 0)
 }
 
 /// A writer that no proxy reaches has no clients, and would show nothing.
 fn write_beside_a_proxy(platform: &Platform) -> Result<()> {
-    let service = cluster::healthy(platform)?;
-    let proxies = cluster::proxies(platform)?;
+    let service = mariadb::healthy(platform)?;
+    let proxies = mariadb::proxies(platform)?;
     let has_proxy = |member: &MemberView| proxies.iter().any(|proxy| proxy.host == member.host);
     let name = service.name.as_str();
     if !has_proxy(&platform.leader(name)?.0) {
@@ -143,11 +143,11 @@ fn write_beside_a_proxy(platform: &Platform) -> Result<()> {
 }
 
 fn shard(platform: &Platform, away: Away) -> Result<Value> {
-    let writer = cluster::writer(platform, "away")?;
-    let (_, host) = cluster::master(platform)?;
-    let witnesses = cluster::witnesses(platform, None)?;
+    let writer = redis::writer(platform, "away")?;
+    let (_, host) = redis::master(platform)?;
+    let witnesses = redis::witnesses(platform, None)?;
     let shown = away.show(platform, (&host, &writer), witnesses, (REDIS_ALONE_MS, REDIS_BESIDE))?;
-    cluster::judge_placement(&cluster::members(platform)?)?;
+    redis::judge_placement(&redis::members(platform)?)?;
     with_losses(shown, writer, LAST_WRITES)
 }
 

@@ -6,6 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use muster_model::reason;
 use muster_model::view::{HealthWord, PlatformView, ServiceView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
@@ -72,7 +73,7 @@ pub fn healthy(platform: &Platform) -> Result<PlatformView> {
             "{} is {}: {}",
             service.name,
             health.word,
-            health.reasons.join("; ")
+            reason::join(&health.reasons)
         );
     }
     Ok(status)

@@ -83,7 +83,7 @@ fn archive(platform: &Platform, host: &Host, name: &str, mib: u64) -> Result<Pat
 /// Some host's silence during a push, as the coordinators saw it.
 fn missed_beats(platform: &Platform, from: u64) -> Result<Vec<String>> {
     let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "500"])?;
-    let silent = |event: &EventView| event.text.contains("down") || event.text.contains("silent");
+    let silent = |event: &EventView| event.text.contains("down") || event.text.contains("no heartbeat");
     let late = events.into_iter().filter(|event| event.index.0 > from && silent(event));
     Ok(late.map(|event| format!("{}: {}", event.about, event.text)).collect())
 }
@@ -168,7 +168,7 @@ fn interrupted(platform: &Platform, file: &str) -> Result<u64> {
 
 /// The second push said after how many MiB it went on: not before what the coordinator had.
 fn went_on(said: &str, had: u64) -> Result<()> {
-    let (_, rest) = said.split_once("going on after ").with_context(|| format!("begun anew: {said}"))?;
+    let (_, rest) = said.split_once("resuming after ").with_context(|| format!("begun anew: {said}"))?;
     let mib: u64 = rest.split(' ').next().unwrap_or_default().parse().with_context(|| said.to_owned())?;
     ensure!(mib >= had >> 20, "the coordinator had {} MiB: {said}", had >> 20);
     Ok(())
@@ -225,7 +225,7 @@ fn refusals(platform: &Platform) -> Result<()> {
     let file = path.to_str().context("a path that is no text")?;
     let out = platform.cli.output(&["image", "push", file])?;
     let said = String::from_utf8_lossy(&out.stderr).into_owned();
-    ensure!(out.status.code() == Some(1) && said.contains("no image archive"), "{said}");
+    ensure!(out.status.code() == Some(1) && said.contains("not an image archive"), "{said}");
     let foreign = if cfg!(target_arch = "aarch64") { "amd64" } else { "arm64" };
     let script = format!(
         r#"cd "$(mktemp -d)" && echo '{{"architecture":"{foreign}"}}' >c.json &&

@@ -29,7 +29,7 @@ pub const CLONED: Scenario = Scenario {
 const SOON: Duration = Duration::from_secs(60);
 /// Time in which the clone has started its members, and they have found the others if they can.
 const WATCHED: Duration = Duration::from_secs(20);
-const NOTICE: &str = "more than one machine has the key";
+const NOTICE: &str = "several machines have this host's key";
 
 fn agent_cloned(platform: &Platform) -> Result<Value> {
     wait_well(platform)?;
@@ -104,7 +104,7 @@ fn notice(status: &PlatformView) -> Option<String> {
 /// What is said of the two, if the host's own agent has the session.
 fn named(status: &PlatformView, host: &Host, clone: &Host, run: &str) -> Result<String> {
     let said = notice(status).with_context(|| format!("{:?}", status.notices))?;
-    let parts = [format!("{} is connected", host.address()), format!("{} is turned away", clone.address())];
+    let parts = [format!("{} is connected", host.address()), format!("{} was rejected", clone.address())];
     ensure!(parts.iter().all(|part| said.contains(part)), "{said}");
     ensure!(run_of(status, host)? == run, "another run of the agent speaks for {}", host.name());
     Ok(said)

@@ -223,7 +223,7 @@ fn refused_there(platform: &Platform, host: &Host) -> Result<String> {
         let (told, why) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
         let said = format!("{told}{why}");
         ensure!(out.status.code() == Some(REFUSED), "{words:?} ended with {}: {said}", out.status);
-        let line = said.lines().find(|line| line.contains("nearly full"));
+        let line = said.lines().find(|line| line.contains("low on disk space"));
         Ok(line.with_context(|| format!("{words:?} says nothing of the disk: {said}"))?.trim().to_owned())
     };
     refused(&["--yes", "apply", &path])?;

@@ -138,7 +138,7 @@ fn frozen_spell(platform: &Platform, host: &Host, service: &str, leader: &str) -
     while begin.elapsed() < SPELL {
         let status = platform.status()?;
         let text = serde_json::to_string(&status)?;
-        if told.is_none() && text.contains("ngine") && text.contains("not answer") {
+        if told.is_none() && text.contains("engine-not-answering") {
             told = Some(begin.elapsed().as_secs_f64());
         }
         let now = status.services.iter().find(|s| s.name.as_str() == service).context("no service")?;

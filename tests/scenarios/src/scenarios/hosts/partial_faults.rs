@@ -198,7 +198,7 @@ fn changes_without(platform: &Platform, still: &Host) -> Result<f64> {
 /// Hosts that were called down since then.
 pub(crate) fn called_down(platform: &Platform, since: u64) -> Result<Vec<String>> {
     let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "400"])?;
-    let down = events.into_iter().filter(|event| event.at.0 >= since && event.text.starts_with("down"));
+    let down = events.into_iter().filter(|event| event.at.0 >= since && event.code == "host-went-down");
     Ok(down.map(|event| event.about).collect())
 }
 

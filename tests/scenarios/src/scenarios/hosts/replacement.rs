@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use muster_model::reason;
 use muster_model::view::{HealthWord, Liveness, MemberView, ServiceView, WhatIfView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
@@ -108,7 +109,7 @@ pub(crate) fn wait_whole(
                 "{} is {}: {}",
                 service.name,
                 service.health.word,
-                service.health.reasons.join("; ")
+                reason::join(&service.health.reasons)
             );
             let still = |m: &&MemberView| Some(m.host.as_str()) == without && m.state != "retiring";
             ensure!(!service.members.iter().any(|m| still(&m)), "{} is still on {without:?}", service.name);
@@ -321,8 +322,8 @@ fn drain(platform: &Platform) -> Result<Value> {
     platform.cli.run(&["host", "uncordon", host.name()])?;
     whole.with_context(|| said.clone())?;
     // An application with a member on every other host may have to stay, and says so.
-    ensure!(out.status.success() || said.contains("stays:"), "{said}");
-    let stays = said.lines().filter(|line| line.contains("stays:")).count();
+    ensure!(out.status.success() || said.contains("cannot be moved:"), "{said}");
+    let stays = said.lines().filter(|line| line.contains("cannot be moved:")).count();
     let (gap, acked) = end(writer)?;
     Ok(json!({ "drained_s": took, "stays": stays, "max_gap_ms": gap, "acked": acked }))
 }

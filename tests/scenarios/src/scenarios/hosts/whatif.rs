@@ -97,7 +97,7 @@ pub(crate) fn may_lose(said: &WhatIfView) -> Vec<String> {
 
 /// Nothing is said where none of them is lost.
 fn changes_go_on(said: &WhatIfView) -> bool {
-    said.control_plane.as_deref().is_none_or(|line| line.contains("changes go on"))
+    said.control_plane.as_deref().is_none_or(|line| line.contains("quorum holds"))
 }
 
 /// Whether a change is taken. `muster` itself tries for ten seconds: on a busy machine another leader may take longer.
@@ -380,8 +380,8 @@ mod tests {
     #[test]
     fn a_repair_is_where_and_not_before_it_was_said() {
         let cell = |said: &str, anew: Option<u64>| whole_again(said, anew.map(Millis)).to_string();
-        let (host, soon) = ("when the host is back", "elsewhere, after 5s");
-        assert_eq!(cell(host, None), "when the host is back / with its host");
+        let (host, soon) = ("when the host returns", "elsewhere, after 5s");
+        assert_eq!(cell(host, None), "when the host returns / with its host");
         assert_eq!(cell(soon, Some(12_300)), "elsewhere, after 5s / elsewhere, after 12.3s");
         assert_eq!(cell("elsewhere, after 15m", None), "elsewhere, after 15m / not seen");
         let wrong = [(host, Some(12_300)), (soon, Some(4_000)), (soon, None), ("elsewhere, at once", None)];

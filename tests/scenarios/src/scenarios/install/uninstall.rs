@@ -71,7 +71,7 @@ fn uninstall(platform: &Platform) -> Result<Value> {
     }
     let begin = Instant::now();
     let dry = exec(host, &words(&[]))?;
-    ensure!(dry.contains("nothing was done"), "a dry run says {dry}");
+    ensure!(dry.contains("nothing was removed"), "a dry run says {dry}");
     println!("{dry}");
     let done = exec(host, &words(&["--yes", "--volumes"]))?;
     println!("{done}");
@@ -79,7 +79,7 @@ fn uninstall(platform: &Platform) -> Result<Value> {
     let left = differences(&before, &traces(host)?);
     ensure!(left.is_empty(), "{} differences: {left:#?}", left.len());
     let again = exec(host, &words(&["--yes", "--volumes"]))?;
-    ensure!(again.contains("nothing of ours"), "a second time it says {again}");
+    ensure!(again.contains("nothing to remove on this host"), "a second time it says {again}");
     // Other items take every host that there is for one of the platform's.
     platform.testbed.remove(host)?;
     Ok(json!({ "differences": left.len(), "while_it_served": during, "took_s": took }))

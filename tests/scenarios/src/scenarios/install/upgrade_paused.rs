@@ -114,7 +114,7 @@ fn upgrade_paused(platform: &Platform) -> Result<Value> {
     ensure!(!["", UNTYPED].contains(&typed.code.as_str()), "after the upgrade: {typed:?}");
     resume(&old_cli, &typed)?;
     wait_whole(platform)?;
-    let ended: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
+    let ended: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
     let done = |update: &OperationView| update.id == first.id && update.state == OperationState::Done;
     ensure!(ended.iter().any(done), "the update did not complete: {ended:?}");
     Ok(json!({ "pauses": [first.step, mixed.step, typed.step], "code": typed.code }))

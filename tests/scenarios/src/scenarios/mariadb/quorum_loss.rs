@@ -86,7 +86,7 @@ fn hosts_lost(platform: &Platform) -> Result<Value> {
 /// Asked, answered, and whole again on other hosts.
 fn begun_anew(platform: &Platform) -> Result<Value> {
     let begin = Instant::now();
-    let question = asked(platform, "left out")?;
+    let question = asked(platform, &["mariadb-volumes-excluded"], "would exclude")?;
     let asked_s = begin.elapsed().as_secs_f64();
     platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
     let said = Instant::now();
@@ -131,7 +131,7 @@ fn two_histories(platform: &Platform) -> Result<Value> {
     for host in platform.hosts()? {
         host.unit_start("muster-agent")?;
     }
-    let question = asked(platform, "data of another cluster")?;
+    let question = asked(platform, &["mariadb-volumes-excluded"], "data of another cluster")?;
     let told = [ours.as_str(), theirs].iter().all(|history| question.step.contains(history));
     ensure!(told, "not every history is told: {}", question.step);
     let name = platform.settings.mariadb.as_str();

@@ -92,7 +92,7 @@ fn connect(host: &Host, from: &MemberView, to: &str) -> Result<(bool, u64)> {
 /// When a host was last called down since then, milliseconds since 1970.
 pub fn went_down(platform: &Platform, host: &str, after: u64) -> Result<u64> {
     let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "200"])?;
-    let down = events.iter().find(|e| e.about == host && e.at.0 >= after && e.text.starts_with("down"));
+    let down = events.iter().find(|e| e.about == host && e.at.0 >= after && e.code == "host-went-down");
     Ok(down.context("not down yet")?.at.0)
 }
 
@@ -160,7 +160,7 @@ fn darkness(
     let (open, took) = connect(near, leader, address)?;
     ensure!(!open && took < 1_000, "a new connection: open {open} after {took} ms");
     let text = serde_json::to_string(&platform.status()?)?;
-    ensure!(text.contains("dark from here"), "status does not say that it is dark");
+    ensure!(text.contains("is down and unreachable from this host"), "status does not say that it is dark");
     Ok(json!({ "down_after_cut_ms": down - cut, "gone_after_down_ms": after, "refused_in_ms": took }))
 }
 
@@ -178,7 +178,7 @@ fn silent_agent(platform: &Platform) -> Result<()> {
         ensure!(idle.ended()?.is_none(), "a connection was reset although the host answers");
         ensure!(connect(&near, &leader, &address)?.0, "a new connection was refused");
         let text = serde_json::to_string(&platform.status()?)?;
-        ensure!(text.contains("agent silent, host answers"), "status does not say so");
+        ensure!(text.contains("responds to ping but its agent sends no heartbeats"), "status does not say so");
         Ok(())
     })();
     quiet.unit_start("muster-agent")?;

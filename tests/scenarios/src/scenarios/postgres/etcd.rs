@@ -65,7 +65,7 @@ fn defragment(platform: &Platform) -> Result<Value> {
     let fill = locks.fill(TOO_MANY)?;
     let said = wait("the alarm in the status", FILLED, || {
         let reasons = platform.service(&locks.service)?.health.reasons;
-        reasons.into_iter().find(|reason| reason.contains("alarm NOSPACE")).context("none yet")
+        reasons.iter().map(ToString::to_string).find(|text| text.contains("alarm NOSPACE")).context("none yet")
     })?;
     let begin = Instant::now();
     platform.wait_healthy(&locks.service, WHOLE)?;
@@ -149,7 +149,7 @@ impl<'a> Locks<'a> {
             let new = self.last()?.filter(|op| Some(op.id) > before && op.state == OperationState::Done);
             new.context("not done yet")
         })?;
-        let lines = done.log.iter().filter_map(|(_, line)| line.strip_suffix(" is defragmented"));
+        let lines = done.log.iter().filter_map(|(_, line)| line.strip_prefix("defragmenting "));
         Ok(lines.map(str::to_owned).collect())
     }
 }

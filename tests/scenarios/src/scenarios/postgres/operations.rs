@@ -182,7 +182,7 @@ fn left_behind(platform: &Platform, leads: bool) -> Result<Value> {
     let seen = wait("the member copied anew", Duration::from_secs(420), || {
         let found = operations()?.into_iter().filter(|op| Some(op.id) > before);
         let mut found =
-            found.filter(|op| op.kind.contains("reclone") || op.step.contains("copies the leader"));
+            found.filter(|op| op.kind.contains("reclone") || op.code.starts_with("postgres-reclon"));
         found.next().context("no operation copies it anew")
     })?;
     let asked = begin.elapsed().as_secs_f64();

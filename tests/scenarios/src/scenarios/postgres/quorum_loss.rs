@@ -67,7 +67,7 @@ fn lost(platform: &Platform) -> Result<Value> {
     wait_whole(platform, name, None, HEALTHY)?;
     let summary = writer.with_endpoints(&connections(platform, "write")?)?.finish()?;
     let (acked, missing) = (&summary["acked"], summary["acked_lost_count"].as_u64().context("no losses")?);
-    let was_warned = words.iter().any(|word| word.contains("every acknowledged row"));
+    let was_warned = words.iter().any(|word| word.contains("is known to have every acknowledged write"));
     ensure!(missing == 0 || was_warned, "{missing} rows are lost, and nobody was asked: {summary}");
     // The others of this table want three coordinators.
     platform.testbed.down(false, false)?;

@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use muster_model::reason;
 use muster_model::view::{HealthWord, MemberView, OperationView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
@@ -493,7 +494,7 @@ fn replicas(platform: &Platform) -> Result<Value> {
 fn spread_over(platform: &Platform, masters: usize) -> Result<()> {
     wait(&format!("{masters} shards"), WHOLE, || {
         let service = platform.service(name(platform))?;
-        ensure!(service.health.word == HealthWord::Healthy, "{}", service.health.reasons.join("; "));
+        ensure!(service.health.word == HealthWord::Healthy, "{}", reason::join(&service.health.reasons));
         let leads = |m: &&MemberView| is_master(m) && m.ready;
         let count = service.members.iter().filter(leads).count();
         ensure!(count == masters && service.members.len() == masters * 2, "{count} masters");
@@ -512,7 +513,8 @@ fn reshard(platform: &Platform) -> Result<Value> {
     // Whatever the operation is called: it may have begun with the new members.
     wait("hash slots that move", WHOLE, || {
         let operations: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
-        ensure!(operations.iter().any(|op| op.step.contains("hash slots move")), "{operations:?}");
+        let filling = ["redis-filling-shard", "redis-filling-shard-further"];
+        ensure!(operations.iter().any(|op| filling.contains(&op.code.as_str())), "{operations:?}");
         Ok(())
     })?;
     let killed = platform.leading_coordinator()?;

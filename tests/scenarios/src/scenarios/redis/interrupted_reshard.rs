@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use muster_model::reason;
 use muster_model::view::{HealthWord, MemberView, OperationView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
@@ -97,7 +98,7 @@ fn torn(platform: &Platform) -> Result<Value> {
     let begin = Instant::now();
     wait("no hash slot between two shards", WHOLE, || {
         let service = platform.service(platform.settings.cache_service.as_str())?;
-        ensure!(service.health.word == HealthWord::Healthy, "{}", service.health.reasons.join("; "));
+        ensure!(service.health.word == HealthWord::Healthy, "{}", reason::join(&service.health.reasons));
         let nodes = target.says("CLUSTER NODES")?;
         ensure!(!nodes.contains('['), "slot {slot}: {nodes}");
         Ok(())
@@ -111,7 +112,7 @@ fn torn(platform: &Platform) -> Result<Value> {
     ensure!(there == KEYS, "{there} of {KEYS} keys of the torn hash slot are left: {said}");
     let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
     // By the drill itself, if it was not over before.
-    let mended_by = |op: &&OperationView| op.log.iter().any(|(_, line)| line.contains("is mended at slot"));
+    let mended_by = |op: &&OperationView| op.log.iter().any(|(_, line)| line.contains("repairing an interrupted hash slot migration"));
     let by = operations.iter().find(mended_by).context("nobody mended it")?.kind.clone();
     let mut samples = finish(platform, writer, 200, 60_000)?;
     samples["mended_after_drill_s"] = json!(mended);

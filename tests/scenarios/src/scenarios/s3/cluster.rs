@@ -5,6 +5,7 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use muster_model::reason;
 use muster_model::view::{HealthWord, MemberView, OperationState, OperationView, ServiceView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
@@ -310,7 +311,7 @@ pub fn broken_image(platform: &Platform) -> Result<Value> {
     ensure!(now.members.iter().all(|m| m.ready), "members were touched: {:?}", now.members);
     ensure!(starts(platform, &now)? == before, "members were started again");
     ensure!(now.health.word == HealthWord::Healthy, "health {:?}", now.health);
-    ensure!(reason.contains("no member is touched"), "the reason is {reason}");
+    ensure!(reason.contains("no member was changed"), "the reason is {reason}");
     platform.cli.run(&["--yes", "service", "rollback", name(platform)])?;
     platform.wait_healthy(name(platform), WHOLE)?;
     let samples = finish(platform, writer)?;
@@ -346,7 +347,7 @@ pub fn wait_whole(platform: &Platform) -> Result<()> {
     platform.wait_healthy(name(platform), WHOLE)?;
     wait("every object whole on every drive", WHOLE, || {
         let details = platform.service(name(platform))?.details;
-        ensure!(!details.iter().any(|line| line.contains("is not whole")), "{}", details.join("; "));
+        ensure!(!details.iter().any(|line| line.contains("may still lack objects")), "{}", details.join("; "));
         Ok(())
     })
 }
@@ -392,12 +393,13 @@ fn replaced(platform: &Platform, lost: &MemberView, begin: Instant) -> Result<(f
     let mut told = Vec::new();
     wait("healthy with the new drive", WHOLE, || {
         let health = platform.service(name(platform))?.health;
-        for reason in health.reasons.iter().filter(|reason| reason.contains("heals")) {
-            if told.last() != Some(reason) {
-                told.push(reason.clone());
+        let healing = health.reasons.iter().filter(|reason| reason.code() == "s3-member-healing");
+        for text in healing.map(ToString::to_string) {
+            if told.last() != Some(&text) {
+                told.push(text);
             }
         }
-        ensure!(health.word == HealthWord::Healthy, "{}: {}", health.word, health.reasons.join("; "));
+        ensure!(health.word == HealthWord::Healthy, "{}: {}", health.word, reason::join(&health.reasons));
         Ok(())
     })?;
     Ok((placed, begin.elapsed().as_secs_f64(), told))

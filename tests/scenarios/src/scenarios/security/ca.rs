@@ -114,7 +114,7 @@ fn all_engines(platform: &Platform) -> Result<Value> {
 /// How many sessions each agent has had.
 pub(crate) fn sessions(hosts: &[Host]) -> Result<Vec<usize>> {
     let count = |host: &Host| -> Result<usize> {
-        let sessions = said(host, "muster-agent", "session with the leader")?;
+        let sessions = said(host, "muster-agent", "connected to the leader")?;
         ensure!(sessions > 0, "the agent of {} tells of no session", host.name());
         Ok(sessions)
     };
@@ -134,7 +134,7 @@ fn left_behind(platform: &Platform, context: &std::path::Path, host: &Host, toke
     let out = Cli::new(&program, context).output(&["status"])?;
     let said = String::from_utf8_lossy(&out.stderr).into_owned();
     ensure!(!out.status.success(), "an operator of the CA before was let in");
-    ensure!(said.contains("rotated meanwhile"), "refused, but without a reason: {said}");
+    ensure!(said.contains("the CA was rotated"), "refused, but without a reason: {said}");
     let coordinator = format!("{}:{}", host.address(), platform.settings.port);
     let words = [
         "muster-agent",
@@ -152,7 +152,7 @@ fn left_behind(platform: &Platform, context: &std::path::Path, host: &Host, toke
     ];
     let refused = exec(host, &words).err().context("a token from before the rotation was accepted")?;
     let text = format!("{refused:#}");
-    ensure!(text.contains("before a rotation"), "refused, but without a reason: {text}");
+    ensure!(text.contains("predates a CA rotation"), "refused, but without a reason: {text}");
     host.exec(&["rm", "-rf", "/var/lib/muster/try-ca"])?;
     Ok(said.lines().next().unwrap_or_default().to_owned())
 }
