@@ -162,7 +162,7 @@ enum Admin {
         #[arg(long)]
         serial: String,
         /// Reason, recorded in the audit log.
-        #[arg(long, default_value = "requested by root")]
+        #[arg(long = "reason", alias = "why", value_name = "TEXT", default_value = "requested by root")]
         why: String,
     },
 }

@@ -101,7 +101,7 @@ pub fn drill_report(report: &DrillReport, paint: Paint) -> String {
         known(report.healthy_after_ms, "from the fault until the service was healthy again"),
     );
     if let Some(acted) = &report.acted {
-        line("recovered by", acted.clone());
+        line("recovered by", recovery(acted).to_owned());
     }
     let fault_at = report.fault_at;
     let timeline = report.timeline.iter().map(|(at, about, what)| {
@@ -120,6 +120,16 @@ fn offset(fault: Option<Timestamp>, at: Timestamp) -> String {
     let Some(fault) = fault else { return String::new() };
     let (sign, span) = if at < fault { ('-', fault.since(at)) } else { ('+', at.since(fault)) };
     format!("{sign}{}.{}s", span.0 / 1000, span.0 % 1000 / 100)
+}
+
+/// Describes a released value of the report's `acted`.
+fn recovery(acted: &str) -> &str {
+    match acted {
+        "release" => "failover after the agent confirmed the stop",
+        "the engine's own timeout" => "failover after the database's own timeout",
+        "it leads again" => "the same primary",
+        other => other,
+    }
 }
 
 #[cfg(test)]

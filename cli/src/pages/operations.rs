@@ -1,21 +1,11 @@
 //! Tables of operations, with what to do about those that wait.
 
 use muster_model::time::Timestamp;
+pub use muster_model::view::operation_name;
 use muster_model::view::{OperationState, OperationView};
 
 use crate::age::age;
 use crate::output::{Paint, Table, Tone, clean};
-
-/// The kind of an operation for people. JSON keeps the released name.
-#[must_use]
-pub fn operation_name(kind: &str) -> &str {
-    match kind {
-        "etcd-begin-anew" => "etcd-quorum-recovery",
-        "etcd-made-anew" => "etcd-recreate",
-        "mend-slots" => "repair-hash-slots",
-        other => other,
-    }
-}
 
 /// Such as `update 9 of pg-main`.
 #[must_use]

@@ -313,6 +313,17 @@ pub struct OperationView {
     pub result: Option<serde_json::Value>,
 }
 
+/// The kind of an operation for people. JSON keeps the released name.
+#[must_use]
+pub fn operation_name(kind: &str) -> &str {
+    match kind {
+        "etcd-begin-anew" => "etcd-quorum-recovery",
+        "etcd-made-anew" => "etcd-recreate",
+        "mend-slots" => "repair-hash-slots",
+        other => other,
+    }
+}
+
 impl OperationView {
     /// Whether its present step has this signal.
     #[must_use]

@@ -48,7 +48,7 @@ pub enum TokenError {
     #[error("join token is malformed: its secret is not 64 hex digits")]
     Secret,
     /// For the other kind of joiner.
-    #[error("this token is for a {got}, not a {wanted}")]
+    #[error("wrong kind of join token: expected {wanted}, found {got}")]
     WrongKind {
         /// What it is for.
         got: Role,

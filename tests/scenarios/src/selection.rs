@@ -64,7 +64,8 @@ impl Selection {
     pub fn names(&self) -> Result<Vec<&'static str>> {
         if !self.names.is_empty() {
             let known = |name: &String| all().map(|scenario| scenario.name).find(|known| known == name);
-            let find = |name| known(name).with_context(|| format!("no scenario {name}; `tests/show` lists them"));
+            let find =
+                |name| known(name).with_context(|| format!("no scenario {name}; `tests/show` lists them"));
             return self.names.iter().map(find).collect();
         }
         let Some(commit) = &self.turn else {
@@ -93,7 +94,8 @@ mod tests {
 
     #[test]
     fn commits_take_turns_through_everything_that_all_selects() {
-        let runs: Vec<_> = (0..TURNS.len()).map(|number| of_commit(&format!("{number:08x}ff")).unwrap()).collect();
+        let runs: Vec<_> =
+            (0..TURNS.len()).map(|number| of_commit(&format!("{number:08x}ff")).unwrap()).collect();
         let everything = Selection { all: true, ..Selection::default() }.names().unwrap();
         for (run, turn) in runs.iter().zip(TURNS) {
             assert!(run.contains(turn) && run.contains(&"kill-primary") && run.len() < 20, "{run:?}");
@@ -104,6 +106,8 @@ mod tests {
     #[test]
     fn unknown_names_and_commits_are_errors() {
         assert!(of_commit("main").is_err());
-        assert!(Selection { names: vec!["up".into(), "nope".into()], ..Selection::default() }.names().is_err());
+        assert!(
+            Selection { names: vec!["up".into(), "nope".into()], ..Selection::default() }.names().is_err()
+        );
     }
 }

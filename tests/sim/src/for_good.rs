@@ -213,7 +213,7 @@ pub fn confirms_loss(world: &mut World, asked: &Question) -> bool {
 /// Confirms what MariaDB or a Redis asks, if all unreachable hosts are permanently lost.
 fn answer(world: &mut World) {
     let asks = |id: &OperationId| Some((*id, world.questions.open(&world.state, *id)?));
-    let open = world.state.operations.iter().filter_map(|(id, _)| asks(id));
+    let open = world.state.operations.keys().filter_map(asks);
     let open = open.filter(|(_, asked)| matches!(asked.topic, Topic::MariadbExcluded | Topic::RedisOff));
     let open: Vec<(OperationId, Question)> = open.collect();
     for (operation, asked) in open {

@@ -62,7 +62,7 @@ pub fn pin(
     service.version = meta.index;
     if replaces.and_then(Content::id).is_some() {
         let text = &reason::image_repinned(&pin.image, &pin.content.short());
-        event(state, meta, name.as_str(), &text);
+        event(state, meta, name.as_str(), text);
     }
     Ok(())
 }

@@ -124,7 +124,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         }
         CommandKind::Advance(advance) => operation::advance(state, advance, meta)?,
         CommandKind::SteerOperation { operation, verb } => {
-            operation::steer(state, *operation, *verb, actor, meta)?
+            operation::steer(state, *operation, *verb, actor, meta)?;
         }
         CommandKind::AnswerOperation { operation, question } => {
             operation::answer(state, *operation, question, actor, meta)?;

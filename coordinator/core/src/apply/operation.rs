@@ -50,7 +50,7 @@ pub fn start(
             let (operation, kind) = (id, holder.kind.name().to_owned());
             return Err(Rejected::Held { service: service.clone(), operation, kind }.into());
         }
-        end(state, id, Outcome::Cancelled, &&reason::operation_superseded(kind.name()), meta);
+        end(state, id, Outcome::Cancelled, &reason::operation_superseded(kind.title()), meta);
     }
     let todo = begin(state, service, kind, meta)?;
     note_restart(state, service, kind, actor);
@@ -98,7 +98,7 @@ pub fn start(
     state.operations.insert(id, operation);
     forget_oldest(state);
     bump(state, service, meta);
-    event(state, meta, service.as_str(), &reason::operation_started(id, kind.name(), actor));
+    event(state, meta, service.as_str(), &reason::operation_started(id, kind.title(), actor));
     Ok(id)
 }
 
@@ -368,7 +368,7 @@ fn end(state: &mut State, id: OperationId, outcome: Outcome, status: &Reason, me
     operation.needs_operator = None;
     operation.status = stored;
     operation.note(meta.at, status.text());
-    let (service, kind) = (operation.service.clone(), operation.kind.name().to_owned());
+    let (service, kind) = (operation.service.clone(), operation.kind.title().to_owned());
     let report = operation.result.clone().filter(|_| operation.drill.is_some());
     if let Some(report) = report {
         let row =

@@ -48,7 +48,7 @@ pub fn refusal(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Reason
     if let Some((id, operation)) = state.holder(&spec.service) {
         let own = matches!(&operation.kind, OperationKind::Drill(drill) if **drill == *spec);
         if !own && !operation.is_housekeeping() {
-            return Some(reason::drill_service_busy(id, operation.kind.name()));
+            return Some(reason::drill_service_busy(id, operation.kind.title()));
         }
     }
     let Some(service) = state.services.get(&spec.service) else {
@@ -88,7 +88,7 @@ fn neighbours(state: &State, host: &HostId, drill: &DrillSpec, now: Timestamp) -
     others.dedup();
     others.into_iter().find_map(|name| {
         if let Some((id, operation)) = state.holder(name) {
-            return Some(reason::drill_neighbour_busy(id, operation.kind.name(), name));
+            return Some(reason::drill_neighbour_busy(id, operation.kind.title(), name));
         }
         let health = kind_of(state.services.get(name)?)?.health(&service_facts(state, name, now)?);
         if health.word != HealthWord::Healthy {

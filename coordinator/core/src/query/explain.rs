@@ -115,9 +115,13 @@ fn section(sections: &mut Vec<ExplainSection>, title: &str, lines: Vec<String>) 
 fn operation(state: &State, root: &Name) -> Vec<String> {
     let Some((id, operation)) = state.holder(root) else { return vec!["none in progress".to_owned()] };
     let mut lines =
-        vec![format!("{} {id} of {}: {}", operation.kind.name(), operation.service, operation.status)];
+        vec![format!("{} {id} of {}: {}", operation.kind.title(), operation.service, operation.status)];
     if let Step::Procedure { procedure, .. } = &operation.step {
-        lines.push(format!("running procedure {}: {}", procedure.name, procedure.why));
+        lines.push(format!(
+            "running procedure {}: {}",
+            muster_model::view::operation_name(&procedure.name),
+            procedure.why
+        ));
     }
     if let Some(needs) = &operation.needs_operator {
         lines.push(format!("paused: {}; {}", needs.reason, needs.remedy));
@@ -161,7 +165,11 @@ fn gates(state: &State, facts: &ServiceFacts<'_>, now: Timestamp) -> Vec<String>
         lines.push(member_gates(state, facts, member, now));
     }
     if let Some(procedure) = kind.procedures().and_then(|kind| kind.due(facts)) {
-        lines.push(format!("pending procedure {}: {}", procedure.name, procedure.why));
+        lines.push(format!(
+            "pending procedure {}: {}",
+            muster_model::view::operation_name(&procedure.name),
+            procedure.why
+        ));
     }
     match kind.next_update(facts) {
         UpdateStep::Wait(why) | UpdateStep::Fail(why) => lines.push(format!("updates are blocked: {why}")),

@@ -316,7 +316,7 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     }
     for (id, op) in state.operations.iter().filter(|(_, op)| op.outcome.is_none()) {
         if let Some(needs) = &op.needs_operator {
-            notices.push(format!("operation {id} ({}) is paused: {}", op.kind.name(), needs.reason));
+            notices.push(format!("operation {id} ({}) is paused: {}", op.kind.title(), needs.reason));
         }
     }
     notices.extend(held_updates(state).map(|name| {

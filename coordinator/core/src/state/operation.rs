@@ -65,7 +65,13 @@ impl OperationKind {
         matches!(self, Self::Update | Self::Rollback | Self::RollbackTo { .. })
     }
 
-    /// Its name, as operators write it.
+    /// Its name in messages.
+    #[must_use]
+    pub fn title(&self) -> &str {
+        muster_model::view::operation_name(self.name())
+    }
+
+    /// Its name in JSON and in the audit log.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {

@@ -38,6 +38,8 @@ async fn a_clock_that_was_ahead_lets_no_token_expire_at_once() {
     }
     bounded(Box::pin(async {
         let mut cluster = Cluster::single().await;
+        // Until startup has finished, SIGTERM is not handled.
+        cluster.token("host").await;
         for clock in [Some("+3h"), None] {
             assert!(cluster.nodes[0].terminate().await.success(), "{}", cluster.nodes[0].said());
             cluster.nodes[0].clock = clock;
@@ -80,7 +82,9 @@ async fn a_long_step_of_a_clock_is_followed_only_with_most_coordinators() {
         let leader = &cluster.nodes[cluster.leader().await];
         set_clock(leader, "+10y");
         assert_eq!(hours_ahead(&cluster).await, 0);
-        let doubts = async || leader.said().contains("no majority of coordinators confirms").then_some(()).ok_or("not yet");
+        let doubts = async || {
+            leader.said().contains("no majority of coordinators confirms").then_some(()).ok_or("not yet")
+        };
         until("it has asked the others", doubts).await;
         assert_eq!(hours_ahead(&cluster).await, 0);
         assert!(!leader.said().contains("renewed this coordinator's certificate"), "{}", leader.said());

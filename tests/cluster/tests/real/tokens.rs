@@ -40,7 +40,6 @@ async fn tokens_that_are_not_good_are_refused_and_noted() {
         let (operator, at) = (cluster.operator(0), cluster.nodes[1].address);
         let key = || NodeKey::generate().expect("a key");
 
-        let short = operator.token("host", 1).await.expect("a token");
         let good = operator.token("host", 0).await.expect("a token");
         let unknown = ask_to_join(at, &forged(&good), &key(), "h1", &clock).await.expect_err("forged");
         assert_eq!(unknown.code(), Code::PermissionDenied);
@@ -68,6 +67,8 @@ async fn tokens_that_are_not_good_are_refused_and_noted() {
         let usurper = ask_to_join(at, &second, &key(), "h1", &clock).await.expect_err("the name is taken");
         assert!(usurper.message().contains("h1"), "{usurper}");
 
+        // Created last, because creating a token deletes the expired ones.
+        let short = operator.token("host", 1).await.expect("a token");
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let expired = ask_to_join(at, &short, &key(), "h2", &clock).await.expect_err("expired");
         assert!(expired.message().contains("has expired"), "{expired}");
@@ -102,7 +103,7 @@ async fn a_coordinator_refuses_to_join_by_a_wrong_token() {
         let other = join(&foreign(&token)).await;
         assert!(!other.ok && other.err.contains("another platform"), "{other:?}");
         let host = join(&cluster.token("host").await).await;
-        assert!(!host.ok && host.err.contains("this token is for a agent"), "{host:?}");
+        assert!(!host.ok && host.err.contains("wrong kind of join token"), "{host:?}");
         let unknown = join(&forged(&token)).await;
         assert!(!unknown.ok && unknown.err.contains("is not known"), "{unknown:?}");
         assert!(!joiner.dir.join("identity").exists());

@@ -291,7 +291,7 @@ fn read_ports(fields: &mut Fields<'_>) -> Vec<PortSpec> {
                 );
             }
             (_, Some(address)) if address.port() == 0 => {
-                entry.problem("publish", "port 0 is not valid", help)
+                entry.problem("publish", "port 0 is not valid", help);
             }
             (_, Some(address)) if !published.insert((address.port(), protocol)) => {
                 let message = format!("host port {} is listed twice", address.port());

@@ -102,7 +102,7 @@ fn waits_for(state: &State, name: &Name, id: &HostId, outage: bool, now: Timesta
     if let Some((operation, row)) = state.holder(name) {
         return Some(format!(
             "{name}: operation {operation} ({}) is running on {}",
-            row.kind.name(),
+            row.kind.title(),
             row.service
         ));
     }

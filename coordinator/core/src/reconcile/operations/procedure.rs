@@ -4,6 +4,7 @@ use muster_model::ids::{MemberId, Name};
 use muster_model::observed::TaskOutcome;
 use muster_model::reason::{Reason, Signal};
 use muster_model::time::{Millis, Timestamp};
+use muster_model::view::operation_name;
 
 use super::reason::procedure as reason;
 use super::reason::step::service_gone;
@@ -88,7 +89,7 @@ pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
     let halfway = operation.todo.iter().filter_map(member).any(|member| member.shut_out.is_some());
     let (service, procedure) =
         due_in_family(turn.state, turn.root(), turn.now, |procedure| !procedure.can_wait || halfway)?;
-    let status = reason::started(&procedure.name, &procedure.why);
+    let status = reason::started(operation_name(&procedure.name), &procedure.why);
     let then = Box::new(operation.step.clone());
     let (until, paused) = (operation.deadline, operation.needs_operator.clone());
     let step = Step::Procedure { service: service.clone(), procedure, then, until, paused };
@@ -136,7 +137,7 @@ fn gives_way(turn: &Turn<'_>, procedure: &Procedure) -> Option<Advance> {
         false => return None,
     };
     let (_, urgent) = due_in_family(turn.state, turn.root(), turn.now, |other| !other.can_wait)?;
-    Some(over(turn, outcome, status(&urgent.name, &urgent.why)))
+    Some(over(turn, outcome, status(operation_name(&urgent.name), &urgent.why)))
 }
 
 /// What comes next, as the kind says, or as all kinds have in common.

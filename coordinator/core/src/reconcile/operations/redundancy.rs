@@ -40,7 +40,7 @@ pub fn may_take_last(turn: &Turn<'_>, service: &Name, member: MemberId) -> Resul
         if let Some(away) = away(turn.state, other)
             && is_last(turn.state, &other.service, away, turn.now)
         {
-            return Err(reason::redundancy_in_use(*id, other.kind.name(), &other.service));
+            return Err(reason::redundancy_in_use(*id, other.kind.title(), &other.service));
         }
     }
     Ok(())

@@ -204,8 +204,8 @@ fn s3_refusals(platform: &Platform) -> Result<Value> {
     }
     let running: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
     ensure!(running.is_empty(), "what was refused holds the service: {running:?}");
-    let more = s3::spec(platform, crate::specs::S3_IMAGE)
-        .replace("    kind: s3\n", "    kind: s3\n    hosts: 4\n");
+    let more =
+        s3::spec(platform, crate::specs::S3_IMAGE).replace("    kind: s3\n", "    kind: s3\n    hosts: 4\n");
     let path = platform.write_spec("four.yaml", &more)?;
     let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
     let text = String::from_utf8_lossy(&out.stderr).trim().to_owned();

@@ -106,8 +106,11 @@ pub(crate) fn three(platform: &Platform) -> Result<[Host; 3]> {
 
 pub(crate) fn settled(platform: &Platform) -> Result<()> {
     wait("inventories", SOON, || {
-        let waits =
-            platform.status()?.notices.into_iter().find(|notice| notice.contains("waiting for its inventory"));
+        let waits = platform
+            .status()?
+            .notices
+            .into_iter()
+            .find(|notice| notice.contains("waiting for its inventory"));
         ensure!(waits.is_none(), "{waits:?}");
         Ok(())
     })

@@ -27,6 +27,8 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
 }];
 
 const SOON: Duration = Duration::from_secs(120);
+/// A new leader lets no deadline expire in its first minute.
+const LEADER_GRACE: Duration = Duration::from_secs(60);
 /// Exit code of a command whose operation is paused.
 const PAUSED: i32 = 4;
 
@@ -52,7 +54,8 @@ fn with_app(platform: &Platform, delay_s: u32) -> Result<String> {
 fn paused(platform: &Platform) -> Result<OperationView> {
     wait("a paused update on a healthy platform", SOON, || {
         let mut operations = healthy(platform)?.operations.into_iter();
-        let update = operations.find(|operation| operation.service.as_str() == "slow").context("no update")?;
+        let update =
+            operations.find(|operation| operation.service.as_str() == "slow").context("no update")?;
         ensure!(update.state == OperationState::NeedsOperator, "{}", update.step);
         Ok(update)
     })
@@ -79,7 +82,8 @@ fn upgrade(platform: &Platform, units: &[(&Host, &str)]) -> Result<()> {
 }
 
 fn upgrade_paused(platform: &Platform) -> Result<Value> {
-    let old_cli = Cli::new(&earlier()?.join("muster"), &platform.testbed.config().dir.join("operator.context.json"));
+    let old_cli =
+        Cli::new(&earlier()?.join("muster"), &platform.testbed.config().dir.join("operator.context.json"));
     let apply = |delay_s| {
         let path = platform.write_spec("slow.yaml", &with_app(platform, delay_s)?)?;
         old_cli.output(&["--yes", "apply", &path.to_string_lossy()])
@@ -103,12 +107,14 @@ fn upgrade_paused(platform: &Platform) -> Result<Value> {
         ensure!(platform.leading_coordinator()?.name() != last.name(), "the old coordinator leads");
         Ok(())
     })?;
+    sleep(LEADER_GRACE);
     resume(&old_cli, &first)?;
     let mixed = paused(platform)?;
     ensure!(mixed.step != first.step && mixed.code == UNTYPED, "with mixed versions: {mixed:?}");
     wait("the old coordinator has applied the new leader's entries", SOON, || all_answer(platform))?;
 
     step("upgrade the last coordinator", || upgrade(platform, &[(&last, COORDINATOR)]))?;
+    sleep(LEADER_GRACE);
     resume(&platform.cli, &mixed)?;
     let typed = paused(platform)?;
     ensure!(!["", UNTYPED].contains(&typed.code.as_str()), "after the upgrade: {typed:?}");

@@ -178,7 +178,10 @@ fn silent_agent(platform: &Platform) -> Result<()> {
         ensure!(idle.ended()?.is_none(), "a connection was reset although the host answers");
         ensure!(connect(&near, &leader, &address)?.0, "a new connection was refused");
         let text = serde_json::to_string(&platform.status()?)?;
-        ensure!(text.contains("responds to ping but its agent sends no heartbeats"), "status does not say so");
+        ensure!(
+            text.contains("responds to ping but its agent sends no heartbeats"),
+            "status does not say so"
+        );
         Ok(())
     })();
     quiet.unit_start("muster-agent")?;

@@ -145,7 +145,8 @@ fn net_check(platform: &Platform) -> Result<Value> {
     let heal = || platform.testbed.heal();
     let cut = Wrong::between(host, &[*other], |to| format!("the link just failed, or {to} drops"));
     fault("way cut", cut, &|| platform.testbed.partition(host, other), &heal)?;
-    let closed = Wrong::between(host, &others, |to| format!("open {port}/udp to {to} in the firewalls of both hosts"));
+    let closed =
+        Wrong::between(host, &others, |to| format!("open {port}/udp to {to} in the firewalls of both hosts"));
     fault("port shut", closed, &|| shut(platform, host, port), &heal)?;
     let narrow = Wrong::between(host, &others, |_| format!("raise the path MTU to {} bytes", mtu + 80));
     let large = format!("ip daddr {address} udp dport {port} ip length > {}", mtu + NARROWER);

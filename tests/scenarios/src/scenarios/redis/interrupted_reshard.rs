@@ -112,7 +112,9 @@ fn torn(platform: &Platform) -> Result<Value> {
     ensure!(there == KEYS, "{there} of {KEYS} keys of the torn hash slot are left: {said}");
     let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
     // By the drill itself, if it was not over before.
-    let mended_by = |op: &&OperationView| op.log.iter().any(|(_, line)| line.contains("repairing an interrupted hash slot migration"));
+    let mended_by = |op: &&OperationView| {
+        op.log.iter().any(|(_, line)| line.contains("repairing an interrupted hash slot migration"))
+    };
     let by = operations.iter().find(mended_by).context("nobody mended it")?.kind.clone();
     let mut samples = finish(platform, writer, 200, 60_000)?;
     samples["mended_after_drill_s"] = json!(mended);

@@ -347,7 +347,11 @@ pub fn wait_whole(platform: &Platform) -> Result<()> {
     platform.wait_healthy(name(platform), WHOLE)?;
     wait("every object whole on every drive", WHOLE, || {
         let details = platform.service(name(platform))?.details;
-        ensure!(!details.iter().any(|line| line.contains("may still lack objects")), "{}", details.join("; "));
+        ensure!(
+            !details.iter().any(|line| line.contains("may still lack objects")),
+            "{}",
+            details.join("; ")
+        );
         Ok(())
     })
 }

@@ -119,7 +119,9 @@ fn renewed_by_all(platform: &Platform, hosts: &[Host], coordinators: &[Host]) ->
 /// So far, of each agent and then of each coordinator.
 fn renewals(hosts: &[Host], coordinators: &[Host]) -> Result<Vec<usize>> {
     let agents = hosts.iter().map(|host| said(host, AGENT, "certificate renewed"));
-    agents.chain(coordinators.iter().map(|host| said(host, UNIT, "renewed this coordinator's certificate"))).collect()
+    agents
+        .chain(coordinators.iter().map(|host| said(host, UNIT, "renewed this coordinator's certificate")))
+        .collect()
 }
 
 /// The host is a guest: one more than the platform has, so that all others can be compared afterwards.

@@ -28,7 +28,7 @@ pub fn identity(platform: &Platform) -> Result<Value> {
     let elsewhere = other_ca(&token(platform, "host", "15m")?)?;
     must_refuse("another platform's CA", &elsewhere, "belongs to another platform than the server")?;
     must_refuse("malformed", "mt1.h.x", "not a join token")?;
-    must_refuse("of a coordinator", &token(platform, "coordinator", "15m")?, "this token is for a coordinator")?;
+    must_refuse("of a coordinator", &token(platform, "coordinator", "15m")?, "wrong kind of join token")?;
     let short = token(platform, "host", "1s")?;
     std::thread::sleep(Duration::from_millis(1_500));
     must_refuse("expired", &short, "expired")?;
