@@ -157,7 +157,7 @@ drill kill-primary   passed
   unacknowledged  1 committed without an acknowledgement
   write gaps      none over 500ms
   healthy after   4.0s (from the fault until the service was healthy again)
-  recovered by    release
+  recovered by    failover after the agent confirmed the stop
 
 Timeline
   06:28:40  -0.1s  pg-main/1  stopped
