@@ -43,7 +43,7 @@ readers! {
         AdoptServiceRequest Adopted ReleaseBrakeRequest BeginImageRequest SendImageRequest ImagePushRequest ImageUpload
         ImagesRequest NetRequest ImageBuild PlanImagesRequest ApplyPinnedRequest UpdateImageRequest
         RegistryLoginRequest RegistryLogoutRequest RegistriesRequest;
-    identity: HelloRequest HelloReply JoinRequest JoinReply Endpoint RenewRequest RenewReply;
+    identity: HelloRequest Checks HelloReply Findings JoinRequest JoinReply Endpoint RenewRequest RenewReply;
     raft: HelloRequest HelloReply Message SnapshotChunk ProposeRequest ProposeReply Applied NotLeader ReadIndexRequest
         ReadIndexReply;
 }
