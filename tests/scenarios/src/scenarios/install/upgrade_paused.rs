@@ -61,6 +61,11 @@ fn paused(platform: &Platform) -> Result<OperationView> {
     })
 }
 
+/// A coordinator of 0.1 sends no code at all.
+fn is_typed(update: &OperationView) -> bool {
+    !["", UNTYPED].contains(&update.code.as_str())
+}
+
 fn resume(cli: &Cli, update: &OperationView) -> Result<()> {
     cli.run(&["op", "continue", &update.id.to_string()]).map(drop)
 }
@@ -110,14 +115,14 @@ fn upgrade_paused(platform: &Platform) -> Result<Value> {
     sleep(LEADER_GRACE);
     resume(&old_cli, &first)?;
     let mixed = paused(platform)?;
-    ensure!(mixed.step != first.step && mixed.code == UNTYPED, "with mixed versions: {mixed:?}");
+    ensure!(mixed.step != first.step && !is_typed(&mixed), "with mixed versions: {mixed:?}");
     wait("the old coordinator has applied the new leader's entries", SOON, || all_answer(platform))?;
 
     step("upgrade the last coordinator", || upgrade(platform, &[(&last, COORDINATOR)]))?;
     sleep(LEADER_GRACE);
     resume(&platform.cli, &mixed)?;
     let typed = paused(platform)?;
-    ensure!(!["", UNTYPED].contains(&typed.code.as_str()), "after the upgrade: {typed:?}");
+    ensure!(is_typed(&typed), "after the upgrade: {typed:?}");
     resume(&old_cli, &typed)?;
     wait_whole(platform)?;
     let ended: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
