@@ -293,6 +293,8 @@ mod tests {
     #[test]
     fn files_are_written_repaired_and_cleared_away() {
         let (_dir, files, mut plan) = here();
+        // It is rewritten in place, which only root can do to a read-only file.
+        plan.rendered.files[1].mode = 0o600;
         let due = files.sync(&plan, &secrets()).unwrap();
         assert_eq!(due, ["reload".to_owned()].into());
         assert_eq!(files.sync(&plan, &secrets()).unwrap(), due, "it was not carried out yet");
