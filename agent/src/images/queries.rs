@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 
 use super::contents::Contents;
 use super::fetch::Line;
-use crate::identity_dir::Link;
-use crate::shared::Shared;
+use crate::control::identity_dir::Link;
+use crate::state::shared::Shared;
 
 /// Bytes of a response in one message, so that heartbeats are not held back.
 const CHUNK_MAX: usize = 16 * 1024;
@@ -59,7 +59,7 @@ impl Queries {
     async fn carry_out(&self, query: &[u8]) -> Result<Vec<u8>, String> {
         let contents = self.shared.images.contents.get().ok_or("this agent does not manage images")?;
         // The parser's message could quote a password.
-        match serde_json::from_slice(query).map_err(|_| "this agent does not know the request")? {
+        match serde_json::from_slice(query).map_err(|_| "this agent does not support the request")? {
             ImageQuery::Inventory { names } => {
                 json(&contents.inventory(&self.shared.acting_platform(), &names).await.map_err(text)?)
             }
@@ -74,7 +74,7 @@ impl Queries {
                 spool.remove(&sha256);
                 json(&sent?)
             }
-            ImageQuery::Upload { .. } => Err("not the digest of an archive".to_owned()),
+            ImageQuery::Upload { .. } => Err("invalid archive digest".to_owned()),
         }
     }
 }

@@ -16,16 +16,19 @@ pub(crate) mod command;
 pub(crate) mod dark;
 pub(crate) mod dead;
 pub mod device;
+pub mod dns;
 pub(crate) mod egress;
 pub mod engine;
 pub(crate) mod filter;
 mod filter_load;
 pub mod gone;
 pub(crate) mod key;
+pub mod links;
 mod mesh;
 pub mod names;
 mod problem;
 mod raw;
+pub mod reset;
 pub(crate) mod routes;
 mod sysctl;
 
@@ -83,7 +86,7 @@ impl<E: NetworkEngine> Network<E> {
             Ok(routes) => routes,
             // A filter made without them could cut this host off: the one that is loaded stays.
             Err(error) => {
-                let text = format!("the host's routes cannot be read, so no member starts: {error}");
+                let text = format!("cannot read the host's routes, so no member starts: {error}");
                 return vec![Problem::everything("net-routes", text)];
             }
         };
@@ -93,8 +96,7 @@ impl<E: NetworkEngine> Network<E> {
                 Some(networks)
             }
             Err(error) => {
-                problems
-                    .push(Problem::note("net-engine", format!("Docker networks cannot be listed: {error}")));
+                problems.push(Problem::note("net-engine", format!("cannot list Docker networks: {error}")));
                 None
             }
         };
@@ -194,7 +196,10 @@ fn mesh_impossible(mesh: &Mesh, routes: &[Route], ours: &BTreeSet<String>) -> Op
     (!interface_exists(DEVICE)).then(|| {
         Problem::note(
             "mesh-device",
-            format!("device {DEVICE} is missing, so members on other hosts cannot be reached: `systemctl restart muster-mesh`"),
+            format!(
+                "device {DEVICE} is missing, so members on other hosts are unreachable; run `systemctl \
+                 restart muster-mesh`"
+            ),
         )
     })
 }

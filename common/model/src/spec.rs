@@ -3,6 +3,10 @@
 //! Fields that only one kind knows stay in [`ServiceSpec::settings`]; the kind's folder gives them types. So a new
 //! kind touches no file here. Reading YAML, with line and column, is `muster-spec`'s work.
 
+mod settings;
+
+pub use settings::KindSettings;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -184,7 +188,8 @@ pub struct ServiceSpec {
     pub renamed_from: Option<Name>,
     /// Everything else, typed by the kind.
     #[serde(flatten)]
-    pub settings: serde_json::Map<String, serde_json::Value>,
+    #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
+    pub settings: KindSettings,
 }
 
 /// Where members may run.
@@ -273,7 +278,7 @@ const SIZE_UNITS: [(&str, u64); 9] = [
 impl FromStr for Size {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let refused = || format!("`{text}` is not a size: write for example 512MiB, 2GiB or 10GB");
+        let refused = || format!("`{text}` is not a size: use a value such as 512MiB, 2GiB or 10GB");
         let (number, unit) = SIZE_UNITS
             .iter()
             .find_map(|(suffix, unit)| text.strip_suffix(suffix).map(|n| (n, *unit)))
@@ -303,7 +308,7 @@ const SPAN_UNITS: [(&str, u64); 5] =
 impl FromStr for Span {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let refused = || format!("`{text}` is not a duration: write for example 500ms, 30s, 5m, 2h or 7d");
+        let refused = || format!("`{text}` is not a duration: use a value such as 500ms, 30s, 5m, 2h or 7d");
         let (number, unit) = SPAN_UNITS
             .iter()
             .find_map(|(suffix, unit)| text.strip_suffix(suffix).map(|n| (n, *unit)))

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use muster_core::command::What;
 use muster_core::images::{self, Adoption, Need, Origin};
-use muster_core::state::State;
-use muster_core::version::STATE_FORMAT;
+use muster_core::state::command::CommandKind;
+use muster_core::state::format::STATE_FORMAT;
+use muster_core::state::{State, registry_of};
 use muster_model::ids::Name;
 use muster_model::image::pin::{Content, PINS_FEATURE};
 use muster_model::image::query::Pin;
@@ -14,9 +14,9 @@ use muster_model::observed::{ContainerState, Refusal};
 use muster_model::plan::mark_of;
 
 use super::Leader;
-use crate::images::{resolve, survey};
+use crate::cluster::membership::supports;
+use crate::leader::image_queries::{resolve, survey};
 use crate::rpc::identity::format_feature;
-use crate::standing::{Answered, greet};
 
 /// Longest wait for the hosts' inventories, and for a registry.
 const SURVEY: Duration = Duration::from_secs(5);
@@ -66,7 +66,7 @@ impl Leader {
                 !need.is_resolved() || (is_local && waiting.contains(&need.service))
             });
             let names: Vec<(&Name, &String)> = open.iter().map(|need| (&need.service, &need.image)).collect();
-            let logins = state.secrets.iter().filter(|(name, _)| images::registry_of(name).is_some());
+            let logins = state.secrets.iter().filter(|(name, _)| registry_of(name).is_some());
             let logins: Vec<_> = logins.map(|(_, row)| row.changed).collect();
             let inputs =
                 || mark_of(&(names, logins, state.spec().map(|spec| &spec.images), self.images_mark()));
@@ -91,7 +91,7 @@ impl Leader {
             if !wanted {
                 tokio::time::sleep(super::TICK).await;
             } else if !(self.all_read_newest_format().await
-                && self.propose(What::RaiseFormat { to: STATE_FORMAT }).await)
+                && self.propose(CommandKind::RaiseFormat { to: STATE_FORMAT }).await)
             {
                 tokio::time::sleep(GREETING).await;
             }
@@ -101,9 +101,7 @@ impl Leader {
     async fn all_read_newest_format(&self) -> bool {
         let (group, feature) = (self.parts.consensus.status(), format_feature());
         for node in group.members.iter().map(|member| &member.node).filter(|node| node.id != group.node) {
-            let answer =
-                greet(&node.endpoint, &node.key, &self.parts.tls, vec![feature.clone()], GREETING).await;
-            if !matches!(answer, Answered::Hello(reply) if reply.features.contains(&feature)) {
+            if !supports(&node.endpoint, &node.key, &self.parts.tls, &feature, GREETING).await {
                 return false;
             }
         }
@@ -173,8 +171,13 @@ impl Leader {
             return;
         }
         let Need { service, image, revision, pinned } = need.clone();
-        self.propose(What::PinImage { service, revision, replaces: pinned, pin: Pin { image, content } })
-            .await;
+        self.propose(CommandKind::PinImage {
+            service,
+            revision,
+            replaces: pinned,
+            pin: Pin { image, content },
+        })
+        .await;
     }
 }
 

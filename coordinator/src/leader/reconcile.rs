@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::certificates::{is_certificate, needed_certificates};
-use muster_core::command::{Command, What};
 use muster_core::facts::needed_secrets;
-use muster_core::liveness::{GETS_TO_KNOW, down_since, seen_since};
+use muster_core::kind::GETS_TO_KNOW;
+use muster_core::observe::liveness::{down_since, seen_since};
 use muster_core::plan::Plans;
+use muster_core::plan::certificates::{is_certificate, needed_certificates};
 use muster_core::reconcile;
 use muster_core::state::State;
+use muster_core::state::command::{Command, CommandKind};
 use muster_model::ids::LogIndex;
 use muster_model::time::Timestamp;
 use tokio::time::Instant;
@@ -34,7 +35,7 @@ impl Leader {
             let busy = self.make_secrets().await | self.step(&mut settled, began).await;
             rounds = if busy { rounds + 1 } else { 0 };
             if rounds > ROUNDS_MAX {
-                tracing::warn!("reconcilers find something to do again and again");
+                tracing::warn!("reconciliation is not converging; pausing briefly");
                 tokio::time::sleep(TICK * 4).await;
                 rounds = 0;
             }
@@ -103,7 +104,7 @@ impl Leader {
             match made {
                 Ok(what) => busy |= self.propose(what).await,
                 Err(error) => {
-                    tracing::error!(name, error = format!("{error:#}"), "a secret could not be made");
+                    tracing::error!(name, error = format!("{error:#}"), "cannot generate a secret");
                 }
             }
         }
@@ -115,7 +116,7 @@ impl Leader {
 /// A plan whose content was changed by what was agreed on before it in the same round: it would never be sent,
 /// and the next round publishes the right one.
 fn is_outdated(state: &State, command: &Command) -> bool {
-    let What::PublishPlan { host, hash, .. } = &command.what else { return false };
+    let CommandKind::PublishPlan { host, hash, .. } = &command.what else { return false };
     Plans::of(state).content_hash(host).as_ref() != Some(hash)
 }
 

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::platform::Platform;
 use crate::scenarios as s;
+use crate::selection::{Selection, TURNS};
 use crate::shape::{ends_the_platform, judged};
 use crate::tally;
 
@@ -19,7 +20,7 @@ pub struct Scenario {
     pub what: &'static str,
     /// Runs by which `tests/show` shows it, unless told otherwise.
     pub runs: u32,
-    /// Part of the test run.
+    /// Part of the test run whenever its table is selected.
     pub in_ci: bool,
     /// Largest median over the runs of `tests/show`, by key of the samples. Never judged in the test run: machines
     /// there are shared.
@@ -55,75 +56,35 @@ impl Table {
 
 /// All tables, each on a platform of its own.
 pub const TABLES: &[Table] = &[
-    Table { scenarios: POSTGRES, prepare: s::postgres::prepare },
-    Table { scenarios: s::control_plane::SCENARIOS, prepare: s::postgres::prepare },
-    Table { scenarios: s::each_step::SCENARIOS, prepare: s::each_step::prepare },
-    Table { scenarios: s::certificates::SCENARIOS, prepare: s::postgres::prepare },
+    Table { scenarios: POSTGRES, prepare: s::postgres::bootstrap::prepare },
+    Table { scenarios: s::control_plane::recovery::SCENARIOS, prepare: s::postgres::bootstrap::prepare },
+    Table {
+        scenarios: s::control_plane::leader_loss_per_step::SCENARIOS,
+        prepare: s::control_plane::leader_loss_per_step::prepare,
+    },
+    Table { scenarios: s::security::certificates::SCENARIOS, prepare: s::postgres::bootstrap::prepare },
     Table { scenarios: s::nats::SCENARIOS, prepare: s::nats::prepare },
-    Table { scenarios: s::redis::SCENARIOS, prepare: s::redis::prepare },
-    Table { scenarios: s::redis_replicated::SCENARIOS, prepare: s::redis_replicated::prepare },
-    Table { scenarios: s::tls_direct::CLUSTER, prepare: s::tls_direct::prepare_cluster },
-    Table { scenarios: s::mariadb::SCENARIOS, prepare: s::mariadb::prepare },
-    Table { scenarios: s::mariadb_two::SCENARIOS, prepare: s::mariadb_two::prepare },
-    Table { scenarios: s::s3::SCENARIOS, prepare: s::s3::prepare },
-    Table { scenarios: s::singles::SCENARIOS, prepare: s::singles::prepare },
-    Table { scenarios: s::together::SCENARIOS, prepare: s::together::prepare },
-    Table { scenarios: s::upgrade::SCENARIOS, prepare: s::upgrade::prepare },
-    Table { scenarios: s::upgrade::OVER_SSH, prepare: s::upgrade::prepare_for_ssh },
-    Table { scenarios: s::provision::SCENARIOS, prepare: s::provision::prepare },
-    Table { scenarios: s::hosts::SCENARIOS, prepare: s::postgres::prepare },
-    Table { scenarios: s::apps::SCENARIOS, prepare: s::apps::prepare },
-    Table { scenarios: s::images::SCENARIOS, prepare: s::images::prepare },
-    Table { scenarios: s::memory::SCENARIOS, prepare: s::images::prepare },
-    Table { scenarios: s::disk::SCENARIOS, prepare: s::disk::prepare },
+    Table { scenarios: s::redis::cluster::SCENARIOS, prepare: s::redis::cluster::prepare },
+    Table { scenarios: s::redis::replicated::SCENARIOS, prepare: s::redis::replicated::prepare },
+    Table { scenarios: s::security::tls_direct::CLUSTER, prepare: s::security::tls_direct::prepare_cluster },
+    Table { scenarios: s::mariadb::cluster::SCENARIOS, prepare: s::mariadb::cluster::prepare },
+    Table { scenarios: s::mariadb::arbitrator::SCENARIOS, prepare: s::mariadb::arbitrator::prepare },
+    Table { scenarios: s::s3::cluster::SCENARIOS, prepare: s::s3::cluster::prepare },
+    Table { scenarios: s::all_engines::singles::SCENARIOS, prepare: s::all_engines::singles::prepare },
+    Table { scenarios: s::all_engines::platform::SCENARIOS, prepare: s::all_engines::platform::prepare },
+    Table { scenarios: s::install::upgrade::SCENARIOS, prepare: s::install::upgrade::prepare },
+    Table { scenarios: s::install::upgrade::OVER_SSH, prepare: s::install::upgrade::prepare_for_ssh },
+    Table { scenarios: s::install::upgrade_paused::SCENARIOS, prepare: s::install::upgrade::prepare_for_ssh },
+    Table { scenarios: s::install::provision::SCENARIOS, prepare: s::install::provision::prepare },
+    Table { scenarios: s::hosts::replacement::SCENARIOS, prepare: s::postgres::bootstrap::prepare },
+    Table { scenarios: s::apps::platform::SCENARIOS, prepare: s::apps::platform::prepare },
+    Table { scenarios: s::apps::images::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::hosts::memory::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::hosts::disk::SCENARIOS, prepare: s::hosts::disk::prepare },
 ];
 
-/// Of these a test run makes one, chosen by the commit: over many commits each has its turn.
-const TURNS: &[&str] = &[
-    "partition",
-    "switchover",
-    "redis-switchover",
-    "headless",
-    "mariadb-switchover",
-    "broken-image",
-    "s3-rolling-restart",
-    "engine-frozen",
-    "redis-broken-image",
-    "mariadb-broken-image",
-    "kill-primary-held",
-    "s3-kill-host",
-    "dead-host",
-    "redis-replicas",
-    "mariadb-kill-host",
-    "kill-replica",
-    "s3-full-stop",
-    "packet-loss",
-    "redis-kill-all",
-    "mariadb-two-kill-host",
-    "s3-heal",
-    "nats",
-    "mariadb-cold-start",
-    "singles",
-    "redis-secret-rotate",
-    "mariadb-secret-rotate",
-    "redis-replace",
-    "s3-broken-image",
-    "s3-wide",
-    "kill-host",
-    "s3-console",
-];
-
-/// The scenario whose turn it is.
-///
-/// # Errors
-/// The commit is no hexadecimal number.
-fn turn(commit: &str) -> Result<&'static str> {
-    let digits = commit.get(..8).unwrap_or(commit);
-    let number = usize::from_str_radix(digits, 16).with_context(|| format!("{commit} is no commit"))?;
-    Ok(TURNS[number % TURNS.len()])
-}
-
-fn all() -> impl Iterator<Item = &'static Scenario> {
+/// Every scenario.
+pub fn all() -> impl Iterator<Item = &'static Scenario> {
     TABLES.iter().flat_map(|table| table.scenarios)
 }
 
@@ -134,7 +95,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 1,
         in_ci: true,
         medians: &[],
-        act: s::first::up,
+        act: s::install::bring_up::up,
     },
     Scenario {
         name: "leader-killed-in-apply",
@@ -142,7 +103,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 1,
         in_ci: true,
         medians: &[],
-        act: s::first::leader_killed_in_apply,
+        act: s::install::bring_up::leader_killed_in_apply,
     },
     Scenario {
         name: "bootstrap",
@@ -150,7 +111,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 1,
         in_ci: true,
         medians: &[],
-        act: s::postgres::bootstrap,
+        act: s::postgres::bootstrap::bootstrap,
     },
     Scenario {
         name: "audiences",
@@ -158,7 +119,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 1,
         in_ci: true,
         medians: &[],
-        act: s::network::audiences,
+        act: s::network::audiences::audiences,
     },
     Scenario {
         name: "repair",
@@ -166,7 +127,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 1,
         in_ci: true,
         medians: &[],
-        act: s::repair::repair,
+        act: s::hosts::drift::repair,
     },
     Scenario {
         name: "private-registry",
@@ -174,7 +135,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 3,
         in_ci: true,
         medians: &[],
-        act: s::registry::private_registry,
+        act: s::apps::registry::private_registry,
     },
     Scenario {
         name: "nft-flush",
@@ -182,7 +143,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 5,
         in_ci: false,
         medians: &[("back_s", 10.0)],
-        act: s::flush::nft_flush,
+        act: s::network::firewall_flush::nft_flush,
     },
     Scenario {
         name: "kill-primary",
@@ -190,7 +151,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 10,
         in_ci: true,
         medians: &[("rto_ms", 2_500.0)],
-        act: s::drills::kill_primary,
+        act: s::postgres::drills::kill_primary,
     },
     Scenario {
         name: "kill-primary-held",
@@ -198,7 +159,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 5,
         in_ci: false,
         medians: &[("rto_ms", 2_500.0)],
-        act: s::drills::kill_primary_held,
+        act: s::postgres::drills::kill_primary_held,
     },
     Scenario {
         name: "kill-primary-alone",
@@ -206,7 +167,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 5,
         in_ci: false,
         medians: &[],
-        act: s::faults::kill_primary_alone,
+        act: s::hosts::faults::kill_primary_alone,
     },
     Scenario {
         name: "secret-rotate",
@@ -214,7 +175,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 3,
         in_ci: false,
         medians: &[],
-        act: s::rotate::postgres,
+        act: s::security::rotate::postgres,
     },
     Scenario {
         name: "postgres-tls",
@@ -222,7 +183,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 3,
         in_ci: false,
         medians: &[("max_gap_ms", 500.0)],
-        act: s::tls::postgres,
+        act: s::security::tls::postgres,
     },
     Scenario {
         name: "ca-rotate",
@@ -230,7 +191,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 3,
         in_ci: false,
         medians: &[("took_ms", 60_000.0), ("max_gap_ms", 500.0)],
-        act: s::ca::rotate,
+        act: s::security::ca::rotate,
     },
     Scenario {
         name: "metrics",
@@ -238,7 +199,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 3,
         in_ci: false,
         medians: &[],
-        act: s::metrics::metrics,
+        act: s::all_engines::metrics::metrics,
     },
     Scenario {
         name: "switchover",
@@ -246,7 +207,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 5,
         in_ci: false,
         medians: &[("max_gap_ms", 3_000.0)],
-        act: s::update::switchover,
+        act: s::postgres::update::switchover,
     },
     Scenario {
         name: "broken-image",
@@ -254,7 +215,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 1,
         in_ci: false,
         medians: &[],
-        act: s::update::broken_image,
+        act: s::postgres::update::broken_image,
     },
     Scenario {
         name: "kill-host",
@@ -262,7 +223,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 14,
         in_ci: false,
         medians: &[("rto_ms", 25_000.0), ("streams_again_s", 60.0)],
-        act: s::drills::kill_host,
+        act: s::postgres::drills::kill_host,
     },
     Scenario {
         name: "headless",
@@ -270,7 +231,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 5,
         in_ci: false,
         medians: &[],
-        act: s::faults::headless,
+        act: s::hosts::faults::headless,
     },
     Scenario {
         name: "engine-frozen",
@@ -278,7 +239,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 5,
         in_ci: false,
         medians: &[],
-        act: s::faults::engine_frozen,
+        act: s::hosts::faults::engine_frozen,
     },
     Scenario {
         name: "partition",
@@ -286,7 +247,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 20,
         in_ci: false,
         medians: &[],
-        act: s::faults::partition,
+        act: s::hosts::faults::partition,
     },
     Scenario {
         name: "packet-loss",
@@ -294,34 +255,34 @@ const POSTGRES: &[Scenario] = &[
         runs: 5,
         in_ci: false,
         medians: &[],
-        act: s::faults::packet_loss,
+        act: s::hosts::faults::packet_loss,
     },
-    s::faults::LOSS_LIGHT,
-    s::faults::LOSS_HALF,
-    s::bad_links::BAD_LINKS,
-    s::partial_faults::ONE_WAY,
-    s::partial_faults::FROZEN,
-    s::partial_faults::RESTORED,
-    s::coordinator_deaths::PAUSED,
-    s::clock_steps::STEPS,
-    s::dead::DEAD_HOST,
-    s::left::POSTGRES,
-    s::postgres_modes::STRICT,
-    s::postgres_modes::ASYNCHRONOUS,
-    s::uninstall::UNINSTALL,
-    s::grow::RESTART_ASKED,
-    s::grow::ROLLS_BACK,
-    s::grow::RECLONE,
-    s::grow::LATE_LEADER,
-    s::grow::REWIND_FAILED,
-    s::etcd::DEFRAGMENT,
-    s::drills::KILL_REPLICA,
-    s::drills::FULL_OUTAGE,
-    s::drills::KILL_HOST_BY_AGENT,
-    s::audit_exposure::AUDIT,
-    s::name_follows::FOLLOWS,
-    s::dns::DNS,
-    s::inside::INSIDE,
+    s::hosts::faults::LOSS_LIGHT,
+    s::hosts::faults::LOSS_HALF,
+    s::network::bad_links::BAD_LINKS,
+    s::hosts::partial_faults::ONE_WAY,
+    s::hosts::partial_faults::FROZEN,
+    s::hosts::partial_faults::RESTORED,
+    s::control_plane::leader_loss::PAUSED,
+    s::control_plane::clock_steps::STEPS,
+    s::network::dead_host::DEAD_HOST,
+    s::security::removed_user::POSTGRES,
+    s::postgres::sync_modes::STRICT,
+    s::postgres::sync_modes::ASYNCHRONOUS,
+    s::install::uninstall::UNINSTALL,
+    s::postgres::operations::RESTART_ASKED,
+    s::postgres::operations::ROLLS_BACK,
+    s::postgres::operations::RECLONE,
+    s::postgres::operations::LATE_LEADER,
+    s::postgres::operations::REWIND_FAILED,
+    s::postgres::etcd::DEFRAGMENT,
+    s::postgres::drills::KILL_REPLICA,
+    s::postgres::drills::FULL_OUTAGE,
+    s::postgres::drills::KILL_HOST_BY_AGENT,
+    s::security::audit_exposure::AUDIT,
+    s::network::service_names::FOLLOWS,
+    s::network::dns::DNS,
+    s::security::container_isolation::INSIDE,
     // After all that expect the usual image: it leaves another one.
     Scenario {
         name: "rolling-update",
@@ -329,7 +290,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 3,
         in_ci: true,
         medians: &[("max_gap_ms", 3_000.0)],
-        act: s::update::rolling_update,
+        act: s::postgres::update::rolling_update,
     },
     Scenario {
         name: "identity",
@@ -337,7 +298,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 1,
         in_ci: true,
         medians: &[],
-        act: s::identity::identity,
+        act: s::security::identity::identity,
     },
     Scenario {
         name: "down",
@@ -345,7 +306,7 @@ const POSTGRES: &[Scenario] = &[
         runs: 1,
         in_ci: true,
         medians: &[],
-        act: s::first::down,
+        act: s::install::bring_up::down,
     },
 ];
 
@@ -356,20 +317,15 @@ pub fn items() {
     }
 }
 
-/// Every scenario of the test run once, and the one whose turn it is at this commit. True = none failed.
+/// Runs the selected scenarios once, with one platform per table. True = none failed.
 ///
 /// # Errors
 /// The environment is unusable.
-pub fn run(names: &[String], commit: Option<&str>, keep: bool) -> Result<bool> {
+pub fn run(selection: &Selection, keep: bool) -> Result<bool> {
     let platform = Platform::from_env()?;
-    let turn = commit.map(turn).transpose()?;
-    if let Some(name) = turn {
-        println!("the turn of this commit: {name}");
-    }
-    let wanted = |scenario: &&Scenario| match names {
-        [] => scenario.in_ci || turn == Some(scenario.name),
-        names => names.iter().any(|name| name == scenario.name),
-    };
+    let names = selection.names()?;
+    println!("selected: {}", names.join(" "));
+    let wanted = |scenario: &&Scenario| names.contains(&scenario.name);
     let (mut passed, mut failed) = (0, Vec::new());
     for table in TABLES.iter().filter(|table| table.scenarios.iter().any(|scenario| wanted(&scenario))) {
         platform.testbed.down(false, false).context("clearing an earlier platform")?;
@@ -502,20 +458,4 @@ fn median_holds(all: &[Value], key: &str, most: f64) -> bool {
     let verdict = if *median <= most { "ok" } else { "MISSED" };
     println!("{key}: median {median} of {numbers:?}, at most {most}: {verdict}");
     *median <= most
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_turn_is_a_scenario_that_is_not_always_run() {
-        for name in TURNS {
-            assert!(all().any(|scenario| scenario.name == *name && !scenario.in_ci), "{name}");
-        }
-        let of = |commit: &str| turn(commit).ok();
-        assert_eq!(of("00000001ffffffff"), Some(TURNS[1]));
-        assert_ne!(of("00000002"), of("00000003"));
-        assert_eq!(of("main"), None);
-    }
 }

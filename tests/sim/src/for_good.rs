@@ -4,15 +4,16 @@
 
 use std::collections::BTreeSet;
 
-use muster_core::command::{Verb, What};
 use muster_core::facts::brake;
 use muster_core::reconcile::replace_refusal;
-use muster_core::state::{NeedsOperator, Operation, OperationKind, Phase};
+use muster_core::state::command::{CommandKind, Verb};
+use muster_core::state::{OperationKind, Phase};
 use muster_model::ids::{HostId, MemberId, Name, OperationId, Slot};
 use muster_model::time::Millis;
 
 use crate::engines::{ETCD, MARIADB, POSTGRES, REDIS, REPLICATED, S3};
 use crate::host::FakeHost;
+use crate::questions::{Question, Topic};
 use crate::rng::Rng;
 use crate::world::{FAIR, Weather, World, name};
 
@@ -178,7 +179,7 @@ fn restart_leader(world: &mut World) {
     let Some(leader) = world.engines.protected().first().copied() else { return };
     let containers = world.hosts.iter_mut().filter_map(|host| host.containers.get_mut(&leader));
     for container in containers.filter(|container| container.seen.running()) {
-        container.seen.state = muster_agent::seen::SeenState::Stopped { code: 137 };
+        container.seen.state = muster_agent::container::status::ContainerPhase::Stopped { code: 137 };
     }
 }
 
@@ -196,47 +197,36 @@ fn trouble(world: &mut World, chance: &mut Rng) {
     }
 }
 
-/// Whether an operator who keeps their word says that the named hosts are gone for good.
-pub fn is_word(world: &mut World, asked: &NeedsOperator) -> bool {
-    let named = |name: &str| asked.reason.contains(&format!(" on {name} "));
-    let rows = world.state.hosts.iter().filter(|(_, row)| named(row.name.as_str()));
-    let mut hosts = rows.map(|(id, _)| world.hosts.iter().any(|host| host.id == *id && host.removed));
-    let Some(first) = hosts.next() else { return false };
-    let all = first && hosts.all(|gone| gone);
+/// Whether an operator confirms that the hosts in question are permanently lost: only if they all are.
+pub fn confirms_loss(world: &mut World, asked: &Question) -> bool {
+    let hosts = asked.hosts(world);
+    let all = !hosts.is_empty() && hosts.iter().all(|at| world.hosts[*at].removed);
     if all {
         world.words += 1;
-        if asked.reason.contains("every acknowledged row") {
+        if asked.topic == Topic::PostgresLost {
             world.engines.off_for_good(&world.hosts);
         }
     }
     all
 }
 
-/// Gives the word that MariaDB or a Redis waits for, if all hosts that do not answer are gone for good.
+/// Confirms what MariaDB or a Redis asks, if all unreachable hosts are permanently lost.
 fn answer(world: &mut World) {
-    let asks = |(id, op): (&OperationId, &Operation)| {
-        let asked = op.needs_operator.as_ref().filter(|_| op.outcome.is_none())?;
-        let here = [MARIADB, REDIS, REPLICATED].contains(&op.service.as_str());
-        here.then(|| (*id, op.service.clone(), asked.reason.clone()))
-    };
-    let open: Vec<(OperationId, Name, String)> = world.state.operations.iter().filter_map(asks).collect();
-    for (operation, service, reason) in open {
-        let silent = |name: &Name| {
-            let ways = [" does not answer", ", which does not answer", " is gone"];
-            ways.iter().any(|way| reason.contains(&format!(" on {name}{way}")))
-        };
-        let rows = world.state.hosts.iter().filter(|(_, row)| silent(&row.name));
-        let hosts: Vec<usize> =
-            rows.filter_map(|(id, _)| world.hosts.iter().position(|host| host.id == *id)).collect();
+    let asks = |id: &OperationId| Some((*id, world.questions.open(&world.state, *id)?));
+    let open = world.state.operations.keys().filter_map(asks);
+    let open = open.filter(|(_, asked)| matches!(asked.topic, Topic::MariadbExcluded | Topic::RedisOff));
+    let open: Vec<(OperationId, Question)> = open.collect();
+    for (operation, asked) in open {
+        let hosts = asked.hosts(world);
         if hosts.is_empty() || !hosts.iter().all(|at| world.hosts[*at].removed) {
             continue;
         }
         hosts.into_iter().for_each(|at| world.engines.word(at, world.now));
-        if service.as_str() == MARIADB {
+        if asked.topic == Topic::MariadbExcluded {
             world.engines.begin_without();
         }
         world.words += 1;
-        world.enter(What::SteerOperation { operation, verb: Verb::Continue });
+        world.enter(CommandKind::SteerOperation { operation, verb: Verb::Continue });
     }
 }
 
@@ -248,7 +238,7 @@ pub fn bury(world: &mut World) {
         return;
     }
     if brake(&world.state).is_some() {
-        world.enter(What::ReleaseBrake);
+        world.enter(CommandKind::ReleaseBrake);
     }
     answer(world);
     let now = world.clock();
@@ -261,11 +251,11 @@ pub fn bury(world: &mut World) {
         let confirm_lost = service.as_str() == S3 && gone.len() > 1;
         if replace_refusal(&world.state, &service, index, confirm_lost, now).is_none() {
             let kind = OperationKind::Replace { slot: index, confirm_lost };
-            world.enter(What::StartOperation { service, kind, seen: None });
+            world.enter(CommandKind::StartOperation { service, kind, seen: None });
         }
     }
     for host in gone {
-        world.enter(What::RemoveHost { host });
+        world.enter(CommandKind::RemoveHost { host });
     }
 }
 

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use muster_core::command::{Verb, What};
 use muster_core::reconcile::{maintenance_refusal, replace_refusal, rollback_of};
-use muster_core::state::{Host, Operation, OperationKind, Phase};
+use muster_core::state::command::{CommandKind, Verb};
+use muster_core::state::{Operation, OperationKind, Phase};
 use muster_model::ids::{OperationId, Slot};
 use muster_model::view::Scheduling;
 
-use crate::engines::{MARIADB, REDIS, REPLICATED};
+use crate::engines::{REDIS, REPLICATED};
 use crate::for_good;
+use crate::questions::{Question, Topic};
 use crate::spec::Platform;
 use crate::world::{World, host_id, name, stamp};
 
@@ -30,10 +31,14 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
         2 => world.apply_spec(platform.spec(&format!("bad-{version}"), 2)),
         3 => {
             let to = Some(world.rng.between(1, 3) as u32);
-            world.enter(What::StartOperation { service, kind: OperationKind::Switchover { to }, seen: None });
+            world.enter(CommandKind::StartOperation {
+                service,
+                kind: OperationKind::Switchover { to },
+                seen: None,
+            });
         }
         4 => {
-            world.enter(What::StartOperation {
+            world.enter(CommandKind::StartOperation {
                 service,
                 kind: OperationKind::Restart { slot: None },
                 seen: None,
@@ -41,7 +46,7 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
         }
         5 => {
             let kind = rollback_of(&world.state, &service);
-            world.enter(What::StartOperation { service, kind, seen: None });
+            world.enter(CommandKind::StartOperation { service, kind, seen: None });
         }
         6 => {
             let host = host_id(world.rng.between(1, world.hosts.len() as u64) as usize);
@@ -52,7 +57,7 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
             };
             let asked = scheduling == Scheduling::Maintenance;
             if !asked || maintenance_refusal(&world.state, &host, false, &[], stamp(world.now)).is_none() {
-                world.enter(What::SetScheduling { host, scheduling, outage: false });
+                world.enter(CommandKind::SetScheduling { host, scheduling, outage: false });
             }
         }
         _ => {
@@ -67,7 +72,7 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
                 .collect();
             for (operation, verb) in open {
                 if verb == Verb::Cancel || may_continue(world, operation, None) {
-                    world.enter(What::SteerOperation { operation, verb });
+                    world.enter(CommandKind::SteerOperation { operation, verb });
                 }
             }
         }
@@ -88,13 +93,13 @@ pub fn advise(world: &mut World, fair_since: u64) {
             OperationKind::Procedure(_) => (*id, Verb::Continue),
             _ if op.kind.is_rollout() => (*id, Verb::Continue),
             // The platform's own move of a leaving member's role may be late. Given up, it rests longer than any run lasts.
-            OperationKind::Switchover { .. } if is_late(op) => (*id, Verb::Continue),
+            OperationKind::Switchover { .. } if is_late(world, *id) => (*id, Verb::Continue),
             _ => (*id, Verb::Cancel),
         })
         .collect();
     for (operation, verb) in waiting {
         if verb == Verb::Cancel || may_continue(world, operation, Some(fair_since)) {
-            world.enter(What::SteerOperation { operation, verb });
+            world.enter(CommandKind::SteerOperation { operation, verb });
         }
     }
     let held: Vec<_> = world
@@ -105,13 +110,13 @@ pub fn advise(world: &mut World, fair_since: u64) {
         .map(|(name, _)| name.clone())
         .collect();
     for service in held {
-        world.enter(What::StartOperation { service, kind: OperationKind::Update, seen: None });
+        world.enter(CommandKind::StartOperation { service, kind: OperationKind::Update, seen: None });
     }
 }
 
 /// Everything was done for it, and nobody leads yet.
-fn is_late(op: &Operation) -> bool {
-    op.needs_operator.as_ref().is_some_and(|asked| asked.reason.contains("until the new leader is seen"))
+fn is_late(world: &World, operation: OperationId) -> bool {
+    world.questions.open(&world.state, operation).is_some_and(|asked| asked.topic == Topic::LateSwitchover)
 }
 
 /// As `volume lost` asks for.
@@ -121,7 +126,7 @@ fn replace_lost(world: &mut World) {
     for Slot { service, index } in slots {
         if replace_refusal(&world.state, &service, index, false, stamp(world.now)).is_none() {
             let kind = OperationKind::Replace { slot: index, confirm_lost: false };
-            world.enter(What::StartOperation { service, kind, seen: None });
+            world.enter(CommandKind::StartOperation { service, kind, seen: None });
         }
     }
 }
@@ -134,7 +139,7 @@ pub fn answer(world: &mut World) {
     let open: Vec<OperationId> = open.map(|(id, _)| *id).collect();
     for operation in open {
         if may_continue(world, operation, None) {
-            world.enter(What::SteerOperation { operation, verb: Verb::Continue });
+            world.enter(CommandKind::SteerOperation { operation, verb: Verb::Continue });
         }
     }
 }
@@ -142,35 +147,32 @@ pub fn answer(world: &mut World) {
 /// Whether an operator who keeps their word continues. To say that a host is off is to switch it off first. Fair weather may still be to come.
 fn may_continue(world: &mut World, operation: OperationId, fair_since: Option<u64>) -> bool {
     let Some(op) = world.state.operations.get(&operation) else { return false };
-    let Some(asked) = &op.needs_operator else { return false };
-    if op.service.as_str() == MARIADB && asked.reason.starts_with("left out") {
-        let reason = asked.reason.clone();
-        let silent = |row: &Host| reason.contains(&format!(" on {}, which does not answer", row.name));
-        let silent = world.state.hosts.iter().filter(|(_, row)| silent(row)).map(|(id, _)| id);
-        let silent: Vec<usize> =
-            silent.filter_map(|id| world.hosts.iter().position(|host| host.id == *id)).collect();
-        // It is about to be back.
-        if fair_since.is_some() && !silent.is_empty() {
-            return false;
-        }
-        silent.into_iter().for_each(|at| keep_off(world, at));
-        world.engines.begin_without();
-        return true;
-    }
-    if ![REDIS, REPLICATED].contains(&op.service.as_str()) {
-        let asked = asked.clone();
-        return !asked.remedy.contains("gone for good") || for_good::is_word(world, &asked);
-    }
-    let is_word = asked.reason.contains("does not answer:") || asked.remedy.contains("is off");
-    if !is_word {
-        return true;
+    if op.needs_operator.is_none() {
+        return false;
     }
     let replicated = op.service.as_str() == REPLICATED;
-    let named = |name: &str| asked.reason.contains(&format!(" on {name} "));
-    let rows = world.state.hosts.iter().filter(|(_, row)| named(row.name.as_str()));
-    let hosts: Vec<(usize, bool)> = rows
-        .filter_map(|(id, row)| Some((world.hosts.iter().position(|host| host.id == *id)?, row.is_up())))
-        .collect();
+    let Some(asked) = world.questions.open(&world.state, operation) else { return true };
+    match asked.topic {
+        Topic::LateSwitchover => true,
+        Topic::EtcdLost | Topic::PostgresLost => for_good::confirms_loss(world, &asked),
+        Topic::MariadbExcluded => {
+            let silent = asked.hosts(world);
+            // It is about to be back.
+            if fair_since.is_some() && !silent.is_empty() {
+                return false;
+            }
+            silent.into_iter().for_each(|at| keep_off(world, at));
+            world.engines.begin_without();
+            true
+        }
+        Topic::RedisOff => confirms_off(world, &asked, replicated, fair_since),
+    }
+}
+
+/// Whether an operator confirms that the hosts of some Redis members are off, after powering them off.
+fn confirms_off(world: &mut World, asked: &Question, replicated: bool, fair_since: Option<u64>) -> bool {
+    let is_up = |at: usize| world.state.hosts.get(&world.hosts[at].id).is_some_and(|row| row.is_up());
+    let hosts: Vec<(usize, bool)> = asked.hosts(world).into_iter().map(|at| (at, is_up(at))).collect();
     let now = world.now;
     for (at, up) in &hosts {
         match (up, fair_since) {
@@ -203,7 +205,7 @@ pub fn remove(world: &mut World, at: usize) -> bool {
     let host = host_id(world.hosts[at].number);
     let Some(row) = world.state.hosts.get(&host) else { return true };
     if row.scheduling != Scheduling::Draining {
-        world.enter(What::SetScheduling { host, scheduling: Scheduling::Draining, outage: false });
+        world.enter(CommandKind::SetScheduling { host, scheduling: Scheduling::Draining, outage: false });
         return false;
     }
     let up = row.is_up();
@@ -211,7 +213,7 @@ pub fn remove(world: &mut World, at: usize) -> bool {
     if up && !empty || !up && world.hosts[at].on(world.now) {
         return false;
     }
-    world.enter(What::RemoveHost { host: host.clone() });
+    world.enter(CommandKind::RemoveHost { host: host.clone() });
     let gone = !world.state.hosts.contains_key(&host);
     if gone {
         world.hosts[at].power_cut(u64::MAX);
@@ -224,11 +226,11 @@ pub fn remove(world: &mut World, at: usize) -> bool {
 /// member, and holds the update to a good one, until an operator ends it.
 pub fn keep(world: &mut World, at: usize) {
     let host = host_id(world.hosts[at].number);
-    world.enter(What::SetScheduling { host, scheduling: Scheduling::Open, outage: false });
+    world.enter(CommandKind::SetScheduling { host, scheduling: Scheduling::Open, outage: false });
     let begun = world.state.operations.iter().filter(|(_, op)| op.outcome.is_none());
     let begun: Vec<OperationId> =
         begun.filter(|(_, op)| op.kind.name() == "replace").map(|(id, _)| *id).collect();
     for operation in begun {
-        world.enter(What::SteerOperation { operation, verb: Verb::Cancel });
+        world.enter(CommandKind::SteerOperation { operation, verb: Verb::Cancel });
     }
 }

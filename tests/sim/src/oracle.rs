@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use muster_core::command::{Act, Command, What};
 use muster_core::facts::{kind_of, layout_of, service_facts};
+use muster_core::state::command::{Act, Command, CommandKind};
 use muster_core::state::{Member, Phase, State};
 use muster_model::ids::{Generation, HostId, MemberId, Name, Slot};
 use muster_model::time::Timestamp;
@@ -42,13 +42,13 @@ impl Oracle {
     pub fn before(&self, state: &State, command: &Command, now: Timestamp) -> Judged {
         let mut judged = Judged::default();
         match &command.what {
-            What::Service { service, acts, .. } => self.stops(state, service, acts, now, &mut judged),
-            What::Advance(advance) => {
+            CommandKind::Service { service, acts, .. } => self.stops(state, service, acts, now, &mut judged),
+            CommandKind::Advance(advance) => {
                 for (service, acts) in &advance.acts {
                     self.stops(state, service, acts, now, &mut judged);
                 }
             }
-            What::RestHost { host, .. } => self.rests(state, host, &mut judged),
+            CommandKind::RestHost { host, .. } => self.rests(state, host, &mut judged),
             _ => {}
         }
         judged
@@ -89,7 +89,7 @@ impl Oracle {
             let Some(facts) = service_facts(state, service, now) else { continue };
             let Some(kind) = state.services.get(service).and_then(kind_of) else { continue };
             if let Err(why) = kind.may_stop(&facts, *member) {
-                judged.0.push(format!("member {member} was taken down although {}", why.0));
+                judged.0.push(format!("member {member} was taken down although {why}"));
             }
             let ordered = seen.is_some_and(|seen| !seen.refused.is_empty());
             let on_purpose = ordered && kind.stops_on_purpose(&facts, *member);

@@ -1,6 +1,6 @@
 //! One seed: a bootstrap, a time of faults and of operators, then fair weather in which everything must come right.
 
-use muster_core::command::What;
+use muster_core::state::command::CommandKind;
 use muster_model::ids::{MemberId, Name};
 use muster_model::time::Millis;
 use muster_model::view::Scheduling;
@@ -24,6 +24,8 @@ const QUIET: u64 = 5_000;
 /// Where clocks are wrong another coordinator leads after so long, and none for a moment in between.
 const LED: u64 = 20_000;
 const LEADERLESS: u64 = 1_500;
+/// Odd seeds run as a group with a coordinator of 0.1, which stores reasons and member flags as text.
+const FORMAT_OF_0_1: u32 = 2;
 
 /// What a seed did.
 #[derive(Debug, Default, Clone)]
@@ -59,6 +61,9 @@ fn begin(seed: u64, plant: Option<Plant>) -> (World, Platform) {
     let extra = world.rng.below(3) as usize;
     if extra > 0 {
         world = World::new(seed ^ 0x5eed, 3 + extra, plant);
+    }
+    if seed % 2 == 1 {
+        world.format = FORMAT_OF_0_1;
     }
     if clocks::are_wrong(seed) {
         world.clocks = Some(Clocks::new(seed, &mut world.hosts));
@@ -98,7 +103,7 @@ fn history(world: &World) -> Vec<String> {
         lines.map(|e| format!("{:>7} {} {}: {}", e.at.0 - 1_000_000, e.index, e.about, e.text)).collect();
     lines.reverse();
     for (id, op) in world.state.operations.iter().filter(|(_, op)| op.outcome.is_none()) {
-        let needs = op.needs_operator.as_ref().map(|needs| &needs.reason);
+        let needs = op.needs_operator.as_ref().map(|needs| needs.reason.text());
         lines.push(format!(
             "operation {id} {} {}: {} needs {needs:?}",
             op.kind.name(),
@@ -261,7 +266,7 @@ fn crash(world: &mut World, at: usize, may_ruin: bool) {
     let ruin = may_ruin && untouched && spare && world.rng.chance(500) && bearable;
     let host = &mut world.hosts[at];
     if let Some(container) = host.containers.get_mut(&member).filter(|c| c.seen.running()) {
-        container.seen.state = muster_agent::seen::SeenState::Stopped { code: 137 };
+        container.seen.state = muster_agent::container::status::ContainerPhase::Stopped { code: 137 };
         let empties = spare && world.rng.chance(300);
         let emptied =
             empties && bearable && service.is_some_and(|service| world.engines.empty(&service, member));
@@ -320,7 +325,7 @@ fn destroy(world: &mut World, chance: &mut Rng) {
     let Some((at, member)) = chance.pick(&candidates).copied() else { return };
     let host = &mut world.hosts[at];
     if let Some(container) = host.containers.get_mut(&member) {
-        container.seen.state = muster_agent::seen::SeenState::Stopped { code: 137 };
+        container.seen.state = muster_agent::container::status::ContainerPhase::Stopped { code: 137 };
     }
     host.volumes.remove(&member);
     host.ruined.insert(member);
@@ -340,7 +345,7 @@ fn repair(world: &mut World, platform: &Platform, mut leaves: Option<usize>) -> 
     }
     for number in (1..=world.hosts.len()).filter(|number| Some(number - 1) != leaves) {
         let host = host_id(number);
-        world.enter(What::SetScheduling { host, scheduling: Scheduling::Open, outage: false });
+        world.enter(CommandKind::SetScheduling { host, scheduling: Scheduling::Open, outage: false });
     }
     world.apply_spec(platform.spec("good-last", 2));
     let mut right_since = None;

@@ -2,18 +2,18 @@
 
 use muster_model::ids::Name;
 
-use super::{event, unknown};
-use crate::command::{LogMeta, Rejected};
-use crate::holders;
+use super::{Refusal, event, reason, unknown};
 use crate::state::State;
+use crate::state::command::LogMeta;
+use crate::state::key_holders;
 
 pub fn name(state: &mut State, node: u64, name: &Name) {
     state.coordinators.insert(node, name.clone());
 }
 
 /// To say it again changes nothing, as long as the certificates are remembered.
-pub fn remove(state: &mut State, node: u64, meta: LogMeta) -> Result<(), Rejected> {
-    let keys = holders::of_coordinator(state, node);
+pub fn remove(state: &mut State, node: u64, meta: LogMeta) -> Result<(), Refusal> {
+    let keys = key_holders::of_coordinator(state, node);
     let name = state.coordinators.remove(&node);
     if keys.is_none() && name.is_none() {
         return Err(unknown("coordinator", node));
@@ -25,7 +25,7 @@ pub fn remove(state: &mut State, node: u64, meta: LogMeta) -> Result<(), Rejecte
         }
     }
     if let Some(name) = name {
-        event(state, meta, "platform", format!("coordinator {name} ({node}) was removed"));
+        event(state, meta, "platform", &reason::coordinator_removed(&name, node));
     }
     Ok(())
 }

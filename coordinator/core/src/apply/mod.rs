@@ -5,6 +5,7 @@
 
 mod acts;
 mod adopt;
+mod audited_refusals;
 mod ca;
 mod coordinator;
 mod host;
@@ -12,17 +13,23 @@ mod images;
 mod observe;
 mod operation;
 mod platform;
+mod reason;
+mod refusals;
 mod security;
 mod summary;
 
 use std::sync::Arc;
 
+use crate::state::format::REASONS_FORMAT;
 pub(crate) use acts::SERVICES_MAX;
+use muster_model::compat;
 use muster_model::ids::{HostId, LogIndex, Name};
+use muster_model::reason::{Reason, UNTYPED};
 use muster_model::time::Timestamp;
 use muster_model::view::EventView;
+pub(crate) use reason::{MEMBER_READY, SERVICE_CREATED};
 
-use crate::command::{Caller, Command, LogMeta, Rejected, Reply, What};
+use crate::state::command::{Caller, Command, CommandKind, LogMeta, Rejected, Reply};
 use crate::state::{EVENTS_KEPT, State};
 
 /// Who acts when nobody asked.
@@ -45,14 +52,14 @@ pub fn apply(state: &mut State, command: &Command, meta: LogMeta) -> Result<Repl
     }
     let result = dispatch(state, command, meta);
     if let Some(actor) = &command.actor {
-        let ending = result.as_ref().err().map(|why| format!(": refused, {why}")).unwrap_or_default();
+        let ending = result.as_ref().err().map(audited_refusals::ending).unwrap_or_default();
         let action = format!("{}{ending}", summary::of(&command.what));
         Arc::make_mut(&mut state.audit).append(meta.index, meta.at, actor, &action);
     }
     if let (Ok(reply), Some(caller)) = (&result, &command.caller) {
         remember(state, caller, reply, meta);
     }
-    result
+    result.map_err(Refusal::into_rejected)
 }
 
 /// Why a command would be refused now. To be asked before an operator's start of an operation: one that is refused in the log has
@@ -62,91 +69,93 @@ pub fn refusal(state: &State, command: &Command, at: Timestamp) -> Option<Reject
     apply(&mut state.clone(), command, LogMeta { index: state.index.next(), at }).err()
 }
 
-fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Rejected> {
-    if state.platform.is_none() && !matches!(command.what, What::Init { .. }) {
-        return Err(Rejected::NotInitialised);
+fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Refusal> {
+    if state.platform.is_none() && !matches!(command.what, CommandKind::Init { .. }) {
+        return Err(Rejected::NotInitialised.into());
     }
     let done = Reply { index: meta.index, operation: None, mesh_address: None };
     let actor = command.actor.as_deref().unwrap_or(PLATFORM);
     match &command.what {
-        What::Init { id, name } => platform::init(state, id, name, meta)?,
-        What::RegisterHost(host) => {
+        CommandKind::Init { id, name } => platform::init(state, id, name, meta)?,
+        CommandKind::RegisterHost(host) => {
             let mesh_address = host::register(state, host, meta)?;
             return Ok(Reply { mesh_address: Some(mesh_address), ..done });
         }
-        What::RegisterFoundHost(host) => {
+        CommandKind::RegisterFoundHost(host) => {
             let mesh_address = host::register_found(state, host, meta)?;
             return Ok(Reply { mesh_address: Some(mesh_address), ..done });
         }
-        What::HostLiveness { host, liveness, boot } => {
+        CommandKind::HostLiveness { host, liveness, boot } => {
             host::liveness(state, host, *liveness, boot.as_ref(), meta)?;
         }
-        What::HostFacts { host, boot, facts, engine, conditions } => {
+        CommandKind::HostFacts { host, boot, facts, engine, conditions } => {
             host::facts(state, host, boot, facts, *engine, conditions, meta)?;
         }
-        What::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
-        What::AdoptService(found) => adopt::service(state, found, meta)?,
-        What::SetScheduling { host, scheduling, outage } => {
+        CommandKind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
+        CommandKind::AdoptService(found) => adopt::service(state, found, meta)?,
+        CommandKind::SetScheduling { host, scheduling, outage } => {
             host::scheduling(state, host, *scheduling, *outage, meta)?;
         }
-        What::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
-        What::RemoveHost { host } => host::remove(state, host, meta)?,
-        What::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
-        What::ApplyPinnedSpec { spec, yaml, at, pins } => {
+        CommandKind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
+        CommandKind::RemoveHost { host } => host::remove(state, host, meta)?,
+        CommandKind::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
+        CommandKind::ApplyPinnedSpec { spec, yaml, at, pins } => {
             images::apply_spec(state, (spec, yaml, *at), pins, meta)?;
         }
-        What::PinImage { service, revision, replaces, pin } => {
+        CommandKind::PinImage { service, revision, replaces, pin } => {
             images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
         }
-        What::RaiseFormat { to } => state.format = state.format.max(*to),
-        What::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
-        What::Service { service, seen, acts } => {
+        CommandKind::RaiseFormat { to } => state.format = state.format.max(*to),
+        CommandKind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
+        CommandKind::Service { service, seen, acts } => {
             fresh(state, service, *seen)?;
             acts::all(state, &[(service.clone(), acts.clone())], meta)?;
         }
-        What::Observe(observation) => observe::observe(state, observation, meta)?,
-        What::PublishPlan { host, counter, hash, dropped, told } => {
+        CommandKind::Observe(observation) => observe::observe(state, observation, meta)?,
+        CommandKind::PublishPlan { host, counter, hash, dropped, told } => {
             host::publish(state, host, *counter, hash, (dropped, told))?;
         }
-        What::StartOperation { service, kind, seen } => {
+        CommandKind::StartOperation { service, kind, seen } => {
             if let Some(seen) = seen {
                 fresh(state, service, *seen)?;
             }
             let id = operation::start(state, service, kind, actor, meta)?;
             return Ok(Reply { operation: Some(id), ..done });
         }
-        What::Advance(advance) => operation::advance(state, advance, meta)?,
-        What::SteerOperation { operation, verb } => operation::steer(state, *operation, *verb, actor, meta)?,
-        What::AnswerOperation { operation, question } => {
+        CommandKind::Advance(advance) => operation::advance(state, advance, meta)?,
+        CommandKind::SteerOperation { operation, verb } => {
+            operation::steer(state, *operation, *verb, actor, meta)?;
+        }
+        CommandKind::AnswerOperation { operation, question } => {
             operation::answer(state, *operation, question, actor, meta)?;
         }
-        What::PutSecret { name, sealed, replaces, certificate } => {
+        CommandKind::PutSecret { name, sealed, replaces, certificate } => {
             security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?;
         }
-        What::CreateToken { hash, role, expires } => {
+        CommandKind::CreateToken { hash, role, expires } => {
             security::create_token(state, hash, *role, *expires, meta)?;
         }
-        What::UseToken { hash, role, user } => security::use_token(state, hash, *role, user, meta)?,
-        What::RecordCertificate { serial, subject, key_digest, expires } => {
+        CommandKind::UseToken { hash, role, user } => security::use_token(state, hash, *role, user, meta)?,
+        CommandKind::RecordCertificate { serial, subject, key_digest, expires } => {
             security::record_certificate(state, serial, subject, key_digest, *expires, meta)?;
         }
-        What::RevokeCertificate { serial, why } => security::revoke(state, serial, why, meta)?,
-        What::BeginCaRotation(new) => ca::begin(state, new, meta)?,
-        What::FollowCa { follower, mark } => ca::follow(state, follower, mark, meta)?,
-        What::CaWithout { host } => ca::without(state, host, meta)?,
-        What::FinishCaRotation { version } => ca::finish(state, *version, meta)?,
-        What::NameCoordinator { node, name } => coordinator::name(state, *node, name),
-        What::RemoveCoordinator { node } => coordinator::remove(state, *node, meta)?,
-        What::RemoveService { service, destroy } => {
+        CommandKind::RevokeCertificate { serial, why } => security::revoke(state, serial, why, meta)?,
+        CommandKind::BeginCaRotation(new) => ca::begin(state, new, meta)?,
+        CommandKind::FollowCa { follower, mark } => ca::follow(state, follower, mark, meta)?,
+        CommandKind::CaWithout { host } => ca::without(state, host, meta)?,
+        CommandKind::FinishCaRotation { version } => ca::finish(state, *version, meta)?,
+        CommandKind::NameCoordinator { node, name } => coordinator::name(state, *node, name),
+        CommandKind::RemoveCoordinator { node } => coordinator::remove(state, *node, meta)?,
+        CommandKind::RemoveService { service, destroy } => {
             let id = operation::remove_service(state, service, *destroy, actor, meta)?;
             return Ok(Reply { operation: Some(id), ..done });
         }
-        What::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
-        What::ReleaseBrake => {
+        CommandKind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
+        CommandKind::ReleaseBrake => {
             state.brake_released = Some(meta.at);
-            event(state, meta, "platform", "the brake was released by an operator");
+            event(state, meta, "platform", &reason::mass_failure_hold_released());
         }
-        What::Audit { .. } => {}
+        CommandKind::Audit { .. } => {}
     }
     Ok(done)
 }
@@ -177,17 +186,38 @@ fn remember(state: &mut State, caller: &Caller, reply: &Reply, meta: LogMeta) {
 }
 
 /// Refuses a decision that was taken on an older state of the service's family.
-fn fresh(state: &State, service: &Name, seen: LogIndex) -> Result<(), Rejected> {
+fn fresh(state: &State, service: &Name, seen: LogIndex) -> Result<(), Refusal> {
     let now = state.fence(service);
     if now > seen {
-        return Err(Rejected::Stale { about: format!("service {service}"), seen, now });
+        return Err(Rejected::Stale { about: format!("service {service}"), seen, now }.into());
     }
     Ok(())
 }
 
-/// Adds a line to the history.
-fn event(state: &mut State, meta: LogMeta, about: &str, text: impl Into<String>) {
-    let line = EventView { index: meta.index, at: meta.at, about: about.to_owned(), text: text.into() };
+/// A reason as the state may hold it: a coordinator of 0.1 can receive an older format as a snapshot.
+fn storable(state: &State, reason: &Reason) -> Reason {
+    if state.format < REASONS_FORMAT { compat::reason::untyped(reason) } else { reason.clone() }
+}
+
+/// Adds an event to the history.
+fn event(state: &mut State, meta: LogMeta, about: &str, reason: &Reason) {
+    let text = storable(state, reason).to_string();
+    let (code, signals) = (reason.code().to_owned(), reason.signals());
+    push_event(
+        state,
+        EventView { index: meta.index, at: meta.at, about: about.to_owned(), text, code, signals },
+    );
+}
+
+/// Adds an event that quotes an operation's note or final status, under the code of what it quotes.
+fn operation_event(state: &mut State, meta: LogMeta, service: &Name, reason: &Reason) {
+    let code =
+        reason.codes().nth(1).filter(|code| *code != UNTYPED).unwrap_or_else(|| reason.code()).to_owned();
+    let (about, text, signals) = (service.to_string(), reason.to_string(), reason.signals());
+    push_event(state, EventView { index: meta.index, at: meta.at, about, text, code, signals });
+}
+
+fn push_event(state: &mut State, line: EventView) {
     let events = Arc::make_mut(&mut state.events);
     events.push_back(Arc::new(line));
     while events.len() > EVENTS_KEPT {
@@ -196,9 +226,9 @@ fn event(state: &mut State, meta: LogMeta, about: &str, text: impl Into<String>)
 }
 
 /// Writes down what happened outside of the log: an event, and a line in the audit log.
-pub fn record(state: &mut State, meta: LogMeta, actor: &str, about: &str, text: &str) {
-    Arc::make_mut(&mut state.audit).append(meta.index, meta.at, actor, text);
-    event(state, meta, about, text);
+pub fn record(state: &mut State, meta: LogMeta, actor: &str, about: &str, reason: &Reason) {
+    Arc::make_mut(&mut state.audit).append(meta.index, meta.at, actor, reason.text());
+    event(state, meta, about, reason);
 }
 
 /// Decisions about the services with members on this host, taken before, no longer hold.
@@ -211,10 +241,32 @@ fn touch_services_on(state: &mut State, host: &HostId, index: LogIndex) {
     }
 }
 
-fn unknown(what: &str, name: impl ToString) -> Rejected {
-    Rejected::Unknown { what: what.to_owned(), name: name.to_string() }
+/// Why a command was not applied. Unlike [`Rejected`] it keeps the reason's data, which the audit log needs.
+#[derive(Debug, PartialEq, Eq)]
+enum Refusal {
+    Rejected(Rejected),
+    Unfit(Reason),
 }
 
-fn unfit(why: impl Into<String>) -> Rejected {
-    Rejected::Unfit { why: why.into() }
+impl Refusal {
+    fn into_rejected(self) -> Rejected {
+        match self {
+            Self::Rejected(rejected) => rejected,
+            Self::Unfit(why) => Rejected::Unfit { why: why.to_string(), code: why.code().to_owned() },
+        }
+    }
+}
+
+impl From<Rejected> for Refusal {
+    fn from(rejected: Rejected) -> Self {
+        Self::Rejected(rejected)
+    }
+}
+
+fn unknown(what: &str, name: impl ToString) -> Refusal {
+    Rejected::Unknown { what: what.to_owned(), name: name.to_string() }.into()
+}
+
+fn unfit(why: &Reason) -> Refusal {
+    Refusal::Unfit(why.clone())
 }

@@ -9,9 +9,9 @@ use muster_model::spec::{Egress, NetworkSpec};
 
 use super::recovering::{inventories, report, status};
 use super::*;
-use crate::adoption;
-use crate::keepsake::Keepsake;
-use crate::recovery::{Beginning, begin};
+use crate::recovery::adoption;
+use crate::recovery::incarnation::{Beginning, begin};
+use crate::recovery::state_copy::StateCopy;
 use crate::state::Certificate;
 
 /// Three hosts whose control plane was set back to before these services were made: it, what the hosts kept, and their plans.
@@ -26,7 +26,7 @@ fn set_back(services: serde_json::Value) -> (World, State, BTreeMap<HostId, Host
     let hosts = snapshot.hosts.keys();
     let plans: BTreeMap<_, _> =
         hosts.filter_map(|host| Some((host.clone(), plan::published(&world.state, host)?))).collect();
-    let before = Keepsake::of(&world.state).unwrap().rebuild(&plans).state;
+    let before = StateCopy::of(&world.state).unwrap().rebuild(&plans).state;
     (world.state, world.settled) = (snapshot, None);
     let (index, key, how) = (LogIndex(9_000), "own".to_owned(), "restored".to_owned());
     let beginning = Beginning { node: 1, key, incarnation: 2, index, at: world.now, how };
@@ -42,7 +42,7 @@ fn adopt(world: &mut World, before: &State, service: &str) -> Result<(), String>
     for (name, row) in &mut found.secrets {
         row.sealed = format!("value of {name}");
     }
-    world.must(What::AdoptService(Box::new(found)));
+    world.must(CommandKind::AdoptService(Box::new(found)));
     Ok(())
 }
 
@@ -65,7 +65,7 @@ fn a_database_that_was_found_is_known_again_and_nothing_is_started_again() {
     assert_eq!(needed_secrets(&world.state), Vec::<String>::new(), "a password would be made anew");
     assert_eq!(inventories(&world, &there), [None], "all of it is known");
     for number in 1..=3 {
-        world.must(What::HostInventory { host: host_id(number), found: None });
+        world.must(CommandKind::HostInventory { host: host_id(number), found: None });
     }
     world.run_for(Millis::seconds(120));
     assert!(all_ready(&world.state));
@@ -89,16 +89,16 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
     };
     let state = world.state.clone();
     let told = refused(&state, &before, "web");
-    assert!(told.contains("no host kept anything of `web`"), "{told}");
+    assert!(told.contains("no host has a recovery copy of `web`"), "{told}");
     let told = refused(&state, &before, "pg-main-etcd");
     assert!(told.contains("`muster service adopt pg-main`"), "{told}");
     let told = refused(&before, &before, "pg-main");
-    assert!(told.contains("apply the file that it was changed with"), "{told}");
+    assert!(told.contains("apply the spec that changed it"), "{told}");
 
     let mut silent = before.clone();
     silent.members.values_mut().filter(|row| row.host == host_id(2)).for_each(|row| row.rendering = None);
     let told = refused(&state, &silent, "pg-main");
-    assert!(told.contains("vps-2, which does not say what runs there"), "{told}");
+    assert!(told.contains("vps-2, which has not reported what it runs"), "{told}");
 
     let mut given = state.clone();
     let (network, net) = {
@@ -107,7 +107,7 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
     };
     given.blocks.entry(network).or_default().give(net, host_id(2));
     let told = refused(&given, &before, "pg-main");
-    assert!(told.contains("were given to vps-2 since"), "{told}");
+    assert!(told.contains("now belong to vps-2"), "{told}");
 
     let mut elsewhere = before.clone();
     let own = NetworkSpec { subnet: "172.31.60.0/24".parse().unwrap(), egress: Egress::Deny };
@@ -122,12 +122,20 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
     let mut taken = state.clone();
     write(&mut taken, "newnet");
     let told = refused(&taken, &elsewhere, "pg-main");
-    assert!(told.contains("its network shopnet was 172.31.60.0/24, where network newnet is here"), "{told}");
+    assert!(
+        told.contains("its network shopnet had subnet 172.31.60.0/24, which now overlaps network newnet"),
+        "{told}"
+    );
 
     let mut fewer = state;
     fewer.hosts.remove(&host_id(3));
     let told = refused(&fewer, &before, "pg-main");
-    assert!(told.contains("vps-3, which joined later: `muster-agent join --adopt`"), "{told}");
+    assert!(
+        told.contains(
+            "vps-3, which joined after the recovered state was saved; run `muster-agent join --adopt`"
+        ),
+        "{told}"
+    );
     // An operator removed it, so it never comes back.
     let row = Certificate {
         subject: format!("muster://demo/agent/{}", host_id(3)),
@@ -142,8 +150,8 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
 
     world.apply_spec(&spec(postgres()));
     let told = refused(&world.state, &before, "pg-main");
-    assert!(told.contains("if it is the one in use, there is nothing to take back"), "{told}");
-    assert!(told.contains("only if it is not: `muster service remove pg-main --keep-data`"), "{told}");
+    assert!(told.contains("if those are in use, there is nothing to adopt"), "{told}");
+    assert!(told.contains("only if they are not, run `muster service remove pg-main --keep-data`"), "{told}");
 }
 
 /// Root on a host can say anything. After the last number came 0 again, and new members took the place of old ones.
@@ -153,21 +161,21 @@ fn a_member_with_a_number_behind_which_there_are_none_is_refused() {
     let mut found = adoption::of(&world.state, &before, &name("pg-main")).unwrap();
     let (_, row) = found.members.pop_last().unwrap();
     found.members.insert(MemberId(u64::MAX - 1), row);
-    let why = world.propose(What::AdoptService(Box::new(found))).expect_err("no platform gave it out");
-    assert!(why.to_string().contains("no member ever had the number"), "{why}");
+    let why = world.propose(CommandKind::AdoptService(Box::new(found))).expect_err("no platform gave it out");
+    assert!(why.to_string().contains("is not a valid member number"), "{why}");
 }
 
 #[test]
 fn a_member_with_an_address_of_another_member_or_of_another_host_is_refused() {
     let (mut world, before, _) = set_back(postgres());
     let found = adoption::of(&world.state, &before, &name("pg-main")).unwrap();
-    for (same_host, said) in [(true, "is taken"), (false, "is in no block of host")] {
+    for (same_host, said) in [(true, "is in use"), (false, "is not in an address block of host")] {
         let mut found = found.clone();
         let (id, mut row) = found.members.pop_last().unwrap();
         let other = found.members.values().find(|other| (other.host == row.host) == same_host).unwrap();
         row.addresses.clone_from(&other.addresses);
         found.members.insert(id, row);
-        let why = world.propose(What::AdoptService(Box::new(found))).expect_err(said);
+        let why = world.propose(CommandKind::AdoptService(Box::new(found))).expect_err(said);
         assert!(why.to_string().contains(said), "{why}");
     }
 }
@@ -176,7 +184,7 @@ fn a_member_with_an_address_of_another_member_or_of_another_host_is_refused() {
 fn what_is_taken_back_is_in_the_spec_and_newer_than_every_decision_before() {
     let (mut world, before, _) = set_back(postgres());
     let found = adoption::of(&world.state, &before, &name("pg-main")).unwrap();
-    let index = world.must(What::AdoptService(Box::new(found))).index;
+    let index = world.must(CommandKind::AdoptService(Box::new(found))).index;
     let platform = world.state.platform.as_ref().unwrap();
     assert_eq!((&platform.spec.services, platform.spec_index), (&spec(postgres()).services, index));
     assert!(world.state.services.values().all(|service| service.version == index));
@@ -199,7 +207,7 @@ fn a_service_comes_back_after_the_one_that_it_uses() {
 #[test]
 fn what_is_on_a_host_that_joined_before_a_recovery_is_not_stopped_when_it_joins_again() {
     let join = |number: usize| {
-        What::RegisterFoundHost(HostRegistration {
+        CommandKind::RegisterFoundHost(HostRegistration {
             id: host_id(number),
             name: name(&format!("vps-{number}")),
             address: "203.0.113.9".parse().unwrap(),

@@ -4,23 +4,23 @@
 use muster_model::view::{OperationState, Scheduling};
 
 use super::*;
-use crate::command::Verb;
-use crate::explain;
+use crate::query::explain;
 use crate::reconcile::rests;
 use crate::state::OperationKind;
+use crate::state::command::Verb;
 
-const REFUSED: &str = "not stopped: another member leads: does not hold";
+const REFUSED: &str = "cannot be stopped: guard `another member leads` failed";
 
 fn image(tag: &str) -> Arc<PlatformSpec> {
     spec(serde_json::json!({ "pg-main": { "kind": "postgres", "image": format!("muster/postgres:{tag}") } }))
 }
 
 fn start(world: &mut World, service: &str, kind: OperationKind) -> u64 {
-    world.must(What::StartOperation { service: name(service), kind, seen: None }).operation.unwrap().0
+    world.must(CommandKind::StartOperation { service: name(service), kind, seen: None }).operation.unwrap().0
 }
 
 fn steer(world: &mut World, operation: u64, verb: Verb) {
-    world.must(What::SteerOperation { operation: OperationId(operation), verb });
+    world.must(CommandKind::SteerOperation { operation: OperationId(operation), verb });
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn a_refused_stop_is_told_and_done_once_the_others_bear_it() {
     let since = world.restarts.len();
     world.refusing = true;
     world.apply_spec(&image("15-next"));
-    world.run_until("told", |s| s.operations.values().any(|op| op.status.contains(REFUSED)));
+    world.run_until("told", |s| s.operations.values().any(|op| op.status.text().contains(REFUSED)));
     world.run_for(Millis::seconds(60));
     assert_eq!(world.restarts.len(), since, "it serves: nothing is stopped, however long that takes");
     world.refusing = false;
@@ -71,7 +71,7 @@ fn one_that_hangs_once_it_is_to_be_stopped_is_not_left_alone_for_ever() {
 #[test]
 fn a_host_rests_only_when_its_guards_hold_or_an_outage_was_accepted() {
     let maintain = |world: &mut World, scheduling, outage| {
-        world.must(What::SetScheduling { host: host_id(1), scheduling, outage });
+        world.must(CommandKind::SetScheduling { host: host_id(1), scheduling, outage });
     };
     let mut world = World::with_postgres();
     world.refusing = true;
@@ -80,8 +80,12 @@ fn a_host_rests_only_when_its_guards_hold_or_an_outage_was_accepted() {
     world.run_for(Millis::seconds(30));
     assert!(!rests(&world.state, &host_id(1)));
     let told = explain::host(&world.state, &host_id(1), world.now).unwrap();
+    let not_stopped = "is not stopped: guard failed: another member leads";
     let lines: Vec<String> = told.sections.into_iter().flat_map(|section| section.lines).collect();
-    assert!(lines.iter().any(|line| line.contains("waits: pg-main/") && line.contains(REFUSED)), "{lines:?}");
+    assert!(
+        lines.iter().any(|line| line.contains("waiting: pg-main/") && line.contains(not_stopped)),
+        "{lines:?}"
+    );
     world.refusing = false;
     world.run_until("at rest", |s| rests(s, &host_id(1)));
     maintain(&mut world, Scheduling::Open, false);
@@ -100,7 +104,8 @@ fn a_member_is_given_up_only_while_its_guard_holds() {
     let id = start(&mut world, "pg-main", OperationKind::Replace { slot: 2, confirm_lost: false });
     world.run_until("asks the operator", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     let why = &world.operation(id).needs_operator.as_ref().unwrap().reason;
-    assert!(why.contains("pg-main/2 is not taken away: another member leads: does not hold"), "{why}");
+    assert_eq!(why.text(), "pg-main/2 cannot be removed: another member leads: does not hold (5 attempts)");
+    assert_eq!(why.signals(), [Signal::RemovalGuardFailed]);
     assert_eq!(world.state.members_of(&name("pg-main"))[&2].0, old);
     world.refusing = false;
     steer(&mut world, id, Verb::Continue);

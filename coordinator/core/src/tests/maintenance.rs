@@ -8,11 +8,19 @@ use crate::reconcile::{maintenance_refusal, maintenance_waits, rests};
 use crate::state::{OperationKind, Phase};
 
 fn begin(world: &mut World, number: usize, outage: bool) {
-    world.must(What::SetScheduling { host: host_id(number), scheduling: Scheduling::Maintenance, outage });
+    world.must(CommandKind::SetScheduling {
+        host: host_id(number),
+        scheduling: Scheduling::Maintenance,
+        outage,
+    });
 }
 
 fn end(world: &mut World, number: usize) {
-    world.must(What::SetScheduling { host: host_id(number), scheduling: Scheduling::Open, outage: false });
+    world.must(CommandKind::SetScheduling {
+        host: host_id(number),
+        scheduling: Scheduling::Open,
+        outage: false,
+    });
 }
 
 fn number_of(world: &World, service: &str, slot: u32) -> usize {
@@ -78,7 +86,7 @@ fn a_leading_role_does_not_go_to_and_fro_between_hosts_that_are_both_left() {
         let others: Vec<u32> = (1..=3).filter(|slot| *slot != leader).collect();
         for slot in others.iter().take(if all_others { 2 } else { 1 }) {
             let host = host_id(number_of(&world, "pg-main", *slot));
-            world.must(What::SetScheduling { host, scheduling: Scheduling::Draining, outage: false });
+            world.must(CommandKind::SetScheduling { host, scheduling: Scheduling::Draining, outage: false });
         }
         world.run_for(Millis::seconds(60));
         let number = number_of(&world, "pg-main", leader);
@@ -174,7 +182,7 @@ fn a_service_whose_member_here_leaves_already_is_waited_for_only_until_that_is_g
     row.phase = Phase::Outgoing;
     let host = row.host.clone();
     seen(&mut world, "web/2").caught_up = false;
-    assert_eq!(maintenance_waits(&world.state, &host, false, world.now), ["web/1 leaves"]);
+    assert_eq!(maintenance_waits(&world.state, &host, false, world.now), ["web/1 is being removed"]);
 }
 
 #[test]
@@ -183,7 +191,7 @@ fn it_waits_for_a_member_elsewhere_that_is_to_be_stopped_already() {
     seen(&mut world, "web/2").refused = "another member leads".to_owned();
     let host = host_id(number_of(&world, "web", 1));
     let waits = maintenance_waits(&world.state, &host, false, world.now);
-    assert_eq!(waits, ["web/2 is not stopped: another member leads: does not hold"]);
+    assert_eq!(waits, ["web/2 cannot be stopped: guard `another member leads` failed"]);
 }
 
 #[test]
@@ -222,7 +230,7 @@ fn a_leader_that_its_engine_replaces_by_itself_is_not_waited_for() {
     world.leaders.insert(name("pg-main"), world.state.members_of(&name("pg-main"))[&database].0);
     world.run_for(Millis::seconds(5));
     let waits = maintenance_waits(&world.state, &host_id(number), false, world.now);
-    assert!(waits.iter().any(|why| why.contains("pg-main/") && why.contains("leads")), "{waits:?}");
+    assert!(waits.iter().any(|why| why.contains("pg-main/") && why.contains("is the primary")), "{waits:?}");
 }
 
 #[test]
@@ -231,11 +239,11 @@ fn a_rest_that_was_decided_on_an_older_state_is_refused() {
     let service = name("pg-main");
     let seen = world.state.fence(&service);
     begin(&mut world, 1, false);
-    let stale = world.propose(What::RestHost { host: host_id(1), seen }).unwrap_err();
+    let stale = world.propose(CommandKind::RestHost { host: host_id(1), seen }).unwrap_err();
     assert!(matches!(stale, Rejected::Stale { .. }), "{stale}");
     let seen = world.state.index;
-    let open = world.propose(What::RestHost { host: host_id(2), seen }).unwrap_err();
-    assert!(open.to_string().contains("not being prepared"), "{open}");
+    let open = world.propose(CommandKind::RestHost { host: host_id(2), seen }).unwrap_err();
+    assert!(open.to_string().contains("not entering maintenance"), "{open}");
 }
 
 #[test]

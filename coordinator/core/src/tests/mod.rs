@@ -6,6 +6,7 @@ mod ca;
 mod ca_entries;
 mod callers;
 mod certificates;
+mod compat;
 mod drill_steps;
 mod drills;
 mod dry;
@@ -59,15 +60,17 @@ use std::sync::Arc;
 use muster_model::ids::{BootId, Generation, HostId, LogIndex, MemberId, Name, OperationId, Revision};
 use muster_model::observed::{HostFacts, TaskAnswer, TaskOutcome};
 use muster_model::plan::{Act, HostPlan, Run, S3What, TaskKind};
+use muster_model::reason::{MemberFlag, Reason, Signal};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::OperationState;
 
 use crate::apply::apply;
-use crate::command::{Command, HostRegistration, LogMeta, Observation, Rejected, Reply, What};
 use crate::facts::needed_secrets;
-use crate::kinds::Observed;
-use crate::state::{Liveness, Operation, State, Step};
+use crate::model::observed::Observed;
+use crate::state::command::{Command, CommandKind, HostRegistration, LogMeta, Observation, Rejected, Reply};
+use crate::state::format::BASE_FORMAT;
+use crate::state::{Liveness, NeedsOperator, Operation, State, Step, downgrade};
 use crate::{plan, reconcile};
 
 /// A platform whose agents do everything at once.
@@ -110,6 +113,17 @@ pub struct World {
     running: BTreeMap<MemberId, (String, u64)>,
     /// The list that etcd keeps of its members.
     pub locks: locks::Locks,
+    /// If present, commands are proposed as for a group with coordinators of 0.1, and are collected here.
+    pub downgraded: Option<Vec<Command>>,
+}
+
+muster_model::reasons! {
+    "test-reason" fn test_reason(text: &str) => "{text}";
+}
+
+/// A pause that is neither a failed step nor a confirmation.
+pub fn paused(reason: Reason) -> NeedsOperator {
+    NeedsOperator { reason, remedy: "look".to_owned(), signal: None }
 }
 
 pub fn name(text: &str) -> Name {
@@ -154,8 +168,9 @@ impl World {
             emptied: BTreeSet::new(),
             running: BTreeMap::new(),
             locks: locks::Locks::default(),
+            downgraded: None,
         };
-        world.must(What::Init { id: "f00d".to_owned(), name: name("demo") });
+        world.must(CommandKind::Init { id: "f00d".to_owned(), name: name("demo") });
         for number in 1..=hosts {
             world.join(number);
         }
@@ -164,7 +179,7 @@ impl World {
 
     pub fn join(&mut self, number: usize) {
         let id = host_id(number);
-        self.must(What::RegisterHost(HostRegistration {
+        self.must(CommandKind::RegisterHost(HostRegistration {
             id: id.clone(),
             name: name(&format!("vps-{number}")),
             address: format!("203.0.113.{number}").parse().unwrap(),
@@ -179,7 +194,7 @@ impl World {
             mesh_key: format!("key-{number}"),
             ..HostFacts::default()
         };
-        self.must(What::HostFacts {
+        self.must(CommandKind::HostFacts {
             host: id,
             boot: BootId("boot-1".to_owned()),
             facts: Arc::new(facts),
@@ -191,31 +206,39 @@ impl World {
     pub fn up(&mut self, number: usize, boot: &str) {
         self.silent.remove(&host_id(number));
         let boot = Some(BootId(boot.to_owned()));
-        self.must(What::HostLiveness { host: host_id(number), liveness: Liveness::Up, boot });
+        self.must(CommandKind::HostLiveness { host: host_id(number), liveness: Liveness::Up, boot });
     }
 
     pub fn down(&mut self, number: usize) {
         self.silent.insert(host_id(number));
-        self.must(What::HostLiveness { host: host_id(number), liveness: Liveness::Down, boot: None });
+        self.must(CommandKind::HostLiveness { host: host_id(number), liveness: Liveness::Down, boot: None });
     }
 
-    pub fn propose(&mut self, what: What) -> Result<Reply, Rejected> {
+    pub fn propose(&mut self, what: CommandKind) -> Result<Reply, Rejected> {
         self.command(&Command::internal(what))
     }
 
     pub fn command(&mut self, command: &Command) -> Result<Reply, Rejected> {
         let meta = LogMeta { index: self.state.index.next(), at: self.now };
-        let result = apply(&mut self.state, command, meta);
+        let command = match &mut self.downgraded {
+            Some(log) => {
+                let command = downgrade::for_format(command, BASE_FORMAT);
+                log.push(command.clone().into_owned());
+                command
+            }
+            None => std::borrow::Cow::Borrowed(command),
+        };
+        let result = apply(&mut self.state, &command, meta);
         assert_eq!(self.state.check(), Vec::new(), "after {command:?}");
         result
     }
 
-    pub fn must(&mut self, what: What) -> Reply {
+    pub fn must(&mut self, what: CommandKind) -> Reply {
         self.propose(what).unwrap()
     }
 
     pub fn apply_spec(&mut self, spec: &Arc<PlatformSpec>) -> Reply {
-        self.must(What::ApplySpec { spec: Arc::clone(spec), yaml: "".into(), at: None })
+        self.must(CommandKind::ApplySpec { spec: Arc::clone(spec), yaml: "".into(), at: None })
     }
 
     /// One round of the leader: secrets, reconcilers. Returns how many entries took effect.
@@ -223,7 +246,7 @@ impl World {
         let mut done = 0;
         for name in needed_secrets(&self.state) {
             let sealed = format!("value of {name}");
-            self.must(What::PutSecret { sealed, name, replaces: 0, certificate: None });
+            self.must(CommandKind::PutSecret { sealed, name, replaces: 0, certificate: None });
             done += 1;
         }
         let found = reconcile::run(&self.state, self.now);
@@ -259,7 +282,11 @@ impl World {
                 }
                 Run::Stopped => Some(Observed { stopped: true, ..Observed::default() }),
             };
-            if self.state.members[&member.member].observed != seen {
+            let same = match (&self.state.members[&member.member].observed, &seen) {
+                (Some(stored), Some(seen)) => stored.is_same(seen),
+                (stored, seen) => stored == seen,
+            };
+            if !same {
                 members.push((member.member, seen));
             }
         }
@@ -282,7 +309,7 @@ impl World {
             return;
         }
         let boot = self.state.hosts[host].boot.clone().unwrap();
-        self.must(What::Observe(Observation {
+        self.must(CommandKind::Observe(Observation {
             host: host.clone(),
             boot,
             generation: plan.generation,
@@ -299,7 +326,7 @@ impl World {
             return;
         }
         let facts = HostFacts { shut_out: plan.network.shut_out.clone(), ..(*row.facts).clone() };
-        self.must(What::HostFacts {
+        self.must(CommandKind::HostFacts {
             host: host.clone(),
             boot: row.boot.clone().unwrap(),
             facts: Arc::new(facts),
@@ -353,8 +380,8 @@ impl World {
 
     fn see(&mut self, member: &muster_model::plan::MemberPlan) -> Observed {
         if self.emptied.contains(&member.member) {
-            let detail = format!("{}: an empty directory", crate::kinds::VOLUME_LOST);
-            return Observed { detail, ..Observed::default() };
+            let (detail, flags) = ("an empty directory".to_owned(), Some([MemberFlag::VolumeLost].into()));
+            return Observed { detail, flags, ..Observed::default() };
         }
         let is_bad = |image: &str| image.contains(&self.bad_image);
         if self.lacks_bad_image && is_bad(&member.rendered.image) {

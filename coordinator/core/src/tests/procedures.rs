@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, OperationId};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::TaskKind;
+use muster_model::reason::Signal;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::OperationState;
 
-use super::{World, name, spec};
-use crate::command::{Advance, Command, TaskDraft, Verb, What};
-use crate::drill::DrillStep;
-use crate::kinds::{Procedure, ProcedureProgress, ProcedureStep};
+use super::{World, name, paused, spec, test_reason};
+use crate::kind::ProcedureStep;
+use crate::model::drill::DrillStep;
+use crate::model::procedure::{Procedure, ProcedureProgress};
 use crate::reconcile::{Turn, step_of};
-use crate::state::{NeedsOperator, Operation, OperationKind, Phase, State, Step};
+use crate::state::command::{Advance, Command, CommandKind, TaskDraft, Verb};
+use crate::state::{Operation, OperationKind, Phase, State, Step};
 
 fn procedure() -> Procedure {
     Procedure {
@@ -34,7 +36,10 @@ fn with_procedure() -> (World, OperationId) {
     world.apply_spec(&spec(cache()));
     world.run_until("all ready", |state| state.members.len() == 2 && super::all_ready(state));
     let kind = OperationKind::Procedure(procedure());
-    let id = world.must(What::StartOperation { service: name("cache"), kind, seen: None }).operation.unwrap();
+    let id = world
+        .must(CommandKind::StartOperation { service: name("cache"), kind, seen: None })
+        .operation
+        .unwrap();
     (world, id)
 }
 
@@ -48,7 +53,7 @@ fn next(world: &World, id: OperationId, step: ProcedureStep) -> Option<Advance> 
 /// The same, applied.
 fn play(world: &mut World, id: OperationId, step: ProcedureStep) -> bool {
     let Some(advance) = next(world, id, step) else { return false };
-    world.must(What::Advance(Box::new(advance)));
+    world.must(CommandKind::Advance(Box::new(advance)));
     true
 }
 
@@ -56,15 +61,19 @@ fn play(world: &mut World, id: OperationId, step: ProcedureStep) -> bool {
 fn look(world: &World, label: &str) -> ProcedureStep {
     let member = *world.state.members.keys().next().expect("there are two");
     let task = TaskDraft { member, guard: None, what: TaskKind::FreeSpace, timeout_ms: 1_000 };
-    ProcedureStep::Task { label: label.to_owned(), task: Box::new(task) }
+    ProcedureStep::Task { label: label.to_owned(), status: test_reason("checking"), task: Box::new(task) }
 }
 
 fn wait() -> ProcedureStep {
-    ProcedureStep::Wait("a copy is under way".to_owned())
+    ProcedureStep::Wait(test_reason("a copy is under way"))
 }
 
 fn question() -> ProcedureStep {
-    ProcedureStep::NeedsOperator { reason: "two uuids".to_owned(), remedy: "look".to_owned(), word: false }
+    ProcedureStep::NeedsOperator {
+        reason: test_reason("two uuids"),
+        remedy: "look".to_owned(),
+        confirms: false,
+    }
 }
 
 fn operation(state: &State, id: OperationId) -> &Operation {
@@ -85,7 +94,7 @@ fn members_that_it_stops_stay_stopped_until_it_starts_them() {
     assert!(play(&mut world, id, ProcedureStep::Start(vec![members[0]])));
     assert!(world.state.members[&members[0]].started && !world.state.members[&members[0]].parked);
     assert!(!world.state.members[&members[1]].started);
-    assert!(play(&mut world, id, ProcedureStep::Done("up".to_owned())));
+    assert!(play(&mut world, id, ProcedureStep::Done(test_reason("up"))));
     assert_eq!(operation(&world.state, id).state(), OperationState::Done);
     // What it left stopped is free again.
     assert!(world.state.members.values().all(|m| !m.parked));
@@ -97,7 +106,7 @@ fn a_member_that_serves_nothing_is_stopped_and_renewed_without_waiting_for_its_t
     let (mut world, id) = with_procedure();
     let member = *world.state.members.keys().next().unwrap();
     assert!(play(&mut world, id, ProcedureStep::Renew(member)));
-    assert_eq!(operation(&world.state, id).status, "waits for a newer revision of a member");
+    assert_eq!(operation(&world.state, id).status.code(), "procedure-awaits-revision");
     let newer = serde_json::json!({ "cache": { "kind": "app", "image": "cache:2", "replicas": 2 } });
     world.apply_spec(&spec(newer));
     for command in crate::reconcile::run(&world.state, world.now) {
@@ -121,7 +130,7 @@ fn what_it_stopped_is_free_when_it_gives_way_to_the_operation_that_it_interrupte
     let mut interrupted = operation(&world.state, id).clone();
     interrupted.kind = OperationKind::Update;
     world.state.operations.insert(id, interrupted);
-    assert!(play(&mut world, id, ProcedureStep::Done("up".to_owned())));
+    assert!(play(&mut world, id, ProcedureStep::Done(test_reason("up"))));
     assert!(operation(&world.state, id).outcome.is_none(), "the update goes on");
     assert!(world.state.members.values().all(|m| !m.parked));
 }
@@ -136,7 +145,7 @@ fn a_record_stays_and_is_bounded() {
     let operation = operation(&world.state, id);
     let turn = Turn { state: &world.state, id, operation, now: world.now };
     let advance = step_of(&turn, record(&long), Default::default()).unwrap();
-    assert!(world.propose(What::Advance(Box::new(advance))).is_err());
+    assert!(world.propose(CommandKind::Advance(Box::new(advance))).is_err());
     assert_eq!(world.state.services[&name("cache")].records["uuid"], "7301");
 }
 
@@ -150,6 +159,7 @@ fn an_answer_comes_back_under_its_label_and_one_that_never_comes_is_not_known() 
     // No answer: the leader waits, and then takes it as not known. The app's kind says that it is done.
     world.lead();
     assert!(operation(&world.state, id).outcome.is_none());
+    assert_eq!(operation(&world.state, id).status, test_reason("checking"), "the label is not shown");
     world.now = world.now.after(Millis::seconds(60));
     world.lead();
     assert_eq!(operation(&world.state, id).state(), OperationState::Done);
@@ -161,17 +171,21 @@ fn it_asks_an_operator_and_judges_afresh_when_told_to_go_on() {
     let (mut world, id) = with_procedure();
     assert!(play(&mut world, id, question()));
     let needs = operation(&world.state, id).needs_operator.clone().unwrap();
-    assert!(needs.reason == "two uuids" && needs.remedy.contains("muster op continue"), "{needs:?}");
+    assert_eq!(needs.signal(id), None);
+    assert!(
+        needs.reason == test_reason("two uuids") && needs.remedy.contains("muster op continue"),
+        "{needs:?}"
+    );
     world.lead();
     assert_eq!(operation(&world.state, id).state(), OperationState::NeedsOperator);
-    world.must(What::SteerOperation { operation: id, verb: Verb::Continue });
+    world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Continue });
     let kept = operation(&world.state, id).procedure.clone().unwrap_or_default();
     assert_eq!(kept.asked, None);
     let labels: Vec<&str> = kept.answers.iter().map(|(label, _)| label.as_str()).collect();
-    assert_eq!(labels, [crate::kinds::OPERATORS_WORD], "nothing is left but the operator's word");
-    let is_word = |reason: &str, word: bool| {
-        let (reason, remedy) = (reason.to_owned(), "look".to_owned());
-        ProcedureStep::NeedsOperator { reason, remedy, word }.is_answered(&kept.answers)
+    assert_eq!(labels, [crate::model::procedure::OPERATORS_WORD], "nothing is left but the operator's word");
+    let is_word = |reason: &str, confirms: bool| {
+        let (reason, remedy) = (test_reason(reason), "look".to_owned());
+        ProcedureStep::NeedsOperator { reason, remedy, confirms }.is_answered(&kept.answers)
     };
     assert!(is_word("two uuids", true), "{kept:?}");
     assert!(!is_word("another one", true) && !is_word("two uuids", false), "{kept:?}");
@@ -185,14 +199,16 @@ fn the_answers_that_a_question_rests_on_are_kept_with_it() {
     let progress = ProcedureProgress { asked: None, answers: vec![answer.clone()] };
     let turn = Turn { state: &world.state, id, operation: &world.state.operations[&id], now: world.now };
     let stuck = ProcedureStep::NeedsOperator {
-        reason: "one unread".to_owned(),
+        reason: test_reason("one unread"),
         remedy: "look".to_owned(),
-        word: true,
+        confirms: true,
     };
     let advance = step_of(&turn, stuck, progress).unwrap();
-    let remedy = &advance.needs_operator.as_ref().unwrap().remedy;
-    assert!(remedy.contains(&format!("`muster op continue {id}` is that word")), "{remedy}");
-    world.must(What::Advance(Box::new(advance)));
+    let asked = advance.needs_operator.as_ref().unwrap();
+    assert_eq!(asked.signal(id), Some(Signal::NeedsConfirmation));
+    let remedy = &asked.remedy;
+    assert!(remedy.contains(&format!("confirm with `muster op continue {id}`")), "{remedy}");
+    world.must(CommandKind::Advance(Box::new(advance)));
     let kept = operation(&world.state, id).procedure.clone().unwrap_or_default();
     assert_eq!((kept.asked, kept.answers), (None, vec![answer]));
 }
@@ -203,7 +219,11 @@ fn an_answered_task_is_kept_with_its_outcome() {
     let member = *world.state.members.keys().next().unwrap();
     let task = TaskDraft { member, guard: None, what: TaskKind::Kill { hold_ms: 0 }, timeout_ms: 1_000 };
     let task = Box::new(task);
-    assert!(play(&mut world, id, ProcedureStep::Task { label: "kill".to_owned(), task }));
+    assert!(play(
+        &mut world,
+        id,
+        ProcedureStep::Task { label: "kill".to_owned(), status: test_reason("killing"), task }
+    ));
     world.round();
     world.round();
     let turn_done = operation(&world.state, id)
@@ -216,7 +236,7 @@ fn an_answered_task_is_kept_with_its_outcome() {
 #[test]
 fn work_that_can_wait_gives_way_to_an_operator_and_to_nobody_else() {
     let (mut world, id) = with_procedure();
-    let restart = What::StartOperation {
+    let restart = CommandKind::StartOperation {
         service: name("cache"),
         kind: OperationKind::Restart { slot: None },
         seen: None,
@@ -225,7 +245,10 @@ fn work_that_can_wait_gives_way_to_an_operator_and_to_nobody_else() {
     assert!(world.command(&by_operator).is_err(), "a cold start does not give way");
     assert_eq!(world.await_end(id.0), OperationState::Done);
     let kind = OperationKind::Procedure(Procedure { can_wait: true, ..procedure() });
-    let id = world.must(What::StartOperation { service: name("cache"), kind, seen: None }).operation.unwrap();
+    let id = world
+        .must(CommandKind::StartOperation { service: name("cache"), kind, seen: None })
+        .operation
+        .unwrap();
     assert!(world.propose(restart).is_err());
     let taken = world.command(&by_operator).unwrap().operation.unwrap();
     assert_eq!(operation(&world.state, id).state(), OperationState::Cancelled);
@@ -237,7 +260,7 @@ fn members_that_run_already_are_not_started_again() {
     let (world, id) = with_procedure();
     let members = world.state.members.keys().copied().collect();
     let waits = next(&world, id, ProcedureStep::Start(members)).expect("it says what it waits for");
-    assert_eq!((waits.status.as_str(), waits.acts), ("waits until the members have started", Vec::new()));
+    assert_eq!((waits.status.code(), waits.acts), ("procedure-awaits-start", Vec::new()));
 }
 
 #[test]
@@ -281,7 +304,7 @@ fn members_that_are_to_stop_have_more_time_than_the_answer_before() {
     let progress = ProcedureProgress { asked: None, answers };
     let turn = Turn { state: &world.state, id, operation: operation(&world.state, id), now: world.now };
     let waits = step_of(&turn, ProcedureStep::Stop(members), progress).expect("an answer came");
-    assert_eq!(waits.status, "waits until the members have stopped");
+    assert_eq!(waits.status.code(), "procedure-awaits-stop");
     assert!(waits.deadline > Some(answered_by.after(Millis::seconds(600))), "{waits:?}");
 }
 
@@ -293,7 +316,7 @@ fn a_look_is_a_line_in_the_log_and_the_same_one_again_is_none() {
         let progress = ProcedureProgress { asked: None, answers };
         step_of(&turn, look(&world, "compares @2"), progress).expect("it looks").note
     };
-    assert_eq!(note(Vec::new()).as_deref(), Some("compares"));
+    assert_eq!(note(Vec::new()), Some(test_reason("checking")));
     assert_eq!(note(vec![("compares @1".to_owned(), TaskOutcome::Done { answer: String::new() })]), None);
 }
 
@@ -314,7 +337,7 @@ fn a_question_to_an_operator_takes_the_place_of_what_was_under_way() {
     assert!(play(&mut world, id, asked));
     assert!(play(&mut world, id, question()));
     let asks = operation(&world.state, id);
-    assert_eq!((asks.status.as_str(), asks.deadline), ("two uuids", None));
+    assert_eq!((asks.status.text(), asks.deadline), ("two uuids", None));
     let told = asks.log.last().map(|(_, line)| line.as_str());
     assert_eq!(told, Some("needs an operator: two uuids"));
     assert!(world.state.tasks.is_empty());
@@ -323,14 +346,14 @@ fn a_question_to_an_operator_takes_the_place_of_what_was_under_way() {
 #[test]
 fn an_operation_that_waited_for_an_operator_does_so_again_after_what_was_done_in_its_middle() {
     let (mut world, id) = with_procedure();
-    let asked = NeedsOperator { reason: "no room".to_owned(), remedy: "look".to_owned() };
+    let asked = paused(test_reason("no room"));
     let interrupted = world.state.operations.get_mut(&id).expect("it runs");
     interrupted.kind = OperationKind::Update;
     let Step::Procedure { paused, .. } = &mut interrupted.step else { panic!("it is a procedure") };
     *paused = Some(asked.clone());
-    assert!(play(&mut world, id, ProcedureStep::Done("up".to_owned())));
+    assert!(play(&mut world, id, ProcedureStep::Done(test_reason("up"))));
     let after = operation(&world.state, id);
-    assert_eq!((after.status.as_str(), &after.needs_operator), ("no room", &Some(asked)));
+    assert_eq!((after.status.text(), &after.needs_operator), ("no room", &Some(asked)));
 }
 
 #[test]

@@ -7,17 +7,23 @@ use muster_model::time::Millis;
 use muster_model::view::OperationState;
 
 use super::{World, host_id, name, spec};
-use crate::command::What;
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, rotate};
 use crate::kinds::golden::{facts, member};
-use crate::kinds::{MemberFacts, Procedure, ProcedureStep, ServiceFacts, kind, rotate};
-use crate::secrets::{list, rotation_of};
+use crate::kinds::kind;
+use crate::model::procedure::Procedure;
+use crate::plan::secrets::{list, rotation_of};
+use crate::state::command::CommandKind;
 use crate::state::{OperationKind, SecretRow, State};
 
 const USER: &str = "pg-main/user-app";
 
 fn rotate(world: &mut World, which: &str) -> u64 {
     let kind = rotation_of(&world.state, &name("pg-main"), which).unwrap();
-    world.must(What::StartOperation { service: name("pg-main"), kind, seen: None }).operation.unwrap().0
+    world
+        .must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None })
+        .operation
+        .unwrap()
+        .0
 }
 
 #[test]
@@ -42,9 +48,13 @@ fn a_users_password_changes_and_the_one_before_is_forgotten() {
     let place = |what: &str| {
         log.iter().position(|line| line.contains(what)).unwrap_or_else(|| panic!("{what}: {log:?}"))
     };
-    assert!(place("user-app changed") < place("is given the new passwords"));
-    assert!(place("is given the new passwords") < place("are forgotten"));
-    assert!(place("are forgotten") < place("app logs in with the new password"));
+    let verified = log.iter().rposition(|line| line.contains("the new passwords")).unwrap();
+    assert!(place("changed pg-main/user-app") < place("the new passwords"));
+    assert!(place("the new passwords") < place("deleted the previous secret values"));
+    assert!(place("deleted the previous secret values") < verified);
+    let tasks = world.operation(id).procedure.as_ref().unwrap();
+    assert!(tasks.answers[0].0.contains("is given the new passwords"), "{tasks:?}");
+    assert!(tasks.asked.as_ref().unwrap().contains("app logs in with the new password"), "{tasks:?}");
     // Nothing was restarted for it.
     let restarts = world.restarts.len();
     world.run_for(Millis::seconds(20));
@@ -92,7 +102,8 @@ fn with_a_stuck_replica() -> World {
     let replica = members.values().map(|(id, _)| *id).find(|id| *id != leader).unwrap();
     let row = world.state.members.get_mut(replica).unwrap();
     let seen = row.observed.as_mut().unwrap();
-    (seen.ready, seen.detail) = (false, "does not stream".to_owned());
+    seen.ready = false;
+    seen.flag(muster_model::reason::MemberFlag::NotStreaming);
     world.now = world.now.after(Millis::seconds(200));
     world
 }
@@ -107,9 +118,15 @@ fn new_passwords_are_given_up_for_work_that_cannot_wait() {
     }
     let ended = world.operation(id);
     assert_eq!(ended.state(), OperationState::Failed, "{}", ended.status);
-    assert!(ended.status.contains("given up for `reclone`"), "{}", ended.status);
+    assert!(
+        ended.status.text().contains("interrupted by the urgent procedure `reclone`"),
+        "{}",
+        ended.status
+    );
     let runs = |op: &&crate::state::Operation| op.outcome.is_none();
-    assert!(world.state.operations.values().find(runs).is_some_and(|op| op.status.contains("copies")));
+    assert!(
+        world.state.operations.values().find(runs).is_some_and(|op| op.status.code() == "postgres-recloning")
+    );
 }
 
 #[test]
@@ -120,11 +137,11 @@ fn a_rotation_that_waits_for_an_operator_is_not_done_by_itself() {
     world.run_until("ready", |state| state.members_of(&shop).len() == 3 && super::all_ready(state));
     world.run_for(Millis::seconds(20));
     let kind = rotation_of(&world.state, &shop, "app").unwrap();
-    let started = world.must(What::StartOperation { service: shop, kind, seen: None });
+    let started = world.must(CommandKind::StartOperation { service: shop, kind, seen: None });
     let id = started.operation.unwrap().0;
     world.lead();
     let row = world.state.operations.get_mut(&muster_model::ids::OperationId(id)).unwrap();
-    let waits = crate::state::NeedsOperator { reason: "late".to_owned(), remedy: "look".to_owned() };
+    let waits = super::paused(super::test_reason("late"));
     row.needs_operator = Some(waits);
     assert_eq!(world.await_end(id), OperationState::Done);
     assert_eq!(world.state.secrets["shop/user-app"].version, 2, "an end without new passwords");
@@ -143,8 +160,8 @@ fn what_cannot_be_changed_is_refused_with_the_reason() {
         serde_json::json!({ "pg-main": { "kind": "postgres" }, "bus": { "kind": "nats" } }),
     ));
     world.run_until("made", |state| state.secrets.contains_key("bus/user-app"));
-    assert!(refused(&world, "bus", "app").contains("`nats` cannot"));
-    assert!(refused(&world, "bus", "").contains("`nats` cannot"));
+    assert!(refused(&world, "bus", "app").contains("not supported for a service of kind `nats`"));
+    assert!(refused(&world, "bus", "").contains("not supported for a service of kind `nats`"));
 }
 
 /// A service of a kind with its secrets, and what the procedure does next.
@@ -197,7 +214,7 @@ fn next_with(
         can_wait: false,
         arguments: arguments.iter().map(|what| (format!("svc/{what}"), "1".to_owned())).collect(),
     };
-    rotate::proceed(kind(kind_name).unwrap(), &facts, &procedure, answers)
+    rotate::proceed(kind(kind_name).unwrap().require_rotation().unwrap(), &facts, &procedure, answers)
 }
 
 #[test]
@@ -207,7 +224,7 @@ fn redis_accepts_both_everywhere_before_anybody_uses_the_new_one() {
     let mut labels = Vec::new();
     let last = loop {
         match next("redis", &secrets, &["replica", "user-app"], &answers, false) {
-            ProcedureStep::Task { label, task } => {
+            ProcedureStep::Task { label, task, .. } => {
                 let text = format!("{:?}", task.what);
                 assert!(text.contains("${secret:svc/replica@next}"), "{text}");
                 assert!(!text.contains("masterauth"), "it is in no file yet: {text}");
@@ -234,7 +251,7 @@ fn a_task_that_never_succeeds_asks_an_operator() {
         answers.push((label, TaskOutcome::Failed { why: "NOPERM".to_owned() }));
     }
     let last = next("redis", &secrets, &["user-app"], &answers, false);
-    assert!(matches!(last, ProcedureStep::NeedsOperator { reason, .. } if reason.contains("NOPERM")));
+    assert!(matches!(last, ProcedureStep::NeedsOperator { reason, .. } if reason.text().contains("NOPERM")));
 }
 
 #[test]
@@ -255,7 +272,7 @@ fn the_login_of_an_s3_deployment_changes_while_all_members_are_stopped() {
 #[test]
 fn the_key_of_an_s3_user_changes_without_a_stop() {
     let secrets = ["user-app", "user-app@next"];
-    let ProcedureStep::Task { label, task } = next("s3", &secrets, &["user-app"], &[], false) else {
+    let ProcedureStep::Task { label, task, .. } = next("s3", &secrets, &["user-app"], &[], false) else {
         panic!()
     };
     assert!(format!("{:?}", task.what).contains("svc/user-app@next"));
@@ -273,7 +290,7 @@ fn a_key_that_may_have_been_changed_is_changed_again_through_a_member_that_is_le
         |answers: &[(String, TaskOutcome)]| next_with(left.clone(), "s3", &secrets, &["user-app"], answers);
     assert!(matches!(next(&[]), ProcedureStep::Wait(_)), "nothing was begun");
     let unknown = ("the users get their new keys".to_owned(), TaskOutcome::Interrupted);
-    let ProcedureStep::Task { label, task } = next(std::slice::from_ref(&unknown)) else {
+    let ProcedureStep::Task { label, task, .. } = next(std::slice::from_ref(&unknown)) else {
         panic!("it waits")
     };
     assert_eq!((&label, task.member), (&unknown.0, MemberId(2)));
@@ -287,7 +304,7 @@ fn one_whose_host_was_lost_before_it_stopped_starts_anew_with_the_new_login() {
     let mut world = super::shut_out::files();
     let files = name("files");
     let kind = rotation_of(&world.state, &files, "root").unwrap();
-    world.must(What::StartOperation { service: files.clone(), kind, seen: None });
+    world.must(CommandKind::StartOperation { service: files.clone(), kind, seen: None });
     let started = |state: &State| state.members_of(&files).values().filter(|(_, m)| m.started).count();
     let all = started(&world.state);
     while started(&world.state) == all {

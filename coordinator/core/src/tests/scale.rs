@@ -20,9 +20,7 @@ fn a_surplus_member_that_leads_gives_its_role_away_and_leaves() {
     world.run_for(Millis::seconds(5));
     let restarts = world.restarts.len();
     world.apply_spec(&members(3));
-    assert!(
-        surplus_waits(&world.state, &service, world.now).unwrap().contains("pg-main/4 is no longer wanted")
-    );
+    assert!(surplus_waits(&world.state, &service, world.now).unwrap().contains("pg-main/4 is surplus"));
     world.run_until("three", |state| !state.members.contains_key(&top));
     assert_ne!(world.leaders[&service], top);
     assert_eq!(world.restarts.len(), restarts, "nobody else was restarted");
@@ -40,9 +38,9 @@ fn a_single_database_becomes_a_cluster_on_the_same_data_etcd_member_by_member() 
     let restarts = world.restarts.len();
     let first = world.state.members_of(&name("pg-main"))[&1].0;
     let places = muster_spec::Places::default();
-    let view = crate::dry_run::plan(&world.state, &spec(postgres()), &places, world.now, &[]);
+    let view = crate::query::dry_run::plan(&world.state, &spec(postgres()), &places, world.now, &[]);
     assert_eq!(view.refusals, Vec::new());
-    assert!(view.placement.iter().any(|line| line.contains("one after the other")), "{:?}", view.placement);
+    assert!(view.placement.iter().any(|line| line.contains("one at a time")), "{:?}", view.placement);
     world.apply_spec(&spec(postgres()));
     let mut most_unknown = 0;
     for _ in 0..1_000 {

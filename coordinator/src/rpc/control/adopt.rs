@@ -9,11 +9,11 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
-use muster_core::adoption;
-use muster_core::command::{Adoption, What};
 use muster_core::facts::secrets_of;
-use muster_core::keepsake::Keepsake;
-use muster_core::secrets::is_of;
+use muster_core::recovery::adoption;
+use muster_core::recovery::state_copy::StateCopy;
+use muster_core::state::command::{Adoption, CommandKind};
+use muster_core::state::secret_is_of;
 use muster_core::state::{SecretRow, State};
 use muster_model::ids::{HostId, Name};
 use muster_proto::agents::{LogChunk, LogRequest};
@@ -25,7 +25,8 @@ use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
 use super::{Controls, name};
-use crate::{group, status};
+use crate::cluster::group;
+use crate::rpc::errors;
 
 /// Longest wait for all that a host knows: the caller waits no longer than ten seconds.
 const BUNDLE: Duration = Duration::from_secs(5);
@@ -40,7 +41,7 @@ impl Controls {
     ) -> Result<Response<pb::Adopted>, Status> {
         // Agents talk to the leader alone.
         if !self.parts.consensus.watch_leadership().borrow().am_leader {
-            return Err(status::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
+            return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
         }
         let state = self.read().await?;
         if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
@@ -50,10 +51,11 @@ impl Controls {
         let bundles = self.bundles(&state).await;
         let before = before(&state, &bundles, &service)
             .ok_or_else(|| Status::failed_precondition(nothing_found(&state, &service)))?;
-        let mut found = adoption::of(&state, &before, &service).map_err(Status::failed_precondition)?;
+        let mut found = adoption::of(&state, &before, &service)
+            .map_err(|why| errors::refused_as("adoption-refused", why))?;
         let sealed = self.seal_found(&state, &mut found, &bundles);
-        let made_anew = sealed.map_err(|error| status::internal(&error))?;
-        let reply = self.propose(actor, request.caller, What::AdoptService(Box::new(found))).await?;
+        let made_anew = sealed.map_err(|error| errors::internal(&error))?;
+        let reply = self.propose(actor, request.caller, CommandKind::AdoptService(Box::new(found))).await?;
         Ok(Response::new(pb::Adopted { index: reply.index.0, made_anew }))
     }
 
@@ -66,7 +68,7 @@ impl Controls {
             match answer {
                 Ok(bundle) => bundles.push(bundle),
                 Err(error) => {
-                    tracing::warn!(%host, error = format!("{error:#}"), "a host does not say what it knows");
+                    tracing::warn!(%host, error = format!("{error:#}"), "cannot fetch a host's recovery bundle");
                 }
             }
         }
@@ -80,11 +82,11 @@ impl Controls {
         let (number, from) = asked.context("its agent is not connected")?;
         let file = tokio::time::timeout(BUNDLE, whole(from)).await;
         self.parts.sessions.end_logs(number);
-        let bundle = HostBundle::decode(file.context("its agent is too slow")??.expose())?;
+        let bundle = HostBundle::decode(file.context("its agent timed out")??.expose())?;
         let plan = bundle.plan.as_ref();
         anyhow::ensure!(
             bundle.host == *host && plan.is_none_or(|plan| plan.host == *host),
-            "its agent speaks for another host"
+            "its agent sent another host's bundle"
         );
         Ok(bundle)
     }
@@ -98,7 +100,7 @@ impl Controls {
     ) -> anyhow::Result<Vec<String>> {
         let mut known = std::mem::take(&mut found.secrets);
         for (name, value) in told_secrets(found, bundles) {
-            let ours = found.services.keys().any(|service| is_of(name, service));
+            let ours = found.services.keys().any(|service| secret_is_of(name, service));
             if !ours || found.secrets.contains_key(name) {
                 continue;
             }
@@ -132,7 +134,10 @@ async fn whole(mut from: mpsc::Receiver<LogChunk>) -> anyhow::Result<Secret<Vec<
     loop {
         let chunk = from.recv().await.context("its session ended")?;
         anyhow::ensure!(chunk.error.is_empty(), "{}", chunk.error);
-        anyhow::ensure!(file.len() + chunk.data.len() <= BUNDLE_MAX, "it says more than {BUNDLE_MAX} bytes");
+        anyhow::ensure!(
+            file.len() + chunk.data.len() <= BUNDLE_MAX,
+            "the bundle is larger than {BUNDLE_MAX} bytes"
+        );
         file.extend_from_slice(&chunk.data);
         if chunk.end {
             return Ok(Secret::new(file));
@@ -147,7 +152,7 @@ fn before(state: &State, bundles: &[HostBundle], service: &Name) -> Option<State
     let mut kept: Vec<&Kept> = kept.filter(|kept| kept.incarnation < platform.incarnation).collect();
     kept.sort_by_key(|kept| Reverse(kept.age()));
     kept.dedup();
-    let mut read = kept.into_iter().filter_map(|kept| Keepsake::decode(kept.body.as_bytes()).ok());
+    let mut read = kept.into_iter().filter_map(|kept| StateCopy::decode(kept.body.as_bytes()).ok());
     // A host may have been another platform's before.
     let ours = |before: &State| before.platform.as_ref().is_some_and(|before| before.id == platform.id);
     let keepsake = read.find(|kept| ours(&kept.state) && kept.state.services.contains_key(service))?;
@@ -158,10 +163,13 @@ fn before(state: &State, bundles: &[HostBundle], service: &Name) -> Option<State
 fn nothing_found(state: &State, service: &Name) -> String {
     if state.services.contains_key(service) {
         return format!(
-            "`{service}` is known here, and no host has another one: there is nothing to take back"
+            "`{service}` already exists and no host has another service of that name: there is nothing to \
+             adopt"
         );
     }
-    format!("no host has a service `{service}` that is not known here: `muster status` names what was found")
+    format!(
+        "no host has an unknown service `{service}` to adopt: `muster status` lists those that were found"
+    )
 }
 
 #[cfg(test)]
@@ -210,6 +218,6 @@ mod tests {
         }
         drop(to);
         let Err(why) = whole(from).await else { panic!("it never ends") };
-        assert!(why.to_string().contains("more than"), "{why}");
+        assert!(why.to_string().contains("larger than"), "{why}");
     }
 }

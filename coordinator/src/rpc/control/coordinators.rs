@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_consensus::{ChangeError, Member, Status as Group};
-use muster_core::command::What;
 use muster_core::state::State;
+use muster_core::state::command::CommandKind;
 use muster_model::ids::Name;
 use muster_model::view::{CoordinatorDetail, GroupView};
 use muster_proto::control as pb;
@@ -14,8 +14,9 @@ use tokio::task::JoinSet;
 use tonic::{Response, Status};
 
 use super::{Controls, view};
-use crate::standing::{Answered, hello};
-use crate::{group, status};
+use crate::cluster::group;
+use crate::cluster::membership::{Answered, hello};
+use crate::rpc::errors;
 
 /// Longest wait for the word of a majority, before the view is one coordinator's own.
 const AGREED: Duration = Duration::from_secs(3);
@@ -29,12 +30,12 @@ impl Controls {
         let agreed = consensus.linearizable(AGREED).await.is_ok();
         let group = consensus.status();
         if agreed && !group.am_leader {
-            return Err(status::not_leader(group::leader_endpoint(consensus).as_deref()));
+            return Err(errors::not_leader(group::leader_endpoint(consensus).as_deref()));
         }
         let answers = self.greet(&group).await;
         if answers.values().any(|answer| matches!(answer, Answered::Revoked)) {
             return Err(Status::unavailable(
-                "this coordinator was removed and is about to stop: ask another one",
+                "this coordinator was removed and is stopping: use another coordinator",
             ));
         }
         let state = self.parts.replica.state();
@@ -65,28 +66,36 @@ impl Controls {
         let consensus = &self.parts.consensus;
         let group = consensus.status();
         if !group.am_leader {
-            return Err(status::not_leader(group::leader_endpoint(consensus).as_deref()));
+            return Err(errors::not_leader(group::leader_endpoint(consensus).as_deref()));
         }
         let node = named(&state, &group, &request.coordinator)?;
         if let Some(member) = group.members.iter().find(|member| member.node.id == node) {
             let answers = self.greet(&group).await.into_iter();
             let greeted =
-                answers.filter(|(_, answer)| matches!(answer, Answered::Hello(_))).map(|(id, _)| id);
+                answers.filter(|(_, answer)| matches!(answer, Answered::Hello(..))).map(|(id, _)| id);
             if let Some(why) = group::removal_refusal(&group, node, &greeted.collect()) {
-                return Err(Status::failed_precondition(format!("{} stays: {why}", request.coordinator)));
+                return Err(Status::failed_precondition(format!(
+                    "cannot remove coordinator {}: {why}",
+                    request.coordinator
+                )));
             }
             if node == group.node {
                 return Err(self.give_way(&group).await);
             }
-            tracing::info!(node, endpoint = member.node.endpoint, "leaves the group");
+            tracing::info!(
+                node,
+                endpoint = member.node.endpoint,
+                "removing a coordinator from the Raft group"
+            );
             consensus.remove(node, CHANGE).await.map_err(|error| unchanged(&error))?;
         } else if let Some(living) = same_key(&state, &group, node) {
             return Err(Status::failed_precondition(format!(
-                "{node} is an earlier number of coordinator {living}, with the same key: to revoke it, remove {living} first"
+                "{node} is a previous number of coordinator {living} and has the same key: to revoke it, \
+                 remove {living} first"
             )));
         }
         // A call that ended here before had its first half: the keys are what is left of it.
-        let reply = self.propose(actor, request.caller, What::RemoveCoordinator { node }).await?;
+        let reply = self.propose(actor, request.caller, CommandKind::RemoveCoordinator { node }).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
 
@@ -96,12 +105,10 @@ impl Controls {
             |m: &&Member| m.voter && m.node.id != group.node && group::reachable(group, m) == Some(true);
         let next = group.members.iter().filter(answers).max_by_key(|member| member.matched);
         let Some(next) = next.map(|member| member.node.id) else {
-            return Status::unavailable(
-                "no other coordinator with a vote answers: leadership cannot move away",
-            );
+            return Status::unavailable("cannot transfer leadership: no other voter responds");
         };
         match self.parts.consensus.transfer_leader(Some(next), CHANGE).await {
-            Ok(_) => status::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()),
+            Ok(_) => errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()),
             Err(error) => unchanged(&error),
         }
     }
@@ -139,7 +146,7 @@ fn named(state: &State, group: &Group, text: &str) -> Result<u64, Status> {
 pub(super) fn ambiguous(name: &str, all: &[u64]) -> Status {
     let numbers: Vec<String> = all.iter().map(u64::to_string).collect();
     Status::invalid_argument(format!(
-        "{} coordinators are called `{name}`: say the number, {}",
+        "{} coordinators are named `{name}`: specify the number, {}",
         all.len(),
         numbers.join(" or ")
     ))
@@ -165,7 +172,7 @@ fn detail(
     let node = &member.node;
     let here = node.id == group.node;
     let program = match answers.get(&node.id) {
-        Some(Answered::Hello(reply)) => Some(reply.program.clone()),
+        Some(Answered::Hello(reply, _)) => Some(reply.program.clone()),
         _ if here => Some(crate::rpc::identity::PROGRAM.to_owned()),
         _ => None,
     };
@@ -221,7 +228,7 @@ mod tests {
         assert_eq!(named(&state, &group, "7").unwrap(), 7);
         // Out of the group, but its keys are not revoked yet: the removal can be said again.
         assert_eq!(named(&state, &group, "gone").unwrap(), 5);
-        assert!(named(&state, &group, "b").unwrap_err().message().contains("say the number, 7 or 9"));
+        assert!(named(&state, &group, "b").unwrap_err().message().contains("specify the number, 7 or 9"));
         assert_eq!(named(&state, &group, "6").unwrap_err().code(), tonic::Code::NotFound);
         assert_eq!(named(&state, &group, "c").unwrap_err().code(), tonic::Code::NotFound);
 

@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::command::What;
+use muster_core::query::view::events;
+use muster_core::state::command::CommandKind;
 use muster_core::state::{AuditEntry, Phase, State};
-use muster_core::view::events;
 use muster_model::ids::{HostId, MemberId, Slot};
 use muster_model::view::AuditView;
 use muster_proto::agents::{LogChunk, LogRequest};
@@ -18,8 +18,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 use super::{Controls, Lines, Snapshot, Views};
-use crate::sessions::json;
-use crate::{group, status};
+use crate::cluster::group;
+use crate::leader::sessions::json;
+use crate::rpc::errors;
 
 /// Bytes of one message of a snapshot.
 const CHUNK: usize = 256 * 1024;
@@ -39,13 +40,13 @@ fn newest<T>(mut all: Vec<T>, tail: u32) -> Vec<T> {
 pub fn member_in(state: &State, slot: &str) -> Result<(MemberId, HostId), Status> {
     let slot: Slot = slot
         .parse()
-        .map_err(|_| Status::invalid_argument(format!("slot: write SERVICE/NUMBER, not `{slot}`")))?;
+        .map_err(|_| Status::invalid_argument(format!("slot: expected SERVICE/NUMBER, not `{slot}`")))?;
     let found = state.members.iter().find(|(_, m)| m.slot == slot && m.phase == Phase::Active);
     let (id, member) = found.ok_or_else(|| Status::not_found(format!("there is no member in {slot}")))?;
     // "Unavailable" would be asked again, and blamed on the coordinators.
     if let Some(host) = state.hosts.get(&member.host).filter(|host| !host.is_up()) {
         let what = format!(
-            "{} is down: {slot} can be asked once it is back; `muster ps` shows the others",
+            "host {} is down, so {slot} is unreachable; `muster ps` lists the other members",
             host.name
         );
         return Err(Status::failed_precondition(what));
@@ -72,14 +73,15 @@ pub fn audit(state: &State, request: &pb::EventsRequest) -> Views {
 impl Controls {
     /// The whole state as a file, in chunks; its reader may be slow, but not for ever.
     pub(super) async fn snapshot(&self, actor: String) -> Result<Response<Snapshot>, Status> {
-        self.propose(actor, None, What::Audit { action: "save a snapshot of the state".to_owned() }).await?;
+        self.propose(actor, None, CommandKind::Audit { action: "save a snapshot of the state".to_owned() })
+            .await?;
         let state = self.read().await?;
         let term = self.parts.consensus.status().term;
-        let made = simulated::blocking(move || crate::saved::file(&state, term)).await;
+        let made = simulated::blocking(move || crate::lifecycle::snapshots::file(&state, term)).await;
         let file = made.map_err(|error| Status::internal(error.to_string()))?;
         let file = file.ok_or_else(|| Status::unavailable("the platform is not ready"))?;
         if file.len() as u64 > muster_runtime::snapshot_file::STATE_MAX {
-            return Err(Status::resource_exhausted("the state is larger than a snapshot may be"));
+            return Err(Status::resource_exhausted("the state exceeds the maximum size of a snapshot"));
         }
         let (to, from) = mpsc::channel(4);
         let stop = self.parts.tasks.token();
@@ -139,7 +141,7 @@ impl Controls {
 
     pub(super) async fn member_logs(&self, request: pb::LogsRequest) -> Result<Response<Lines>, Status> {
         if !self.parts.consensus.watch_leadership().borrow().am_leader {
-            return Err(status::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
+            return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
         }
         let tail = if request.tail == 0 { TAIL_MAX } else { request.tail.min(TAIL_MAX) };
         let ask = LogRequest { tail, follow: request.follow, ..LogRequest::default() };
@@ -160,7 +162,9 @@ impl Controls {
         let asked = self.parts.sessions.logs(&host, LogRequest { member: member.0, ..ask });
         asked.ok_or_else(|| {
             let name = state.host_name(&host);
-            Status::unavailable(format!("the agent of {name} is not connected; on the host: docker logs"))
+            Status::unavailable(format!(
+                "the agent on {name} is not connected; use `docker logs` on the host"
+            ))
         })
     }
 
@@ -189,10 +193,10 @@ async fn pass(
             None => Ok(from.recv().await),
         };
         let (message, end) = match next {
-            Err(_) => (Err(Status::deadline_exceeded("the agent sent nothing")), true),
+            Err(_) => (Err(Status::deadline_exceeded("timed out waiting for the agent's output")), true),
             // Only the agent knows where the output ends.
             Ok(None) => {
-                (Err(Status::unavailable("the agent's session ended, or the reader was too slow")), true)
+                (Err(Status::unavailable("the agent's session ended, or the client read too slowly")), true)
             }
             Ok(Some(chunk)) if !chunk.error.is_empty() => {
                 (Err(Status::failed_precondition(chunk.error)), true)

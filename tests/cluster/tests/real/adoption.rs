@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use muster_agent::enroll::{Wish, join};
-use muster_agent::identity_dir::IdentityDir;
+use muster_agent::control::enroll::{JoinOptions, join};
+use muster_agent::control::identity_dir::IdentityDir;
 use muster_cluster_tests::agent::Agent;
 use muster_cluster_tests::cluster::Cluster;
 use muster_cluster_tests::wait::{bounded, until};
@@ -21,8 +21,8 @@ services:
   pg-main: { kind: postgres, mode: single }
 ";
 
-async fn wish(cluster: &Cluster, adopt: bool) -> Wish {
-    Wish {
+async fn wish(cluster: &Cluster, adopt: bool) -> JoinOptions {
+    JoinOptions {
         coordinators: vec![cluster.nodes[0].address.to_string()],
         token: cluster.token("host").await,
         name: Some("h1".to_owned()),
@@ -59,12 +59,12 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
         assert_eq!(kept.each_ref().map(|file| read(file)), before);
         assert!(state.join("identity.before/host.json").exists());
 
-        // What the agent then says of what it runs: `agent/src/worker_tests.rs`.
+        // What the agent then says of what it runs: `agent/src/reconcile/worker_tests.rs`.
         let (key, at) = (IdentityDir::new(&state).key().expect("the key"), rebuilt.nodes[0].address);
         let token = rebuilt.token("host").await;
         let agent = Agent::join_with(key, at, &token, "h1", &rebuilt.clock()).await.expect("the same key");
         let session = agent.session(at, "boot").await.expect("a session");
-        let text = "found here, not in the spec: pg-main/1".to_owned();
+        let text = "found members that are not in the spec: pg-main/1".to_owned();
         let found = Condition { code: FOUND_MEMBERS.to_owned(), text };
         session.report_with(Generation::default(), Vec::new(), vec![found]).await;
         until("the members that were found are told", async || {
@@ -77,7 +77,7 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
         let plan =
             within(ANSWER, rebuilt.operator(0).control().plan(request)).await.expect("a plan").into_inner();
         let plan = String::from_utf8_lossy(&plan.plan).into_owned();
-        assert!(plan.contains("h1 with members of another platform"), "{plan}");
+        assert!(plan.contains("h1 running members of another platform"), "{plan}");
     }))
     .await;
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use muster_agent::diff::{Step, StepKind};
+use muster_agent::reconcile::diff::{Step, StepKind};
 use muster_model::ids::MemberId;
 use muster_model::plan::{Act, Ask, Guard, HttpAsk};
 use serde_json::{Map, Value};
@@ -75,7 +75,8 @@ impl Engines {
             return None;
         }
         let seen = answer(self.ask(hosts, at, member, &guard.probe.ask, now));
-        (!guard.accept.holds(&seen)).then(|| format!("{}: does not hold, saw {}", guard.name, seen.body))
+        (!guard.accept.holds(&seen))
+            .then(|| format!("guard `{}` failed; response: {}", guard.name, seen.body))
     }
 
     /// The same request to members on other hosts too.

@@ -1,4 +1,4 @@
-//! etcd as the lock keeper of another service: all members start together, one at a time is touched afterwards.
+//! The kind `etcd`, which holds another service's leader lock. Its members bootstrap together, and change one at a time.
 
 mod alone;
 mod anew;
@@ -7,6 +7,7 @@ mod defragment;
 mod defragment_tests;
 mod join;
 mod observe;
+mod reason;
 mod render;
 #[cfg(test)]
 mod tests;
@@ -14,23 +15,27 @@ mod tests;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Act, Guard, HttpAsk, Rendered, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::{Health, HealthWord};
 use serde_json::json;
 
 use super::exporter::relay::Page;
-use super::settings::Fields;
-use super::versions::Line;
-use super::{
-    Kind, Layout, Observed, Problem, Procedure, ProcedureStep, RenderContext, ServiceFacts, Survivability,
-    UpdateStep, Wait, parts, votes,
+use crate::kind::settings::Fields;
+use crate::kind::versions::ReleaseLine;
+use crate::kind::{
+    Kind, Layout, Lifecycle, Policy, Problem, ProcedureStep, Procedures, RenderContext, ServiceFacts,
+    Survivability, UpdateStep, parts, quorum,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// The image if the spec names none.
 pub const IMAGE: &str = "muster/etcd:3.6.16";
 /// Its members change their common version only together, and never back.
-pub const LINE: Line = Line { engine: "etcd", fixed: 1, back: false, instead: "write it as it was" };
+pub const LINE: ReleaseLine =
+    ReleaseLine { engine: "etcd", fixed: 1, back: false, instead: "restore the previous image" };
 /// Clients, and the gateway that speaks JSON.
 pub const CLIENT_PORT: u16 = 2379;
 
@@ -65,11 +70,15 @@ struct Settings {
 }
 
 impl Settings {
+    fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
+    }
+
     fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let members = fields.number("members", 1, 7).unwrap_or(3) as u32;
         if members.is_multiple_of(2) {
-            fields.problem("members", "an even number of members", "write 1, 3, 5 or 7");
+            fields.problem("members", "the number of members must be odd", "use 1, 3, 5 or 7");
         }
         let network = parts::network(&mut fields, "dbnet", platform);
         let image = parts::image(&mut fields, "image", IMAGE);
@@ -86,17 +95,26 @@ impl Kind for Etcd {
         let mut problems = Settings::read(spec, Some(platform)).1;
         problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
         // Its client port knows no passwords, so it must never be what an application connects to.
-        problems.extend(parts::refuse_alone(name, platform, "etcd", "a `postgres` service brings its own"));
+        problems.extend(parts::refuse_alone(
+            name,
+            platform,
+            "etcd",
+            "remove it: a `postgres` service creates its own etcd",
+        ));
         problems
     }
 
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy { release_line: Some(LINE), elects_leader: true, ..Policy::DEFAULT }
+    }
+
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
-        let settings = Settings::read(spec, None).0;
+        let settings = Settings::of(spec);
         Layout {
             slots: settings.members,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![settings.network],
+            networks: vec![settings.network.clone()],
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: true,
             never_with: Vec::new(),
@@ -107,46 +125,17 @@ impl Kind for Etcd {
         }
     }
 
-    fn line(&self) -> Option<Line> {
-        Some(LINE)
-    }
-
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
-        render::render(context, &Settings::read(context.spec, None).0)
-    }
-
-    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        votes::stop_guard(context, &Settings::read(context.spec, None).0.network, CLIENT_PORT, "/health")
+        render::render(context, Settings::of(context.spec))
     }
 
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         observe::interpret(status)
     }
 
-    fn may_place(&self, service: &ServiceFacts<'_>) -> Result<(), Wait> {
-        join::may_place(service)
-    }
-
-    /// All at once, but only when every address is known: the first start writes the member list for good. One that
-    /// comes later only when the others know it.
-    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Wait> {
-        let stranger = |m: &&super::MemberFacts| m.slot == slot && join::is_stranger(service, m);
-        let others = alone::successor(service).is_none();
-        if service.formed && others && service.members.iter().any(|m| stranger(&m)) {
-            return Err(Wait(format!("the other members of {} do not know it yet", service.name)));
-        }
-        votes::all_placed(service)
-    }
-
-    /// Whether it takes writes or not: its list of members is written.
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        let in_step = service.members.iter().filter(|member| observe::is_in_step(member)).count();
-        in_step >= parts::majority(service.slots as usize)
-    }
-
     /// One that is in step follows a leader, so there is a majority, of however many the cluster is since it began anew.
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        let health = votes::health(service);
+        let health = quorum::health(service);
         let fewer = service.members.len() < service.slots as usize;
         match fewer && service.members.iter().any(parts::is_ready) {
             true => parts::health(health.word.min(HealthWord::Critical), health.reasons),
@@ -158,14 +147,83 @@ impl Kind for Etcd {
         observe::largest(service).into_iter().collect()
     }
 
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        quorum::survivability(service)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Etcd {
+    /// Whether it takes writes or not: its list of members is written.
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        let in_step = service.members.iter().filter(|member| observe::is_in_step(member)).count();
+        in_step >= parts::majority(service.slots as usize)
+    }
+
+    fn may_place(&self, service: &ServiceFacts<'_>) -> Result<(), Reason> {
+        join::may_place(service)
+    }
+
+    /// All at once, but only when every address is known: the first start writes the member list for good. One that
+    /// comes later only when the others know it.
+    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
+        let stranger = |m: &&crate::kind::MemberFacts| m.slot == slot && join::is_stranger(service, m);
+        let others = alone::successor(service).is_none();
+        if service.formed && others && service.members.iter().any(|m| stranger(&m)) {
+            return Err(reason::not_added(service.name));
+        }
+        quorum::all_placed(service)
+    }
+
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         parts::one_at_a_time(service, |member| self.may_stop(service, member))
     }
 
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         parts::others_ready(service, member)
     }
 
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        quorum::stop_guard(context, &Settings::of(context.spec).network, CLIENT_PORT, "/health")
+    }
+
+    /// A member that is only stopped would still be counted in every majority.
+    fn may_retire(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
+        Err(reason::cannot_shrink(service.name))
+    }
+
+    /// Two members have no majority as soon as one of them is lost: it goes on to three.
+    fn keeps_members(&self, highest: u32) -> Option<(&'static str, u32)> {
+        Some(("members", highest | 1))
+    }
+
+    /// Only with a majority that can agree on the change, and one change at a time.
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        if alone::is_alone(service) {
+            return alone::may_replace(service, member);
+        }
+        let others = || service.members.iter().filter(|m| m.member != member);
+        if let Some(other) = others().find(|m| m.host_up && !observe::is_in_step(m)) {
+            return Err(parts::why_not_ready(service, other));
+        }
+        // One without a vote takes nothing away, and holds the next one up.
+        let votes = service.members.iter().any(|m| m.member == member && join::has_vote(service, m));
+        if !votes && others().any(observe::is_in_step) {
+            return Ok(());
+        }
+        let (ready, need) =
+            (others().filter(|m| observe::is_in_step(m)).count(), parts::majority(service.slots as usize));
+        if ready < need {
+            return Err(reason::no_quorum_for_change(service.name, ready, need));
+        }
+        Ok(())
+    }
+}
+
+impl Procedures for Etcd {
     fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
         let joins = || alone::due(service).or_else(|| join::due(service));
         anew::due(service).or_else(joins).or_else(|| defragment::due(service))
@@ -186,54 +244,11 @@ impl Kind for Etcd {
     }
 
     /// The hosts that were gone are back, and there is a majority; or a new member runs at last.
-    fn goes_on_by_itself(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
+    fn resumes_automatically(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
         match procedure.name.as_str() {
             anew::NAME => true,
             join::JOIN => join::goes_on(service, procedure),
             _ => false,
         }
-    }
-
-    /// Only with a majority that can agree on the change, and one change at a time.
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        if alone::is_alone(service) {
-            return alone::may_replace(service, member);
-        }
-        let others = || service.members.iter().filter(|m| m.member != member);
-        if let Some(other) = others().find(|m| m.host_up && !observe::is_in_step(m)) {
-            return Err(Wait(parts::why_not_ready(service, other)));
-        }
-        // One without a vote takes nothing away, and holds the next one up.
-        let votes = service.members.iter().any(|m| m.member == member && join::has_vote(service, m));
-        if !votes && others().any(observe::is_in_step) {
-            return Ok(());
-        }
-        let (ready, need) =
-            (others().filter(|m| observe::is_in_step(m)).count(), parts::majority(service.slots as usize));
-        if ready < need {
-            return Err(Wait(format!(
-                "{ready} other members of {} are in step, {need} must agree",
-                service.name
-            )));
-        }
-        Ok(())
-    }
-
-    /// Two members have no majority as soon as one of them is lost: it goes on to three.
-    fn keeps_members(&self, highest: u32) -> Option<(&'static str, u32)> {
-        Some(("members", highest | 1))
-    }
-
-    /// A member that is only stopped would still be counted in every majority.
-    fn may_retire(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Wait> {
-        Err(Wait(format!("{} is not made smaller", service.name)))
-    }
-
-    fn elects_by_itself(&self) -> bool {
-        true
-    }
-
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        votes::survivability(service)
     }
 }

@@ -8,10 +8,11 @@ use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::{Etcd, join};
+use crate::kind::{Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, UpdateStep};
 use crate::kinds::golden::{
     child_of_postgres, compare, facts, locks, member, name, peer, refused, running, spec,
 };
-use crate::kinds::{Kind, MemberFacts, Procedure, ProcedureStep, ServiceFacts, UpdateStep};
+use crate::model::procedure::Procedure;
 
 const POSTGRES: &str = r#"{"kind":"postgres"}"#;
 
@@ -68,7 +69,9 @@ fn roles_and_alarms_are_read() {
     let learner = it(&ok, &json!({"header":{"member_id":"9"},"isLearner":true}), &quiet);
     assert_eq!((learner.role.as_deref(), learner.detail.as_str()), (Some("learner"), "no leader"));
     let full = it(&ok, &status, &json!({"alarms":[{"memberID":"7","alarm":"NOSPACE"}]}));
-    assert!(!full.ready && full.caught_up && full.detail.starts_with("alarm NOSPACE: its file is full"));
+    assert!(
+        !full.ready && full.caught_up && full.detail.starts_with("alarm NOSPACE: database quota exceeded")
+    );
     let corrupt = it(&ok, &status, &json!({"alarms":[{"memberID":"7","alarm":"CORRUPT"}]}));
     assert_eq!((corrupt.ready, corrupt.detail.as_str()), (false, "alarm CORRUPT"));
     let away = it(&json!({"health":"false"}), &status, &json!({"alarms":[{"alarm":"NOSPACE"}]}));
@@ -110,7 +113,7 @@ fn all_start_together_and_are_touched_one_by_one_leader_last() {
     members[0].current = false;
     members[2] = member(3, "follower", false);
     let step = Etcd.next_update(&facts(&service, &spec, members.clone()));
-    assert!(matches!(step, UpdateStep::Wait(why) if why.contains("locks/3")));
+    assert!(matches!(step, UpdateStep::Wait(why) if why.text().contains("locks/3")));
     let health = Etcd.health(&facts(&service, &spec, members.clone()));
     assert_eq!(health.word, HealthWord::Critical);
     members[0].seen = None;
@@ -135,7 +138,7 @@ fn a_new_member_that_starts_late_gets_its_vote_without_an_operator() {
     let goes_on = |third: MemberFacts| {
         let members = vec![member(1, "leader", true), member(2, "follower", true), third];
         let known = ServiceFacts { records: &records, ..facts(&service, &spec, members) };
-        Etcd.goes_on_by_itself(&known, &joining())
+        Etcd.resumes_automatically(&known, &joining())
     };
     let new = |role, ready| MemberFacts { joins_existing: true, ..member(3, role, ready) };
     let missing = MemberFacts { seen: None, ..new("", false) };
@@ -149,11 +152,14 @@ fn an_operator_is_asked_after_twenty_tries_to_let_a_member_in() {
     let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
     let new = MemberFacts { joins_existing: true, ..member(3, "", false) };
     let it = facts(&service, &spec, vec![member(1, "leader", true), member(2, "follower", true), new]);
-    let failed = ("put on the list".to_owned(), TaskOutcome::Failed { why: "unhealthy cluster".to_owned() });
+    let failed = (
+        "locks-3-3 is put on the list".to_owned(),
+        TaskOutcome::Failed { why: "unhealthy cluster".to_owned() },
+    );
     let after = |tries| Etcd.proceed(&it, &joining(), &vec![failed.clone(); tries]);
     assert!(matches!(after(19), ProcedureStep::Task { .. }));
     let ProcedureStep::NeedsOperator { reason, .. } = after(20) else { panic!("nobody was asked") };
-    assert_eq!(reason, "locks: put on the list: unhealthy cluster");
+    assert_eq!(reason.text(), "locks: adding locks-3-3 as a learner failed: unhealthy cluster");
 }
 
 #[test]
@@ -164,7 +170,7 @@ fn once_the_majority_is_lost_the_work_that_is_due_begins_with_a_question() {
     let it = ServiceFacts { now: Timestamp(100_000), ..known };
     let due = Etcd.due(&it).expect("nobody is left who could agree");
     let next = Etcd.proceed(&it, &due, &[]);
-    assert!(matches!(next, ProcedureStep::NeedsOperator { word: true, .. }), "{next:?}");
+    assert!(matches!(next, ProcedureStep::NeedsOperator { confirms: true, .. }), "{next:?}");
 }
 
 #[test]
@@ -172,7 +178,7 @@ fn a_learner_says_that_it_has_no_vote_yet() {
     let status = json!({"header":{"member_id":"9"},"leader":"7","isLearner":true});
     let answers = [("health", true, json!({"health":"true"})), ("status", true, status)];
     let seen = Etcd.interpret(&spec(r#"{"kind":"etcd"}"#), &running("x", 1, 1, &answers));
-    assert_eq!((seen.ready, seen.detail.as_str()), (false, "has no vote yet"));
+    assert_eq!((seen.ready, seen.detail.as_str()), (false, "learner, not yet a voting member"));
 }
 
 #[test]
@@ -185,5 +191,5 @@ fn the_largest_file_is_told_in_mib() {
         MemberFacts { seen: Some(seen), ..member(slot, "", true) }
     };
     let told = Etcd.detail(&facts(&service, &spec, vec![with_file(1, 100), with_file(2, 200)]));
-    assert_eq!(told, ["locks: 192 of 512 MiB in its largest file, 32 in use"]);
+    assert_eq!(told, ["locks: largest database file is 192 MiB of a 512 MiB quota, 32 MiB in use"]);
 }

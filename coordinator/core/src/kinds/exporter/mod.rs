@@ -1,5 +1,5 @@
-//! One program beside each member of another service that serves that member's metrics to Prometheus, or hands on what members
-//! serve themselves. How it asks is the owner's kind. Nothing waits for it, and nothing is stopped or moved because of it.
+//! The kind `exporter`: a sidecar for each member of another service that exposes its metrics to Prometheus, or relays
+//! those that members expose themselves. Nothing waits for it, and nothing is stopped or moved because of it.
 
 pub mod relay;
 mod render;
@@ -15,12 +15,15 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 use self::relay::Page;
-use super::metrics::{self, Metrics};
-use super::settings::Fields;
-use super::{
-    Child, ChildOrder, Endpoint, Kind, Layout, Observed, Peer, Problem, RenderContext, ServiceFacts,
-    Survivability, UpdateStep, Wait, parts,
+use crate::kind::metrics::{self, Metrics};
+use crate::kind::settings::Fields;
+use crate::kind::{
+    Child, Endpoint, Kind, Layout, Lifecycle, Peer, Policy, Problem, Provider, RenderContext, ServiceFacts,
+    Survivability, UpdateStep, parts,
 };
+use crate::model::observed::Observed;
+use crate::state::ChildOrder;
+use muster_model::reason::Reason;
 
 pub use render::AGAIN;
 
@@ -44,6 +47,10 @@ struct Settings {
 }
 
 impl Settings {
+    fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
+    }
+
     fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let network = parts::network(&mut fields, "dbnet", platform);
@@ -53,9 +60,9 @@ impl Settings {
         let port = fields.number("port", 1, u64::from(u16::MAX)).unwrap_or(9187) as u16;
         let slots: Vec<u32> = fields.get("slots", "write the slots of the owner").unwrap_or_default();
         if slots.len() > SLOTS_MAX {
-            fields.problem("slots", "more slots than a service has", "write the slots of the owner");
+            fields.problem("slots", "too many slots", "write the slots of the owner");
         }
-        let pages = fields.get("pages", "write what members serve themselves").unwrap_or_default();
+        let pages = fields.get("pages", "write the metrics pages that members expose").unwrap_or_default();
         (Self { network, readers, image, port, slots, pages }, fields.finish())
     }
 
@@ -85,7 +92,7 @@ pub fn child(owner: &ServiceSpec, metrics: &Metrics, network: &Name, slots: Vec<
         update: owner.update.clone(),
         replace_after: None,
         renamed_from: None,
-        settings: own.as_object().cloned().unwrap_or_default(),
+        settings: own.as_object().cloned().unwrap_or_default().into(),
     };
     Child { role: parts::known_name(metrics::WHAT), spec, order: ChildOrder::AfterOwner }
 }
@@ -102,17 +109,21 @@ impl Kind for Exporter {
             name,
             platform,
             "exporter",
-            "write `metrics: true` in the service that is to be looked at",
+            "write `metrics: true` in the service to be monitored",
         ));
         problems
     }
 
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy { sidecar: true, ..Policy::DEFAULT }
+    }
+
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
-        let settings = Settings::read(spec, None).0;
+        let settings = Settings::of(spec);
         Layout {
             slots: settings.slots.len() as u32,
             networks: settings.networks(),
-            numbers: settings.slots,
+            numbers: settings.slots.clone(),
             apart: Vec::new(),
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: false,
@@ -124,11 +135,11 @@ impl Kind for Exporter {
     }
 
     fn uses(&self, spec: &ServiceSpec) -> Vec<Name> {
-        Settings::read(spec, None).0.pages.into_iter().map(|page| page.service).collect()
+        Settings::of(spec).pages.clone().into_iter().map(|page| page.service).collect()
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
-        render::render(context, &Settings::read(context.spec, None).0)
+        render::render(context, Settings::of(context.spec))
     }
 
     /// Ready = it answers; whether it reaches its member is for whoever reads its answer, which says so.
@@ -149,22 +160,26 @@ impl Kind for Exporter {
         parts::health(word, health.reasons)
     }
 
-    fn beside_owner(&self) -> bool {
-        true
-    }
-
-    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        parts::one_at_a_time(service, |member| self.may_stop(service, member))
-    }
-
-    fn may_stop(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Wait> {
-        Ok(())
-    }
-
     fn survivability(&self, _service: &ServiceFacts<'_>) -> Survivability {
         Survivability::default()
     }
 
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Exporter {
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        parts::one_at_a_time(service, |member| self.may_stop(service, member))
+    }
+
+    fn may_stop(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
+        Ok(())
+    }
+}
+
+impl Provider for Exporter {
     /// What Prometheus reads.
     fn endpoints(
         &self,
@@ -174,13 +189,13 @@ impl Kind for Exporter {
         served: &BTreeMap<Name, Vec<Peer>>,
         _user: Option<&str>,
     ) -> Vec<Endpoint> {
-        let settings = Settings::read(spec, None).0;
+        let settings = Settings::of(spec);
         let url = |peer: &Peer| {
             format!("http://{}:{}/metrics", parts::address(peer, &settings.readers), settings.port)
         };
         let urls: Vec<String> = match settings.pages.is_empty() {
             true => peers.iter().map(url).collect(),
-            false => relay::urls(&settings, peers, served),
+            false => relay::urls(settings, peers, served),
         };
         urls.into_iter().map(|url| Endpoint { role: metrics::WHAT.to_owned(), url }).collect()
     }

@@ -1,4 +1,4 @@
-//! MariaDB with Galera: the trait's answers, each given by a file of its own. Decides nothing itself.
+//! The `mariadb` kind: MariaDB with Galera. Implements the kind traits by delegating to its submodules.
 
 pub mod arbitrator;
 mod cold_start;
@@ -8,6 +8,7 @@ mod decide;
 mod guard;
 mod metrics;
 mod observe;
+mod reason;
 mod render;
 pub mod router;
 mod settings;
@@ -19,23 +20,27 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name, TaskId};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Ask, Guard, Predicate, Probe, Rendered, Task, TaskKind};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::Value;
 
 use self::router::choice::Router;
 use self::settings::{Mode, Settings};
-use super::describe::describe;
-use super::haproxy::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
-use super::metrics::{Source, WHAT};
-use super::rotate::{self, Rotation};
-use super::tls::{self, Tls};
-use super::versions::Line;
-use super::{
-    Child, Endpoint, Kind, Layout, Observed, Peer, Problem, Procedure, ProcedureStep, RenderContext,
-    SecretNeed, ServiceFacts, Survivability, UpdateStep, Wait, WriterEngine, parts,
+use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
+use crate::kind::metrics::{Source, WHAT};
+use crate::kind::rotate::{self, Rotation};
+use crate::kind::settings_schema::describe;
+use crate::kind::tls;
+use crate::kind::versions::ReleaseLine;
+use crate::kind::{
+    Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Survivability, UpdateStep, WriterEngine, parts,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// Clients of a member itself; of the proxies, the way to the one that takes writes.
 pub const PORT: u16 = 3306;
@@ -46,14 +51,11 @@ const MONITOR: &str = "muster_monitor";
 /// Where a member says how it is, to the proxies and to its agent.
 const CHECK_PORT: u16 = 9200;
 const PROXIES: u32 = 2;
+/// The hint for a setting that cannot be changed.
+const NEW_SERVICE: &str = "restore the previous value, or create a new service and copy the data";
 /// A series (10.11) is what other engines call a major version: its tables are upgraded once, and members of two series
 /// replicate only by luck.
-const LINE: Line = Line {
-    engine: "MariaDB",
-    fixed: 2,
-    back: true,
-    instead: "write it as it was, or make another service beside it and copy the data",
-};
+const LINE: ReleaseLine = ReleaseLine { engine: "MariaDB", fixed: 2, back: true, instead: NEW_SERVICE };
 /// Record: the history that all members of the cluster belong to.
 const HISTORY: &str = "history";
 /// Record: the members that had everything when all were in step.
@@ -75,6 +77,15 @@ impl Kind for Mariadb {
         problems
     }
 
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        Policy {
+            release_line: Some(LINE),
+            tls: Settings::of(spec).tls,
+            adds_before_removing: Settings::of(spec).mode == Mode::Ha,
+            ..Policy::DEFAULT
+        }
+    }
+
     fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
         let settings = Settings::of(spec);
         let proxies = || {
@@ -83,52 +94,19 @@ impl Kind for Mariadb {
             proxy
         };
         let proxies = (settings.mode == Mode::Ha).then(proxies);
-        let arbitrator = arbitrator::child(name, spec, &settings);
-        proxies.into_iter().chain(arbitrator).chain(metrics::children(name, spec, &settings)).collect()
-    }
-
-    fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
-        if Settings::of(present).mode != Settings::of(written).mode {
-            let help = "write it as it was, or make another service beside it and copy the data";
-            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), help));
-        }
-        if Settings::of(present).router != Settings::of(written).router {
-            let help = "write it as it was, or make another service beside it and copy the data";
-            return Err(Problem::new("router", format!("the router of `{name}` cannot be changed"), help));
-        }
-        LINE.judge("image", &Settings::of(present).image, &Settings::of(written).image)
-    }
-
-    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Wait> {
-        parts::among_several(Settings::of(spec).mode != Mode::Single)
-    }
-
-    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Wait> {
-        match Settings::of(spec).mode {
-            Mode::Ha => Ok(("members", Value::from(count))),
-            Mode::Single => {
-                Err(Wait("it is `single`: make another service beside it and copy the data".to_owned()))
-            }
-        }
-    }
-
-    fn line(&self) -> Option<Line> {
-        Some(LINE)
-    }
-
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
+        let arbitrator = arbitrator::child(name, spec, settings);
+        proxies.into_iter().chain(arbitrator).chain(metrics::children(name, spec, settings)).collect()
     }
 
     fn layout(&self, name: &Name, spec: &ServiceSpec) -> Layout {
         let settings = Settings::of(spec);
         let arbitrated = settings.arbitrators() > 0;
-        let limits = render::limits(spec, &settings);
+        let limits = render::limits(spec, settings);
         Layout {
             slots: settings.members,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![settings.network],
+            networks: vec![settings.network.clone()],
             limits,
             one_per_host: true,
             never_with: arbitrated.then(|| arbitrator::name_of(name)).into_iter().collect(),
@@ -149,32 +127,12 @@ impl Kind for Mariadb {
         all.map(|what| SecretNeed { name: render::secret(name, &what) }).collect()
     }
 
-    fn tls(&self, spec: &ServiceSpec) -> Tls {
-        Settings::of(spec).tls
-    }
-
-    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
-        Some(metrics::source(name, &Settings::of(spec), member))
-    }
-
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
     }
 
-    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        guard::of_member(context)
-    }
-
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         observe::interpret(spec, status)
-    }
-
-    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Wait> {
-        decide::may_start(service, slot)
-    }
-
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        decide::is_formed(service)
     }
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
@@ -185,69 +143,116 @@ impl Kind for Mariadb {
         decide::detail(service)
     }
 
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        decide::survivability(service)
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn failover(&self) -> Option<&dyn Failover> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn secret_rotation(&self) -> Option<&dyn SecretRotation> {
+        Some(self)
+    }
+
+    fn drillable(&self) -> Option<&dyn Drillable> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Mariadb {
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        decide::is_formed(service)
+    }
+
+    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
+        decide::may_start(service, slot)
+    }
+
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         decide::next_update(service)
     }
 
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         decide::may_stop(service, member)
     }
 
-    fn rotation(&self, spec: &ServiceSpec, _what: &str) -> Result<Rotation, Wait> {
-        let router = Settings::of(spec).router;
-        if router != Router::Haproxy {
-            return Err(Wait(format!("router {} reads its passwords only when it is made", router.name())));
-        }
-        Ok(Rotation::smooth(
-            "open sessions stay; a user has one password, so a new login with the old one is refused within a second",
-        ))
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        guard::of_member(context)
     }
 
-    /// Only the one that clients write to does it; it reaches the others as a row does.
-    fn enforce(&self, service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        let give = |member: &super::MemberFacts| {
-            let label = format!("{}/{} is given the new passwords", service.name, member.slot);
-            (label, rotate::action(member.member, "converge", render::CONVERGE_MS))
-        };
-        service.members.iter().map(give).collect()
-    }
-
-    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
-        (Settings::of(service.spec).mode == Mode::Ha).then(|| cold_start::due(service))?
-    }
-
-    fn proceed(
-        &self,
-        service: &ServiceFacts<'_>,
-        procedure: &Procedure,
-        answers: &[(String, TaskOutcome)],
-    ) -> ProcedureStep {
-        cold_start::proceed(service, procedure, answers)
-    }
-
-    fn goes_on_by_itself(&self, _service: &ServiceFacts<'_>, _procedure: &Procedure) -> bool {
-        true
-    }
-
-    fn adds_first(&self, spec: &ServiceSpec) -> bool {
-        Settings::of(spec).mode == Mode::Ha
-    }
-
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         decide::may_replace(service, member)
     }
+}
 
-    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Wait> {
+impl Configurable for Mariadb {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
+    }
+
+    fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
+        if Settings::of(present).mode != Settings::of(written).mode {
+            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), NEW_SERVICE));
+        }
+        if Settings::of(present).router != Settings::of(written).router {
+            return Err(Problem::new(
+                "router",
+                format!("the router of `{name}` cannot be changed"),
+                NEW_SERVICE,
+            ));
+        }
+        LINE.judge("image", &Settings::of(present).image, &Settings::of(written).image)
+    }
+
+    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        match Settings::of(spec).mode {
+            Mode::Ha => Ok(("members", Value::from(count))),
+            Mode::Single => Err(reason::single_not_scalable()),
+        }
+    }
+
+    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
+        let settings = Settings::of(spec);
+        let votes = (settings.arbitrators() > 0).then(|| {
+            "two members hold the data and an arbitrator on a third host only votes: writes survive the loss of one \
+             host, but the writer is also the donor of any full state transfer (SST)"
+                .to_owned()
+        });
+        let remarks = settings.router.remark().into_iter().chain(votes);
+        remarks.map(|remark| format!("{name}: {remark}")).collect()
+    }
+}
+
+impl Failover for Mariadb {
+    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason> {
+        parts::among_several(Settings::of(spec).mode != Mode::Single)
+    }
+
+    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
+        decide::leader(service).map(|member| member.slot)
+    }
+
+    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
         let router = Settings::of(service.spec).router;
         if router != Router::Haproxy {
-            return Err(Wait(format!(
-                "router {} chooses the member that takes writes itself",
-                router.name()
-            )));
+            return Err(reason::router_selects_writer(router.name()));
         }
-        let from = decide::leader(service).ok_or_else(|| Wait("no writer is known".to_owned()))?;
+        let from = decide::leader(service).ok_or_else(reason::no_writer)?;
         if to == Some(from.slot) {
-            return Err(Wait(format!("clients write to {}/{} already", service.name, from.slot)));
+            return Err(reason::already_writer(&parts::title(service, from)));
         }
         let to = decide::candidate(service, to)?;
         let guard = Guard {
@@ -267,68 +272,60 @@ impl Kind for Mariadb {
             timeout_ms: SWITCHOVER_TIMEOUT_MS,
         })
     }
+}
 
-    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
-        decide::leader(service).map(|member| member.slot)
+impl Procedures for Mariadb {
+    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
+        (Settings::of(service.spec).mode == Mode::Ha).then(|| cold_start::due(service))?
     }
 
-    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        let Settings { network, metrics, .. } = Settings::of(spec);
-        let server = |peer: &Peer| Server {
-            name: parts::member_name(name, peer.slot, peer.member),
-            address: parts::address(peer, &network),
-            port: PORT,
-            check_port: Some(CHECK_PORT),
-            options: "",
-        };
-        let listener = |name, port, note, options: &[&str], uri| Listener {
-            name,
-            ports: vec![Port::Plain(port)],
-            only: None,
-            mode: ProxyMode::Tcp,
-            note,
-            options: options.iter().map(|line| (*line).to_owned()).collect(),
-            check: Check::Http { method: "GET", uri },
-            servers: members.iter().map(server).collect(),
-        };
-        Front {
-            listeners: vec![
-                listener(
-                    "write",
-                    PORT,
-                    "One member answers 200 here: the one whose name is in a row that Galera replicates.",
-                    &[],
-                    "/write",
-                ),
-                listener(
-                    "read",
-                    READ_PORT,
-                    "Every member in step; a moment behind the writer unless a session sets wsrep_sync_wait.",
-                    &["balance leastconn"],
-                    "/read",
-                ),
-            ],
-            vital: Some(Vital { listener: "write", stands: "writer", fails: "no writer" }),
-            holds: false,
-            metrics: metrics.is_some(),
+    fn proceed(
+        &self,
+        service: &ServiceFacts<'_>,
+        procedure: &Procedure,
+        answers: &[(String, TaskOutcome)],
+    ) -> ProcedureStep {
+        cold_start::proceed(service, procedure, answers)
+    }
+
+    fn resumes_automatically(&self, _service: &ServiceFacts<'_>, _procedure: &Procedure) -> bool {
+        true
+    }
+}
+
+impl SecretRotation for Mariadb {
+    fn rotation(&self, spec: &ServiceSpec, _what: &str) -> Result<Rotation, Reason> {
+        let router = Settings::of(spec).router;
+        if router != Router::Haproxy {
+            return Err(reason::router_cannot_rotate(router.name()));
         }
+        Ok(Rotation::smooth(
+            "open sessions stay connected; a user has one password, so new logins with the old one fail within a second",
+        ))
     }
 
-    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
-        let settings = Settings::of(spec);
-        let votes = (settings.arbitrators() > 0).then(|| {
-            "two members have the data, an arbitrator on a third host only votes: a lost host keeps writes; a member that needs \
-             a whole copy is given it by the one that takes the writes"
-                .to_owned()
-        });
-        let remarks = settings.router.remark().into_iter().chain(votes);
-        remarks.map(|remark| format!("{name}: {remark}")).collect()
+    /// Only the one that clients write to does it; it reaches the others as a row does.
+    fn enforce(&self, service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        let give = |member: &crate::kind::MemberFacts| {
+            let label = format!("{}/{} is given the new passwords", service.name, member.slot);
+            (label, rotate::action(member.member, "converge", render::CONVERGE_MS))
+        };
+        service.members.iter().map(give).collect()
+    }
+}
+
+impl Drillable for Mariadb {
+    fn writer(&self) -> WriterEngine {
+        WriterEngine::Mariadb
     }
 
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        decide::survivability(service)
+    /// It makes a table: only who owns a database surely may.
+    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
+        Ok(Settings::of(spec).databases.first().map(|database| database.owner.clone()))
     }
+}
 
+impl Provider for Mariadb {
     fn endpoints(
         &self,
         name: &Name,
@@ -368,12 +365,49 @@ impl Kind for Mariadb {
         }
     }
 
-    fn writer(&self, _spec: &ServiceSpec) -> Option<WriterEngine> {
-        Some(WriterEngine::Mariadb)
+    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
+        let Settings { network, metrics, .. } = Settings::of(spec);
+        let server = |peer: &Peer| Server {
+            name: parts::member_name(name, peer.slot, peer.member),
+            address: parts::address(peer, network),
+            port: PORT,
+            check_port: Some(CHECK_PORT),
+            options: "",
+        };
+        let listener = |name, port, note, options: &[&str], uri| Listener {
+            name,
+            ports: vec![Port::Plain(port)],
+            only: None,
+            mode: ProxyMode::Tcp,
+            note,
+            options: options.iter().map(|line| (*line).to_owned()).collect(),
+            check: Check::Http { method: "GET", uri },
+            servers: members.iter().map(server).collect(),
+        };
+        Front {
+            listeners: vec![
+                listener(
+                    "write",
+                    PORT,
+                    "One member answers 200 here: the one whose name is in a row that Galera replicates.",
+                    &[],
+                    "/write",
+                ),
+                listener(
+                    "read",
+                    READ_PORT,
+                    "Every member in step; a moment behind the writer unless a session sets wsrep_sync_wait.",
+                    &["balance leastconn"],
+                    "/read",
+                ),
+            ],
+            vital: Some(Vital { listener: "write", stands: "writer", fails: "no writer" }),
+            holds: false,
+            metrics: metrics.is_some(),
+        }
     }
 
-    /// It makes a table: only who owns a database surely may.
-    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Wait> {
-        Ok(Settings::of(spec).databases.into_iter().next().map(|database| database.owner))
+    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
+        Some(metrics::source(name, Settings::of(spec), member))
     }
 }

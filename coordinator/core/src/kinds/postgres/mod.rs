@@ -1,4 +1,4 @@
-//! PostgreSQL under Patroni: the trait's answers, each given by a file of its own. Decides nothing itself.
+//! The kind `postgres`: PostgreSQL managed by Patroni. Implements the kind's traits by delegating to the submodules.
 
 mod apart;
 mod decide;
@@ -6,6 +6,7 @@ mod lower;
 mod metrics;
 mod observe;
 mod parameters;
+mod reason;
 mod reclone;
 mod release;
 mod render;
@@ -23,22 +24,27 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Guard, Rendered, Task};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::{Map, Value, json};
 
 use self::settings::{Mode, Settings};
-use super::describe::describe;
-use super::haproxy::front::{Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
-use super::metrics::{Source, WHAT};
-use super::rotate::Rotation;
-use super::tls::{self, Tls};
-use super::versions::Line;
-use super::{
-    Child, ChildOrder, Endpoint, Kind, Layout, Observed, Peer, Problem, Procedure, ProcedureStep,
-    RenderContext, SecretNeed, ServiceFacts, Survivability, UpdateStep, Wait, WriterEngine, parts,
+use crate::kind::front::{Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
+use crate::kind::metrics::{Source, WHAT};
+use crate::kind::rotate::Rotation;
+use crate::kind::settings_schema::describe;
+use crate::kind::tls;
+use crate::kind::versions::ReleaseLine;
+use crate::kind::{
+    Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Survivability, UpdateStep, WriterEngine, parts,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::ChildOrder;
+use crate::state::command::TaskDraft;
 
 /// Clients and replication.
 pub const PORT: u16 = 5432;
@@ -50,11 +56,11 @@ const WRITE_PORT: u16 = 5000;
 const READ_PORT: u16 = 5001;
 const PROXIES: u32 = 2;
 /// The data of one major version cannot be read by another one.
-const LINE: Line = Line {
+const LINE: ReleaseLine = ReleaseLine {
     engine: "PostgreSQL",
     fixed: 1,
     back: true,
-    instead: "write it as it was, or make a second service of the new version beside it and copy the data",
+    instead: "restore the previous image, or create a second service with the new version and copy the data",
 };
 
 /// The kind `postgres`.
@@ -72,6 +78,15 @@ impl Kind for Postgres {
         problems
     }
 
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        Policy {
+            release_line: Some(LINE),
+            tls: Settings::of(spec).tls,
+            marks_newcomers: Settings::of(spec).holds_newcomers(),
+            ..Policy::DEFAULT
+        }
+    }
+
     fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
         let settings = Settings::of(spec);
         let child = |role: &str, kind: &str, order, own: Value| {
@@ -86,7 +101,7 @@ impl Kind for Postgres {
                 update: spec.update.clone(),
                 replace_after: None,
                 renamed_from: None,
-                settings: map,
+                settings: map.into(),
             };
             Child { role: parts::known_name(role), spec, order }
         };
@@ -102,12 +117,8 @@ impl Kind for Postgres {
             let proxy = json!({ "replicas": PROXIES, "image": settings.proxy_image });
             children.push(child("proxy", "haproxy", ChildOrder::AfterOwner, proxy));
         }
-        children.extend(metrics::children(name, spec, &settings));
+        children.extend(metrics::children(name, spec, settings));
         children
-    }
-
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -116,8 +127,8 @@ impl Kind for Postgres {
             slots: settings.members,
             numbers: Vec::new(),
             apart: Vec::new(),
-            limits: render::limits(spec, &settings),
-            networks: vec![settings.network],
+            limits: render::limits(spec, settings),
+            networks: vec![settings.network.clone()],
             one_per_host: true,
             never_with: Vec::new(),
             host_ports: Vec::new(),
@@ -126,33 +137,6 @@ impl Kind for Postgres {
             // replaced while the old one is only silent. A single member is the only copy.
             exclusive: settings.mode == Mode::Single,
         }
-    }
-
-    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Wait> {
-        match Settings::of(spec).mode {
-            Mode::Ha => Ok(("members", json!(count))),
-            Mode::Single => Err(Wait(
-                "it is `single`: write `mode: ha` in the file and apply it; the data stays".to_owned(),
-            )),
-        }
-    }
-
-    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Wait> {
-        parts::among_several(Settings::of(spec).mode != Mode::Single)
-    }
-
-    fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
-        if (Settings::of(old).mode, Settings::of(new).mode) == (Mode::Ha, Mode::Single) {
-            let message = format!("service `{name}` cannot become `single`: its etcd is not made smaller");
-            return Err(Problem::new("mode", message, "write `mode: ha` and `members: 2` instead"));
-        }
-        let (old, new) = (Settings::of(old), Settings::of(new));
-        super::etcd::LINE.judge("etcd_image", &old.etcd_image, &new.etcd_image)?;
-        LINE.judge("image", &old.image, &new.image)
-    }
-
-    fn line(&self) -> Option<Line> {
-        Some(LINE)
     }
 
     fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
@@ -164,90 +148,153 @@ impl Kind for Postgres {
             .collect()
     }
 
-    fn tls(&self, spec: &ServiceSpec) -> Tls {
-        Settings::of(spec).tls
-    }
-
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
-    }
-
-    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        release::stop_guard(context, &Settings::of(context.spec))
-    }
-
-    fn tells_newcomers(&self, spec: &ServiceSpec) -> bool {
-        Settings::of(spec).holds_newcomers()
     }
 
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         observe::interpret(spec, status)
     }
 
-    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Wait> {
-        decide::may_start(service, slot)
-    }
-
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        decide::is_formed(service, &Settings::of(service.spec))
-    }
-
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        decide::health(service, &Settings::of(service.spec))
+        decide::health(service, Settings::of(service.spec))
     }
 
     fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
-        decide::detail(service, &Settings::of(service.spec))
+        decide::detail(service, Settings::of(service.spec))
+    }
+
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        decide::survivability(service, Settings::of(service.spec))
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn failover(&self) -> Option<&dyn Failover> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn secret_rotation(&self) -> Option<&dyn SecretRotation> {
+        Some(self)
+    }
+
+    fn drillable(&self) -> Option<&dyn Drillable> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Postgres {
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        decide::is_formed(service, Settings::of(service.spec))
+    }
+
+    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
+        decide::may_start(service, slot)
     }
 
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        decide::next_update(service, &Settings::of(service.spec))
+        decide::next_update(service, Settings::of(service.spec))
     }
 
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_stop(service, &Settings::of(service.spec), member)
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_stop(service, Settings::of(service.spec), member)
     }
 
-    /// A Patroni that stood still can go on taking writes until its next look at the lock.
-    fn may_freeze(&self, _service: &ServiceFacts<'_>) -> Result<(), Wait> {
-        Err(Wait("Patroni is never frozen: what wakes up would still believe that it leads".to_owned()))
-    }
-
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_replace(service, &Settings::of(service.spec), member)
-    }
-
-    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Wait> {
-        let settings = Settings::of(service.spec);
-        let from = decide::leader(service).ok_or_else(|| Wait("no leader is known".to_owned()))?;
-        if to == Some(from.slot) {
-            return Err(Wait(format!("{}/{} leads already", service.name, from.slot)));
-        }
-        let to = decide::candidate(service, &settings, to)?;
-        let pair = |member: &super::MemberFacts| (member.slot, member.member);
-        Ok(release::switchover(service.name, &settings, pair(from), pair(to)))
-    }
-
-    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Wait> {
-        rotate::rotation(what)
-    }
-
-    fn enforce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        rotate::enforce(service, secrets)
-    }
-
-    fn confirm(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        rotate::confirm(service, secrets)
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        release::stop_guard(context, Settings::of(context.spec))
     }
 
     fn asks_for_restart(&self, service: &ServiceFacts<'_>) -> Vec<u32> {
         decide::asks_for_restart(service)
     }
 
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_replace(service, Settings::of(service.spec), member)
+    }
+}
+
+impl Configurable for Postgres {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
+    }
+
+    fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
+        if (Settings::of(old).mode, Settings::of(new).mode) == (Mode::Ha, Mode::Single) {
+            let message =
+                format!("service `{name}` cannot change to `mode: single`: its etcd cannot be scaled down");
+            return Err(Problem::new("mode", message, "use `mode: ha` with `members: 2` instead"));
+        }
+        let (old, new) = (Settings::of(old), Settings::of(new));
+        super::etcd::LINE.judge("etcd_image", &old.etcd_image, &new.etcd_image)?;
+        LINE.judge("image", &old.image, &new.image)
+    }
+
+    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        match Settings::of(spec).mode {
+            Mode::Ha => Ok(("members", json!(count))),
+            Mode::Single => Err(reason::single_not_scalable()),
+        }
+    }
+
+    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
+        let settings = Settings::of(spec);
+        let strict = settings.strict.then(|| {
+            let two = if settings.members == 2 { ", including during every update" } else { "" };
+            format!(
+                "{name}: writes stop while no synchronous standby is available{two} (`synchronous_strict`)"
+            )
+        });
+        strict.into_iter().collect()
+    }
+
+    fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
+        let (present, written) = (Settings::of(present), Settings::of(written));
+        let lowered = lower::lowered(present, written);
+        let stops = written.mode == Mode::Ha && !lowered.is_empty();
+        let line = || {
+            let what = lowered.join("`, `");
+            format!("{name}: lowering `{what}` restarts the primary in place: writes stop for some seconds")
+        };
+        stops.then(line).into_iter().collect()
+    }
+}
+
+impl Failover for Postgres {
+    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason> {
+        parts::among_several(Settings::of(spec).mode != Mode::Single)
+    }
+
+    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
+        decide::leader(service).map(|member| member.slot)
+    }
+
+    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
+        let settings = Settings::of(service.spec);
+        let from = decide::leader(service).ok_or_else(reason::no_primary)?;
+        if to == Some(from.slot) {
+            return Err(reason::already_primary(service.name, from.slot));
+        }
+        let to = decide::candidate(service, settings, to)?;
+        let pair = |member: &crate::kind::MemberFacts| (member.slot, member.member);
+        Ok(release::switchover(service.name, settings, pair(from), pair(to)))
+    }
+}
+
+impl Procedures for Postgres {
     fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
         let settings = Settings::of(service.spec);
         let orphaned = (settings.mode == Mode::Ha).then(|| takeover::due(service)).flatten();
-        let stuck = orphaned.or_else(|| reclone::due(service, &settings));
+        let stuck = orphaned.or_else(|| reclone::due(service, settings));
         stuck.or_else(|| lower::due(service)).or_else(|| apart::due(service))
     }
 
@@ -266,88 +313,42 @@ impl Kind for Postgres {
     }
 
     /// Whoever has every row is back.
-    fn goes_on_by_itself(&self, _service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
+    fn resumes_automatically(&self, _service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
         procedure.name == takeover::TAKEOVER
     }
+}
 
-    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
-        decide::leader(service).map(|member| member.slot)
+impl SecretRotation for Postgres {
+    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Reason> {
+        rotate::rotation(what)
     }
 
-    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        let Settings { network, metrics, .. } = Settings::of(spec);
-        let server = |peer: &Peer| Server {
-            name: parts::member_name(name, peer.slot, peer.member),
-            address: parts::address(peer, &network),
-            port: PORT,
-            check_port: Some(REST_PORT),
-            options: "",
-        };
-        let listener = |name, port, note, options, uri| Listener {
-            name,
-            ports: vec![Port::Plain(port)],
-            only: None,
-            mode: ProxyMode::Tcp,
-            note,
-            options,
-            check: Check::Http { method: "OPTIONS", uri },
-            servers: members.iter().map(server).collect(),
-        };
-        let (write, read) = (
-            "Only the holder of the lock answers 200 here.",
-            "Replicas that are not far behind, as far as they know.",
-        );
-        Front {
-            listeners: vec![
-                listener("write", WRITE_PORT, write, Vec::new(), "/primary"),
-                listener(
-                    "read",
-                    READ_PORT,
-                    read,
-                    // With one member left, reads go on as long as writes do.
-                    vec![
-                        "use_backend write if { nbsrv(read) eq 0 }".to_owned(),
-                        "balance leastconn".to_owned(),
-                    ],
-                    "/replica?lag=16MB&replication_state=streaming",
-                ),
-            ],
-            vital: Some(Vital { listener: "write", stands: "leader", fails: "no leader" }),
-            holds: false,
-            metrics: metrics.is_some(),
-        }
+    fn enforce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        rotate::enforce(service, secrets)
     }
 
-    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
-        Some(metrics::source(name, &Settings::of(spec), member))
+    fn confirm(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        rotate::confirm(service, secrets)
+    }
+}
+
+impl Drillable for Postgres {
+    fn writer(&self) -> WriterEngine {
+        WriterEngine::Postgres
     }
 
-    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
-        let settings = Settings::of(spec);
-        let strict = settings.strict.then(|| {
-            let two = if settings.members == 2 { ", also during each update" } else { "" };
-            format!("{name}: writes stop while no replica confirms them{two} (`synchronous_strict`)")
-        });
-        strict.into_iter().collect()
+    /// It makes a table: only who owns a database surely may.
+    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
+        Ok(Settings::of(spec).databases.first().map(|database| database.owner.clone()))
     }
 
-    fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
-        let (present, written) = (Settings::of(present), Settings::of(written));
-        let lowered = lower::lowered(&present, &written);
-        let stops = written.mode == Mode::Ha && !lowered.is_empty();
-        let line = || {
-            let what = lowered.join("`, `");
-            format!(
-                "{name}: to lower `{what}` its leader restarts where it leads: writes stop for some seconds"
-            )
-        };
-        stops.then(line).into_iter().collect()
+    /// A Patroni that stood still can go on taking writes until its next look at the lock.
+    fn may_freeze(&self, _service: &ServiceFacts<'_>) -> Result<(), Reason> {
+        Err(reason::freeze_unsafe())
     }
+}
 
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        decide::survivability(service, &Settings::of(service.spec))
-    }
-
+impl Provider for Postgres {
     fn endpoints(
         &self,
         name: &Name,
@@ -396,12 +397,51 @@ impl Kind for Postgres {
         }
     }
 
-    fn writer(&self, _spec: &ServiceSpec) -> Option<WriterEngine> {
-        Some(WriterEngine::Postgres)
+    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
+        let Settings { network, metrics, .. } = Settings::of(spec);
+        let server = |peer: &Peer| Server {
+            name: parts::member_name(name, peer.slot, peer.member),
+            address: parts::address(peer, network),
+            port: PORT,
+            check_port: Some(REST_PORT),
+            options: "",
+        };
+        let listener = |name, port, note, options, uri| Listener {
+            name,
+            ports: vec![Port::Plain(port)],
+            only: None,
+            mode: ProxyMode::Tcp,
+            note,
+            options,
+            check: Check::Http { method: "OPTIONS", uri },
+            servers: members.iter().map(server).collect(),
+        };
+        let (write, read) = (
+            "Only the holder of the lock answers 200 here.",
+            "Replicas that are not far behind, as far as they know.",
+        );
+        Front {
+            listeners: vec![
+                listener("write", WRITE_PORT, write, Vec::new(), "/primary"),
+                listener(
+                    "read",
+                    READ_PORT,
+                    read,
+                    // With one member left, reads go on as long as writes do.
+                    vec![
+                        "use_backend write if { nbsrv(read) eq 0 }".to_owned(),
+                        "balance leastconn".to_owned(),
+                    ],
+                    "/replica?lag=16MB&replication_state=streaming",
+                ),
+            ],
+            vital: Some(Vital { listener: "write", stands: "leader", fails: "no leader" }),
+            holds: false,
+            metrics: metrics.is_some(),
+        }
     }
 
-    /// It makes a table: only who owns a database surely may.
-    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Wait> {
-        Ok(Settings::of(spec).databases.into_iter().next().map(|database| database.owner))
+    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
+        Some(metrics::source(name, Settings::of(spec), member))
     }
 }

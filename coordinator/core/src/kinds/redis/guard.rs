@@ -1,4 +1,4 @@
-//! What an agent must see immediately before it stops a member: another one that takes the writes, of its shard in a cluster.
+//! The guard for stopping a member: another member, of the same shard in a cluster, must be the primary.
 
 use std::net::Ipv4Addr;
 
@@ -8,7 +8,7 @@ use super::cluster::shard_of;
 use super::master::{is_role, role};
 use super::render::{admin, table};
 use super::settings::{Mode, Settings};
-use crate::kinds::{Peer, RenderContext, parts};
+use crate::kind::{Peer, RenderContext, parts};
 
 /// Words of a row of the table of nodes that come before its hash slots, as [`table`] keeps them.
 const BEFORE_SLOTS: usize = 5;

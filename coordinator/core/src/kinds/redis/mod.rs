@@ -1,4 +1,4 @@
-//! Redis and Valkey: the trait's answers, each given by a file of its own. Decides nothing itself.
+//! The `redis` kind, for Redis and Valkey. Implements the traits by delegating to the modules below.
 
 mod cluster;
 mod decide;
@@ -11,6 +11,7 @@ mod metrics;
 mod modes_tests;
 mod need;
 mod observe;
+mod reason;
 mod release;
 mod render;
 mod repair;
@@ -36,22 +37,26 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Guard, Rendered, Task};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::{Value, json};
 
 use self::settings::{Mode, Settings};
-use super::describe::describe;
-use super::haproxy::front::Front;
-use super::metrics::{Source, WHAT};
-use super::rotate::Rotation;
-use super::tls::{self, Tls};
-use super::versions::Line;
-use super::{
-    Child, Endpoint, Kind, Layout, Observed, Peer, Problem, Procedure, ProcedureStep, RenderContext,
-    SecretNeed, ServiceFacts, Survivability, UpdateStep, Wait, WriterEngine, parts,
+use crate::kind::front::Front;
+use crate::kind::metrics::{Source, WHAT};
+use crate::kind::rotate::Rotation;
+use crate::kind::settings_schema::describe;
+use crate::kind::tls;
+use crate::kind::versions::ReleaseLine;
+use crate::kind::{
+    Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Survivability, UpdateStep, WriterEngine, parts,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// Clients.
 pub const PORT: u16 = 6379;
@@ -62,12 +67,10 @@ const BUS_PORT: u16 = 16_379;
 /// What the server needs for itself.
 const MAXMEMORY_MIN: u64 = 4 * parts::MIB;
 /// A replica may be newer than its master, never older: it could not read what it is sent.
-const LINE: Line = Line {
-    engine: "the server",
-    fixed: 1,
-    back: false,
-    instead: "write it as it was, or make another service beside it and copy the keys",
-};
+const LINE: ReleaseLine =
+    ReleaseLine { engine: "Redis/Valkey", fixed: 1, back: false, instead: MIGRATE_INSTEAD };
+/// The hint for a setting that cannot be changed in place.
+const MIGRATE_INSTEAD: &str = "restore the previous value, or create a new service and copy the keys to it";
 
 /// The kind `redis`.
 pub struct Redis;
@@ -81,61 +84,28 @@ impl Kind for Redis {
         let (settings, mut problems) = Settings::read(spec, Some(platform));
         problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
         if let Some(size) = settings.maxmemory.filter(|size| size.0 < MAXMEMORY_MIN) {
-            let message = format!("{size} is too little for any data, and 0 would be no limit at all");
-            let help = "write a size such as 256MiB: a number without a unit is a number of bytes";
+            let message = format!("{size} is too small to hold any data, and 0 would disable the limit");
+            let help = "use a size such as 256MiB; a number without a unit means bytes";
             problems.push(Problem::new("maxmemory", message, help));
         }
         let limit = parts::limits(spec, &render::LIMITS).memory_bytes;
         if problems.is_empty() && render::memory(spec, &settings) > limit / 10 * 9 {
             problems.push(Problem {
                 path: "maxmemory".to_owned(),
-                message: "leaves no room for the server itself".to_owned(),
-                help: "raise `resources.memory`, or write at most 9/10 of it".to_owned(),
+                message: "leaves too little memory for the server process".to_owned(),
+                help: "raise `resources.memory`, or set `maxmemory` to at most 90% of it".to_owned(),
             });
         }
         problems
     }
 
-    fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
-        let (present, written) = (Settings::of(present), Settings::of(written));
-        let help = "write it as it was, or make another service beside it and copy the keys";
-        if present.mode != written.mode {
-            return Err(Problem::new("mode", format!("the mode of `{name}` cannot be changed"), help));
-        }
-        if present.flavour != written.flavour {
-            let message = format!(
-                "the flavour of `{name}` cannot be changed: the files of one may be unreadable for the other"
-            );
-            return Err(Problem::new("flavour", message, help));
-        }
-        LINE.judge("image", &present.image, &written.image)
-    }
-
-    fn line(&self) -> Option<Line> {
-        Some(LINE)
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        Policy { release_line: Some(LINE), tls: Settings::of(spec).tls, ..Policy::DEFAULT }
     }
 
     fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
         let settings = Settings::of(spec);
-        front::child(spec, &settings).into_iter().chain(metrics::children(name, spec, &settings)).collect()
-    }
-
-    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Wait> {
-        parts::among_several(Settings::of(spec).mode != Mode::Single)
-    }
-
-    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Wait> {
-        match Settings::of(spec).mode {
-            Mode::Replicated if count >= 2 => Ok(("replicas", json!(count - 1))),
-            Mode::Replicated => Err(Wait("a master needs a replica: at least two members".to_owned())),
-            _ => {
-                Err(Wait("say `shards` or `replicas` in the file instead of a number of members".to_owned()))
-            }
-        }
-    }
-
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
+        front::child(spec, settings).into_iter().chain(metrics::children(name, spec, settings)).collect()
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -143,9 +113,9 @@ impl Kind for Redis {
         let cluster = settings.mode == Mode::Cluster;
         Layout {
             slots: settings.members(),
-            numbers: if cluster { cluster::numbers(&settings) } else { Vec::new() },
-            apart: if cluster { cluster::apart(&settings) } else { Vec::new() },
-            networks: vec![settings.network],
+            numbers: if cluster { cluster::numbers(settings) } else { Vec::new() },
+            apart: if cluster { cluster::apart(settings) } else { Vec::new() },
+            networks: vec![settings.network.clone()],
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: settings.mode == Mode::Replicated,
             never_with: Vec::new(),
@@ -166,63 +136,180 @@ impl Kind for Redis {
             .collect()
     }
 
-    fn tls(&self, spec: &ServiceSpec) -> Tls {
-        Settings::of(spec).tls
-    }
-
-    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
-        Some(metrics::source(name, &Settings::of(spec), member))
-    }
-
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
+    }
+
+    fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
+        observe::interpret(Settings::of(spec), status)
+    }
+
+    fn health(&self, service: &ServiceFacts<'_>) -> Health {
+        decide::health(service, Settings::of(service.spec))
+    }
+
+    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
+        decide::detail(service, Settings::of(service.spec))
+    }
+
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        decide::survivability(service, Settings::of(service.spec))
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn failover(&self) -> Option<&dyn Failover> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn secret_rotation(&self) -> Option<&dyn SecretRotation> {
+        Some(self)
+    }
+
+    fn drillable(&self) -> Option<&dyn Drillable> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Redis {
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        match Settings::of(service.spec).mode {
+            Mode::Single => service.members.iter().any(parts::is_ready),
+            Mode::Replicated => replicated::is_formed(service),
+            Mode::Cluster => decide::is_formed(service, Settings::of(service.spec)),
+        }
+    }
+
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        decide::next_update(service, Settings::of(service.spec))
+    }
+
+    fn settled(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        decide::settled(service, Settings::of(service.spec), member)
+    }
+
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_stop(service, Settings::of(service.spec), member)
     }
 
     fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
         guard::stop_guard(context)
     }
 
-    fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
-        observe::interpret(&Settings::of(spec), status)
+    fn may_retire(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_retire(service, Settings::of(service.spec), member)
     }
 
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        match Settings::of(service.spec).mode {
-            Mode::Single => service.members.iter().any(parts::is_ready),
-            Mode::Replicated => replicated::is_formed(service),
-            Mode::Cluster => decide::is_formed(service, &Settings::of(service.spec)),
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_replace(service, Settings::of(service.spec), member)
+    }
+}
+
+impl Configurable for Redis {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
+    }
+
+    fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
+        let (present, written) = (Settings::of(present), Settings::of(written));
+        if present.mode != written.mode {
+            return Err(Problem::new(
+                "mode",
+                format!("the mode of `{name}` cannot be changed"),
+                MIGRATE_INSTEAD,
+            ));
+        }
+        if present.flavour != written.flavour {
+            let message = format!(
+                "the flavour of `{name}` cannot be changed: Redis and Valkey may be unable to read each other's files"
+            );
+            return Err(Problem::new("flavour", message, MIGRATE_INSTEAD));
+        }
+        LINE.judge("image", &present.image, &written.image)
+    }
+
+    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        match Settings::of(spec).mode {
+            Mode::Replicated if count >= 2 => Ok(("replicas", json!(count - 1))),
+            Mode::Replicated => Err(reason::replica_required()),
+            Mode::Single | Mode::Cluster => Err(reason::not_scalable_by_count()),
         }
     }
 
-    fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        decide::health(service, &Settings::of(service.spec))
+    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
+        let settings = Settings::of(spec);
+        let said = format!(
+            "{name}: one primary, {} replicas; failover waits until the old primary's agent confirms that it has stopped, or you \
+             confirm that it is powered off, because an unreachable host may still accept writes",
+            settings.replicas
+        );
+        let plain = format!(
+            "{name}: client connections do not use TLS (the mesh encrypts traffic between hosts), because Redis Cluster before 7.2 \
+             redirects TLS clients to plaintext ports; use `flavour: valkey` for TLS"
+        );
+        let replicated = (settings.mode == Mode::Replicated).then_some(said);
+        replicated.into_iter().chain(settings.lacks_tls().then_some(plain)).collect()
+    }
+}
+
+impl Failover for Redis {
+    fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason> {
+        parts::among_several(Settings::of(spec).mode != Mode::Single)
     }
 
-    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
-        decide::detail(service, &Settings::of(service.spec))
+    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
+        decide::leader(service, Settings::of(service.spec))
     }
 
-    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        decide::next_update(service, &Settings::of(service.spec))
+    fn leads(&self, service: &ServiceFacts<'_>, slot: u32) -> bool {
+        decide::leads(service, Settings::of(service.spec), slot)
     }
 
-    fn settled(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
-        decide::settled(service, &Settings::of(service.spec), member)
+    fn heir(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
+        decide::heir(service, Settings::of(service.spec), slot)
     }
 
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_stop(service, &Settings::of(service.spec), member)
+    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
+        decide::switchover(service, Settings::of(service.spec), to)
     }
 
-    fn may_retire(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_retire(service, &Settings::of(service.spec), member)
+    fn operators_choice(&self, service: &ServiceFacts<'_>, to: u32) -> Option<(String, String)> {
+        let cluster = Settings::of(service.spec).mode == Mode::Cluster;
+        cluster.then(|| (cluster::choice_key(cluster::shard_of(to)), to.to_string()))
+    }
+}
+
+impl Procedures for Redis {
+    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
+        repair::due(service, Settings::of(service.spec))
     }
 
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_replace(service, &Settings::of(service.spec), member)
+    fn proceed(
+        &self,
+        service: &ServiceFacts<'_>,
+        _procedure: &Procedure,
+        answers: &[(String, TaskOutcome)],
+    ) -> ProcedureStep {
+        repair::proceed(service, Settings::of(service.spec), answers)
     }
 
-    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Wait> {
+    fn resumes_automatically(&self, service: &ServiceFacts<'_>, _procedure: &Procedure) -> bool {
+        Settings::of(service.spec).mode != Mode::Single
+    }
+}
+
+impl SecretRotation for Redis {
+    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Reason> {
         rotate::rotation(what)
     }
 
@@ -237,68 +324,15 @@ impl Kind for Redis {
     fn confirm(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
         rotate::confirm(service, secrets)
     }
+}
 
-    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
-        repair::due(service, &Settings::of(service.spec))
+impl Drillable for Redis {
+    fn writer(&self) -> WriterEngine {
+        WriterEngine::Redis
     }
+}
 
-    fn proceed(
-        &self,
-        service: &ServiceFacts<'_>,
-        _procedure: &Procedure,
-        answers: &[(String, TaskOutcome)],
-    ) -> ProcedureStep {
-        repair::proceed(service, &Settings::of(service.spec), answers)
-    }
-
-    fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Wait> {
-        decide::switchover(service, &Settings::of(service.spec), to)
-    }
-
-    fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32> {
-        decide::leader(service, &Settings::of(service.spec))
-    }
-
-    fn leads(&self, service: &ServiceFacts<'_>, slot: u32) -> bool {
-        decide::leads(service, &Settings::of(service.spec), slot)
-    }
-
-    fn heir(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
-        decide::heir(service, &Settings::of(service.spec), slot)
-    }
-
-    fn operators_choice(&self, service: &ServiceFacts<'_>, to: u32) -> Option<(String, String)> {
-        let cluster = Settings::of(service.spec).mode == Mode::Cluster;
-        cluster.then(|| (cluster::choice_key(cluster::shard_of(to)), to.to_string()))
-    }
-
-    fn goes_on_by_itself(&self, service: &ServiceFacts<'_>, _procedure: &Procedure) -> bool {
-        Settings::of(service.spec).mode != Mode::Single
-    }
-
-    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        front::front(name, &Settings::of(spec), members)
-    }
-
-    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
-        let settings = Settings::of(spec);
-        let said = format!(
-            "{name}: one master, {} replicas; another master leads once the old one's agent confirms its stop, or an operator \
-             says that it is off: a host that does not answer proves nothing",
-            settings.replicas
-        );
-        let plain = format!(
-            "{name}: clients have no TLS of their own, between hosts the mesh encrypts: a cluster of Redis before 7.2 would send \
-             them on to ports without it; `flavour: valkey` has it"
-        );
-        let replicated = (settings.mode == Mode::Replicated).then_some(said);
-        replicated.into_iter().chain(settings.lacks_tls().then_some(plain)).collect()
-    }
-
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        decide::survivability(service, &Settings::of(service.spec))
-    }
-
+impl Provider for Redis {
     fn endpoints(
         &self,
         name: &Name,
@@ -336,7 +370,11 @@ impl Kind for Redis {
             .to_vec()
     }
 
-    fn writer(&self, _spec: &ServiceSpec) -> Option<WriterEngine> {
-        Some(WriterEngine::Redis)
+    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
+        front::front(name, Settings::of(spec), members)
+    }
+
+    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
+        Some(metrics::source(name, Settings::of(spec), member))
     }
 }

@@ -7,8 +7,9 @@ use serde_json::json;
 
 use super::Redis;
 use super::tests::{CLUSTER, judge, quietly, whole};
+use crate::kind::{Configurable, Kind, MemberFacts, Procedures};
 use crate::kinds::golden::{facts, member, name, owner_of, problems, refused, spec};
-use crate::kinds::{Kind, MemberFacts, Procedure};
+use crate::model::procedure::Procedure;
 
 const REPLICATED: &str = r#"{"kind":"redis","mode":"replicated"}"#;
 const SINGLE: &str = r#"{"kind":"redis","mode":"single"}"#;
@@ -25,8 +26,8 @@ fn a_single_member_is_healthy_while_it_serves() {
 #[test]
 fn the_page_of_a_cluster_tells_who_votes_and_who_follows() {
     let page = judge(whole(), quietly, |facts| Redis.detail(facts));
-    let follow = "asynchronous: slot 12, 22, 32 follows within moments";
-    assert_eq!(page, ["quorum: 3 of 3 masters, 2 needed", follow]);
+    let follow = "asynchronous replicas: cache/12, cache/22, cache/32";
+    assert_eq!(page, ["quorum: 3 of 3 primaries, 2 needed", follow]);
 }
 
 #[test]
@@ -46,7 +47,7 @@ fn only_a_service_of_several_members_may_go_on_while_an_operator_is_asked() {
     };
     let goes_on = |json: &str| {
         let (service, spec) = (name("cache"), spec(json));
-        Redis.goes_on_by_itself(&facts(&service, &spec, Vec::new()), &takeover)
+        Redis.resumes_automatically(&facts(&service, &spec, Vec::new()), &takeover)
     };
     assert_eq!([CLUSTER, REPLICATED, SINGLE].map(goes_on), [true, true, false]);
 }

@@ -1,11 +1,11 @@
-//! What lets a replica lead at once when its master's process has ended: the others would find out by its silence, and wait for that.
+//! Starts a failover as soon as a primary's process exits, without waiting for the cluster's node timeout.
 
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, ReleaseSpec, RespCall, RespKeep};
 
 use super::cluster::shard_of;
 use super::render::{admin, call, cluster_info};
 use super::settings::Settings;
-use crate::kinds::{RenderContext, parts};
+use crate::kind::{RenderContext, parts};
 
 /// Longest time that a replica may have been without its master, in whole seconds: what the master took since is on its own disk only.
 const APART_MAX: u32 = 1;

@@ -1,14 +1,15 @@
-//! Health, gates and order of an `s3` service, from canaries and drives. Pure; renders nothing.
+//! Health, safety gates and update order of an `s3` service, from its members' write checks and drives.
 
 use muster_model::ids::MemberId;
+use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::heal;
-use super::observe::{HEALS, KNOWN_LOGIN, NEEDED, WAITING};
+use super::observe::{NEEDED, WAITING};
 use super::settings::Settings;
-use super::trial;
-use crate::kinds::{MemberFacts, ServiceFacts, Survivability, UpdateStep, Wait, parts};
+use super::{heal, reason, trial};
+use crate::kind::reason::{bootstrap_awaits_placement, slots_unfilled};
+use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
 
 /// A server looks again, after this time, for drives that did not answer at its start.
 const SETTLES: Millis = Millis::seconds(20);
@@ -21,11 +22,13 @@ fn detail(member: &MemberFacts) -> &str {
     member.seen.as_ref().map_or("", |seen| seen.detail.as_str())
 }
 
-/// What keeps a member that serves from being whole.
-fn lacks(member: &MemberFacts) -> &str {
+/// Why a ready member is not fully healthy.
+fn lacks(service: &ServiceFacts<'_>, member: &MemberFacts) -> Reason {
+    let title = parts::title(service, member);
     match detail(member) {
-        "" => "has not said yet whether its drives are whole; it is asked every few seconds, try again then",
-        said => said,
+        "" => reason::drive_status_unknown(&title),
+        detail if parts::has_flag(member, MemberFlag::Healing) => reason::member_healing(&title, detail),
+        detail => reason::member_degraded(&title, detail),
     }
 }
 
@@ -35,12 +38,12 @@ fn is(member: &MemberFacts, fact: &str) -> bool {
 }
 
 /// The first start formats the drives: the server waits for every address anyway, and all must be known.
-pub fn may_start(service: &ServiceFacts<'_>) -> Result<(), Wait> {
+pub fn may_start(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     let placed = service.members.len();
     if service.formed || placed >= service.slots as usize {
         return Ok(());
     }
-    Err(Wait(format!("{placed} of {} members of {} are placed", service.slots, service.name)))
+    Err(bootstrap_awaits_placement(service.name, placed, service.slots))
 }
 
 /// Every member serves, and all say the same deployment. One that lost its data since is replaced in what the others are.
@@ -57,17 +60,17 @@ pub fn is_formed(service: &ServiceFacts<'_>) -> bool {
 pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     let slots = service.slots as usize;
     let seen = service.members.iter().filter(|member| member.seen.is_some()).count();
-    let mut reasons: Vec<String> = service
+    let mut reasons: Vec<Reason> = service
         .members
         .iter()
         .filter(|member| !parts::is_ready(member))
         .map(|member| parts::why_not_ready(service, member))
         .collect();
     if service.members.len() < slots {
-        reasons.push(format!("{} of {slots} members are placed", service.members.len()));
+        reasons.push(slots_unfilled(service.members.len(), service.slots));
     }
     if !service.formed {
-        reasons.insert(0, "its drives are being formatted".to_owned());
+        reasons.insert(0, reason::formatting());
         return parts::health(HealthWord::Down, reasons);
     }
     let erasure = settings.erasure;
@@ -76,32 +79,29 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     let mut word = match drives {
         _ if seen < parts::majority(slots) => HealthWord::Unknown,
         _ if drives < erasure.write_quorum() => {
-            let need = erasure.write_quorum();
-            reasons.insert(0, format!("{drives} drives serve, writes need {need}"));
+            reasons.insert(0, reason::no_write_quorum(drives, erasure.write_quorum()));
             HealthWord::Down
         }
         _ if ready == slots => HealthWord::Healthy,
         _ if drives - erasure.drives < erasure.write_quorum() => HealthWord::Critical,
         _ => HealthWord::Degraded,
     };
-    let mut at_least = |worse: HealthWord, reason: String| {
+    let mut at_least = |worse: HealthWord, reason: Reason| {
         word = word.max(worse);
         reasons.push(reason);
     };
     for member in service.members.iter().filter(|member| parts::is_ready(member)) {
-        let said = detail(member);
-        let who = format!("{}/{} on {}", service.name, member.slot, member.host_name);
-        if said.contains(KNOWN_LOGIN) {
-            at_least(HealthWord::Critical, format!("{who}: {KNOWN_LOGIN}"));
-        } else if !said.is_empty() {
-            at_least(HealthWord::Degraded, format!("{who}: {said}"));
+        if parts::has_flag(member, MemberFlag::DefaultLogin) {
+            at_least(HealthWord::Critical, reason::default_login(&parts::title(service, member)));
+        } else if !detail(member).is_empty() {
+            at_least(HealthWord::Degraded, lacks(service, member));
         }
     }
     if let Some(proxy) = service.children.get(&parts::known_name("proxy")) {
         let (ready, all) = (ready_of(proxy), proxy.slots as usize);
         if ready < all {
             let worse = if ready == 0 { HealthWord::Down } else { HealthWord::Degraded };
-            at_least(worse, format!("{ready} of {all} members of {} serve", proxy.name));
+            at_least(worse, reason::proxies_not_ready(proxy.name, ready, all));
         }
     }
     parts::health(word, reasons)
@@ -220,7 +220,7 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     };
     match may_stop(service, settings, next.member) {
         Ok(()) => UpdateStep::Recreate(next.member),
-        Err(Wait(why)) => UpdateStep::Wait(why),
+        Err(why) => UpdateStep::Wait(why),
     }
 }
 
@@ -243,7 +243,7 @@ fn just_started(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
 }
 
 /// A step that takes `member` away for a moment is safe: the others serve, have done so for a while, and heal nothing.
-pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     if settings.erasure.hosts == 1 {
         return Ok(());
     }
@@ -256,7 +256,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
         let follows = follower(service, settings, &group).is_some_and(|m| m.member == member);
         return match follows || me.is_some_and(|me| lacks_company(service, settings, me)) {
             true => Ok(()),
-            false => Err(Wait(parts::why_not_ready(service, unready))),
+            false => Err(parts::why_not_ready(service, unready)),
         };
     }
     if joins {
@@ -265,22 +265,20 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
     for other in service.members.iter().filter(|other| other.member != member) {
         let Some(seen) = &other.seen else { continue };
         if !seen.caught_up {
-            let who = format!("{}/{}", service.name, other.slot);
-            return Err(Wait(format!("{who}: {}", lacks(other))));
+            return Err(lacks(service, other));
         }
         if just_started(service, other) {
-            let seconds = SETTLES.0 / 1000;
-            return Err(Wait(format!("{}/{} started less than {seconds} s ago", service.name, other.slot)));
+            return Err(reason::just_started(&parts::title(service, other), SETTLES.0 / 1000));
         }
     }
-    if me.is_some_and(|me| parts::is_ready(me) && is(me, NEEDED)) {
-        return Err(Wait("the server itself says that the others could not do without it".to_owned()));
+    if let Some(me) = me.filter(|me| parts::is_ready(me) && is(me, NEEDED)) {
+        return Err(reason::member_needed(&parts::title(service, me)));
     }
     Ok(())
 }
 
 /// An empty drive is accepted only while every other one is there and full, and once the old one can take nothing any more.
-pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Wait> {
+pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     // Changed ones may wait for an update that waits for this replacement.
     let waiting = match can_spare(service, settings, member) {
         true => group(service, settings),
@@ -288,14 +286,12 @@ pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: Memb
     };
     let others = service.members.iter().filter(|m| m.member != member && !has(&waiting, m.member));
     if let Some(unready) = others.clone().find(|other| !parts::is_ready(other)) {
-        return Err(Wait(parts::why_not_ready(service, unready)));
+        return Err(parts::why_not_ready(service, unready));
     }
     let whole = |other: &&MemberFacts| other.seen.as_ref().is_some_and(|seen| seen.caught_up);
-    match others.clone().find(|other| detail(other).contains(HEALS) || !whole(other)) {
-        Some(other) => return Err(Wait(format!("{}/{} {}", service.name, other.slot, lacks(other)))),
-        None if others.count() == 0 => {
-            return Err(Wait(format!("{} has its data in one place only", service.name)));
-        }
+    match others.clone().find(|other| parts::has_flag(other, MemberFlag::Healing) || !whole(other)) {
+        Some(other) => return Err(lacks(service, other)),
+        None if others.count() == 0 => return Err(reason::only_copy(service.name)),
         None => {}
     }
     let me = service.members.iter().find(|m| m.member == member);
@@ -310,7 +306,7 @@ pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: Memb
 /// object. An operator's word that the member's data never comes back makes that needless.
 ///
 /// Enough for a write is enough for all that a new drive needs: servers that let it join, formatted drives, locks, whole objects.
-pub fn replaced_on_word(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
+pub fn replaced_on_confirmation(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
     let is_lost = |m: &&MemberFacts| m.lost || parts::is_away(service, m, Millis(0));
     let is_whole = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
     let (lost, left): (Vec<&MemberFacts>, Vec<&MemberFacts>) = service.members.iter().partition(is_lost);
@@ -325,7 +321,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
     let mut result = Survivability::default();
     for (host, left) in parts::left_without_host(service.members.iter()) {
         let drives = left as u32 * erasure.drives;
-        let why = |need| format!("{drives} of {} drives are left, {need} are needed", erasure.total());
+        let why = |need| format!("{drives} of {} drives remain, but {need} are required", erasure.total());
         if drives < erasure.write_quorum() {
             result.stops_writes.insert(host.clone(), why(erasure.write_quorum()));
         }
@@ -336,7 +332,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
     if let Some(proxy) = service.children.get(&parts::known_name("proxy")) {
         for (host, left) in parts::left_without_host(proxy.members.iter()) {
             if left == 0 {
-                let why = format!("no other member of {} is left", proxy.name);
+                let why = format!("{} loses its last member", proxy.name);
                 result.stops_writes.insert(host.clone(), why.clone());
                 result.stops_reads.insert(host, why);
             }
@@ -345,8 +341,8 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
     let costs = |m: &MemberFacts| Some((m.host.clone(), heal::unfinished(service, Some(m.member))?));
     result.may_lose_with = service.members.iter().filter_map(costs).collect();
     result.may_lose = format!(
-        "the last seconds of acknowledged objects when more than {} drives lose power at once: the server syncs \
-         objects, not the names that it gives them",
+        "objects acknowledged in the last few seconds if more than {} drives lose power at once: the server syncs \
+         object data to disk, but not directory entries",
         erasure.parity
     );
     result

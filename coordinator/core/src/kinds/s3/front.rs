@@ -1,5 +1,4 @@
-//! What the proxies serve: objects to programs, and the web console to people, whom they let in from a second network too.
-//! Decides nothing.
+//! The proxies' listeners: the S3 API, and the web console, which is also reachable from a second network.
 
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
@@ -7,9 +6,9 @@ use serde_json::json;
 
 use super::settings::Settings;
 use super::{CONSOLE_PORT, CONSOLE_TLS_PORT, PORT, TLS_PORT, metrics};
-use crate::kinds::haproxy::front::{self, Check, Front, Listener, Mode, Port, Server, Vital, hold};
-use crate::kinds::tls::Tls;
-use crate::kinds::{Child, Peer, parts};
+use crate::kind::front::{self, Check, Front, Listener, Mode, Port, Server, Vital, hold};
+use crate::kind::tls::Tls;
+use crate::kind::{Child, Peer, parts};
 
 /// The listener for objects.
 const LISTENER: &str = "s3";

@@ -1,12 +1,13 @@
-//! Where the servers tell their metrics, and who is kept from them. Decides nothing.
+//! Relays the servers' metrics, and blocks clients' access to them.
 
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
 
 use super::PORT;
 use super::settings::{Mode, Settings};
+use crate::kind::Child;
 use crate::kinds::exporter::relay::{self, Page};
-use crate::kinds::{Child, haproxy};
+use crate::kinds::haproxy;
 
 /// The proxies' line that keeps clients from the servers' metrics.
 pub const REFUSED: &str = "http-request deny deny_status 404 if { path,url_dec -m beg /minio/v2/metrics /minio/v3/metrics \

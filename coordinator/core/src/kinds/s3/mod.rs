@@ -1,5 +1,5 @@
-//! S3 storage: servers that spread objects over the drives of several hosts. The trait's answers, each given by a file
-//! of its own. Decides nothing itself.
+//! The `s3` kind: MinIO servers that spread objects over the drives of several hosts. Implements the kind traits by
+//! delegating to its submodules.
 
 mod decide;
 mod declare;
@@ -12,6 +12,7 @@ mod heal;
 mod heal_tests;
 mod metrics;
 mod observe;
+mod reason;
 mod render;
 mod settings;
 #[cfg(test)]
@@ -27,21 +28,25 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
 use muster_model::plan::{Guard, Rendered, hash_of};
+use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::Value;
 
 use self::erasure::Erasure;
 use self::settings::{Mode, Settings};
-use super::describe::describe;
-use super::haproxy::front::Front;
-use super::rotate::Rotation;
-use super::tls::{self, Tls};
-use super::{
-    CONSOLE, Child, Endpoint, Kind, Layout, Observed, Peer, Problem, Procedure, ProcedureStep, RenderContext,
-    SecretNeed, ServiceFacts, Survivability, UpdateStep, Wait, WriterEngine, parts,
+use crate::kind::front::Front;
+use crate::kind::rotate::Rotation;
+use crate::kind::settings_schema::describe;
+use crate::kind::tls;
+use crate::kind::{
+    CONSOLE, Child, Configurable, Drillable, Endpoint, Kind, Layout, Lifecycle, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Survivability, UpdateStep, WriterEngine, parts,
 };
-use crate::command::TaskDraft;
+use crate::model::observed::Observed;
+use crate::model::procedure::Procedure;
+use crate::state::command::TaskDraft;
 
 /// Clients and members; also the proxies'.
 const PORT: u16 = 9000;
@@ -64,8 +69,8 @@ fn proxies(children: &BTreeMap<Name, Vec<Peer>>) -> Option<&[Peer]> {
 fn new_image(erasure: &Erasure) -> String {
     let alike = erasure.alike();
     if alike == 2 {
-        return "a new image stops writes for some seconds: a changed server serves only together with a second one, so the \
-                first two are changed back to back"
+        return "a new image stops writes for a few seconds: an updated server needs a second updated one to become \
+                ready, so the first two are updated back to back"
             .to_owned();
     }
     let left = (erasure.hosts - alike) * erasure.drives;
@@ -75,8 +80,8 @@ fn new_image(erasure: &Erasure) -> String {
         count => format!("{count} servers take, one after the other,"),
     };
     format!(
-        "a new image stops {what} for as long as {span} to start: a changed server serves only together with {} others like \
-         it, so the first {alike} are changed back to back",
+        "a new image stops {what} for as long as {span} to start: an updated server needs {} other updated ones \
+         to become ready, so the first {alike} are updated back to back",
         alike - 1
     )
 }
@@ -94,20 +99,24 @@ impl Kind for S3 {
         problems.extend(parts::judge_resources(spec, 512 * parts::MIB));
         problems.extend((name.as_str().len() > SERVICE_NAME_MAX).then(|| Problem {
             path: String::new(),
-            message: format!("the name of an s3 service has at most {SERVICE_NAME_MAX} characters"),
-            help: "take a shorter name".to_owned(),
+            message: format!("the name of an s3 service cannot exceed {SERVICE_NAME_MAX} characters"),
+            help: "use a shorter name".to_owned(),
         }));
         problems
     }
 
-    fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
-        let settings = Settings::of(spec);
-        let proxies = (settings.mode == Mode::Distributed).then(|| front::child(spec, &settings));
-        proxies.into_iter().chain(metrics::child(name, spec, &settings)).collect()
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        Policy {
+            tls: Settings::of(spec).tls,
+            fences_lost_members: Settings::of(spec).mode == Mode::Distributed,
+            ..Policy::DEFAULT
+        }
     }
 
-    fn schema(&self) -> Option<Value> {
-        Some(describe(|fields| drop(Settings::from_fields(fields, None))))
+    fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
+        let settings = Settings::of(spec);
+        let proxies = (settings.mode == Mode::Distributed).then(|| front::child(spec, settings));
+        proxies.into_iter().chain(metrics::child(name, spec, settings)).collect()
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -116,7 +125,7 @@ impl Kind for S3 {
             slots: settings.erasure.hosts,
             numbers: Vec::new(),
             apart: Vec::new(),
-            networks: vec![settings.network],
+            networks: vec![settings.network.clone()],
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: true,
             never_with: Vec::new(),
@@ -128,26 +137,80 @@ impl Kind for S3 {
     }
 
     fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
-        let users = Settings::of(spec).users;
-        let users = users.iter().map(|user| format!("user-{}", user.name));
+        let users = Settings::of(spec).users.iter().map(|user| format!("user-{}", user.name));
         let all = std::iter::once("root".to_owned()).chain(users);
         all.map(|what| SecretNeed { name: render::secret(name, &what) }).collect()
-    }
-
-    fn tls(&self, spec: &ServiceSpec) -> Tls {
-        Settings::of(spec).tls
-    }
-
-    fn shown_by<'a>(&self, peers: &'a [Peer], children: &'a BTreeMap<Name, Vec<Peer>>) -> &'a [Peer] {
-        proxies(children).unwrap_or(peers)
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
     }
 
+    fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
+        observe::interpret(status)
+    }
+
+    fn health(&self, service: &ServiceFacts<'_>) -> Health {
+        decide::health(service, Settings::of(service.spec))
+    }
+
+    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
+        let line = |why| format!("{why}: until it is healed, the loss of another host may lose objects");
+        heal::unfinished(service, None).map(line).into_iter().collect()
+    }
+
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        decide::survivability(service, Settings::of(service.spec))
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn secret_rotation(&self) -> Option<&dyn SecretRotation> {
+        Some(self)
+    }
+
+    fn drillable(&self) -> Option<&dyn Drillable> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for S3 {
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        decide::is_formed(service)
+    }
+
+    fn may_start(&self, service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Reason> {
+        decide::may_start(service)
+    }
+
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        decide::next_update(service, Settings::of(service.spec))
+    }
+
+    fn settled(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        decide::settled(service, Settings::of(service.spec), member)
+    }
+
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_stop(service, Settings::of(service.spec), member)
+    }
+
     fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
-        render::stop_guard(&Settings::of(context.spec))
+        render::stop_guard(Settings::of(context.spec))
+    }
+
+    fn stops_on_purpose(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        decide::stops_writes(service, Settings::of(service.spec), member)
     }
 
     /// What the servers compare with each other at their start.
@@ -158,62 +221,26 @@ impl Kind for S3 {
         hash_of(&(image, &rendered.command, compared))
     }
 
-    fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
-        observe::interpret(status)
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        decide::may_replace(service, Settings::of(service.spec), member)
     }
 
-    fn may_start(&self, service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Wait> {
-        decide::may_start(service)
+    fn replaced_on_confirmation(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        decide::replaced_on_confirmation(service, Settings::of(service.spec), member)
     }
+}
 
-    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        decide::is_formed(service)
-    }
-
-    fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        decide::health(service, &Settings::of(service.spec))
-    }
-
-    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
-        let line = |why| format!("{why}: until then the loss of another host may cost objects");
-        heal::unfinished(service, None).map(line).into_iter().collect()
-    }
-
-    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        decide::next_update(service, &Settings::of(service.spec))
-    }
-
-    fn settled(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
-        decide::settled(service, &Settings::of(service.spec), member)
-    }
-
-    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_stop(service, &Settings::of(service.spec), member)
-    }
-
-    fn stops_on_purpose(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
-        decide::stops_writes(service, &Settings::of(service.spec), member)
-    }
-
-    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Wait> {
-        decide::may_replace(service, &Settings::of(service.spec), member)
-    }
-
-    fn replaced_on_word(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
-        decide::replaced_on_word(service, &Settings::of(service.spec), member)
-    }
-
-    fn shuts_out(&self, spec: &ServiceSpec) -> bool {
-        Settings::of(spec).mode == Mode::Distributed
+impl Configurable for S3 {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
         let (old, new) = (Settings::of(old), Settings::of(new));
         if old.mode == new.mode && old.console_network != new.console_network {
-            let message = format!(
-                "the proxies of `{name}` have their addresses for life and cannot join other networks"
-            );
-            return Err(Problem::new("console_network", message, "write it as it was"));
+            let message =
+                format!("the proxies of `{name}` have permanent addresses and cannot join other networks");
+            return Err(Problem::new("console_network", message, "restore the previous value"));
         }
         let changed = [
             ("mode", old.mode != new.mode),
@@ -222,29 +249,66 @@ impl Kind for S3 {
         ];
         let Some((path, _)) = changed.into_iter().find(|(_, changed)| *changed) else { return Ok(()) };
         let message = format!(
-            "service `{name}` was formatted for {} hosts with {} drives each, and its servers can neither grow nor shrink \
-             by single members",
+            "service `{name}` was formatted for {} hosts with {} drives each, and cannot be resized",
             old.erasure.hosts, old.erasure.drives
         );
-        let help = "make a second s3 service and copy, or write `mode`, `hosts` and `drives` as they were";
+        let help = "restore `mode`, `hosts` and `drives`, or create a new s3 service and copy the objects";
         Err(Problem::new(path, message, help))
     }
 
-    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Wait> {
-        Ok(declare::rotation(what))
+    /// The number of drives is fixed when they are formatted.
+    fn scaled(&self, _spec: &ServiceSpec, _count: u32) -> Result<(&'static str, Value), Reason> {
+        Err(reason::not_scalable())
     }
 
-    fn introduce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
-        declare::introduce(service, &Settings::of(service.spec), secrets)
+    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
+        let settings = Settings::of(spec);
+        let erasure = settings.erasure;
+        let mut remarks = Vec::new();
+        if settings.mode == Mode::Distributed {
+            remarks.push(format!(
+                "{name}: {} hosts x {} drives, parity {}: {}% of the capacity is usable; reads need {} drives and \
+                 writes {}; both survive the loss of one host",
+                erasure.hosts,
+                erasure.drives,
+                erasure.parity,
+                erasure.usable_percent(),
+                erasure.read_quorum(),
+                erasure.write_quorum()
+            ));
+            remarks.push(format!("{name}: {}", new_image(&erasure)));
+        } else {
+            remarks.push(format!("{name}: one drive on one host, no redundancy, no TLS for clients"));
+        }
+        if erasure.drives > 1 {
+            remarks.push(format!(
+                "{name}: the {} drives of a host are directories on one disk unless separate disks are mounted \
+                 there; losing that disk is equivalent to losing the host",
+                erasure.drives
+            ));
+        }
+        remarks.push(format!(
+            "{name}: rotating user passwords causes no downtime; rotating the root password restarts all servers \
+             together, with about 10 s of downtime"
+        ));
+        if settings.image == settings::IMAGE {
+            remarks.push(format!(
+                "{name}: the upstream project of {} is archived and gets no fixes; set `image:` to use another",
+                settings.image
+            ));
+        }
+        remarks
     }
+}
 
+impl Procedures for S3 {
     fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
         let settings = Settings::of(service.spec);
-        let (trial, heal) = (trial::due(service, &settings), heal::due(service, &settings));
+        let (trial, heal) = (trial::due(service, settings), heal::due(service, settings));
         // Whatever can wait would hide what cannot.
         let urgent = |procedure: &Procedure| !procedure.can_wait;
         let first = trial.clone().filter(urgent).or_else(|| heal.clone().filter(urgent));
-        first.or(trial).or_else(|| declare::due(service, &settings)).or(heal)
+        first.or(trial).or_else(|| declare::due(service, settings)).or(heal)
     }
 
     fn proceed(
@@ -255,87 +319,44 @@ impl Kind for S3 {
     ) -> ProcedureStep {
         let settings = Settings::of(service.spec);
         match procedure.name.as_str() {
-            trial::NAME => trial::proceed(service, &settings, answers),
+            trial::NAME => trial::proceed(service, settings, answers),
             heal::NAME => heal::proceed(service, answers),
-            _ => declare::proceed(service, &settings, procedure, answers),
+            _ => declare::proceed(service, settings, procedure, answers),
         }
     }
 
     /// What is declared, and a trial, need one member: the others may be away for days, and a corrected spec is an answer.
-    fn goes_on_by_itself(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
+    fn resumes_automatically(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
         match procedure.name.as_str() {
             declare::NAME | trial::NAME => service.members.iter().any(parts::is_ready),
             _ => heal::goes_on(service),
         }
     }
+}
 
-    fn role_moves(&self, _spec: &ServiceSpec) -> Result<(), Wait> {
-        Err(Wait("every member of an s3 service takes writes, none leads".to_owned()))
+impl SecretRotation for S3 {
+    fn rotation(&self, _spec: &ServiceSpec, what: &str) -> Result<Rotation, Reason> {
+        Ok(declare::rotation(what))
     }
 
-    /// Drives are for life.
-    fn scaled(&self, _spec: &ServiceSpec, _count: u32) -> Result<(&'static str, Value), Wait> {
-        Err(Wait("its objects are spread over all drives, which can neither be more nor fewer; make another service beside it and copy the objects".to_owned()))
+    fn introduce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        declare::introduce(service, Settings::of(service.spec), secrets)
+    }
+}
+
+impl Drillable for S3 {
+    fn writer(&self) -> WriterEngine {
+        WriterEngine::S3
     }
 
-    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        front::front(name, &Settings::of(spec), members)
-    }
-
-    fn writer(&self, _spec: &ServiceSpec) -> Option<WriterEngine> {
-        Some(WriterEngine::S3)
-    }
-
-    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Wait> {
+    fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
         let settings = Settings::of(spec);
-        let nobody = "no user may read and write, as a drill's writer does: add one with `access: readwrite`";
-        let user = settings.writer().ok_or_else(|| Wait(nobody.to_owned()))?;
+        let user = settings.writer().ok_or_else(reason::no_drill_user)?;
         Ok(Some(user.name.clone()))
     }
+}
 
-    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
-        decide::survivability(service, &Settings::of(service.spec))
-    }
-
-    fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
-        let settings = Settings::of(spec);
-        let erasure = settings.erasure;
-        let mut remarks = Vec::new();
-        if settings.mode == Mode::Distributed {
-            remarks.push(format!(
-                "{name}: {} hosts x {} drives, parity {}: {} % of them usable; reads need {} drives, writes {}; a lost host \
-                 keeps reads and writes",
-                erasure.hosts,
-                erasure.drives,
-                erasure.parity,
-                erasure.usable_percent(),
-                erasure.read_quorum(),
-                erasure.write_quorum()
-            ));
-            remarks.push(format!("{name}: {}", new_image(&erasure)));
-        } else {
-            remarks.push(format!("{name}: one drive on one host, no redundancy, clients without TLS"));
-        }
-        if erasure.drives > 1 {
-            remarks.push(format!(
-                "{name}: the {} drives of a host are directories of one disk unless something is mounted there; the loss \
-                 of that disk is the loss of the host",
-                erasure.drives
-            ));
-        }
-        remarks.push(format!(
-            "{name}: new passwords for users stop nothing; one for the login of the servers themselves stops them all together, \
-             for some 10 s"
-        ));
-        if settings.image == settings::IMAGE {
-            remarks.push(format!(
-                "{name}: the upstream of {} is archived, nobody mends it any more; the image is a setting",
-                settings.image
-            ));
-        }
-        remarks
-    }
-
+impl Provider for S3 {
     fn endpoints(
         &self,
         name: &Name,
@@ -371,5 +392,13 @@ impl Kind for S3 {
         );
         let programs = ["write", "read"].map(|role| Endpoint { role: role.to_owned(), url: url.clone() });
         programs.into_iter().chain(consoles).collect()
+    }
+
+    fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
+        front::front(name, Settings::of(spec), members)
+    }
+
+    fn shown_by<'a>(&self, peers: &'a [Peer], children: &'a BTreeMap<Name, Vec<Peer>>) -> &'a [Peer] {
+        proxies(children).unwrap_or(peers)
     }
 }

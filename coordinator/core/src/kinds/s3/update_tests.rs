@@ -9,8 +9,8 @@ use muster_model::time::Timestamp;
 
 use super::observe::WAITING;
 use super::{S3, Settings, heal};
+use crate::kind::{Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, ShutOut, UpdateStep};
 use crate::kinds::golden::{facts, member, name, spec};
-use crate::kinds::{Kind, MemberFacts, ProcedureStep, ServiceFacts, ShutOut, UpdateStep};
 
 /// A service that serves in the variant `old`.
 struct Servers {
@@ -38,7 +38,7 @@ impl Servers {
         let old = |slot| MemberFacts { variant: "old".to_owned(), ..member(slot, "", true) };
         let members: Vec<MemberFacts> = (1..=hosts).map(old).collect();
         Self {
-            records: BTreeMap::from([("image".to_owned(), Settings::of(&spec).image)]),
+            records: BTreeMap::from([("image".to_owned(), Settings::of(&spec).image.clone())]),
             spec,
             now: 100_000,
             wanted: "old".to_owned(),

@@ -9,10 +9,10 @@ use muster_model::plan::{Ask, FileSpec, Limits, OnChange, Rendered, StopSpec, Tm
 
 use super::choice::Router;
 use super::{Settings, admin_secret};
+use crate::kind::{Peer, RenderContext, parts};
 use crate::kinds::mariadb::render::secret;
 use crate::kinds::mariadb::settings::Settings as Owner;
 use crate::kinds::mariadb::{MONITOR, PORT, READ_PORT};
-use crate::kinds::{Peer, RenderContext, parts};
 
 const PROXYSQL: &str = include_str!("proxysql.cnf");
 const MAXSCALE: &str = include_str!("maxscale.cnf");
@@ -27,7 +27,7 @@ pub const LIMITS: Limits =
 /// The owner's service as the router is told of it.
 struct Target<'a> {
     service: &'a Name,
-    settings: Owner,
+    settings: &'a Owner,
     members: &'a [Peer],
 }
 

@@ -31,9 +31,14 @@ fn a_master_that_starts_anew_without_the_key_is_asked_for_the_others() {
         assert_eq!(step(facts, &[told(facts)]), recorded("5 3"), "the data of both is lost");
         let told = with_keys(told(facts), &[1, 2]);
         let asks = step(facts, std::slice::from_ref(&told));
-        let ProcedureStep::NeedsOperator { reason, remedy, word: true } = &asks else { panic!("{asks:?}") };
-        assert!(reason.contains("cache/1 on host-1 has no key `muster:master`"), "it led last: {reason}");
-        assert!(remedy.contains("switch host-1 off first"), "{remedy}");
+        let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = &asks else {
+            panic!("{asks:?}")
+        };
+        assert!(
+            reason.text().contains("cache/1 on host-1 has no key `muster:master`"),
+            "it led last: {reason}"
+        );
+        assert!(remedy.contains("power off host-1 first"), "{remedy}");
         let much_later = ServiceFacts { now: facts.now.after(Millis::seconds(86_400)), ..facts.clone() };
         let still = step(&much_later, std::slice::from_ref(&told));
         assert!(matches!(still, ProcedureStep::NeedsOperator { .. }), "{still:?}");

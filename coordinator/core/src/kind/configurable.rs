@@ -1,0 +1,58 @@
+//! The settings of kinds that operators write in a spec.
+
+use muster_model::ids::Name;
+use muster_model::spec::ServiceSpec;
+use serde_json::Value;
+
+use muster_model::reason::Reason;
+
+/// An error in a service's settings, with its path (`members`, `ports.0.port`) and a hint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// Path below `services.<name>`.
+    pub path: String,
+    /// What is wrong.
+    pub message: String,
+    /// What to write instead.
+    pub help: String,
+}
+
+impl Problem {
+    /// At this path below the service.
+    pub fn new(path: &str, message: impl Into<String>, help: impl Into<String>) -> Self {
+        Self { path: path.to_owned(), message: message.into(), help: help.into() }
+    }
+}
+
+/// A kind that a spec file may name. The others exist only as child services.
+pub trait Configurable: Sync {
+    /// The JSON schema of its settings.
+    fn schema(&self) -> Value;
+
+    /// Whether a service that has members may change from the `present` spec to the `written` one.
+    fn may_become(
+        &self,
+        _name: &Name,
+        _present: &ServiceSpec,
+        _written: &ServiceSpec,
+    ) -> Result<(), Problem> {
+        Ok(())
+    }
+
+    /// The setting that holds the member count, and its value for `count` members. The result is validated like any
+    /// other spec change.
+    ///
+    /// # Errors
+    /// The service cannot be scaled by member count.
+    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason>;
+
+    /// Warnings that `muster plan` shows for this spec.
+    fn remarks(&self, _name: &Name, _spec: &ServiceSpec) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The impact of this change on clients, beyond that of any rolling update.
+    fn costs(&self, _name: &Name, _present: &ServiceSpec, _written: &ServiceSpec) -> Vec<String> {
+        Vec::new()
+    }
+}

@@ -1,0 +1,40 @@
+//! Kinds that drills can measure.
+
+use muster_model::spec::ServiceSpec;
+use serde::Serialize;
+
+use super::ServiceFacts;
+use muster_model::reason::Reason;
+
+/// The protocol that a drill's writer uses. The writer's configuration has the same names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WriterEngine {
+    /// Rows of PostgreSQL.
+    Postgres,
+    /// Rows of MariaDB.
+    Mariadb,
+    /// Keys of Redis.
+    Redis,
+    /// Objects of S3.
+    S3,
+}
+
+/// Describes how a drill's writer uses the service, and which faults are safe.
+pub trait Drillable: Sync {
+    /// The protocol for the endpoint with the role `write`.
+    fn writer(&self) -> WriterEngine;
+
+    /// The user that the writer logs in as; `None` for the first user.
+    ///
+    /// # Errors
+    /// No user has the privileges that the writer needs.
+    fn writes_as(&self, _spec: &ServiceSpec) -> Result<Option<String>, Reason> {
+        Ok(None)
+    }
+
+    /// Whether a drill may freeze a member now.
+    fn may_freeze(&self, _service: &ServiceFacts<'_>) -> Result<(), Reason> {
+        Ok(())
+    }
+}

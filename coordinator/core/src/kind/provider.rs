@@ -1,0 +1,51 @@
+//! What a service offers to clients, proxies and metrics exporters.
+
+use std::collections::BTreeMap;
+
+use muster_model::ids::Name;
+use muster_model::spec::ServiceSpec;
+
+use super::Peer;
+use super::front::Front;
+use super::metrics::Source;
+
+/// The role of an endpoint that is a web console.
+pub const CONSOLE: &str = "console";
+
+/// A way for clients to connect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Endpoint {
+    /// `write`, `read`, ...
+    pub role: String,
+    /// The connection string; `${secret:NAME}` where the password stands, [`super::CA`] where the path of the CA's certificate does.
+    pub url: String,
+}
+
+/// A kind that other services connect to.
+pub trait Provider: Sync {
+    /// The connection strings for clients. `children` holds the placed members of child services by role, and of the
+    /// services in [`super::Kind::uses`] by name.
+    fn endpoints(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        children: &BTreeMap<Name, Vec<Peer>>,
+        user: Option<&str>,
+    ) -> Vec<Endpoint>;
+
+    /// The listeners and health checks of its `haproxy` child service.
+    fn front(&self, _name: &Name, _spec: &ServiceSpec, _members: &[Peer]) -> Front {
+        Front::default()
+    }
+
+    /// How its `exporter` child service queries a member; `None` if it has no exporter.
+    fn metrics(&self, _name: &Name, _spec: &ServiceSpec, _member: &Peer) -> Option<Source> {
+        None
+    }
+
+    /// The members that terminate TLS with the service's certificate: its own, or its proxies.
+    fn shown_by<'a>(&self, peers: &'a [Peer], _children: &'a BTreeMap<Name, Vec<Peer>>) -> &'a [Peer] {
+        peers
+    }
+}

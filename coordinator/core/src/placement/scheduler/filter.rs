@@ -1,0 +1,158 @@
+//! The scheduler's filters: each accepts a host, or says why it is excluded.
+
+use muster_model::ids::{HostId, Name, Slot};
+use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, FOUND_MEMBERS};
+use muster_model::spec::{FailureDomain, PlaceSpec};
+use muster_model::view::Scheduling;
+
+use super::{Exclusion, Request};
+use crate::facts::layout_of;
+use crate::kind::{HostPort, Layout};
+use crate::state::{Host, Member, Phase};
+
+type Filter = fn(&Request<'_>, &HostId, &Host) -> Result<(), Exclusion>;
+
+/// All of them, the cheapest and plainest first.
+pub const ALL: &[Filter] =
+    &[up, open, adopted, disk, allowed, one_per_host, apart, never_with, zones, memory, cpu, ports];
+
+/// The filters of what members use up on a host, as far as a service asks for more of it than before.
+pub fn of_more(before: &Layout, now: &Layout) -> Vec<Filter> {
+    let is_new = |port: &HostPort| !before.host_ports.contains(port);
+    let filters: [(Filter, bool); 3] = [
+        (memory, now.limits.memory_bytes > before.limits.memory_bytes),
+        (cpu, now.limits.cpu_millis > before.limits.cpu_millis),
+        (ports, now.host_ports.iter().any(is_new)),
+    ];
+    filters.into_iter().filter(|(_, more)| *more).map(|(filter, _)| filter).collect()
+}
+
+/// Memory that stays with the system, the agent and the Docker Engine.
+const MEMORY_RESERVED: u64 = 256 << 20;
+/// How often the CPU of a host may be promised: a limit is a cap, not a reservation.
+const CPU_OVERCOMMIT: u64 = 8;
+
+fn pass_if(fits: bool, why: impl FnOnce() -> Exclusion) -> Result<(), Exclusion> {
+    if fits { Ok(()) } else { Err(why()) }
+}
+
+fn up(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+    pass_if(host.is_up(), || Exclusion::Down)
+}
+
+fn open(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+    match host.scheduling {
+        Scheduling::Open => Ok(()),
+        Scheduling::Cordoned => Err(Exclusion::Cordoned),
+        Scheduling::Draining => Err(Exclusion::Draining),
+        Scheduling::Maintenance => Err(Exclusion::Maintenance),
+    }
+}
+
+/// Members of a lost platform run on there: something of the same name beside them could take their place.
+fn adopted(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+    let found = host.conditions.iter().any(|condition| condition.code == FOUND_MEMBERS);
+    pass_if(!found, || Exclusion::ForeignMembers)?;
+    pass_if(host.inventory.is_none(), || Exclusion::InventoryPending)
+}
+
+/// What runs there stays; it may need the rest.
+fn disk(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+    let short = |code: &str| code == DISK_NEARLY_FULL || code == DISK_FULL;
+    let found = host.conditions.iter().any(|condition| short(&condition.code));
+    pass_if(!found, || Exclusion::DiskNearlyFull)
+}
+
+fn allowed(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+    not_allowed(&request.row.spec.place, host).map_or(Ok(()), Err)
+}
+
+/// Why `place` keeps a service off a host; absent = it does not.
+pub fn not_allowed(place: &PlaceSpec, host: &Host) -> Option<Exclusion> {
+    if !place.hosts.is_empty() && !place.hosts.contains(&host.name) {
+        return Some(Exclusion::NotListed);
+    }
+    let missing = place.labels.iter().find(|(key, value)| host.labels.get(*key) != Some(*value));
+    missing.map(|(key, value)| Exclusion::MissingLabel { key: key.clone(), value: value.clone() })
+}
+
+fn one_per_host(request: &Request<'_>, id: &HostId, _: &Host) -> Result<(), Exclusion> {
+    // Whose slot it is given runs there until it serves.
+    let outgoing =
+        || request.state.members_on(id).any(|(_, m)| m.is_of(request.service) && m.phase == Phase::Outgoing);
+    let shared =
+        request.layout.one_per_host && (request.siblings.iter().any(|m| m.host == *id) || outgoing());
+    pass_if(!shared, || Exclusion::HasMemberOf(request.service.clone()))
+}
+
+fn apart(request: &Request<'_>, id: &HostId, _: &Host) -> Result<(), Exclusion> {
+    let here = request.siblings.iter().filter(|m| m.host == *id);
+    let shares = |other: &u32| request.layout.may_share(request.slot, *other, request.row.formed);
+    let clash = here.map(|m| m.slot.index).find(|other| !shares(other));
+    clash.map_or(Ok(()), |index| Err(Exclusion::HasSlot(Slot { service: request.service.clone(), index })))
+}
+
+fn never_with(request: &Request<'_>, id: &HostId, _: &Host) -> Result<(), Exclusion> {
+    let never = &request.layout.never_with;
+    // One that is being retired may still run.
+    let clash = request.state.members.on(id).map(|(_, m)| m).find(|m| never.contains(&m.slot.service));
+    clash.map_or(Ok(()), |other| Err(Exclusion::HasSlot(other.slot.clone())))
+}
+
+fn zones(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+    if request.row.spec.place.spread != FailureDomain::Zone {
+        return Ok(());
+    }
+    let zone_of = |id: &HostId| request.state.hosts.get(id).map(|h| h.zone.as_str());
+    let shared = request.siblings.iter().any(|m| zone_of(&m.host) == Some(host.zone.as_str()));
+    pass_if(!shared, || Exclusion::ZoneTaken { zone: host.zone.clone(), service: request.service.clone() })
+}
+
+/// What the members take whose containers may exist on the host beside the new one, by their service. Who is in its slot now is gone
+/// before it is placed; one that runs on until it serves, or is still being stopped, counts.
+fn taken<'a>(request: &'a Request<'_>, id: &'a HostId) -> impl Iterator<Item = (&'a Name, Layout)> {
+    let goes_first = move |member: &Member| {
+        member.phase == Phase::Active && member.slot.index == request.slot && member.is_of(request.service)
+    };
+    let others = request.state.members_on(id).map(|(_, member)| member);
+    others.filter(move |member| !goes_first(member)).filter_map(move |member| {
+        let service = &member.slot.service;
+        Some((service, layout_of(service, request.state.services.get(service)?)?))
+    })
+}
+
+/// Sum of a limit over them.
+fn promised(request: &Request<'_>, id: &HostId, amount: impl Fn(&muster_model::plan::Limits) -> u64) -> u64 {
+    taken(request, id).map(|(_, layout)| amount(&layout.limits)).sum()
+}
+
+fn memory(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion> {
+    let has = host.facts.memory_bytes;
+    pass_if(has > 0, || Exclusion::CapacityUnknown)?;
+    let wanted = request.layout.limits.memory_bytes;
+    let free = has.saturating_sub(MEMORY_RESERVED).saturating_sub(promised(request, id, |l| l.memory_bytes));
+    pass_if(wanted <= free, || Exclusion::Memory { free: whole_mib(free), wanted: whole_mib(wanted) })
+}
+
+const fn whole_mib(bytes: u64) -> u64 {
+    bytes >> 20 << 20
+}
+
+fn cpu(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion> {
+    let has = host.facts.cpu_millis * CPU_OVERCOMMIT;
+    let used = promised(request, id, |l| u64::from(l.cpu_millis));
+    let wanted = u64::from(request.layout.limits.cpu_millis);
+    // Docker refuses to create a container whose limit exceeds the number of cores.
+    pass_if(wanted <= host.facts.cpu_millis, || Exclusion::TooFewCores {
+        millis: host.facts.cpu_millis,
+        wanted,
+    })?;
+    pass_if(used + wanted <= has, || Exclusion::CpuOvercommitted { used, limit: has })
+}
+
+fn ports(request: &Request<'_>, id: &HostId, _: &Host) -> Result<(), Exclusion> {
+    let wanted = &request.layout.host_ports;
+    let clash = taken(request, id)
+        .find_map(|(by, layout)| Some((wanted.iter().find(|port| layout.host_ports.contains(port))?, by)));
+    clash.map_or(Ok(()), |(port, by)| Err(Exclusion::PortTaken { port: *port, by: by.clone() }))
+}

@@ -1,0 +1,289 @@
+//! Checks that this node is still a member, and the only process with its identity.
+//! Raft does not notify a removed member, so the node polls its peers. A leader also checks that they can reach it.
+
+mod pause;
+mod unreached;
+
+use std::net::UdpSocket;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use muster_consensus::Consensus;
+use muster_proto::identity::identity_client::IdentityClient;
+use muster_proto::identity::{HelloReply, HelloRequest};
+use muster_proto::{PROTOCOL_MAX, PROTOCOL_MIN};
+use muster_runtime::dial::connect_to;
+use muster_runtime::error_code::{self, ErrorCode};
+use muster_runtime::keys::KeyDigest;
+use muster_runtime::rpc;
+use muster_runtime::tls::Tls;
+
+use crate::cluster::checks::{Checks, Findings, read_findings, write_checks};
+use crate::cluster::group;
+use crate::lifecycle::data_dir::{DataDir, NodeFile};
+use crate::lifecycle::run::Parts;
+use crate::rpc::identity::PROGRAM;
+use pause::Pause;
+use unreached::Unreached;
+
+/// Between two looks.
+const LOOK: Duration = Duration::from_secs(2);
+/// Longest wait for one coordinator.
+pub const WAIT: Duration = Duration::from_millis(1_200);
+/// Longest wait for another leader.
+const HANDOVER: Duration = Duration::from_secs(6);
+
+/// What a coordinator answered.
+#[derive(Debug)]
+pub enum Answered {
+    /// Its reply, and the findings in it.
+    Hello(Box<HelloReply>, Findings),
+    /// It says that our certificate was revoked.
+    Revoked,
+    /// Nothing, or nothing that counts.
+    Nothing,
+}
+
+/// Asks the coordinator with this key.
+pub async fn hello(endpoint: &str, key: &str, tls: &Tls) -> Answered {
+    check(endpoint, key, tls, &Checks::default(), WAIT).await
+}
+
+/// Sends a `Hello` with checks to the coordinator with this key.
+pub async fn check(endpoint: &str, key: &str, tls: &Tls, checks: &Checks, wait: Duration) -> Answered {
+    greet(endpoint, key, tls, Vec::new(), checks, wait).await
+}
+
+/// Whether the coordinator with this key responds and confirms a feature.
+pub async fn supports(endpoint: &str, key: &str, tls: &Tls, feature: &str, wait: Duration) -> bool {
+    let answer = greet(endpoint, key, tls, vec![feature.to_owned()], &Checks::default(), wait).await;
+    matches!(answer, Answered::Hello(reply, _) if reply.features.iter().any(|confirmed| confirmed == feature))
+}
+
+async fn greet(
+    endpoint: &str,
+    key: &str,
+    tls: &Tls,
+    features: Vec<String>,
+    checks: &Checks,
+    wait: Duration,
+) -> Answered {
+    let (Ok(key), Ok(config)) = (key.parse::<KeyDigest>(), tls.client_config()) else {
+        return Answered::Nothing;
+    };
+    let mut request = HelloRequest {
+        protocol_min: PROTOCOL_MIN,
+        protocol_max: PROTOCOL_MAX,
+        features,
+        program: PROGRAM.to_owned(),
+        checks: None,
+    };
+    write_checks(&mut request, checks);
+    let ask = async {
+        let channel = connect_to(endpoint, &key, config).await.ok()?;
+        Some(rpc::within(wait, IdentityClient::new(channel).hello(request)).await)
+    };
+    match tokio::time::timeout(wait, ask).await {
+        Ok(Some(Ok(reply))) => {
+            let findings = read_findings(reply.get_ref(), checks);
+            Answered::Hello(Box::new(reply.into_inner()), findings)
+        }
+        Ok(Some(Err(status))) if error_code::of(&status) == Some(ErrorCode::Revoked) => Answered::Revoked,
+        _ => Answered::Nothing,
+    }
+}
+
+/// Before anything is served: nobody answers at our address with our key, unless the directory is used twice.
+///
+/// # Errors
+/// Somebody does.
+pub async fn refuse_double(home: &DataDir, node: &NodeFile, tls: &Tls) -> Result<()> {
+    let key = home.key()?.digest().to_string();
+    if let Answered::Hello(..) = hello(&node.advertise.to_string(), &key, tls).await {
+        bail!(double(home, node));
+    }
+    Ok(())
+}
+
+fn double(home: &DataDir, node: &NodeFile) -> String {
+    format!(
+        "another process responds at {} as coordinator {} ({}) with the key from {}: this directory is in \
+         use on two machines. A copy must not run, because it could vote twice. Stop the copy and delete \
+         its directory; to add a coordinator, run `muster-coordinator join` with an empty directory",
+        node.advertise,
+        node.name,
+        node.node,
+        home.path("").display()
+    )
+}
+
+/// Said in the log when the address that others use is none of this machine's. Behind a translation that is right.
+pub fn warn_of_foreign_address(node: &NodeFile) {
+    if UdpSocket::bind((node.advertise.ip(), 0)).is_err() {
+        tracing::warn!(
+            address = %node.advertise,
+            "this coordinator's advertised address is not an address of this machine: if the host's \
+             address changed, remove this coordinator and join a new one (docs/guides/coordinators.md)"
+        );
+    }
+}
+
+/// How this process ceases to be a coordinator.
+#[derive(Debug)]
+pub enum Lost {
+    /// It was taken out, or its certificate was revoked.
+    Removed(String),
+    /// It must not go on as it is.
+    Unfit(String),
+}
+
+/// Resolves when this process must stop being a coordinator.
+pub async fn lost(home: &DataDir, node: &NodeFile, parts: &Parts) -> Lost {
+    let (mut turn, mut unreached, mut pause) = (0, Unreached::default(), Pause::default());
+    loop {
+        match look(home, node, parts, turn, &mut unreached, &mut pause).await {
+            Ok(Some(lost)) => return lost,
+            Ok(None) => {}
+            Err(error) => tracing::warn!(
+                error = format!("{error:#}"),
+                "cannot check whether this coordinator is still a member"
+            ),
+        }
+        turn += 1;
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+async fn look(
+    home: &DataDir,
+    node: &NodeFile,
+    parts: &Parts,
+    turn: usize,
+    unreached: &mut Unreached,
+    pause: &mut Pause,
+) -> Result<Option<Lost>> {
+    let members = parts.consensus.status().members;
+    let own = members.iter().find(|member| member.node.id == node.node);
+    if let Some(own) = own.filter(|own| own.node.endpoint != node.advertise.to_string()) {
+        return Ok(Some(Lost::Unfit(format!(
+            "{} gives this coordinator's address as {}, but the other coordinators know it as {}: the \
+             address cannot be edited. Remove this coordinator and join a new one: \
+             docs/guides/coordinators.md",
+            home.path("identity/node.json").display(),
+            node.advertise,
+            own.node.endpoint
+        ))));
+    }
+    let key = home.key()?.digest().to_string();
+    if let Answered::Hello(reply, _) = hello(&node.advertise.to_string(), &key, &parts.tls).await
+        && reply.run != parts.run
+    {
+        return Ok(Some(Lost::Unfit(double(home, node))));
+    }
+    let others = others(node, &parts.consensus);
+    let Some((endpoint, key)) = others.get(turn % others.len().max(1)) else { return Ok(None) };
+    let answer = if parts.consensus.status().am_leader {
+        ask_the_way(node, endpoint, key, parts, unreached).await
+    } else {
+        unreached.forget();
+        hello(endpoint, key, &parts.tls).await
+    };
+    let Answered::Revoked = answer else { return Ok(None) };
+    if !never_heard(home, endpoint, key, parts).await? {
+        return Ok(Some(Lost::Removed(format!(
+            "coordinator {} ({}) was removed from platform {}, according to the coordinator at {endpoint}. \
+             It is stopping and will not start again with this identity; to rejoin, move {} away and run \
+             `muster-coordinator join`",
+            node.name,
+            node.node,
+            node.platform,
+            home.path("").display()
+        ))));
+    }
+    give_way(endpoint, key, parts, pause).await;
+    Ok(None)
+}
+
+/// Greets another coordinator as a leader, which also asks whether that one can connect to it, and makes way
+/// if too many cannot: agents and operators look for the leader at the same address.
+async fn ask_the_way(
+    node: &NodeFile,
+    endpoint: &str,
+    key: &str,
+    parts: &Parts,
+    unreached: &mut Unreached,
+) -> Answered {
+    // The other one tries for as long as `WAIT`.
+    let checks = Checks { reachability: true, ..Checks::default() };
+    let answer = check(endpoint, key, &parts.tls, &checks, WAIT * 2).await;
+    if let Answered::Hello(_, findings) = &answer
+        && unreached.hear(key, !findings.caller_unreachable)
+    {
+        tracing::warn!(
+            address = %node.advertise,
+            endpoint,
+            "the coordinator at this endpoint cannot connect to this leader's advertised address: if the \
+             host's address changed, remove this coordinator and join a new one \
+             (docs/guides/coordinators.md); otherwise check the firewall"
+        );
+    }
+    if let Some(next) = unreached.make_way(&parts.consensus.status(), parts.clock.monotonic()) {
+        tracing::warn!(
+            next,
+            "transferring leadership: this coordinator is unreachable at its advertised address"
+        );
+        // The next leader cannot connect to this one either, so it may not be heard of here.
+        if let Err(error) = parts.consensus.transfer_leader(Some(next), HANDOVER).await {
+            tracing::info!(
+                %error,
+                "the new leader is unknown here, which is expected while other coordinators cannot connect \
+                 to this one"
+            );
+        }
+    }
+    answer
+}
+
+/// A member that does not know our key cannot follow us, and would never learn it while we lead.
+async fn give_way(endpoint: &str, key: &str, parts: &Parts, pause: &mut Pause) {
+    let elder = group::elder(&parts.consensus.status(), key);
+    let Some(elder) = elder.filter(|_| pause.is_over(parts.clock.monotonic())) else { return };
+    match parts.consensus.transfer_leader(Some(elder), HANDOVER).await {
+        Ok(leader) => {
+            tracing::info!(
+                leader,
+                endpoint,
+                "leadership transferred: the coordinator at this endpoint does not know this coordinator's \
+                 key yet"
+            );
+        }
+        Err(error) => {
+            tracing::warn!(%error, endpoint, "the coordinator at this endpoint does not know this coordinator's key, and the leadership \
+                 transfer failed");
+        }
+    }
+}
+
+/// While the CA is rotated, a coordinator refuses keys that it does not know, and one that is behind does not know the newest.
+/// The others' word against it would not do: those that a recovery left behind greet each other, too.
+async fn never_heard(home: &DataDir, endpoint: &str, key: &str, parts: &Parts) -> Result<bool> {
+    let (trust, pins) = (Arc::clone(parts.tls.trust()), Arc::clone(parts.tls.pins()));
+    let nobody = Tls::new(None, trust, pins, Arc::clone(&parts.clock));
+    let checks = Checks { key_digest: Some(home.key()?.digest().to_string()), ..Checks::default() };
+    Ok(match check(endpoint, key, &nobody, &checks, WAIT).await {
+        Answered::Hello(_, findings) => findings.key_unknown,
+        // Asked again soon.
+        Answered::Revoked | Answered::Nothing => true,
+    })
+}
+
+/// Those of the group, and those that were known at the last start: one that was away for long knows only the latter.
+fn others(node: &NodeFile, consensus: &Consensus) -> Vec<(String, String)> {
+    let present = consensus.status().members.into_iter().map(|m| (m.node.id, m.node.endpoint, m.node.key));
+    let before = node.known.iter().map(|k| (k.node, k.endpoint.clone(), k.key_digest.clone()));
+    let mut all: Vec<_> = present.chain(before).filter(|(id, ..)| *id != node.node).collect();
+    all.sort();
+    all.dedup();
+    all.into_iter().map(|(_, endpoint, key)| (endpoint, key)).collect()
+}

@@ -1,0 +1,7 @@
+//! Installing, upgrading and uninstalling Muster.
+
+pub mod bring_up;
+pub mod provision;
+pub mod uninstall;
+pub mod upgrade;
+pub mod upgrade_paused;
