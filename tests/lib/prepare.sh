@@ -7,6 +7,8 @@ CLONE=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$CLONE/target}
 export MUSTER_BIN_DIR=${MUSTER_BIN_DIR:-$CARGO_TARGET_DIR/release}
 export MUSTER_CACHE=${MUSTER_CACHE:-/var/cache/muster}
+# One version string for all binaries, also in a build directory that other commits used: deploy/package refuses a mix.
+export MUSTER_COMMIT=${MUSTER_COMMIT:-$(git -C "$CLONE" rev-parse --short=7 HEAD 2>/dev/null)}
 export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 [ ! -d "$HOME/.cargo/bin" ] || export PATH=$PATH:$HOME/.cargo/bin
 # What the quickstart needs, and what the tests need in addition.

@@ -198,7 +198,9 @@ impl Redis {
                         Some(format!("member {member} was introduced to a foreign server at {address:?}"));
                 }
                 if let Some(other) = other {
-                    if !moment.hosts[self.processes[&other].host].agent.member(other).is_some_and(|_| true) {
+                    // An agent that fell back to an older plan does not know yet which containers are members.
+                    let agent = &moment.hosts[self.processes[&other].host].agent;
+                    if agent.member(other).is_none() && !agent.ledger.unconfirmed {
                         self.lost =
                             Some(format!("member {other}, which is no member any more, was introduced"));
                     }
