@@ -63,6 +63,7 @@ pub fn rendered() -> Rendered {
         actions: BTreeMap::new(),
         release: None,
         system_id: None,
+        options: Default::default(),
     }
 }
 
@@ -84,6 +85,7 @@ pub fn member(number: u64) -> MemberPlan {
         has_data: false,
         images: Default::default(),
         hash: Default::default(),
+        links: Default::default(),
     }
 }
 

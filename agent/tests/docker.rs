@@ -100,6 +100,7 @@ fn member() -> MemberPlan {
         actions: BTreeMap::new(),
         release: None,
         system_id: None,
+        options: Default::default(),
     };
     MemberPlan {
         slot: Slot { service: Name::new("agent-test").unwrap(), index: 1 },
@@ -114,6 +115,7 @@ fn member() -> MemberPlan {
         has_data: false,
         images: Default::default(),
         hash: Default::default(),
+        links: Default::default(),
     }
 }
 

@@ -182,6 +182,8 @@ impl World {
             uses: &BTreeMap::new(),
             joins_existing: self.formed,
             newcomer: false,
+            secret_versions: &BTreeMap::new(),
+            routing: &Default::default(),
         };
         let (rendered, guard) = (self.kind().render(&context), self.kind().stop_guard(&context));
         let slot = me.slot;

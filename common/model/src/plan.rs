@@ -1,9 +1,16 @@
 //! The host plan: the complete list of what one host must have. Execution has no choices left.
 
+mod links;
+mod options;
+
+pub use links::*;
+pub use options::*;
+
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
 
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -56,7 +63,9 @@ impl HostPlan {
     #[must_use]
     pub fn unsupported_feature(&self, features: &[String]) -> Option<&'static str> {
         let pins = self.members.iter().any(|member| member.rendered.content.is_some());
-        let mut needed = pins.then_some(crate::image::pin::PINS_FEATURE).into_iter();
+        let options = self.members.iter().any(|member| !member.rendered.options.is_default());
+        let needed = [pins.then_some(crate::image::pin::PINS_FEATURE), options.then_some(OPTIONS_FEATURE)];
+        let mut needed = needed.into_iter().flatten();
         needed.find(|needed| !features.iter().any(|feature| feature == needed))
     }
 }
@@ -91,6 +100,9 @@ pub struct MemberPlan {
     /// The content that its image name is pinned to.
     #[serde(default, skip_serializing_if = "MemberImages::is_empty")]
     pub images: MemberImages,
+    /// Names and addresses of the services that it uses.
+    #[serde(default, skip_serializing_if = "Links::is_empty")]
+    pub links: Links,
     /// Of [`Self::container_hash`].
     #[serde(skip)]
     pub hash: Once,
@@ -198,6 +210,9 @@ pub struct Rendered {
     /// Asks the running engine for its own system id, for the marker file.
     #[serde(default)]
     pub system_id: Option<Probe>,
+    /// Deviations from the hardened default container.
+    #[serde(default, skip_serializing_if = "ContainerOptions::is_default")]
+    pub options: ContainerOptions,
 }
 
 impl Rendered {
@@ -215,6 +230,7 @@ impl Rendered {
         fixed.volumes.iter_mut().for_each(|volume| volume.may_be_empty = false);
         for port in &mut fixed.ports {
             port.audience = Audience::Members;
+            port.allow.clear();
         }
         fixed.ports.retain(|port| port.publish.is_some());
         hash_of(&fixed)
@@ -243,7 +259,7 @@ pub fn mark_of<T: Serialize>(value: &T) -> u64 {
 /// User and group ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserIds {
-    /// User id, not 0.
+    /// User id; 0 only where an application asks for it.
     pub uid: u32,
     /// Group id.
     pub gid: u32,
@@ -333,6 +349,9 @@ pub struct PortSpec {
     /// The one network in which it may be reached; absent = each that the member joins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only: Option<Name>,
+    /// The only sources that may connect to the published port; empty = any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allow: Vec<Ipv4Net>,
 }
 
 /// A repeated question.

@@ -174,7 +174,7 @@ fn guard() -> Guard {
 
 fn ports() -> Vec<PortSpec> {
     let published = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 53));
-    let port = |port, protocol, audience, publish| PortSpec { port, protocol, audience, publish, only: None };
+    let port = |port, protocol, audience, publish| PortSpec { port, protocol, audience, publish, only: None, allow: Vec::new() };
     vec![
         port(8008, Protocol::Tcp, Audience::Members, None),
         port(5432, Protocol::Tcp, Audience::Network, None),
@@ -222,6 +222,7 @@ fn rendered(asks: Vec<Ask>, acts: Vec<Act>) -> Rendered {
         actions: actions.collect(),
         release: Some(release),
         system_id: Some(probe(Ask::Exec { argv: words("pg_controldata") })),
+        options: Default::default(),
     }
 }
 
@@ -239,6 +240,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         has_data: true,
         images: Default::default(),
         hash: Once::default(),
+        links: Default::default(),
     }
 }
 

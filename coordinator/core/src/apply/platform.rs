@@ -23,6 +23,7 @@ pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(
         networks: BTreeMap::new(),
         images: muster_model::spec::ImageSettings::default(),
         services: BTreeMap::new(),
+        secrets: BTreeMap::new(),
     };
     state.format = format::BASE_FORMAT;
     state.platform = Some(Platform {

@@ -1,5 +1,6 @@
 //! Builds the facts that decisions read: the state as seen through one service and its kind.
 
+pub mod backends;
 pub mod drill;
 pub(crate) mod fencing;
 mod reason;

@@ -7,6 +7,8 @@ use muster_model::ids::{MemberId, Name};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use serde::Serialize;
 
+use super::routing::Routing;
+
 /// A member as its peers see it when they are rendered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Peer {
@@ -49,6 +51,10 @@ pub struct RenderContext<'a> {
     pub joins_existing: bool,
     /// The cluster exists, and this member was not seen with its data yet; only if [`super::Policy::marks_newcomers`].
     pub newcomer: bool,
+    /// Versions of the secrets whose change re-creates this member.
+    pub secret_versions: &'a BTreeMap<String, u64>,
+    /// The platform's routes and their backends; empty unless the service is a gateway.
+    pub routing: &'a Routing,
 }
 
 /// A service that another one connects to, as that one is rendered.

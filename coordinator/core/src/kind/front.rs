@@ -44,6 +44,7 @@ pub fn child(owner: &ServiceSpec, network: &Name, replicas: u32, image: &str) ->
         replace_after: None,
         renamed_from: None,
         settings: own.as_object().cloned().unwrap_or_default().into(),
+        routes: Vec::new(),
     };
     Child { role: parts::known_name("proxy"), spec, order: ChildOrder::AfterOwner }
 }

@@ -7,6 +7,7 @@
 
 pub(crate) mod accounts;
 mod configurable;
+pub mod connection;
 mod context;
 mod drillable;
 mod facts;
@@ -23,6 +24,7 @@ mod provider;
 pub(crate) mod quorum;
 pub mod reason;
 pub mod rotate;
+pub mod routing;
 pub(crate) mod settings;
 pub(crate) mod settings_schema;
 pub(crate) mod tls;

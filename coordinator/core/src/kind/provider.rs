@@ -6,6 +6,7 @@ use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
 
 use super::Peer;
+use super::connection::{Connection, ServiceAddress};
 use super::front::Front;
 use super::metrics::Source;
 
@@ -33,6 +34,29 @@ pub trait Provider: Sync {
         children: &BTreeMap<Name, Vec<Peer>>,
         user: Option<&str>,
     ) -> Vec<Endpoint>;
+
+    /// Its names inside the platform.
+    fn addresses(
+        &self,
+        _name: &Name,
+        _spec: &ServiceSpec,
+        _peers: &[Peer],
+        _children: &BTreeMap<Name, Vec<Peer>>,
+    ) -> Vec<ServiceAddress> {
+        Vec::new()
+    }
+
+    /// The single-host connection of a user, by default the first one; `None` if there is no such user.
+    fn connection(
+        &self,
+        _name: &Name,
+        _spec: &ServiceSpec,
+        _peers: &[Peer],
+        _children: &BTreeMap<Name, Vec<Peer>>,
+        _user: Option<&str>,
+    ) -> Option<Connection> {
+        None
+    }
 
     /// The listeners and health checks of its `haproxy` child service.
     fn front(&self, _name: &Name, _spec: &ServiceSpec, _members: &[Peer]) -> Front {

@@ -103,6 +103,8 @@ impl Scene {
             uses: &uses,
             joins_existing: self.joins_existing,
             newcomer: false,
+            secret_versions: &BTreeMap::new(),
+            routing: &Default::default(),
         };
         ask(self.kind(), &context)
     }

@@ -9,6 +9,7 @@ use muster_model::spec::{Detection, NetworkSpec, ServiceSpec};
 use serde::Serialize;
 
 use crate::facts::{child_peers, peer, peers_and_outgoing, peers_of};
+use crate::kind::routing::Routing;
 use crate::kind::tls;
 use crate::kind::{Kind, Peer, RenderContext, Used};
 use crate::kinds;
@@ -37,6 +38,10 @@ struct Inputs<'a> {
     /// See [`crate::state::Pins::replaced`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     contents: &'a BTreeMap<&'a str, &'a str>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    secret_versions: &'a BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Routing::is_empty")]
+    routing: &'a Routing,
 }
 
 /// A service at one revision of its spec, with everybody that its members are told of.
@@ -51,6 +56,8 @@ pub struct Source<'a> {
     owner: Option<(&'a Name, &'a ServiceSpec, Vec<Peer>)>,
     uses: BTreeMap<Name, Used<'a>>,
     contents: BTreeMap<&'a str, &'a str>,
+    secret_versions: BTreeMap<String, u64>,
+    routing: Routing,
     hash: String,
 }
 
@@ -83,6 +90,8 @@ impl<'a> Source<'a> {
             owner,
             uses: uses.collect(),
             contents: row.pins.replaced(revision),
+            secret_versions: super::secret_versions::of(state, service, spec),
+            routing: super::routing::of(state, service, spec),
             hash: String::new(),
         };
         source.hash = source.hash()?;
@@ -118,6 +127,8 @@ impl<'a> Source<'a> {
             uses: uses.collect(),
             secured: secured.map(|(name, _)| name).collect(),
             contents: &self.contents,
+            secret_versions: &self.secret_versions,
+            routing: &self.routing,
         }))
     }
 
@@ -165,6 +176,8 @@ impl Draft<'_> {
             uses: &source.uses,
             joins_existing: self.joins_existing,
             newcomer: self.newcomer,
+            secret_versions: &source.secret_versions,
+            routing: &source.routing,
         };
         let (mut rendered, guard) = (source.kind.render(&context), source.kind.stop_guard(&context));
         rendered.content = source.contents.get(rendered.image.as_str()).map(|id| (*id).to_owned());

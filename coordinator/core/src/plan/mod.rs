@@ -6,7 +6,9 @@
 pub mod certificates;
 pub(crate) mod draft;
 mod others;
+pub(crate) mod routing;
 pub(crate) mod rules;
+pub(crate) mod secret_versions;
 pub mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -203,6 +205,7 @@ fn member_plan(state: &State, id: MemberId) -> Option<MemberPlan> {
         has_data: member.has_data,
         images: images::of_member(state, member),
         hash: Once::default(),
+        links: Default::default(),
     })
 }
 

@@ -62,6 +62,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         actions: BTreeMap::new(),
         release: None,
         system_id: None,
+        options: Default::default(),
     }
 }
 

@@ -303,7 +303,7 @@ fn read_ports(fields: &mut Fields<'_>) -> Vec<PortSpec> {
         if !seen.insert((port, protocol)) {
             entry.problem("port", format!("{port} is listed twice"), "remove one of them");
         }
-        Some(PortSpec { port, protocol, audience, publish, only: None })
+        Some(PortSpec { port, protocol, audience, publish, only: None, allow: Vec::new() })
     })
 }
 

@@ -56,6 +56,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
         actions: BTreeMap::new(),
         release: None,
         system_id: None,
+        options: Default::default(),
     }
 }
 

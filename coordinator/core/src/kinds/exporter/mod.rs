@@ -93,6 +93,7 @@ pub fn child(owner: &ServiceSpec, metrics: &Metrics, network: &Name, slots: Vec<
         replace_after: None,
         renamed_from: None,
         settings: own.as_object().cloned().unwrap_or_default().into(),
+        routes: Vec::new(),
     };
     Child { role: parts::known_name(metrics::WHAT), spec, order: ChildOrder::AfterOwner }
 }

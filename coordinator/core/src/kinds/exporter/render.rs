@@ -49,6 +49,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
         actions: BTreeMap::from([(AGAIN.to_owned(), again)]),
         release: None,
         system_id: None,
+        options: Default::default(),
     }
 }
 

@@ -62,6 +62,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
         actions: BTreeMap::from([("reload".to_owned(), reload)]),
         release: None,
         system_id: None,
+        options: Default::default(),
     }
 }
 

@@ -72,6 +72,7 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child>
         replace_after: None,
         renamed_from: None,
         settings: own.as_object().cloned().unwrap_or_default().into(),
+        routes: Vec::new(),
     };
     Some(Child { role: parts::known_name(ROLE), spec, order: ChildOrder::AfterOwner })
 }
@@ -126,6 +127,7 @@ impl Kind for Arbitrator {
             actions: BTreeMap::new(),
             release: None,
             system_id: None,
+            options: Default::default(),
         }
     }
 

@@ -98,6 +98,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         actions: actions(settings),
         release: None,
         system_id: Some(Probe { timeout_ms: 2_000, ask: get("/uuid") }),
+        options: Default::default(),
     }
 }
 

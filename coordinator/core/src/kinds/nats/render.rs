@@ -73,6 +73,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         actions: BTreeMap::from([("reload".to_owned(), reload)]),
         release: None,
         system_id: None,
+        options: Default::default(),
     }
 }
 

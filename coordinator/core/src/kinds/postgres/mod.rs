@@ -102,6 +102,7 @@ impl Kind for Postgres {
                 replace_after: None,
                 renamed_from: None,
                 settings: map.into(),
+                routes: Vec::new(),
             };
             Child { role: parts::known_name(role), spec, order }
         };

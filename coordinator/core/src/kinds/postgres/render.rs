@@ -110,6 +110,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         actions: actions(service),
         release: Some(release::release(context, settings)),
         system_id: Some(Probe { timeout_ms: 2_000, ask: sql(SYSTEM_ID) }),
+        options: Default::default(),
     }
 }
 

@@ -176,6 +176,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
             Mode::Single | Mode::Replicated => None,
         },
         system_id: None,
+        options: Default::default(),
     }
 }
 

@@ -89,6 +89,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         actions: BTreeMap::new(),
         release: None,
         system_id: Some(Probe { timeout_ms: INFO_MS, ask: ask(S3What::DeploymentId) }),
+        options: Default::default(),
     }
 }
 

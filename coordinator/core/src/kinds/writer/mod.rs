@@ -165,6 +165,7 @@ impl Kind for Writer {
             actions: BTreeMap::from([("verify".to_owned(), verify)]),
             release: None,
             system_id: None,
+            options: Default::default(),
         }
     }
 

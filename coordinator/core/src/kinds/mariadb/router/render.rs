@@ -59,6 +59,7 @@ pub fn render(context: &RenderContext<'_>, router: Router, settings: &Settings) 
         actions: BTreeMap::new(),
         release: None,
         system_id: None,
+        options: Default::default(),
     }
 }
 
