@@ -1,5 +1,7 @@
 //! Parses a kind's settings field by field, and reports every error with its path and a hint.
 
+use std::borrow::Cow;
+
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -9,6 +11,9 @@ use super::settings_schema::{self, Notes};
 
 /// Longest text that a setting may have, in bytes, unless it says otherwise.
 pub const TEXT_LEN_MAX: usize = 4096;
+
+/// Turns the short form of a list entry into its mapping.
+type Expand<'a> = &'a dyn Fn(&Value) -> Result<Map<String, Value>, String>;
 
 /// One mapping of the settings, and the mistakes found in it so far.
 pub struct Fields<'a> {
@@ -166,6 +171,30 @@ impl<'a> Fields<'a> {
         key: &'static str,
         most: usize,
         help: &str,
+        read: impl FnMut(&mut Fields<'_>) -> Option<T>,
+    ) -> Vec<T> {
+        self.entries(key, most, help, None, read)
+    }
+
+    /// Like [`Self::list`], but an entry may also be a scalar, which `expand` turns into a mapping or into an error
+    /// message. Errors in such an entry point at the entry.
+    pub fn short_list<T>(
+        &mut self,
+        key: &'static str,
+        most: usize,
+        help: &str,
+        expand: impl Fn(&Value) -> Result<Map<String, Value>, String>,
+        read: impl FnMut(&mut Fields<'_>) -> Option<T>,
+    ) -> Vec<T> {
+        self.entries(key, most, help, Some(&expand), read)
+    }
+
+    fn entries<T>(
+        &mut self,
+        key: &'static str,
+        most: usize,
+        help: &str,
+        expand: Option<Expand<'_>>,
         mut read: impl FnMut(&mut Fields<'_>) -> Option<T>,
     ) -> Vec<T> {
         self.known.push(key);
@@ -173,7 +202,10 @@ impl<'a> Fields<'a> {
             let map = Map::new();
             let mut fields = Fields::describing(&map);
             let value = read(&mut fields);
-            let items = fields.into_notes().into_schema();
+            let mut items = fields.into_notes().into_schema();
+            if expand.is_some() {
+                items["type"] = json!(["object", "string", "integer"]);
+            }
             notes.field(key, json!({ "type": "array", "items": items, "maxItems": most }), help);
             return value.into_iter().collect();
         }
@@ -191,18 +223,25 @@ impl<'a> Fields<'a> {
         };
         let mut values = Vec::new();
         for (index, element) in elements.iter().enumerate() {
-            let at = self.path(&format!("{key}.{index}"));
-            if let Value::Object(map) = element {
-                let mut fields = Fields::below(at, map);
-                let value = read(&mut fields);
-                self.problems.extend(fields.end(value.is_some()));
-                values.extend(value);
-            } else {
-                self.problems.push(Problem {
-                    path: at,
-                    message: "expected a mapping".to_owned(),
-                    help: help.to_owned(),
-                });
+            let entry = format!("{key}.{index}");
+            let map = match (element, expand) {
+                (Value::Object(map), _) => Ok(Cow::Borrowed(map)),
+                (Value::Array(_) | Value::Null, _) | (_, None) => Err("expected a mapping".to_owned()),
+                (scalar, Some(expand)) => expand(scalar).map(Cow::Owned),
+            };
+            match map {
+                Ok(map) => {
+                    let at = self.path(&entry);
+                    let mut fields = Fields::below(at.clone(), &map);
+                    let value = read(&mut fields);
+                    let mut problems = fields.end(value.is_some());
+                    if !element.is_object() {
+                        problems.iter_mut().for_each(|problem| problem.path.clone_from(&at));
+                    }
+                    self.problems.extend(problems);
+                    values.extend(value);
+                }
+                Err(message) => self.problem(&entry, message, help),
             }
         }
         values
