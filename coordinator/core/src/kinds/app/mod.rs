@@ -1,8 +1,8 @@
 //! The kind `app`: runs any container image, stateless or with simple volumes.
 
 mod reason;
-mod render;
-mod settings;
+pub(super) mod render;
+pub(super) mod settings;
 #[cfg(test)]
 mod tests;
 

@@ -15,7 +15,11 @@ pub const LIMITS: Limits =
 const HOSTS: &str = "/etc/hosts";
 
 pub fn render(context: &RenderContext<'_>) -> Rendered {
-    let settings = Settings::of(context.spec);
+    render_with(context, Settings::of(context.spec))
+}
+
+/// Renders a container from these settings, which may be those of a job.
+pub fn render_with(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let probes = settings.probe.iter().map(|(probe, every_ms, timeout_ms)| {
         let ask = match probe.clone() {
             AppProbe::Http { port, path } => Ask::Http(parts::http("GET", port, &path)),
