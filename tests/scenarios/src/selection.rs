@@ -32,7 +32,6 @@ pub const TURNS: &[&str] = &[
     "singles",
     "redis-secret-rotate",
     "mariadb-secret-rotate",
-    "redis-replace",
     "s3-broken-image",
     "s3-wide",
     "kill-host",
