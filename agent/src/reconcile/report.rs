@@ -37,6 +37,8 @@ pub fn status(
                 system_id: facts.ledger.volumes.get(&member.member).and_then(|v| v.system_id.clone()),
                 refused: refused(member.member, memory, steps),
                 successor: successor(member.member, container, steps),
+                finished: None,
+                hint: None,
                 probes: probes(member.member),
             }
         })
@@ -55,6 +57,8 @@ pub fn status(
                 system_id: None,
                 refused: None,
                 successor: None,
+                finished: None,
+                hint: None,
                 probes: Vec::new(),
             });
         }

@@ -440,6 +440,8 @@ fn say_refusals(shared: &Shared, steps: &[Step]) {
             | Refusal::BackingOff { .. }
             | Refusal::Held { .. }
             | Refusal::DiskFull
+            | Refusal::SharedVolumeMissing { .. }
+            | Refusal::Setup { .. }
             | Refusal::Engine { .. } => continue,
         };
         said.insert(text.clone(), Condition { code: code.to_owned(), text });

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{BootId, Generation, MemberId, Revision, Slot, TaskId};
+use crate::ids::{BootId, Generation, MemberId, Name, Revision, Slot, TaskId};
 use crate::image::HeldImage;
 use crate::link::Links;
 use crate::time::Timestamp;
@@ -119,8 +119,86 @@ pub struct MemberStatus {
     /// Why the container that is to follow the running one cannot be made; the running one is kept meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<Refusal>,
+    /// For a member with [`crate::plan::ContainerOptions::run_once`]: its latest run, once that has ended. It is reported until
+    /// the next run starts, so compare it with the plan ([`FinishedRun::is_of`]).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished: Option<FinishedRun>,
+    /// The probable cause of the container's last failure. Cleared by a new container definition or a minute of running.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<CrashHint>,
     /// Last result of each probe.
     pub probes: Vec<ProbeResult>,
+}
+
+/// The end of one run of a container that runs once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinishedRun {
+    /// [`crate::plan::MemberPlan::restarts`] of the run.
+    pub number: u64,
+    /// [`crate::plan::Rendered::container_hash`] of the run.
+    pub container_hash: String,
+    /// The exit code; absent if the container was removed before the agent saw it exit, which is not a success.
+    pub code: Option<i64>,
+}
+
+impl FinishedRun {
+    /// Whether this is the run that a plan with this number and container hash requests.
+    #[must_use]
+    pub fn is_of(&self, number: u64, container_hash: &str) -> bool {
+        self.number >= number && self.container_hash == container_hash
+    }
+}
+
+/// A restriction that a container probably failed on. It contains no text from the log except a path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CrashHint {
+    /// What was denied.
+    pub cause: CrashCause,
+    /// The file or directory concerned, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The container starts as root. Capabilities have no effect for other users.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub root: bool,
+}
+
+/// The kinds of [`CrashHint`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CrashCause {
+    /// A write to the read-only root file system.
+    ReadOnlyRoot,
+    /// A write to a rendered file or a read-only shared volume.
+    ReadOnlyMount,
+    /// File permissions.
+    AccessDenied,
+    /// File permissions in a volume that was not filled from the image.
+    VolumeAccessDenied,
+    /// The mode of a rendered file.
+    FileAccessDenied,
+    /// Changing a file's owner.
+    Chown,
+    /// Changing the mode or times of another user's file.
+    Chmod,
+    /// Changing the user or group of a process.
+    SwitchUser,
+    /// Binding a privileged port, or executing a program that has this file capability.
+    BindPort,
+    /// Changing the root directory.
+    Chroot,
+    /// Executing a file on a tmpfs.
+    NoExec,
+    /// The image's init system is not PID 1.
+    NotPid1,
+    /// The entrypoint or command does not exist.
+    ProgramNotFound,
+    /// The entrypoint or command cannot be executed.
+    ProgramNotExecutable,
+    /// The launcher cannot be executed or cannot read the variables.
+    Launcher,
+    /// A cause that only a newer version knows.
+    #[serde(other)]
+    Other,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
@@ -199,6 +277,18 @@ pub enum Refusal {
     },
     /// The disk is nearly full.
     DiskFull,
+    /// Another member's volume that it mounts is not available yet.
+    SharedVolumeMissing {
+        /// The volume's name in its owner.
+        volume: Name,
+        /// What it is waiting for.
+        detail: String,
+    },
+    /// The container cannot be set up as planned, for example because its user is not in the image.
+    Setup {
+        /// What is wrong.
+        problem: String,
+    },
     /// The engine refused.
     Engine {
         /// Its message.

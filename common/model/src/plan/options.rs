@@ -9,11 +9,24 @@ use crate::ids::{MemberId, Name};
 /// The agent feature that applies [`ContainerOptions`].
 pub const OPTIONS_FEATURE: &str = "container-options";
 
+/// The only capabilities that an agent adds to a container.
+pub const ALLOWED_CAPABILITIES: [&str; 9] = [
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "SETUID",
+    "SETGID",
+    "NET_BIND_SERVICE",
+    "SYS_CHROOT",
+];
+
 /// Deviations from the default container. Changing any of them re-creates the container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerOptions {
-    /// Replaces the image's entrypoint, and with it the image's command. An empty list removes the entrypoint.
+    /// Replaces the image's entrypoint, and with it the image's command. An empty list removes only the entrypoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entrypoint: Option<Vec<String>>,
     /// Replaces the image's working directory.
@@ -28,7 +41,7 @@ pub struct ContainerOptions {
     /// Docker's init process is PID 1.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub init: bool,
-    /// Resource limits by name, such as `nofile`.
+    /// Resource limits by name, such as `nofile`. `core` is always 0.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ulimits: BTreeMap<String, Ulimit>,
     /// Variables whose values contain `${secret:NAME}`. The launcher sets them inside the container, so Docker never sees them.
@@ -40,10 +53,19 @@ pub struct ContainerOptions {
     /// Volumes that take their first content, owner and mode from the image.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub seeded_volumes: BTreeSet<Name>,
-    /// Volumes of other members on the same host.
+    /// Volumes of other members on the same host. The container is not started until the owner is in the host plan and has
+    /// created the volume. An owner that is planned as stopped and has no container yet creates its volumes without starting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared_volumes: Vec<SharedVolume>,
-    /// The container runs to completion, once for each value of [`super::MemberPlan::restarts`], and is not restarted.
+    /// The container runs to completion and is not restarted.
+    ///
+    /// * A run is identified by [`super::MemberPlan::restarts`] (its number, which can be 0) and the container hash. While the
+    ///   plan says [`super::Run::Running`], the agent starts that run at most once, also across agent restarts and reboots.
+    /// * A higher number or another hash requests a new run in a new container. A run in progress is stopped first.
+    /// * [`super::Run::Stopped`] stops a run in progress, which counts as its end. It is not resumed.
+    /// * The end is reported in [`crate::observed::MemberStatus::finished`]. The container is kept for its log.
+    /// * Until a run can start (image, secret or volume missing), the member is `Refused`, and the agent keeps trying. The agent
+    ///   applies no time limit. A program that does not exist or cannot be executed ends the run with code 127 or 126.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub run_once: bool,
 }
