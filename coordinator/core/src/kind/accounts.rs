@@ -106,6 +106,13 @@ pub fn databases(fields: &mut Fields<'_>, users: &[String], reserved: &Reserved)
     vec![Database { name: owner.clone(), owner }]
 }
 
+/// The database that a user's connections lead to: the first one that it owns, or else the first one.
+#[must_use]
+pub fn database_of<'a>(databases: &'a [Database], user: &str) -> Option<&'a str> {
+    let owned = databases.iter().find(|database| database.owner == user);
+    owned.or_else(|| databases.first()).map(|database| database.name.as_str())
+}
+
 #[cfg(test)]
 mod tests {
     use crate::kinds::golden::{problems, refused};

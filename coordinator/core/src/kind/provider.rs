@@ -6,7 +6,7 @@ use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
 
 use super::Peer;
-use super::connection::{Connection, ServiceAddress};
+use super::connection::{Connection, Entrance, ServiceAddress};
 use super::front::Front;
 use super::metrics::Source;
 
@@ -49,11 +49,22 @@ pub trait Provider: Sync {
     /// The single-host connection of a user, by default the first one; `None` if there is no such user.
     fn connection(
         &self,
-        _name: &Name,
-        _spec: &ServiceSpec,
+        name: &Name,
+        spec: &ServiceSpec,
         _peers: &[Peer],
         _children: &BTreeMap<Name, Vec<Peer>>,
+        user: Option<&str>,
+    ) -> Option<Connection> {
+        self.connection_at(name, spec, user, None)
+    }
+
+    /// The same through an entrance from outside the platform; `None` also if that port serves no drivers.
+    fn connection_at(
+        &self,
+        _name: &Name,
+        _spec: &ServiceSpec,
         _user: Option<&str>,
+        _entrance: Option<Entrance<'_>>,
     ) -> Option<Connection> {
         None
     }

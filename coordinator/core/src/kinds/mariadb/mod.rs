@@ -4,6 +4,7 @@ pub mod arbitrator;
 mod cold_start;
 #[cfg(test)]
 mod cold_start_tests;
+mod connection;
 mod decide;
 mod guard;
 mod metrics;
@@ -27,6 +28,7 @@ use serde_json::Value;
 
 use self::router::choice::Router;
 use self::settings::{Mode, Settings};
+use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::rotate::{self, Rotation};
@@ -363,6 +365,26 @@ impl Provider for Mariadb {
             }
             None => vec![endpoint("write", url(peers, PORT)), endpoint("read", url(peers, PORT))],
         }
+    }
+
+    fn addresses(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        children: &BTreeMap<Name, Vec<Peer>>,
+    ) -> Vec<ServiceAddress> {
+        connection::addresses(name, Settings::of(spec), peers, children)
+    }
+
+    fn connection_at(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        user: Option<&str>,
+        entrance: Option<Entrance<'_>>,
+    ) -> Option<Connection> {
+        connection::connection(name, Settings::of(spec), user, entrance)
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {

@@ -1,5 +1,6 @@
 //! The `nats` kind: NATS with JetStream. Servers replicate streams with Raft, and are changed one at a time.
 
+mod connection;
 mod forget;
 mod metrics;
 mod reason;
@@ -19,6 +20,7 @@ use muster_model::view::Health;
 use serde_json::Value;
 
 use self::settings::Settings;
+use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::metrics::Source;
 use crate::kind::settings_schema::describe;
 use crate::kind::{
@@ -242,6 +244,26 @@ impl Provider for Nats {
         };
         let servers: Vec<String> = peers.iter().map(server).collect();
         vec![Endpoint { role: "write".to_owned(), url: servers.join(",") }]
+    }
+
+    fn addresses(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        _children: &BTreeMap<Name, Vec<Peer>>,
+    ) -> Vec<ServiceAddress> {
+        connection::addresses(name, Settings::of(spec), peers)
+    }
+
+    fn connection_at(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        user: Option<&str>,
+        entrance: Option<Entrance<'_>>,
+    ) -> Option<Connection> {
+        connection::connection(name, Settings::of(spec), user, entrance)
     }
 
     fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {

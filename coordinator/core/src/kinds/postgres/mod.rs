@@ -1,6 +1,7 @@
 //! The kind `postgres`: PostgreSQL managed by Patroni. Implements the kind's traits by delegating to the submodules.
 
 mod apart;
+mod connection;
 mod decide;
 mod lower;
 mod metrics;
@@ -30,6 +31,7 @@ use muster_model::view::Health;
 use serde_json::{Map, Value, json};
 
 use self::settings::{Mode, Settings};
+use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::{Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::rotate::Rotation;
@@ -396,6 +398,26 @@ impl Provider for Postgres {
                 endpoint("read", url(peers, PORT, "any")),
             ],
         }
+    }
+
+    fn addresses(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        children: &BTreeMap<Name, Vec<Peer>>,
+    ) -> Vec<ServiceAddress> {
+        connection::addresses(name, Settings::of(spec), peers, children)
+    }
+
+    fn connection_at(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        user: Option<&str>,
+        entrance: Option<Entrance<'_>>,
+    ) -> Option<Connection> {
+        connection::connection(name, Settings::of(spec), user, entrance)
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {

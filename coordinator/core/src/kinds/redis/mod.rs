@@ -1,6 +1,7 @@
 //! The `redis` kind, for Redis and Valkey. Implements the traits by delegating to the modules below.
 
 mod cluster;
+mod connection;
 mod decide;
 mod front;
 mod guard;
@@ -43,6 +44,7 @@ use muster_model::view::Health;
 use serde_json::{Value, json};
 
 use self::settings::{Mode, Settings};
+use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::rotate::Rotation;
@@ -368,6 +370,26 @@ impl Provider for Redis {
         [("write", write_port), ("read", read_port)]
             .map(|(role, port)| Endpoint { role: role.to_owned(), url: url(servers, port) })
             .to_vec()
+    }
+
+    fn addresses(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        children: &BTreeMap<Name, Vec<Peer>>,
+    ) -> Vec<ServiceAddress> {
+        connection::addresses(name, Settings::of(spec), peers, children)
+    }
+
+    fn connection_at(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        user: Option<&str>,
+        entrance: Option<Entrance<'_>>,
+    ) -> Option<Connection> {
+        connection::connection(name, Settings::of(spec), user, entrance)
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {

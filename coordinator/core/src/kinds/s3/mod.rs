@@ -1,6 +1,7 @@
 //! The `s3` kind: MinIO servers that spread objects over the drives of several hosts. Implements the kind traits by
 //! delegating to its submodules.
 
+mod connection;
 mod decide;
 mod declare;
 #[cfg(test)]
@@ -35,6 +36,7 @@ use serde_json::Value;
 
 use self::erasure::Erasure;
 use self::settings::{Mode, Settings};
+use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::Front;
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
@@ -392,6 +394,26 @@ impl Provider for S3 {
         );
         let programs = ["write", "read"].map(|role| Endpoint { role: role.to_owned(), url: url.clone() });
         programs.into_iter().chain(consoles).collect()
+    }
+
+    fn addresses(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        children: &BTreeMap<Name, Vec<Peer>>,
+    ) -> Vec<ServiceAddress> {
+        connection::addresses(name, Settings::of(spec), peers, children)
+    }
+
+    fn connection_at(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        user: Option<&str>,
+        entrance: Option<Entrance<'_>>,
+    ) -> Option<Connection> {
+        connection::connection(name, Settings::of(spec), user, entrance)
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
