@@ -56,6 +56,8 @@ impl SpecFile {
         let text = String::from_utf8(bytes).with_context(|| format!("{name} is not UTF-8 text"))?;
         let lookup = |variable: &str| std::env::var(variable).ok();
         Self::fill(name, text, lookup).map_err(|(text, wrong)| {
+            // Setting the variables of a Compose file would only lead to the next error.
+            let wrong = muster_spec::foreign_file(&text).map_or(wrong, |foreign| vec![foreign]);
             let file = Self::unfilled(name, text);
             Failure::invalid_file(diagnostics::render(&file, &wrong, paint)).into()
         })
@@ -236,7 +238,7 @@ mod tests {
 
     #[test]
     fn what_is_not_a_variable_stays() {
-        let text = "a: ${secret:x} $HOST ${} ${1A} ${HOST\n";
+        let text = "a: ${secret:x} ${uses:db.read-url} ${HOST:-x} $HOST ${} ${1A} ${HOST\n";
         assert_eq!(fill(text).unwrap().filled, text);
     }
 

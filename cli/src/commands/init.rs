@@ -31,8 +31,8 @@ pub fn run(app: &App, args: &InitArgs) -> Result<Exit> {
 
 fn render(profile: Profile, name: &str, settings: &Settings) -> String {
     // Without quotes, YAML reads some names as numbers or booleans.
-    let is_text = muster_spec::parse(&format!("muster: 1\nplatform: {name}\n"))
-        .is_ok_and(|parsed| parsed.spec.platform.as_str() == name);
+    let is_text = muster_spec::parse_document::<serde_json::Value>(&format!("platform: {name}\n"))
+        .is_ok_and(|(document, _)| document["platform"] == name);
     let quote = if is_text { "" } else { "\"" };
     template(profile).replace(PLACEHOLDER, &format!("platform: {quote}{name}{quote}\n\n{}", settings.yaml()))
 }

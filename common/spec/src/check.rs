@@ -7,8 +7,8 @@ use muster_model::view::Diagnostic;
 use serde_json::Value;
 
 use crate::limits::{NETWORKS_MAX, SERVICES_MAX};
+use crate::places::Places;
 use crate::suggest::nearest;
-use crate::tree::Places;
 
 /// Smallest MTU that carries IPv6 and any engine's packets.
 const MTU_MIN: u16 = 1_280;
@@ -31,6 +31,7 @@ pub(crate) fn check(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     check_mesh(spec, places, &mut found);
     check_networks(spec, places, &mut found);
     found.extend(crate::images::check(&spec.images, places));
+    found.extend(crate::secrets::check(&spec.secrets, places));
     for (name, service) in &spec.services {
         check_service(name, service, places, &mut found);
     }
@@ -61,7 +62,7 @@ pub(crate) fn not_mappings(value: &Value, places: &Places) -> Vec<Diagnostic> {
         }
     };
     value.get("images").into_iter().for_each(|section| judge("images".to_owned(), section));
-    for key in ["mesh", "networks", "services"] {
+    for key in ["mesh", "networks", "secrets", "services"] {
         let Some(section) = value.get(key) else { continue };
         judge(key.to_owned(), section);
         for (name, entry) in section.as_object().into_iter().flatten().filter(|_| key != "mesh") {
@@ -171,13 +172,14 @@ fn check_service(name: &Name, service: &ServiceSpec, places: &Places, found: &mu
         && !(cpus.is_finite() && (0.01..=1024.0).contains(&cpus))
     {
         let message = format!("a CPU limit of {cpus} is out of range");
-        found.push(places.diagnostic(&path("resources.cpus"), message, "use 0.01 to 1024, for example 0.5"));
+        found.push(places.diagnostic(&path("resources.cpus"), message, "use 0.01 to 1024, for example 0.5 or 500m"));
     }
     if let Some(memory) = service.resources.memory
         && memory.0 < 8 << 20
     {
         let message = format!("a memory limit of {memory} is too low for a container");
-        found.push(places.diagnostic(&path("resources.memory"), message, "use at least 8MiB"));
+        let help = "use at least 8MiB; a number without a unit is in bytes";
+        found.push(places.diagnostic(&path("resources.memory"), message, help));
     }
     if let Some(pids) = service.resources.pids
         && !(8..=100_000).contains(&pids)

@@ -4,7 +4,7 @@ use muster_model::image::reference::{DOCKER_HUB, canonical_registry, is_registry
 use muster_model::spec::ImageSettings;
 use muster_model::view::Diagnostic;
 
-use crate::tree::Places;
+use crate::places::Places;
 
 /// Most registries with mirrors, and most mirrors of one.
 const REGISTRIES_MAX: usize = 16;

@@ -1,15 +1,24 @@
 //! Reads the operator's YAML: strict, with line, column and a hint in every error. Independent of service kinds.
 
 mod check;
+mod foreign;
 mod images;
 mod library_errors;
 mod limits;
 mod parse;
+mod secrets;
+mod places;
+mod spelling;
 mod suggest;
 mod tree;
+mod variables;
+mod yaml;
 
+pub use foreign::{field_hint, foreign_file, meant_for};
 pub use library_errors::plain;
 pub use limits::{MISTAKES_MAX, SERVICES_MAX, SPEC_LEN_MAX};
-pub use parse::{Parsed, parse, parse_document};
+pub use parse::{Parsed, parse, parse_document, parse_with_kinds};
+pub use places::Places;
+pub use spelling::{KindSchemas, schema_of, widen, widen_service};
 pub use suggest::nearest;
-pub use tree::Places;
+pub use variables::unexpanded_variables;

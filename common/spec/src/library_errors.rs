@@ -10,6 +10,7 @@ use crate::limits::{ALIASES_MAX, DEPTH_MAX, NODES_MAX, TEXT_MAX, TEXT_SHOWN};
 const TEXT: &str = "text";
 const LIMIT_HELP: &str = "make the file shorter: use less nesting and fewer anchors and aliases";
 const SYNTAX_HELP: &str = "fix the YAML here: indent with spaces, and quote text that contains `: ` or starts with a special character";
+const REFERENCE_HELP: &str = "inside `[...]` and `{...}`, put a value that contains `${...}` in quotes";
 
 /// Rewords an error message of serde. Any other message is returned unchanged.
 ///
@@ -59,7 +60,7 @@ fn wrong_value(message: &str) -> Option<String> {
     let wanted = expected(wanted);
     let number = quoted(found, "integer `").or_else(|| quoted(found, "floating point `"));
     let found = match (number, quoted(found, "boolean `")) {
-        // YAML reads 0644 as 644.0.
+        // YAML reads a number with a leading zero as a float.
         (Some(number), _) if wanted == TEXT => {
             format!("the number {}; put it in quotes", number.strip_suffix(".0").unwrap_or(number))
         }
@@ -159,15 +160,15 @@ pub(crate) fn missing_field(message: &str) -> Option<&str> {
     quoted(message, "missing field `")
 }
 
-/// The message and the hint for an error of the YAML parser.
-pub(crate) fn syntax(error: &Error) -> (String, &'static str) {
+/// The message and the hint for an error of the YAML parser in this line.
+pub(crate) fn syntax(error: &Error, line: &str) -> (String, &'static str) {
     let limit = |message: String| (message, LIMIT_HELP);
     let repeated = "including what aliases repeat";
     let depth = || limit(format!("nested too deeply: the limit is {DEPTH_MAX} levels"));
     let nodes = || limit(format!("too many keys and values: the limit is {NODES_MAX}, {repeated}"));
     let fixed = |message: &str| (message.to_owned(), SYNTAX_HELP);
     match error {
-        Error::WithSnippet { error, .. } | Error::AliasError { error, .. } => syntax(error),
+        Error::WithSnippet { error, .. } | Error::AliasError { error, .. } => syntax(error, line),
         // The parser has a limit of its own, which brackets reach before they are counted.
         Error::ExternalMessage { msg, .. } if msg.starts_with("recursion limit") => depth(),
         Error::AliasReplayStackDepthExceeded { .. } => depth(),
@@ -185,6 +186,9 @@ pub(crate) fn syntax(error: &Error) -> (String, &'static str) {
             }
             _ => limit("the file exceeds a limit of the YAML parser".to_owned()),
         },
+        Error::DuplicateMappingKey { key: Some(key), .. } if key == "<<" => {
+            ("duplicate key `<<`".to_owned(), "merge several mappings with a list: `<<: [*a, *b]`")
+        }
         Error::DuplicateMappingKey { key, .. } => {
             let key = key.as_ref().map(|key| format!(" `{}`", shorten(key))).unwrap_or_default();
             (format!("duplicate key{key}"), "keep one of the two entries")
@@ -195,14 +199,15 @@ pub(crate) fn syntax(error: &Error) -> (String, &'static str) {
         Error::RecursiveReferencesRequireWeakTypes { .. } => {
             ("an alias refers to the value that contains it".to_owned(), "remove the alias")
         }
-        Error::NonFiniteFloat { value, .. } => {
-            (format!("`{}` is not a finite number", shorten(value)), "use a number, or put it in quotes")
-        }
         Error::NullIntoString { .. } => fixed("a key is empty or null"),
         Error::Unexpected { .. } => fixed("unexpected YAML structure; keys must be text"),
         Error::BinaryNotUtf8 { .. } => fixed("a `!!binary` value is not UTF-8 text"),
         Error::TaggedScalarCannotDeserializeIntoString { .. } => fixed("a YAML tag is not allowed here"),
-        other => (shorten(&plain(other.to_string().lines().next().unwrap_or("invalid YAML"))), SYNTAX_HELP),
+        other => {
+            let in_brackets = line.split_once("${").is_some_and(|(before, _)| before.contains(['[', '{']));
+            let help = if in_brackets { REFERENCE_HELP } else { SYNTAX_HELP };
+            (shorten(&plain(other.to_string().lines().next().unwrap_or("invalid YAML"))), help)
+        }
     }
 }
 

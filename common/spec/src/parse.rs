@@ -2,15 +2,17 @@
 
 use muster_model::spec::{NetworkSpec, PlatformSpec};
 use muster_model::view::Diagnostic;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use serde_saphyr::Error;
 
-use crate::check;
-use crate::library_errors::{self, missing_field, plain, unknown_word};
-use crate::limits::{ALIASES_MAX, DEPTH_MAX, MISTAKES_MAX, NODES_MAX, SPEC_LEN_MAX, TEXT_MAX};
+use crate::library_errors::{missing_field, plain, unknown_word};
+use crate::limits::MISTAKES_MAX;
+use crate::places::Places;
+use crate::spelling::{self, KindSchemas};
 use crate::suggest::nearest;
-use crate::tree::{Places, Tree};
+use crate::tree::Tree;
+use crate::{check, foreign, yaml};
 
 /// Most values of a wrong type that are told at once: the file is read again for each.
 const MISTYPED_MAX: usize = 10;
@@ -24,12 +26,25 @@ pub struct Parsed {
     pub places: Places,
 }
 
-/// Reads and judges a spec file.
+/// Reads and validates a spec file, without knowledge of the kinds' settings.
 ///
 /// # Errors
 /// The first mistakes, in the order of the file. Wrong types hide what is judged after them, and a syntax error all else.
 pub fn parse(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
-    let (value, places) = read(yaml)?;
+    parse_with_kinds(yaml, &KindSchemas::new())
+}
+
+/// Like [`parse`], and also brings the settings of these kinds into the spelling that their schemas describe.
+///
+/// # Errors
+/// As for [`parse`].
+pub fn parse_with_kinds(yaml: &str, kinds: &KindSchemas) -> Result<Parsed, Vec<Diagnostic>> {
+    let mut tree = read(yaml)?;
+    if let Some(found) = foreign::file(&tree) {
+        return Err(vec![found]);
+    }
+    spelling::platform(&mut tree, kinds);
+    let (value, places) = tree.into_value().map_err(first)?;
     let flat = check::not_mappings(&value, &places);
     if !flat.is_empty() {
         return Err(first(flat));
@@ -57,13 +72,19 @@ fn keep_egress(value: &Value, spec: &mut PlatformSpec) {
     }
 }
 
-/// Reads one YAML document of any type, with the same strictness (also for drill files).
+/// Reads one YAML document of any type, such as a drill, with the same limits and spellings as a spec.
 ///
 /// # Errors
 /// The mistake that ended the reading.
-pub fn parse_document<T: DeserializeOwned>(yaml: &str) -> Result<(T, Places), Vec<Diagnostic>> {
-    let (value, places) = read(yaml)?;
+pub fn parse_document<T: DeserializeOwned + JsonSchema>(yaml: &str) -> Result<(T, Places), Vec<Diagnostic>> {
+    let mut tree = read(yaml)?;
+    spelling::respell(&mut tree, &spelling::schema_of::<T>());
+    let (value, places) = tree.into_value().map_err(first)?;
     Ok((typed(&value, &places)?, places))
+}
+
+fn read(yaml: &str) -> Result<Tree, Vec<Diagnostic>> {
+    yaml::read(yaml).map_err(|found| vec![found])
 }
 
 fn typed<T: DeserializeOwned>(value: &Value, places: &Places) -> Result<T, Vec<Diagnostic>> {
@@ -100,73 +121,24 @@ fn mistyped(value: &Value, places: &Places, path: &str, message: &str) -> Option
         Value::Array(list) => list.get(step.parse::<usize>().ok()?),
         other => other.get(step),
     });
-    let written = around?.as_object()?.keys().find(|key| nearest(key, [missing]).is_some())?;
+    let around = around?.as_object()?;
+    if missing == "kind" && around.contains_key("image") {
+        let help = "add `kind: app` to run this image, or convert a Compose file with `muster import compose`";
+        return Some(places.diagnostic(path, plain(message), help));
+    }
+    let (written, help) = around.keys().find_map(|key| Some((key, foreign::meant_for(key, missing)?)))?;
     let at = if path.is_empty() { written.clone() } else { format!("{path}.{written}") };
-    let help = format!("did you mean `{missing}`?");
     Some(places.diagnostic(&at, format!("unknown field `{written}`"), help))
-}
-
-fn read(yaml: &str) -> Result<(Value, Places), Vec<Diagnostic>> {
-    let nowhere = Places::default();
-    if yaml.len() > SPEC_LEN_MAX {
-        let message = format!("the file has {} bytes; the limit is {SPEC_LEN_MAX}", yaml.len());
-        return Err(vec![nowhere.diagnostic(
-            "",
-            message,
-            "split the platform, or move large files into images",
-        )]);
-    }
-    let options = serde_saphyr::options! {
-        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
-        merge_keys: serde_saphyr::MergeKeyPolicy::AsOrdinary,
-        reject_unsupported_tags: true,
-        underscored_numbers_as_strings: true,
-        budget: serde_saphyr::budget! {
-            max_events: NODES_MAX,
-            max_nodes: NODES_MAX,
-            max_depth: DEPTH_MAX,
-            max_aliases: ALIASES_MAX,
-            max_anchors: ALIASES_MAX,
-            max_total_scalar_bytes: TEXT_MAX,
-            max_recorded_anchor_events: NODES_MAX,
-            max_recorded_anchor_bytes: TEXT_MAX,
-            // Many services may share one anchor: what they repeat is counted.
-            enforce_alias_anchor_ratio: false,
-        },
-        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: NODES_MAX },
-    };
-    let tree: Tree =
-        serde_saphyr::from_str_with_options(yaml, options).map_err(|error| vec![syntax_error(&error)])?;
-    let (value, places, wrong) = tree.into_value();
-    if !wrong.is_empty() {
-        return Err(first(wrong));
-    }
-    if !value.is_object() {
-        let message = "the file is empty or not a mapping";
-        return Err(vec![nowhere.diagnostic("", message, "start the file with `muster: 1`")]);
-    }
-    Ok((value, places))
-}
-
-fn syntax_error(error: &Error) -> Diagnostic {
-    let (line, column) = error.location().map_or((1, 1), |place| (place.line(), place.column()));
-    let (message, help) = library_errors::syntax(error);
-    Diagnostic {
-        line: line.max(1),
-        column: column.max(1),
-        path: String::new(),
-        message,
-        help: help.to_owned(),
-    }
 }
 
 fn type_error(places: &Places, path: &str, message: &str) -> Diagnostic {
     if let Some(unknown) = unknown_word(message) {
         let word = unknown.word;
-        let help = match nearest(word, unknown.candidates.iter().copied()) {
-            Some(known) => format!("did you mean `{known}`?"),
-            None => format!("use one of: {}", unknown.candidates.join(", ")),
+        let hint = match unknown.is_field {
+            true => foreign::field_hint(word, &unknown.candidates),
+            false => nearest(word, unknown.candidates.iter().copied()).map(|known| format!("did you mean `{known}`?")),
         };
+        let help = hint.unwrap_or_else(|| format!("use one of: {}", unknown.candidates.join(", ")));
         let path = match path {
             "" => word.to_owned(),
             _ if unknown.is_field && path.rsplit('.').next() != Some(word) => format!("{path}.{word}"),

@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use muster_core::kind::Child;
 use muster_core::kinds;
 use muster_core::placement::ports;
+use muster_core::query::spec_file;
 use muster_model::ids::Name;
 use muster_model::spec::PlatformSpec;
 use muster_model::view::Diagnostic;
-use muster_spec::{MISTAKES_MAX, Parsed, Places, nearest, parse};
+use muster_spec::{MISTAKES_MAX, Parsed, Places, nearest};
 
 /// The spec of a file with the places of its fields, or what is wrong with it, in the order of the file.
 ///
 /// # Errors
 /// At least one diagnostic.
 pub fn judge(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
-    let Parsed { spec, places } = parse(yaml)?;
+    let Parsed { spec, places } = spec_file::parse(yaml)?;
     let mut found = Vec::new();
     for (name, service) in &spec.services {
         // What each word was meant to be takes time to find, and a file may have thousands that are wrong.

@@ -21,6 +21,8 @@ pub struct Fields<'a> {
     map: &'a Map<String, Value>,
     known: Vec<&'static str>,
     problems: Vec<Problem>,
+    /// The canonical forms of the values that were abbreviated, by path; outer ones first.
+    canonical: Vec<(String, Value)>,
     /// What is asked for, if nothing is judged and only that is wanted.
     notes: Option<Notes>,
 }
@@ -32,7 +34,7 @@ impl<'a> Fields<'a> {
     }
 
     fn below(at: String, map: &'a Map<String, Value>) -> Self {
-        Self { at, map, known: Vec::new(), problems: Vec::new(), notes: None }
+        Self { at, map, known: Vec::new(), problems: Vec::new(), canonical: Vec::new(), notes: None }
     }
 
     /// Settings that only show what is asked for.
@@ -61,6 +63,11 @@ impl<'a> Fields<'a> {
     /// Notes a mistake in the field `key`.
     pub fn problem(&mut self, key: &str, message: impl Into<String>, help: impl Into<String>) {
         self.problems.push(Problem { path: self.path(key), message: message.into(), help: help.into() });
+    }
+
+    /// Notes the form in which the abbreviated field `key` is stored; see [`canonicalize`].
+    pub fn store_as(&mut self, key: &str, value: Value) {
+        self.canonical.push((self.path(key), value));
     }
 
     /// The field's value; nothing if it is not written, or wrong.
@@ -98,10 +105,9 @@ impl<'a> Fields<'a> {
         }
         if !self.map.contains_key(key) {
             self.known.push(key);
-            match self.map.keys().find(|written| muster_spec::nearest(written, [key]).is_some()) {
-                Some(near) => {
-                    self.problem(near, format!("unknown field `{near}`"), format!("did you mean `{key}`?"));
-                }
+            let mut unknown = self.map.keys().filter(|written| !self.known.contains(&written.as_str()));
+            match unknown.find_map(|written| Some((written, muster_spec::meant_for(written, key)?))) {
+                Some((near, hint)) => self.problem(near, format!("unknown field `{near}`"), hint),
                 None => self.problem(key, format!("`{key}` is missing"), help),
             }
             return None;
@@ -155,6 +161,7 @@ impl<'a> Fields<'a> {
             Value::Object(map) => {
                 let mut fields = Fields::below(self.path(key), map);
                 let value = read(&mut fields);
+                self.canonical.append(&mut fields.canonical);
                 self.problems.extend(fields.end(value.is_some()));
                 value
             }
@@ -234,6 +241,10 @@ impl<'a> Fields<'a> {
                     let at = self.path(&entry);
                     let mut fields = Fields::below(at.clone(), &map);
                     let value = read(&mut fields);
+                    if !element.is_object() {
+                        self.store_as(&entry, Value::Object(Map::clone(&map)));
+                    }
+                    self.canonical.append(&mut fields.canonical);
                     let mut problems = fields.end(value.is_some());
                     if !element.is_object() {
                         problems.iter_mut().for_each(|problem| problem.path.clone_from(&at));
@@ -255,11 +266,11 @@ impl<'a> Fields<'a> {
     /// The mistakes, the first fields that nobody asked for among them.
     pub fn finish(mut self) -> Vec<Problem> {
         let unknown = self.map.keys().filter(|key| !self.known.contains(&key.as_str()));
+        // `kind` selects the hints for the fields that every service has.
+        let fields: Vec<&str> = self.known.iter().copied().chain(self.at.is_empty().then_some("kind")).collect();
         for key in unknown.take(muster_spec::MISTAKES_MAX) {
-            let help = match muster_spec::nearest(key, self.known.iter().copied()) {
-                Some(near) => format!("did you mean `{near}`?"),
-                None => format!("known fields: {}", self.known.join(", ")),
-            };
+            let help = muster_spec::field_hint(key, &fields)
+                .unwrap_or_else(|| format!("known fields: {}", self.known.join(", ")));
             let short: String = key.chars().take(80).collect();
             self.problems.push(Problem {
                 path: self.path(key),
@@ -268,5 +279,23 @@ impl<'a> Fields<'a> {
             });
         }
         self.problems
+    }
+}
+
+/// Replaces the abbreviations that `read` expands by their canonical forms, unless it finds an error.
+pub fn canonicalize(settings: &mut Map<String, Value>, read: impl FnOnce(&mut Fields<'_>)) {
+    let mut fields = Fields::new(settings);
+    read(&mut fields);
+    let Fields { canonical, problems, .. } = fields;
+    for (path, value) in canonical.into_iter().filter(|_| problems.is_empty()) {
+        let mut steps = path.split('.');
+        let field = steps.next().and_then(|key| settings.get_mut(key));
+        let slot = steps.fold(field, |around, step| match around? {
+            Value::Array(items) => items.get_mut(step.parse::<usize>().ok()?),
+            other => other.get_mut(step),
+        });
+        if let Some(slot) = slot {
+            *slot = value;
+        }
     }
 }

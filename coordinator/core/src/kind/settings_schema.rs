@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+pub use muster_spec::schema_of;
 use schemars::JsonSchema;
-use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -98,27 +98,6 @@ pub fn describe(read: impl Fn(&mut Fields<'_>)) -> Value {
         notes.widen(run(map));
     }
     notes.into_schema()
-}
-
-/// The schema of a type, everything in place.
-pub fn schema_of<T: JsonSchema>() -> Value {
-    let mut generator =
-        SchemaSettings::draft07().with(|settings| settings.inline_subschemas = true).into_generator();
-    let mut schema = generator.subschema_for::<T>().to_value();
-    drop_formats(&mut schema);
-    schema
-}
-
-/// Names such as `uint16` are of Rust and tell an editor nothing.
-fn drop_formats(schema: &mut Value) {
-    match schema {
-        Value::Object(map) => {
-            map.retain(|key, value| key != "format" || !value.is_string());
-            map.values_mut().for_each(drop_formats);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_formats),
-        _ => {}
-    }
 }
 
 /// The values of an enumeration.

@@ -4,6 +4,7 @@ use muster_model::ids::{HostId, MemberId, Name};
 use muster_model::reason::Reason;
 use muster_model::spec::Span;
 use muster_model::time::{Millis, Timestamp};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The format of drill file that this version reads.
@@ -17,7 +18,7 @@ const HOLD_MAX: Millis = Millis::seconds(600);
 const SPAN_MAX: Millis = Millis::seconds(3_600);
 
 /// A drill file.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DrillSpec {
     /// Format of the file, see [`DRILL_FORMAT`].
@@ -66,7 +67,7 @@ const fn default_observe() -> Span {
 }
 
 /// The member that a drill is done to.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
     /// The one that takes writes.
@@ -79,7 +80,7 @@ pub enum Target {
 }
 
 /// What a drill does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
     /// The target's container is killed by its agent.
@@ -93,7 +94,7 @@ pub enum Fault {
 }
 
 /// Who does a fault.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hand {
     /// The agent of the target's host, which also undoes it.
@@ -111,7 +112,7 @@ impl Hand {
 }
 
 /// What counts as passed.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Thresholds {
     /// Longest time without an acknowledged write.

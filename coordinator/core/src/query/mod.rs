@@ -9,5 +9,6 @@ pub mod image_review;
 mod reason;
 pub mod refusals;
 pub mod schema;
+pub mod spec_file;
 pub mod view;
 pub mod what_if;

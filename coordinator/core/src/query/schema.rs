@@ -3,7 +3,7 @@
 use crate::kind::Configurable;
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, SPEC_FORMAT, ServiceSpec};
-use muster_spec::SERVICES_MAX;
+use muster_spec::{SERVICES_MAX, widen, widen_service};
 use serde_json::{Map, Value, json};
 
 use crate::kind::schema_of;
@@ -14,6 +14,7 @@ use crate::kinds;
 #[must_use]
 pub fn of_spec() -> Value {
     let mut schema = schema_of::<PlatformSpec>();
+    widen_top_level(&mut schema);
     let common = schema_of::<ServiceSpec>();
     let mut definitions = Map::new();
     let mut rules = Vec::new();
@@ -35,16 +36,20 @@ pub fn of_spec() -> Value {
     });
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
     schema["title"] = json!("Muster platform");
-    schema["properties"]["muster"]["const"] = json!(SPEC_FORMAT);
+    schema["properties"]["muster"]["enum"] = json!([SPEC_FORMAT, SPEC_FORMAT.to_string()]);
     let services = &mut schema["properties"]["services"];
     services["propertyNames"] = schema_of::<Name>();
     services["maxProperties"] = json!(SERVICES_MAX);
     services["additionalProperties"] = any;
-    if let Some(services) = services.as_object_mut() {
-        services.remove("patternProperties");
-    }
     schema["definitions"] = Value::Object(definitions);
     schema
+}
+
+/// Services are described by kind instead.
+fn widen_top_level(schema: &mut Value) {
+    let services = &mut schema["properties"]["services"];
+    *services = json!({ "type": "object", "description": services["description"] });
+    widen(schema);
 }
 
 /// One kind: the fields of every service, and its own.
@@ -57,5 +62,8 @@ fn service(kind: &str, common: &Value, mut settings: Value) -> Value {
     properties["kind"] = json!({ "const": kind });
     let required = settings["required"].as_array().cloned().unwrap_or_default();
     let required: Vec<Value> = std::iter::once(json!("kind")).chain(required).collect();
-    json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false })
+    let mut schema =
+        json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false });
+    widen_service(&mut schema);
+    schema
 }

@@ -1,0 +1,65 @@
+//! Finds the line and column of a field by its path.
+
+use std::collections::BTreeMap;
+
+use muster_model::view::Diagnostic;
+
+use crate::limits::{KEY_LEN_MAX, TEXT_SHOWN};
+
+/// Where each field of a file stands, found by a path such as `services.pg.ports.0.port`.
+///
+/// A tree like the file itself: its size is bounded by the file's, however deep and long the keys are.
+#[derive(Debug, Clone, Default)]
+pub struct Places {
+    pub(crate) line: u64,
+    pub(crate) column: u64,
+    /// The value contains a `${NAME:-default}`, which is the likely cause of any error in it.
+    pub(crate) unexpanded: bool,
+    pub(crate) below: BTreeMap<String, Self>,
+}
+
+impl Places {
+    /// A diagnostic at the place of `path`, or of the nearest field around it. Line and column count from 1.
+    #[must_use]
+    pub fn diagnostic(&self, path: &str, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
+        let place = self.find(path);
+        let (line, column) = (place.line.max(1), place.column.max(1));
+        let mut help = help.into();
+        if place.unexpanded {
+            help.push_str("; note that `${NAME:-default}` is not expanded, only `${NAME}` is");
+        }
+        Diagnostic { line, column, path: shorten(path), message: shorten(&message.into()), help }
+    }
+
+    /// Line of a field, counted from 1; absent = it is not written.
+    #[must_use]
+    pub fn line_of(&self, path: &str) -> Option<u64> {
+        let (place, rest) = self.walk_to(path);
+        rest.is_empty().then_some(place.line.max(1))
+    }
+
+    fn find(&self, path: &str) -> &Self {
+        self.walk_to(path).0
+    }
+
+    /// Keys may hold dots (labels do), so the longest key that fits is taken at each step.
+    /// Returns the place that was reached, and what of the path is not below it.
+    fn walk_to<'p>(&self, path: &'p str) -> (&Self, &'p str) {
+        let ends = (0..=path.len().min(KEY_LEN_MAX)).rev();
+        let keys = ends.filter(|end| *end == path.len() || path.as_bytes()[*end] == b'.');
+        for end in keys {
+            if let Some(below) = path.get(..end).and_then(|key| self.below.get(key)) {
+                return below.walk_to(path.get(end + 1..).unwrap_or_default());
+            }
+        }
+        (self, path)
+    }
+}
+
+/// A text for operators that may hold what they wrote, cut to a readable length.
+pub(crate) fn shorten(text: &str) -> String {
+    match text.char_indices().nth(TEXT_SHOWN) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
