@@ -3,6 +3,11 @@
 
 #![allow(clippy::unwrap_used)]
 
+#[path = "network_root/allow_lists.rs"]
+mod allow_lists;
+#[path = "network_root/virtual_addresses.rs"]
+mod virtual_addresses;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
@@ -109,6 +114,9 @@ async fn scenario() {
     sh(&format!("iptables -t raw -D PREROUTING -d {SERVER} ! -i mu-dbnet -j DROP"));
     address_of_its_own(&mut network, &plan).await;
 
+    virtual_addresses::check(&mut network, &plan, &client).await;
+    allow_lists::check(&mut network, &plan).await;
+
     sh("echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables || true");
     network.ensure(&plan, &[]).await;
     only_what_is_listed("by the table of family bridge alone, or with the setting put back");
@@ -208,6 +216,7 @@ fn plan() -> HostNetwork {
         protocol: Protocol::Tcp,
         sources: vec!["172.31.10.0/24".parse().unwrap()],
         public: false,
+        allow: None,
     };
     let networks = vec![net("dbnet", [172, 31, 10, 0]), net("proxy", [172, 30, 0, 0])];
     HostNetwork { networks, rules: vec![rule], ..HostNetwork::default() }

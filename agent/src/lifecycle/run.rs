@@ -8,7 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use muster_model::ids::BootId;
 use muster_model::image::pin::{PINS_FEATURE, native_architecture};
+use muster_model::network::ALLOW_LISTS_FEATURE;
 use muster_model::observed::HostFacts;
+use muster_model::plan::LINKS_FEATURE;
+use muster_model::plan::OPTIONS_FEATURE;
 use muster_model::time::Millis;
 use muster_runtime::clock::SystemClock;
 use muster_runtime::simulated;
@@ -22,7 +25,7 @@ use crate::faults::injector;
 use crate::images::contents::Contents;
 use crate::images::{self, ImageManager};
 use crate::network::Network;
-use crate::network::{dns, links, reset};
+use crate::network::{balancer, dns, links, reset};
 use crate::probes::prober;
 use crate::reconcile::upkeep::{keep_disk, keep_network};
 use crate::reconcile::worker;
@@ -90,6 +93,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("prober", OnError::Shutdown, prober::run(same(), group.clone()));
     group.spawn("faults", OnError::Shutdown, injector::run(same(), group.clone()));
     group.spawn("reset", OnError::Shutdown, reset::run(same(), group.clone()));
+    group.spawn("balancer", OnError::Shutdown, balancer::run(same(), group.clone()));
     group.spawn("session", OnError::Shutdown, session::run(same(), Arc::clone(&link), group.clone()));
     group.spawn("links", OnError::Log, links::run(same(), group.clone()));
     group.spawn("dns", OnError::Log, dns::run(same(), record.platform_name.clone(), group.clone()));
@@ -123,7 +127,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
         memory_bytes: info.totalram * u64::from(info.mem_unit),
         mesh_key: mesh_key(state)?,
         architecture: native_architecture().to_owned(),
-        features: vec![PINS_FEATURE.to_owned()],
+        features: vec![PINS_FEATURE.to_owned(), OPTIONS_FEATURE.to_owned(), LINKS_FEATURE.to_owned(), ALLOW_LISTS_FEATURE.to_owned()],
         ..HostFacts::default()
     })
 }

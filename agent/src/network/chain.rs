@@ -3,6 +3,8 @@
 
 use std::fmt::Write;
 
+use muster_model::plan::VIRTUAL_ADDRESSES;
+
 use super::command::{CommandError, run};
 use super::filter::Segment;
 use super::names::DEVICE;
@@ -107,7 +109,9 @@ fn rules(segments: &[Segment]) -> Vec<String> {
             format!("-A {CHAIN} -s {net} -d {net} -i {bridge} -o {bridge} -j ACCEPT"),
         ]
     };
-    segments.iter().flat_map(of).collect()
+    // A connection to a virtual address can enter on one bridge and leave on another.
+    let linked = format!("-A {CHAIN} -m conntrack --ctstate DNAT --ctorigdst {VIRTUAL_ADDRESSES} -j ACCEPT");
+    segments.iter().flat_map(of).chain([linked]).collect()
 }
 
 #[cfg(test)]
@@ -136,6 +140,7 @@ mod tests {
              -A MUSTER-FWD -s 172.31.10.0/24 -d 172.31.10.0/24 -i muster0 -o mu-dbnet -j ACCEPT\n\
              -A MUSTER-FWD -s 172.31.10.0/24 -d 172.31.10.0/24 -i mu-dbnet -o muster0 -j ACCEPT\n\
              -A MUSTER-FWD -s 172.31.10.0/24 -d 172.31.10.0/24 -i mu-dbnet -o mu-dbnet -j ACCEPT\n\
+             -A MUSTER-FWD -m conntrack --ctstate DNAT --ctorigdst 169.254.64.0/18 -j ACCEPT\n\
              -I DOCKER-USER 1 -j MUSTER-FWD\nCOMMIT\n"
         );
     }

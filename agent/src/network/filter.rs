@@ -12,8 +12,10 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use muster_model::network::{PortRule, Protocol};
+use muster_model::plan::VIRTUAL_ADDRESSES;
 use muster_model::spec::Egress;
 
+use super::allow_lists;
 use super::names::DEVICE;
 
 /// One network on this host, as the filter sees it.
@@ -45,7 +47,7 @@ pub struct Ruleset {
 }
 
 /// A port of a member.
-type Port = (Ipv4Addr, &'static str, u16);
+pub(super) type Port = (Ipv4Addr, &'static str, u16);
 
 impl Ruleset {
     /// Nothing to protect.
@@ -74,6 +76,9 @@ impl Ruleset {
         set(&mut text, "audience", AUDIENCE, self.audience());
         set(&mut text, "public", "type ipv4_addr . inet_proto . inet_service", self.public());
         set(&mut text, "shut_out", "type ipv4_addr", self.shut_out.iter().map(Ipv4Addr::to_string));
+        let virtual_addresses = [VIRTUAL_ADDRESSES.to_string()].into_iter();
+        set(&mut text, "virtual", "type ipv4_addr; flags interval", virtual_addresses);
+        text.push_str(&allow_lists::chains(&self.rules));
         text.push_str(INET_CHAINS);
         text.push_str("}\n");
         text
@@ -130,7 +135,7 @@ impl Ruleset {
     }
 }
 
-fn port(rule: &PortRule) -> Port {
+pub(super) fn port(rule: &PortRule) -> Port {
     let protocol = match rule.protocol {
         Protocol::Tcp => "tcp",
         Protocol::Udp => "udp",
@@ -160,6 +165,7 @@ const AUDIENCE: &str = "type ipv4_addr . inet_proto . inet_service . ipv4_addr; 
 // that is closed loses its open connections too; `ct direction original` leaves answers to published ports alone. Who is shut
 // out loses its open ones as well. Link-local addresses are a provider's: there it tells any caller this server's secrets, and some
 // have their name servers there.
+// A connection to a virtual address was translated only if its member may use the target (`balancer/table.rs`).
 // Beside ranges the protocol is `ip protocol`: for `meta l4proto` nft 1.0.6 adds a swap of one byte, which Linux 7.3 refuses.
 const INET_CHAINS: &str = r#"	chain raw {
 		type filter hook prerouting priority -310; policy accept;
@@ -171,6 +177,7 @@ const INET_CHAINS: &str = r#"	chain raw {
 	}
 	chain input {
 		type filter hook input priority -10; policy accept;
+		jump allow_input
 		iifname != @ours accept
 		ct state established,related accept
 		meta nfproto ipv6 drop
@@ -187,6 +194,8 @@ const INET_CHAINS: &str = r#"	chain raw {
 		iifname @bridges ip daddr 169.254.0.0/16 ct direction original th dport != 53 counter drop
 		ip saddr @shut_out goto refused
 		ip daddr @shut_out goto refused
+		ct status & dnat == dnat ct original ip daddr @virtual iifname @ours accept
+		jump allow_forward
 		ct state established,related accept
 		oifname @bridges jump towards_member
 		oifname "muster0" jump towards_mesh
@@ -265,6 +274,7 @@ mod tests {
             protocol: Protocol::Tcp,
             sources: sources.iter().map(|source| net(source)).collect(),
             public,
+            allow: None,
         }
     }
 

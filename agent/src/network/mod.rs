@@ -3,13 +3,16 @@
 //!
 //! | what | where it is decided |
 //! |---|---|
-//! | who may reach which port | `filter.rs` (text), `filter_load.rs` |
+//! | who may reach which port | `filter.rs` and `allow_lists.rs` (text), `filter_load.rs` |
+//! | virtual addresses of services | `balancer/` |
 //! | Docker networks | `engine.rs`, `bridges.rs` |
 //! | a drill's darkness | `dark.rs` |
 //! | refusals towards dark hosts | `dead.rs` |
 //! | mesh device, peers, routes | `device.rs`, `mesh.rs`, `routes.rs` |
 //! | kernel settings, Docker's own chains | `sysctl.rs`, `chain.rs`, `raw.rs` |
 
+mod allow_lists;
+pub mod balancer;
 pub(crate) mod bridges;
 mod chain;
 pub(crate) mod command;

@@ -114,4 +114,19 @@ pub struct PortRule {
     pub sources: Vec<Ipv4Net>,
     /// Reachable from anywhere through a published port.
     pub public: bool,
+    /// Limits who may connect through the published port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow: Option<AllowList>,
+}
+
+/// The agent feature that enforces [`AllowList`].
+pub const ALLOW_LISTS_FEATURE: &str = "source-allow-lists";
+
+/// The only sources that may connect to a published port.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AllowList {
+    /// The address and port on the host.
+    pub published: SocketAddr,
+    /// The sources.
+    pub sources: Vec<Ipv4Net>,
 }

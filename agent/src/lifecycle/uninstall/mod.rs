@@ -19,13 +19,14 @@ use crate::network::names::DEVICE;
 use crate::network::{forget_chain, forget_raw_chain, raw_chain_exists, routes};
 
 /// Tables of the packet filter that the agent may have made.
-const TABLES: [(&str, &str); 6] = [
+const TABLES: [(&str, &str); 7] = [
     ("inet", "muster"),
     ("bridge", "muster"),
     ("inet", "muster_gone"),
     ("bridge", "muster_gone"),
     ("inet", "muster_dead"),
     ("inet", "muster_drill"),
+    ("inet", "muster_links"),
 ];
 
 /// There on hosts that are coordinators, too.

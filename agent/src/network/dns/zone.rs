@@ -25,7 +25,7 @@ pub struct Zone<'a> {
 /// The text of a member's names. Absent if it has none, or is a name server itself and needs the port.
 pub fn file_of_names(member: &MemberPlan) -> Option<&str> {
     let rendered = &member.rendered;
-    let text = |path: &str| Some(rendered.files.iter().find(|file| file.path == path)?.content.as_str());
+    let text = |path: &str| Some(member.files().find(|file| file.path == path)?.content.as_str());
     let port_is_free = rendered.ports.iter().all(|port| port.port != ADDRESS.port());
     text(text(POINTER)?.trim_end()).filter(|_| port_is_free)
 }
@@ -81,6 +81,15 @@ mod tests {
         let zone = |number| Zone::of(&plan, MemberId(number), "shop.internal");
         assert_eq!(zone(1).addresses("db"), [Ipv4Addr::new(10, 0, 0, 1)]);
         assert!((2..=4).all(|other| zone(other).addresses("db").is_empty()));
+    }
+
+    #[test]
+    fn the_names_of_links_replace_the_rendered_ones() {
+        let mut linked = named(1, "10.0.0.1 db\n");
+        linked.links.files = with_files(1, &[("/etc/hosts", "169.254.64.1 db\n")]).rendered.files;
+        let plan = plan(1, vec![linked]);
+        let zone = Zone::of(&plan, MemberId(1), "shop.internal");
+        assert_eq!(zone.addresses("db.shop.internal"), [Ipv4Addr::new(169, 254, 64, 1)]);
     }
 
     #[test]

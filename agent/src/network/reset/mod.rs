@@ -16,7 +16,7 @@ use muster_runtime::tasks::TaskGroup;
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::echo::Echo;
-use crate::network::dead;
+use crate::network::{balancer, dead};
 use crate::state::shared::Shared;
 
 /// Between two questions to each host.
@@ -120,7 +120,8 @@ impl Kernel {
         if !new.is_empty() {
             tracing::warn!(addresses = ?new, "addresses unreachable; rejecting new connections and closing open ones in every member");
             let begin = tokio::time::Instant::now();
-            destroy(shared, &new).await;
+            let targets = new.iter().copied().collect();
+            tokio::join!(destroy(shared, &new), balancer::connections::close_in_members(shared, &targets));
             tracing::info!(took_ms = begin.elapsed().as_millis(), "connections closed");
         }
         if before.difference(&wanted).next().is_some() {

@@ -6,12 +6,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use ipnet::Ipv4Net;
 use muster_model::ids::{Generation, HostId, MemberId, Revision, Slot, TaskId};
 use muster_model::image::pin::{Content, ImageProblem, PlannedImage, ProblemCode, PullSource};
-use muster_model::network::{Audience, HostNetwork, Mesh, MeshPeer, NetworkPlan, PortRule, Protocol};
+use muster_model::network::{AllowList, Audience, HostNetwork, Mesh, MeshPeer, NetworkPlan, PortRule, Protocol};
 use muster_model::plan::{
     Act, ActionSpec, Ask, Attachment, FileSpec, Guard, HostPlan, HttpAsk, Limits, MemberPlan, OnChange, Once,
     PortSpec, Predicate, Probe, ProbeSpec, ReleaseSpec, Rendered, RespAsk, RespCall, RespKeep, Run, S3Ask,
     S3User, S3What, SqlAsk, SqlEngine, StopSpec, Task, TaskKind, TmpfsSpec, UserIds, VolumeSpec,
 };
+use muster_model::plan::{Links, VirtualAddress};
 use muster_model::spec::Egress;
 
 use super::name;
@@ -65,6 +66,7 @@ fn network() -> HostNetwork {
         protocol: Protocol::Tcp,
         sources: vec![net("172.31.10.0/24")],
         public: false,
+        allow: None,
     };
     HostNetwork { mesh: Some(mesh), networks: networks.into(), rules: vec![rule], shut_out: Vec::new() }
 }
@@ -295,6 +297,20 @@ pub fn present() -> HostPlan {
     plan
 }
 
+fn links() -> Links {
+    let path = "/muster/orders/host".to_owned();
+    let file = FileSpec { path, content: "orders".to_owned(), mode: 0o444, on_change: OnChange::None };
+    let address = VirtualAddress {
+        name: "orders".to_owned(),
+        address: Ipv4Addr::new(169, 254, 64, 1),
+        network: name("dbnet"),
+        ports: vec![(5432, 5000)],
+        targets: vec![ADDRESS],
+        unready: vec![ADDRESS],
+    };
+    Links { files: vec![file], addresses: vec![address] }
+}
+
 /// Every kind of image pin.
 pub fn with_pins() -> HostPlan {
     let image = |content, sources| Some(PlannedImage { image: "shop:1".to_owned(), content, sources });
@@ -314,6 +330,9 @@ pub fn with_pins() -> HostPlan {
     pinned.images.next =
         image(Content::Registry { repository, digest: "sha256:02".to_owned() }, vec![source]);
     plan.members[0].images.current = image(Content::Unresolved { problem: Some(problem) }, Vec::new());
+    pinned.links = links();
+    let published = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 15_432));
+    plan.network.rules[0].allow = Some(AllowList { published, sources: vec![net("192.0.2.0/24")] });
     plan.members.push(pinned);
     plan
 }

@@ -5,6 +5,7 @@
 
 pub mod certificates;
 pub(crate) mod draft;
+pub(crate) mod links;
 mod others;
 pub(crate) mod routing;
 pub(crate) mod rules;
@@ -18,11 +19,12 @@ use muster_model::ids::{Generation, HostId, MemberId, Name, Revision, Slot};
 use muster_model::image::pin::MemberImages;
 use muster_model::network::{HostNetwork, Mesh, MeshPeer, NetworkPlan};
 use muster_model::plan::{
-    Act, Ask, Attachment, Guard, HostPlan, HttpAsk, MemberPlan, Once, Probe, Rendered, RespAsk, Run, S3Ask,
+    Act, Ask, Attachment, Guard, HostPlan, HttpAsk, Links, MemberPlan, Once, Probe, Rendered, RespAsk, Run, S3Ask,
     S3What, Task, TaskKind, hash_of, mark_of,
 };
 use serde::Serialize;
 
+use self::links::AllLinks;
 use self::others::Others;
 use crate::facts::fencing;
 use crate::images;
@@ -45,6 +47,7 @@ pub struct Plans<'a> {
     shut_out: Vec<&'a Member>,
     /// Of the versions of secrets that were changed: a plan names secrets, but not their values.
     secrets: u64,
+    links: AllLinks<'a>,
 }
 
 impl<'a> Plans<'a> {
@@ -58,6 +61,7 @@ impl<'a> Plans<'a> {
             blocks: state.blocks.iter().map(|(name, blocks)| (name, owned(blocks))).collect(),
             shut_out: fencing::members(state),
             secrets: mark_of(&changed_secrets(state)),
+            links: AllLinks::of(state),
         }
     }
 
@@ -83,7 +87,7 @@ impl<'a> Plans<'a> {
             network.remote = self.blocks.get(&network.name)?.told(host);
         }
         let incarnation = state.platform.as_ref()?.incarnation;
-        let members = outline.members.iter().filter_map(|(id, ..)| member_plan(state, *id));
+        let members = outline.members.iter().filter_map(|(id, ..)| member_plan(state, &self.links, *id));
         Some(HostPlan {
             platform: outline.platform.to_owned(),
             host: host.clone(),
@@ -109,6 +113,7 @@ impl<'a> Plans<'a> {
         };
         let remote = network.networks.iter().filter_map(|network| self.blocks.get(&network.name));
         let images = active.iter().map(|(id, member)| (*id, images::of_member(state, member)));
+        let links = active.iter().map(|(id, member)| (*id, self.links.of_member(member)));
         Some(Outline {
             platform: &state.platform.as_ref()?.id,
             additive_only: state.hosts.get(host)?.inventory.is_some(),
@@ -121,6 +126,7 @@ impl<'a> Plans<'a> {
             tasks: tasks.map(|row| &row.task).collect(),
             secrets: self.secrets,
             images: images.filter(|(_, images)| !images.is_empty()).collect(),
+            links: links.filter(|(_, links)| !links.is_empty()).collect(),
         })
     }
 }
@@ -145,6 +151,8 @@ struct Outline<'a> {
     secrets: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     images: Vec<(MemberId, MemberImages)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    links: Vec<(MemberId, Links)>,
 }
 
 fn line<'a>(state: &State, id: MemberId, member: &'a Member) -> Option<Line<'a>> {
@@ -164,7 +172,9 @@ fn line<'a>(state: &State, id: MemberId, member: &'a Member) -> Option<Line<'a>>
 
 /// Of the whole platform: a plan that is sent once more for another host's secret changes nothing.
 fn changed_secrets(state: &State) -> BTreeMap<&str, u64> {
-    let changed = |name: &str, row: &SecretRow| row.version > 1 || name.contains('@');
+    let changed = |name: &str, row: &SecretRow| {
+        row.version > 1 || name.contains('@') || name.starts_with(muster_model::spec::DECLARED_SECRET_PREFIX)
+    };
     let rows = state.secrets.iter().filter(|(name, row)| changed(name, row));
     let ca = state.ca.iter().map(|ca| (CA_SECRET, ca.version));
     rows.map(|(name, row)| (name.as_str(), row.version)).chain(ca).collect()
@@ -189,7 +199,7 @@ fn is_guarded(state: &State, member: &Member) -> bool {
     guarded || member.rendering.as_ref().is_none_or(|rendering| rendering.guard.is_none())
 }
 
-fn member_plan(state: &State, id: MemberId) -> Option<MemberPlan> {
+fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<MemberPlan> {
     let member = state.members.get(&id)?;
     let rendering = member.rendering.as_ref()?;
     Some(MemberPlan {
@@ -205,7 +215,7 @@ fn member_plan(state: &State, id: MemberId) -> Option<MemberPlan> {
         has_data: member.has_data,
         images: images::of_member(state, member),
         hash: Once::default(),
-        links: Default::default(),
+        links: links.of_member(member),
     })
 }
 
@@ -262,6 +272,8 @@ pub fn secret_names(plan: &HostPlan) -> BTreeSet<String> {
     let members = plan.members.iter();
     let mut names: BTreeSet<String> =
         members.flat_map(|member| of_member(&member.rendered, member.guard.as_ref())).collect();
+    let linked = plan.members.iter().flat_map(|member| &member.links.files);
+    names.extend(linked.flat_map(|file| placeholders(&file.content)));
     let sources =
         plan.members.iter().flat_map(|member| member.images.iter()).flat_map(|image| &image.sources);
     names.extend(sources.filter_map(|source| source.secret.clone()));
@@ -275,6 +287,7 @@ pub fn secret_names(plan: &HostPlan) -> BTreeSet<String> {
 }
 
 /// Whether a member, as it is or as it is to become, needs a secret of this service: without it, no plan of its host could be sent.
+/// Links do not count, because they name only secrets that exist.
 #[must_use]
 pub fn needs_secret_of(state: &State, service: &Name) -> bool {
     let planned = state.members.values().filter(|member| member.is_planned());
@@ -286,6 +299,7 @@ pub fn needs_secret_of(state: &State, service: &Name) -> bool {
 fn of_member(rendered: &Rendered, guard: Option<&Guard>) -> BTreeSet<String> {
     let mut names: BTreeSet<String> =
         rendered.files.iter().flat_map(|file| placeholders(&file.content)).collect();
+    names.extend(rendered.options.secret_env.values().flat_map(|value| placeholders(value)));
     let actions = rendered.actions.values();
     let guards = actions.clone().filter_map(|action| action.guard.as_ref()).map(|guard| &guard.probe);
     let release = rendered.release.iter().map(|release| &release.guard.probe);

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use muster_model::ids::{MemberId, Name};
-use muster_model::network::{Audience, PortRule};
+use muster_model::network::{AllowList, Audience, PortRule};
 
 use crate::state::{Member, State};
 
@@ -16,6 +16,8 @@ pub fn rules(state: &State, members: &[(MemberId, &Member)]) -> Vec<PortRule> {
     for (_, member) in members {
         let Some(rendering) = &member.rendering else { continue };
         for port in &rendering.rendered.ports {
+            let restricted = port.publish.filter(|_| !port.allow.is_empty());
+            let allow = restricted.map(|published| AllowList { published, sources: port.allow.clone() });
             let here = |network| port.only.as_ref().is_none_or(|only| only == network);
             for place in member.addresses.iter().filter(|place| here(&place.network)) {
                 let Some(sources) = sources(state, member, &place.network, port.audience) else { continue };
@@ -26,6 +28,7 @@ pub fn rules(state: &State, members: &[(MemberId, &Member)]) -> Vec<PortRule> {
                     protocol: port.protocol,
                     sources,
                     public: port.audience == Audience::Public,
+                    allow: allow.clone(),
                 });
             }
         }

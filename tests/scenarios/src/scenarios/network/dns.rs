@@ -11,7 +11,6 @@ use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, Question, RCODE, TYPE};
 
 use super::audiences::{container, reaches};
-use super::service_names::proxies;
 use crate::clock::wait;
 use crate::connects::server_in;
 use crate::platform::Platform;
@@ -136,9 +135,10 @@ fn addresses_of(members: Vec<MemberView>) -> BTreeSet<String> {
 
 /// Neither a way out, nor a name that was not declared.
 fn others(platform: &Platform) -> Result<()> {
-    let there = addresses_of(proxies(platform)?);
+    let service = platform.settings.service.as_str();
     for shut_in in Client::all(platform, SHUT_IN)? {
-        shut_in.is_told(platform.settings.service.as_str(), &there)?;
+        let address = shut_in.run(&format!("grep ' {service}$' /etc/hosts | cut -d' ' -f1"))?;
+        shut_in.is_told(service, &BTreeSet::from([address.trim().to_owned()]))?;
         shut_in.is_told(name_server::NAME, &BTreeSet::new())?;
     }
     let strangers = Client::all(platform, STRANGER)?;

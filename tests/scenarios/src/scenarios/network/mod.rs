@@ -8,3 +8,4 @@ pub mod faults;
 pub mod firewall_flush;
 pub mod net_check;
 pub mod service_names;
+pub mod stable_names;

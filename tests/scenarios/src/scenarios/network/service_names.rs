@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::audiences::{container, reaches};
 use super::dns::looked_up;
 use crate::clock::wait;
-use crate::platform::Platform;
+use crate::platform::{Platform, exec};
 use crate::run::Scenario;
 use crate::scenarios::hosts::replacement::wait_whole;
 
@@ -65,18 +65,20 @@ impl Client<'_> {
         Ok(!said.contains("bad address"))
     }
 
-    /// The name stands for exactly these, in the file and by DNS, and each of them answers, as does the name.
+    /// The name has one address, in the file and by DNS. It answers, and leads to exactly these proxies.
     fn finds(&self, proxies: &[MemberView]) -> Result<BTreeSet<String>> {
         let named = self.addresses()?;
+        let answered = looked_up(&self.host, &self.id, self.service)?;
+        ensure!(named.len() == 1 && answered == named, "DNS says {answered:?}, the file {named:?}");
         let there: BTreeSet<String> =
             proxies.iter().flat_map(|proxy| proxy.addresses.values().cloned()).collect();
-        ensure!(named == there, "{} stands for {named:?}, its proxies are at {there:?}", self.service);
-        let answered = looked_up(&self.host, &self.id, self.service)?;
-        ensure!(answered == there, "DNS says {answered:?}, the proxies are at {there:?}");
-        for to in named.iter().map(String::as_str).chain([self.service]) {
-            ensure!(reaches(&self.host, &self.id, to, PORT)?, "{to} does not answer");
-        }
-        Ok(named)
+        let table = exec(&self.host, &["nft", "list", "table", "inet", "muster_links"])?;
+        let port = format!(":{PORT}");
+        let targets: BTreeSet<String> =
+            table.split_whitespace().filter_map(|word| word.strip_suffix(&port)).map(str::to_owned).collect();
+        ensure!(targets == there, "{} leads to {targets:?}, its proxies are at {there:?}", self.service);
+        ensure!(reaches(&self.host, &self.id, self.service, PORT)?, "{} does not answer", self.service);
+        Ok(targets)
     }
 }
 
@@ -115,7 +117,7 @@ fn follows(platform: &Platform) -> Result<Value> {
     let host = platform.testbed.host(stays.host.as_str())?;
     let client = Client { id: container(&host, stays)?, host, service };
     let run = client.run()?;
-    let from = client.finds(&before)?;
+    let (from, address) = (client.finds(&before)?, client.addresses()?);
     let begin = Instant::now();
     let out = platform.cli.output(&["--yes", "host", "drain", leaves.host.as_str()])?;
     let drained = begin.elapsed().as_secs_f64();
@@ -130,6 +132,7 @@ fn follows(platform: &Platform) -> Result<Value> {
     platform.cli.run(&["host", "uncordon", leaves.host.as_str()])?;
     let to = found?;
     ensure!(to != from, "nothing moved: {to:?}");
+    ensure!(client.addresses()? == address, "the name has another address");
     let still = client.run()?;
     ensure!(still == run, "the application was started again: {run} became {still}");
     wait_whole(platform, service, None, WHOLE)?;

@@ -1,0 +1,153 @@
+//! The nftables table `inet muster_links`: its text, and its repair.
+
+use std::collections::BTreeSet;
+use std::fmt::{Display, Write};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use muster_model::plan::{VIRTUAL_ADDRESSES, VirtualAddress};
+use tokio::time::Instant;
+
+use super::health::Health;
+use super::{Client, Clients};
+use crate::network::command::{CommandError, run};
+use crate::network::names::{DEVICE, bridge};
+
+/// Declared first, so that deleting it never fails.
+const CLEAR: &str = "table inet muster_links\ndelete table inet muster_links\n";
+/// Between two comparisons with what the kernel has.
+const VERIFY_EVERY: Duration = Duration::from_secs(2);
+
+/// What was loaded last.
+#[derive(Default)]
+pub struct Table(Option<Loaded>);
+
+struct Loaded {
+    text: String,
+    listing: String,
+    verified: Instant,
+}
+
+impl Table {
+    /// Replaces the table in one transaction if `text` is new, or if the table was flushed or edited. An empty text removes it.
+    pub async fn ensure(&mut self, text: String) -> Result<(), CommandError> {
+        if let Some(loaded) = self.0.as_mut().filter(|loaded| loaded.text == text) {
+            if text.is_empty() || loaded.verified.elapsed() < VERIFY_EVERY {
+                return Ok(());
+            }
+            if listing().await.is_ok_and(|listing| listing == loaded.listing) {
+                loaded.verified = Instant::now();
+                return Ok(());
+            }
+            tracing::warn!("nftables table muster_links was flushed or edited; loading it again");
+        }
+        self.0 = None;
+        run("nft", &["-f", "-"], &format!("{CLEAR}{text}")).await?;
+        let listing = if text.is_empty() { String::new() } else { listing().await? };
+        self.0 = Some(Loaded { text, listing, verified: Instant::now() });
+        Ok(())
+    }
+}
+
+async fn listing() -> Result<String, CommandError> {
+    run("nft", &["-s", "list", "table", "inet", "muster_links"], "").await
+}
+
+/// The table for these clients; empty if there are none.
+pub fn text(clients: &Clients, health: &Health) -> String {
+    if clients.is_empty() {
+        return String::new();
+    }
+    let mut text = String::from("table inet muster_links {\n");
+    let (mut jumps, mut redundant) = (Vec::new(), BTreeSet::new());
+    // The reply of a target on this host must pass the host again, which it would not on the client's own bridge.
+    let mut sources = vec![
+        format!("ct original ip daddr != {VIRTUAL_ADDRESSES} accept"),
+        "meta nfproto ipv6 accept".to_owned(),
+        "ct status & dnat != dnat accept".to_owned(),
+        format!("oifname != \"{DEVICE}\" masquerade"),
+    ];
+    for (id, client) in clients {
+        let name = format!("member_{}", id.0);
+        let rules = client.links.iter().flat_map(|link| translations(link, &health.select(link)));
+        chain(&mut text, &name, None, rules);
+        jumps.extend(client.attachments.iter().map(|own| {
+            let bridge = bridge(&own.network);
+            format!("ip daddr {VIRTUAL_ADDRESSES} ip saddr {} iifname \"{bridge}\" jump {name}", own.address)
+        }));
+        sources.extend(own_sources(client));
+        redundant.extend(client.links.iter().filter(|link| health.open(link).len() > 1).map(|l| l.address));
+    }
+    chain(&mut text, "destination", Some("nat hook prerouting priority -110"), jumps);
+    chain(&mut text, "source", Some("nat hook postrouting priority 80"), sources);
+    let refuse = clients.values().flat_map(|client| &client.attachments).map(|own| {
+        let from = own.address;
+        format!("ip daddr {VIRTUAL_ADDRESSES} ip saddr {from} meta l4proto tcp reject with tcp reset")
+    });
+    let new_only = ["ct state established,related accept".to_owned()].into_iter();
+    chain(&mut text, "untranslated", Some("filter hook forward priority -20"), new_only.chain(refuse));
+    // Without the error the client repeats its SYN, and by then that goes to another target.
+    let hide = redundant.iter().map(|address| {
+        format!("icmp type destination-unreachable icmp code host-unreachable ct original ip daddr {address} drop")
+    });
+    chain(&mut text, "errors", Some("filter hook postrouting priority 0"), hide);
+    text + "}\n"
+}
+
+/// Each rule takes an equal share of what the rules before it left. Only the listed ports are translated: a masqueraded
+/// connection has the agent's address, which may reach more ports than the client.
+fn translations(link: &VirtualAddress, targets: &[Ipv4Addr]) -> Vec<String> {
+    let mut rules = Vec::new();
+    for (port, to) in &link.ports {
+        for (target, left) in targets.iter().zip((1..=targets.len()).rev()) {
+            let share = if left > 1 { format!("numgen random mod {left} 0 ") } else { String::new() };
+            rules.push(format!("ip daddr {} tcp dport {port} {share}dnat ip to {target}:{to}", link.address));
+        }
+    }
+    rules
+}
+
+/// A client sends from the network of its default route. A target on another host sees its address in their common network.
+fn own_sources(client: &Client) -> Vec<String> {
+    let mut rules = Vec::new();
+    for link in &client.links {
+        let (common, others): (Vec<_>, Vec<_>) =
+            client.attachments.iter().partition(|own| own.network == link.network);
+        let Some(common) = common.first() else { continue };
+        rules.extend(others.iter().map(|other| {
+            let (from, to) = (other.address, common.address);
+            format!("ip saddr {from} ct original ip daddr {} snat ip to {to}", link.address)
+        }));
+    }
+    rules
+}
+
+fn chain(text: &mut String, name: &str, hook: Option<&str>, rules: impl IntoIterator<Item = impl Display>) {
+    // Writing to a string cannot fail.
+    let _ = writeln!(text, "\tchain {name} {{");
+    if let Some(hook) = hook {
+        let _ = writeln!(text, "\t\ttype {hook}; policy accept;");
+    }
+    for rule in rules {
+        let _ = writeln!(text, "\t\t{rule}");
+    }
+    text.push_str("\t}\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{FIRST, SECOND, link};
+    use super::*;
+
+    #[test]
+    fn targets_get_equal_shares() {
+        let rules = translations(&link(), &[FIRST, SECOND, [172, 31, 10, 66].into()]);
+        let rules: Vec<_> = rules.iter().map(|r| r.strip_prefix("ip daddr 169.254.64.1 tcp dport 5432 ")).collect();
+        let expected = [
+            "numgen random mod 3 0 dnat ip to 172.31.10.34:5000",
+            "numgen random mod 2 0 dnat ip to 172.31.10.50:5000",
+            "dnat ip to 172.31.10.66:5000",
+        ];
+        assert_eq!(rules, expected.map(Some));
+    }
+}
