@@ -74,7 +74,6 @@ const EXPLAINED: &[(&str, &str, &str)] = &[
     ("volumes_from", "volumes", "use `volumes: [{ name: NAME, path: PATH, from: SERVICE }]`"),
     ("cap_drop security_opt", "probe", "remove it; containers have no capabilities except those in `cap_add`"),
     ("securityContext", "probe", "use `user`, `read_only` and `cap_add` directly in the service"),
-    ("privileged devices network_mode pid ipc sysctls", "probe", "remove it; containers have no access to the host"),
     // Databases.
     ("version", "image", "select the version with `image`"),
     ("environment env", "users", "use this kind's own fields, such as `users`; Muster generates the passwords"),

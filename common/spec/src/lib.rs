@@ -19,6 +19,6 @@ pub use library_errors::plain;
 pub use limits::{MISTAKES_MAX, SERVICES_MAX, SPEC_LEN_MAX};
 pub use parse::{Parsed, parse, parse_document, parse_with_kinds};
 pub use places::Places;
-pub use spelling::{KindSchemas, schema_of, widen, widen_service};
+pub use spelling::{KindSchemas, expand_port, schema_of, widen, widen_service};
 pub use suggest::nearest;
 pub use variables::unexpanded_variables;

@@ -6,6 +6,7 @@
 
 mod by_name;
 mod by_schema;
+mod ports;
 mod schema;
 mod widen;
 
@@ -16,6 +17,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use serde_json::Value;
 
 pub(crate) use self::by_schema::respell;
+pub use self::ports::expand_port;
 pub use self::schema::schema_of;
 pub use self::widen::{widen, widen_service};
 use crate::tree::{Node, Tree};
