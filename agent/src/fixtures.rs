@@ -119,6 +119,7 @@ pub fn agent(dir: &Path) -> Arc<Shared> {
         first: false,
         addresses: BTreeMap::new(),
         state: ContainerPhase::Created,
+        setup: Default::default(),
     });
     shared
 }

@@ -4,6 +4,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+#[path = "docker/options.rs"]
+mod options;
+
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::path::Path;
@@ -34,6 +37,9 @@ use tokio::sync::mpsc;
 const IMAGE: &str = "muster-agent-test@1";
 const SECRET: &str = "s3cret-canary";
 const SOON: Duration = Duration::from_secs(10);
+
+/// One test at a time: they prune the engine and count its volumes.
+static ENGINE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 fn socket() -> String {
     std::env::var("DOCKER_HOST").unwrap_or_else(|_| "unix:///var/run/docker.sock".to_owned())
@@ -156,6 +162,7 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hands_of_others_are_repaired_and_foreign_things_stay() {
+    let _engine = ENGINE.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let ready = docker(&["version"]).and_then(|_| image(dir.path()));
     if let Err(why) = ready {

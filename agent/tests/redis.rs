@@ -198,7 +198,7 @@ impl World {
     }
 
     fn target(&self, node: &Node) -> Target {
-        Target { address: Some(node.address()), container: None, secrets: Arc::clone(&self.secrets) }
+        Target { address: Some(node.address()), container: None, launcher: false, secrets: Arc::clone(&self.secrets) }
     }
 
     /// What the coordinator would store of one member.
@@ -225,6 +225,8 @@ impl World {
             system_id: None,
             refused: None,
             successor: None,
+            finished: None,
+            hint: None,
             probes,
         };
         self.kind().interpret(&self.spec, &status)

@@ -13,7 +13,8 @@ const ARCHIVED: &str = "$Format:%H$";
 
 const SHORT_HASH_LEN: usize = 7;
 
-fn main() {
+/// Public because the agent's build script calls it.
+pub fn main() {
     println!("cargo::rerun-if-env-changed=MUSTER_COMMIT");
     let stated = env::var("MUSTER_COMMIT").ok().filter(|commit| !commit.is_empty());
     let commit = stated.unwrap_or_else(|| {

@@ -1,5 +1,10 @@
 //! Containers: how a member's plan becomes one, and the interface to Docker.
 
+pub mod hints;
+pub mod image_reader;
+pub mod launcher;
+pub mod options;
 pub mod profile;
 pub mod runtime;
 pub mod status;
+pub mod user;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use muster_model::image::pin::PlannedImage;
 use muster_model::plan::{HostPlan, MemberPlan};
 
-use crate::container::runtime::{Bind, LABEL_PLATFORM, NewContainer};
-use crate::container::status::{ContainerPhase, ContainerStatus, container_name};
+use crate::container::runtime::{Bind, Deviations, LABEL_PLATFORM, NewContainer};
+use crate::container::status::{ContainerPhase, ContainerStatus, Setup, container_name};
 use crate::network::dns::file_of_names;
 use crate::storage::files::{MOUNT, single_name};
 
@@ -28,6 +28,8 @@ pub const LABEL_FIRST: &str = "muster.first";
 /// Present = a one-shot container of this task.
 pub const LABEL_TASK: &str = "muster.task";
 
+/// Writable in a container whose root file system is read-only.
+pub const DEFAULT_TMPFS: [&str; 2] = ["/tmp", "/run"];
 /// Size of `/tmp` and `/run` where the plan does not say.
 const TMPFS_BYTES: u64 = 64 << 20;
 /// Size of what stands in place of a volume in a container apart.
@@ -51,7 +53,7 @@ pub fn data_dir(data: &Path, volume: &str) -> PathBuf {
     data.join(volume).join("data")
 }
 
-/// The container of a member.
+/// The container of a member, before its options are applied.
 #[must_use]
 pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: bool) -> NewContainer {
     let rendered = &member.rendered;
@@ -71,7 +73,7 @@ pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: b
     if first {
         labels.insert(LABEL_FIRST.to_owned(), "true".to_owned());
     }
-    let mut tmpfs = BTreeMap::from([("/tmp".to_owned(), TMPFS_BYTES), ("/run".to_owned(), TMPFS_BYTES)]);
+    let mut tmpfs = BTreeMap::from(DEFAULT_TMPFS.map(|path| (path.to_owned(), TMPFS_BYTES)));
     tmpfs.extend(rendered.tmpfs.iter().map(|spec| (spec.path.clone(), spec.bytes)));
     // Mounted over a volume, it would take what is to last.
     tmpfs.retain(|path, _| rendered.volumes.iter().all(|volume| volume.path != *path));
@@ -97,6 +99,7 @@ pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: b
         asks_agent: file_of_names(member).is_some(),
         ports: rendered.ports.iter().filter_map(published).collect(),
         stop: rendered.stop.clone(),
+        deviations: Deviations::default(),
     }
 }
 
@@ -114,6 +117,7 @@ pub fn made(id: String, member: &MemberPlan, container: NewContainer, first: boo
         first,
         addresses: container.addresses.into_iter().collect(),
         state: ContainerPhase::Created,
+        setup: Setup::of(|key| container.labels.get(key)),
     }
 }
 

@@ -112,10 +112,10 @@ async fn run(
     out: &mpsc::Sender<ProgramOutput>,
     stop: &CancellationToken,
 ) -> Result<i64, String> {
-    let container = shared.target(MemberId(request.member)).container;
-    let container = container.ok_or("the member has no container on this host")?;
-    let program =
-        Program { argv: request.argv.clone(), terminal: request.terminal.map(size_of), input: request.input };
+    let target = shared.target(MemberId(request.member));
+    let argv = target.command(&request.argv);
+    let container = target.container.ok_or("the member has no container on this host")?;
+    let program = Program { argv, terminal: request.terminal.map(size_of), input: request.input };
     let (to, mut from) = mpsc::channel(QUEUE);
     let over = async {
         tokio::select! {

@@ -85,6 +85,10 @@ pub struct Gates {
     pub volumes_empty: BTreeSet<MemberId>,
     /// Members whose networks or port rules are not in place, and what is wrong.
     pub network: BTreeMap<MemberId, String>,
+    /// Members whose options cannot be applied now, and why.
+    pub options: BTreeMap<MemberId, Refusal>,
+    /// Members with a volume that another member is waiting for.
+    pub volumes_awaited: BTreeSet<MemberId>,
     /// The disk is nearly full.
     pub disk_full: bool,
 }
@@ -150,11 +154,19 @@ fn strays(
     }
     for member in facts.ledger.volumes.keys() {
         let here = seen.iter().any(|container| container.member == *member);
-        if !planned.contains(member) && !facts.busy.contains(member) && !here && !stays(member) {
+        let unused = !planned.contains(member) && !facts.busy.contains(member) && !here;
+        if unused && !stays(member) && !is_lent(*member, seen, facts) {
             steps.insert(*member, Step { member: *member, container: None, kind: StepKind::Quarantine });
         }
     }
     steps.into_values().collect()
+}
+
+/// Whether a container that runs, or may be starting, mounts one of the member's volumes.
+fn is_lent(member: MemberId, seen: &[ContainerStatus], facts: &Facts<'_>) -> bool {
+    let running = seen.iter().filter(|container| container.running()).map(|container| &container.setup);
+    let starting = facts.busy.iter().filter_map(|busy| facts.memory.get(busy)).map(|memory| &memory.setup);
+    running.chain(starting).any(|setup| setup.lenders.contains(&member))
 }
 
 /// The step that brings a container nearer to being gone.
@@ -200,7 +212,12 @@ impl<'a> Round<'a> {
         mine.sort_by_key(|container| container.name != name);
         let memory = facts.memory.get(&member.member).cloned().unwrap_or_default();
         let is_told = !facts.ledger.unconfirmed;
-        let may_start = is_told || !facts.gates.volumes_empty.contains(&member.member);
+        let may_start = if member.rendered.options.run_once {
+            // A stored plan may be older than the record of its run.
+            is_told && !facts.ledger.runs.get(&member.member).is_some_and(|run| run.is_of(member))
+        } else {
+            is_told || !facts.gates.volumes_empty.contains(&member.member)
+        };
         Self {
             plan: member,
             may_stop: may_stop(plan, facts.ledger),
@@ -226,6 +243,10 @@ impl<'a> Round<'a> {
         let Some(container) = self.container else {
             return match self.plan.run {
                 Run::Running if self.may_make => Some((None, self.when_absent())),
+                // Its volumes are created with its container, which is not started.
+                Run::Stopped if self.may_make && self.gates.volumes_awaited.contains(&self.plan.member) => {
+                    Some((None, self.when_absent()))
+                }
                 Run::Running | Run::Stopped => None,
             };
         };
@@ -237,7 +258,9 @@ impl<'a> Round<'a> {
             }
             (ContainerPhase::Running { .. }, Run::Running) => self.when_running(container),
             (ContainerPhase::Created | ContainerPhase::Stopped { .. }, Run::Running) => {
-                self.may_start.then(|| self.when_stopped(container))
+                // Without permission to replace it, the container of an earlier run would be started again.
+                let earlier_run = self.plan.rendered.options.run_once && self.outdated(container).is_some();
+                (self.may_start && (self.may_stop || !earlier_run)).then(|| self.when_stopped(container))
             }
         };
         kind.map(|kind| (Some(container.id.clone()), kind))
@@ -363,6 +386,9 @@ impl<'a> Round<'a> {
         }
         if let Some(name) = self.gates.secrets_missing.get(&self.plan.member) {
             return Some(Refusal::SecretMissing { name: name.clone() });
+        }
+        if let Some(why) = self.gates.options.get(&self.plan.member) {
+            return Some(why.clone());
         }
         if let Some(problem) = self.gates.network.get(&self.plan.member) {
             return Some(Refusal::NetworkNotReady { problem: problem.clone() });

@@ -52,6 +52,7 @@ fn seen(of: &MemberPlan, state: ContainerPhase) -> ContainerStatus {
         first: false,
         addresses: of.addresses.iter().map(|a| (a.network.clone(), a.address)).collect(),
         state,
+        setup: Default::default(),
     }
 }
 
@@ -320,4 +321,30 @@ fn pinned_content_is_fetched_before_the_old_container_is_stopped() {
     );
     world.gates.images.insert(tag);
     assert!(matches!(world.steps(&plan, &[seen(&old, RUNNING)])[..], [StepKind::Stop { .. }]));
+}
+
+#[test]
+fn a_stopped_owner_creates_its_container_only_for_a_waiting_borrower() {
+    let plan = plan(1, vec![MemberPlan { run: Run::Stopped, ..member(1) }]);
+    let mut world = World::ready();
+    assert_eq!(world.steps(&plan, &[]), []);
+    world.gates.volumes_awaited.insert(M);
+    assert_eq!(world.steps(&plan, &[]), [StepKind::Create { first: false }]);
+    assert_eq!(world.steps(&plan, &[seen(&plan.members[0], ContainerPhase::Created)]), []);
+}
+
+#[test]
+fn data_is_not_moved_under_a_borrower_that_runs_or_is_starting() {
+    let plan = plan(1, vec![member(2)]);
+    let mut world = World::ready();
+    let (made, with_data) = (BTreeSet::new(), BTreeSet::new());
+    world.ledger.volumes.insert(M, KnownVolumes { slot: member(1).slot, made, with_data, system_id: None });
+    let mut borrower = seen(&plan.members[0], RUNNING);
+    borrower.setup.lenders.insert(M);
+    assert_eq!(world.steps(&plan, std::slice::from_ref(&borrower)), []);
+    world.memory.entry(borrower.member).or_default().setup = borrower.setup.clone();
+    world.busy.insert(borrower.member);
+    assert_eq!(world.steps(&plan, &[]), []);
+    world.busy.clear();
+    assert!(world.steps(&plan, &[ContainerStatus { state: EXITED, ..borrower }]).contains(&StepKind::Quarantine));
 }

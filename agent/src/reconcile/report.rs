@@ -7,6 +7,7 @@ use muster_model::plan::HostPlan;
 use crate::container::status::{ContainerPhase, ContainerStatus};
 use crate::reconcile::diff::{Facts, Step, StepKind};
 use crate::reconcile::restart::Memory;
+use crate::reconcile::runs::RunRecord;
 
 /// Every member of the plan, and every other container of ours. `seen` absent = the engine does not answer;
 /// `steps` are those of the same round; `probes` gives a member's last results.
@@ -25,6 +26,8 @@ pub fn status(
         .map(|member| {
             let container = containers.iter().find(|c| c.member == member.member);
             let memory = facts.memory.get(&member.member);
+            let hint = memory.and_then(|memory| memory.hint.as_ref());
+            let hint = hint.filter(|(hash, _)| hash == member.container_hash());
             MemberStatus {
                 member: member.member,
                 slot: member.slot.clone(),
@@ -37,8 +40,8 @@ pub fn status(
                 system_id: facts.ledger.volumes.get(&member.member).and_then(|v| v.system_id.clone()),
                 refused: refused(member.member, memory, steps),
                 successor: successor(member.member, container, steps),
-                finished: None,
-                hint: None,
+                finished: facts.ledger.runs.get(&member.member).and_then(RunRecord::finished),
+                hint: hint.map(|(_, hint)| hint.clone()),
                 probes: probes(member.member),
             }
         })

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use muster_model::observed::Refusal;
+use muster_model::observed::{CrashHint, Refusal};
 use muster_model::time::{Millis, Timestamp};
 
+use crate::container::status::Setup;
 use crate::reconcile::release::Episode;
 
 /// Wait before the second restart; it doubles with each further one.
@@ -46,6 +47,12 @@ pub struct Memory {
     pub phase: Phase,
     /// A container of it was here since this agent began.
     pub had_container: bool,
+    /// That of its latest container.
+    pub setup: Setup,
+    /// It has crashed, and its log has not been read yet.
+    pub unexamined: bool,
+    /// The probable cause of its last failure, with the hash of the container that failed.
+    pub hint: Option<(String, CrashHint)>,
 }
 
 /// What a member's container does, in the agent's memory.
@@ -73,6 +80,7 @@ impl Memory {
             (Phase::Running { since }, true) => {
                 if now.since(*since) >= HEALTHY_AFTER {
                     self.crashes = 0;
+                    self.hint = None;
                 }
             }
             (_, true) => {
@@ -167,6 +175,7 @@ impl Memory {
         if now.since(since) >= HEALTHY_AFTER {
             self.crashes = 0;
         }
+        self.unexamined = true;
         self.next_start = now.after(delay(self.crashes));
         self.crashes = self.crashes.saturating_add(1);
         self.phase = Phase::Crashed(Episode::default());

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use muster_model::ids::MemberId;
 use muster_model::observed::Refusal;
-use muster_model::plan::{HostPlan, MemberPlan};
+use muster_model::plan::MemberPlan;
 use muster_runtime::simulated;
 
 use crate::container::profile;
@@ -14,12 +14,12 @@ use crate::network;
 use crate::probes::action;
 use crate::probes::request;
 use crate::reconcile::diff::{Step, StepKind};
+use crate::reconcile::provision;
 use crate::state::host::Outcome;
 use crate::state::shared::Shared;
-use crate::storage::files::FilesError;
 
 /// Why a step stopped half-way.
-enum Stopped {
+pub(super) enum Stopped {
     Engine(EngineError),
     Refused(Refusal),
     /// The plan has moved on.
@@ -68,14 +68,13 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
     match &step.kind {
         StepKind::Create { first } => {
             let (plan, member) = planned()?;
-            prepare(shared, &plan, &member)?;
-            let wanted = profile::container(&plan, &member, &shared.places(member.member), *first);
+            let wanted = Box::pin(provision::for_create(shared, &plan, &member, *first)).await?;
             let id = runtime.create(&wanted).await?;
             return Ok(Outcome::Made(profile::made(id, &member, wanted, *first)));
         }
         StepKind::Start => {
             let (plan, member) = planned()?;
-            prepare(shared, &plan, &member)?;
+            Box::pin(provision::for_start(shared, &plan, &member)).await?;
             answer_for(shared, &member, false).await;
             start(shared, step.member, container).await?;
         }
@@ -159,24 +158,6 @@ async fn answer_for(shared: &Shared, member: &MemberPlan, gone: bool) {
     if let Err(error) = done {
         tracing::warn!(member = %member.member, %error, gone, "cannot update the reject rule for a stopped member");
     }
-}
-
-/// Data directories and files, immediately before a container is made or started.
-fn prepare(shared: &Shared, plan: &HostPlan, member: &MemberPlan) -> Result<(), Stopped> {
-    let (ledger, secrets) = {
-        let state = shared.state();
-        (state.host.ledger.volumes.get(&member.member).cloned(), state.secrets.clone())
-    };
-    let found = |found: String| Stopped::Refused(Refusal::VolumeLost { found });
-    shared.volumes.prepare(plan, member, ledger.as_ref()).map_err(found)?;
-    shared.files.sync(member, &secrets).map_err(|error| {
-        Stopped::Refused(match error {
-            FilesError::SecretMissing(name) => Refusal::SecretMissing { name },
-            other => Refusal::Engine { message: other.to_string() },
-        })
-    })?;
-    shared.files.reloaded(member.member, &BTreeSet::new());
-    Ok(())
 }
 
 fn default_stop() -> muster_model::plan::StopSpec {

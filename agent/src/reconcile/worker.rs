@@ -13,12 +13,13 @@ use muster_model::plan::{HostPlan, MemberPlan, Run};
 use muster_model::time::Timestamp;
 use muster_runtime::tasks::{OnError, TaskGroup};
 
+use crate::container::options::check_capabilities;
 use crate::container::runtime::{Change, EngineError};
 use crate::container::status::{ContainerPhase, ContainerStatus};
 use crate::network::Problem;
 use crate::reconcile::diff::{Gates, Step, StepKind};
 use crate::reconcile::steps::carry_out;
-use crate::reconcile::tasks;
+use crate::reconcile::{crashes, tasks};
 use crate::state::host::Outcome;
 use crate::state::shared::{Shared, State, pause};
 use crate::storage::files::FilesError;
@@ -136,6 +137,7 @@ pub async fn round(shared: &Arc<Shared>, group: &TaskGroup) -> Duration {
 async fn launch(shared: &Arc<Shared>, group: &TaskGroup, mut decided: Decided) -> bool {
     shared.changed.notify_one();
     say_refusals(shared, &decided.steps);
+    crashes::examine(shared, group);
     let written = if decided.persist { shared.persist().await } else { Ok(()) };
     if let Err(error) = &written {
         abandon(shared, &mut decided, error);
@@ -215,17 +217,22 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
     let mut gates = Gates { images, image_progress: shared.images.progress(), disk_full, ..Gates::default() };
     let mut kept: BTreeSet<MemberId> = seen.iter().map(|container| container.member).collect();
     let mut problems = Vec::new();
+    option_gates(shared, plan, &mut gates);
     for member in &plan.members {
         let id = member.member;
         kept.insert(id);
-        if member.run == Run::Stopped || busy.contains(&id) {
+        if (member.run == Run::Stopped && !gates.volumes_awaited.contains(&id)) || busy.contains(&id) {
             continue;
         }
         let running = seen.iter().any(|container| container.member == id && container.running());
-        match shared.files.sync(member, &secrets) {
+        let user = shared.state().host.user(member);
+        match shared.files.sync_as(member, user, &secrets) {
             Ok(due) if running => shared.state().host.reload_due(id, due),
             Ok(_) => {}
             Err(FilesError::SecretMissing(name)) => drop(gates.secrets_missing.insert(id, name)),
+            Err(error @ FilesError::Variable { .. }) => {
+                gates.options.insert(id, Refusal::Setup { problem: error.to_string() });
+            }
             Err(error) => problems.push(Condition {
                 code: "files".to_owned(),
                 text: format!("cannot write the files of {}: {error}", member.slot),
@@ -250,6 +257,21 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
     shared.files.keep_only(&kept);
     shared.say("files", problems);
     gates
+}
+
+/// Finds capabilities that are not allowed, and shared volumes that are not available.
+fn option_gates(shared: &Shared, plan: &HostPlan, gates: &mut Gates) {
+    for member in &plan.members {
+        if let Err(problem) = check_capabilities(&member.rendered.capabilities) {
+            gates.options.insert(member.member, Refusal::Setup { problem });
+        }
+        for volume in member.rendered.options.shared_volumes.iter().filter(|_| member.run == Run::Running) {
+            if let Some(why) = shared.volumes.unavailable(plan, volume) {
+                gates.options.entry(member.member).or_insert(why);
+                gates.volumes_awaited.insert(volume.owner);
+            }
+        }
+    }
 }
 
 /// Why a member's networks or port rules are not in place; `network` is what the network task did last.

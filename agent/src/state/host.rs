@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::Refusal;
-use muster_model::plan::{HostPlan, MemberPlan};
+use muster_model::plan::{HostPlan, MemberPlan, UserIds};
 use muster_model::time::{Millis, Timestamp};
 
+use crate::container::hints;
 use crate::container::status::ContainerStatus;
 use crate::reconcile::diff::{self, Facts, Gates, Step, StepKind};
 use crate::reconcile::restart::{Memory, Phase};
+use crate::reconcile::runs::RunRecord;
 use crate::state::persistent::{KnownVolumes, PersistentState};
 
 /// A first start that ran this long succeeded, if no probe said so earlier.
@@ -64,6 +66,19 @@ impl Host {
             let memory = self.memory.entry(member.member).or_default();
             memory.observe(now, running, ran_before);
             memory.had_container |= container.is_some();
+            if let Some(container) = container {
+                memory.setup.clone_from(&container.setup);
+            }
+            if member.rendered.options.run_once {
+                if matches!(memory.phase, Phase::Crashed(_)) {
+                    // Its end is no reason to delay the next run.
+                    memory.stopped_by_plan();
+                }
+                let known = self.ledger.runs.remove(&member.member);
+                let run = RunRecord::observed(known.as_ref(), container);
+                changed |= run != known;
+                self.ledger.runs.extend(run.map(|run| (member.member, run)));
+            }
             if let Phase::Running { since } = memory.phase {
                 let first = container.is_some_and(|c| c.first);
                 let told = has_told(&self.ledger, member);
@@ -76,6 +91,11 @@ impl Host {
         };
         let volumes = &self.ledger.volumes;
         self.memory.retain(|member, _| known(member) || volumes.contains_key(member));
+        // The set of started members would otherwise grow with every job.
+        for (member, _) in self.ledger.runs.extract_if(.., |member, _| !known(member)) {
+            self.ledger.started.remove(&member);
+            changed = true;
+        }
         self.ledger.plan = Some(plan);
         // An older state directory that was put back does not know the data of what was made since.
         for container in seen {
@@ -110,6 +130,13 @@ impl Host {
         self.plan().and_then(|plan| plan.members.iter().find(|m| m.member == member))
     }
 
+    /// The ids of the member's user; absent if they come from the image and no container has been created yet.
+    #[must_use]
+    pub fn user(&self, member: &MemberPlan) -> Option<UserIds> {
+        let looked_up = || self.memory.get(&member.member)?.setup.user;
+        if member.rendered.options.user.is_some() { looked_up() } else { Some(member.rendered.user) }
+    }
+
     /// The plan acted on.
     #[must_use]
     pub fn plan(&self) -> Option<&HostPlan> {
@@ -121,7 +148,7 @@ impl Host {
         self.busy.insert(step.member);
         match &step.kind {
             StepKind::Create { .. } => self.note_volumes(step.member),
-            StepKind::Start => self.ledger.started.insert(step.member),
+            StepKind::Start => self.ledger.started.insert(step.member) | self.begin_run(step.member),
             StepKind::Stop { .. } => {
                 let untouched = self.member(step.member).is_some_and(|member| member.asked().is_some());
                 let memory = self.memory.entry(step.member).or_default();
@@ -143,8 +170,15 @@ impl Host {
     /// After a step. True = the ledger must be written.
     pub fn finish(&mut self, now: Timestamp, step: &Step, outcome: Outcome) -> bool {
         self.busy.remove(&step.member);
+        let run_changed = match (&step.kind, &outcome) {
+            (StepKind::Start, Outcome::Failed(why)) => self.start_refused(step.member, why),
+            _ => false,
+        };
         let memory = self.memory.entry(step.member).or_default();
         memory.untouched = false;
+        if let Outcome::Made(container) = &outcome {
+            memory.setup.clone_from(&container.setup);
+        }
         match (&step.kind, outcome) {
             (StepKind::Stop { .. }, Outcome::Guarded(guard)) => memory.stop_refused(now, guard),
             (StepKind::Stop { .. }, Outcome::Done) => memory.refused = None,
@@ -178,7 +212,29 @@ impl Host {
             // A stop that failed shows in the next list; the step then comes again.
             _ => {}
         }
-        false
+        run_changed
+    }
+
+    /// Records the start of a member that runs once. True = the ledger changed.
+    fn begin_run(&mut self, id: MemberId) -> bool {
+        let Some(member) = self.member(id).filter(|member| member.rendered.options.run_once) else { return false };
+        self.ledger.runs.insert(id, RunRecord::started(member));
+        self.memory.entry(id).or_default().hint = None;
+        true
+    }
+
+    /// Takes the hint from a failed start, and ends or withdraws its run. True = the ledger changed.
+    fn start_refused(&mut self, id: MemberId, why: &Refusal) -> bool {
+        let hint = self.member(id).and_then(|member| {
+            let Refusal::Engine { message } = why else { return None };
+            let root = self.user(member).is_some_and(|user| user.uid == 0);
+            Some((member.container_hash().to_owned(), hints::of_start_error(message, root)?))
+        });
+        let cause = hint.as_ref().map(|(_, hint)| hint.cause);
+        self.memory.entry(id).or_default().hint = hint;
+        let Some(run) = self.ledger.runs.remove(&id) else { return false };
+        self.ledger.runs.extend(run.refused(cause).map(|run| (id, run)));
+        true
     }
 
     /// No member is started before this time: a drill took the whole host.
@@ -249,6 +305,7 @@ mod tests {
             first: of.rendered.first_command.is_some(),
             addresses: of.addresses.iter().map(|a| (a.network.clone(), a.address)).collect(),
             state: ContainerPhase::Running { since: Timestamp(0) },
+            setup: Default::default(),
         }
     }
 

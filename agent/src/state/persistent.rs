@@ -12,6 +12,7 @@ use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::faults::active::ActiveFault;
+use crate::reconcile::runs::RunRecord;
 
 /// Of this program.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -44,6 +45,9 @@ pub struct PersistentState {
     /// Tasks that were begun.
     #[serde(default)]
     pub tasks: BTreeMap<TaskId, TaskRecord>,
+    /// The latest run of each member that runs once.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub runs: BTreeMap<MemberId, RunRecord>,
     /// Drills' faults that are to be undone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<ActiveFault>,

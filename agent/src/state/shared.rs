@@ -19,6 +19,7 @@ use muster_runtime::simulated;
 use muster_runtime::state_dir::StateError;
 use tokio::sync::{Notify, watch};
 
+use crate::container::options::Sources;
 use crate::container::profile::Places;
 use crate::container::runtime::ContainerRuntime;
 use crate::container::status::ContainerStatus;
@@ -435,6 +436,16 @@ impl Shared {
         Places { files: self.files.of(member), data: self.volumes.of(member) }
     }
 
+    /// The host paths that a member's options mount. The launcher is on disk, because `/run` is usually `noexec`.
+    #[must_use]
+    pub fn sources(&self, member: MemberId) -> Sources {
+        Sources {
+            launcher: self.dir.join("launcher"),
+            variables: self.files.variables(member),
+            members: self.volumes.root().to_owned(),
+        }
+    }
+
     /// Plan and member, if it is still planned.
     #[must_use]
     pub fn planned(&self, member: MemberId) -> Option<(Arc<HostPlan>, MemberPlan)> {
@@ -448,9 +459,11 @@ impl Shared {
     pub fn target(&self, member: MemberId) -> Target {
         let state = self.state();
         let planned = state.host.member(member);
+        let container = state.seen.iter().find(|c| c.member == member);
         Target {
             address: planned.and_then(|member| member.addresses.first()).map(|first| first.address),
-            container: state.seen.iter().find(|c| c.member == member).map(|c| c.id.clone()),
+            container: container.map(|c| c.id.clone()),
+            launcher: container.is_some_and(|c| c.setup.launcher),
             secrets: Arc::clone(&state.secrets),
         }
     }

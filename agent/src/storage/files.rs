@@ -14,6 +14,9 @@ use muster_model::plan::{FileSpec, MemberPlan, OnChange, UserIds, hash_of};
 use muster_runtime::secret::Secret;
 use muster_runtime::state_dir::{self, PRIVATE, StateError};
 
+use crate::container::launcher;
+use crate::container::user::can_switch;
+
 /// The directory inside that all reloadable files share.
 pub const MOUNT: &str = "/muster/";
 
@@ -27,6 +30,9 @@ const OPENING: &str = "${secret:";
 /// Beside what a member's container gets to see: names of the actions that are due because files have changed.
 const DUE: &str = "due";
 
+/// Also beside it: the variables for the launcher.
+const VARIABLES: &str = "env";
+
 /// Secrets by full name.
 pub type SecretMap = BTreeMap<String, Secret<Vec<u8>>>;
 
@@ -39,6 +45,14 @@ pub enum FilesError {
     /// It would be written outside its directory.
     #[error("file path {0} is not allowed")]
     Path(String),
+    /// A variable cannot be passed to a program.
+    #[error("variable {name} {problem}")]
+    Variable {
+        /// Its name.
+        name: String,
+        /// What is wrong with it.
+        problem: &'static str,
+    },
     /// More than we keep in memory.
     #[error("the files of one member are limited to {MEMBER_MAX} bytes")]
     TooLarge,
@@ -91,9 +105,22 @@ impl Files {
     /// # Errors
     /// A secret is missing (nothing is written then), or the system refuses.
     pub fn sync(&self, member: &MemberPlan, secrets: &SecretMap) -> Result<BTreeSet<String>, FilesError> {
+        self.sync_as(member, Some(member.rendered.user), secrets)
+    }
+
+    /// [`Self::sync`] for the container's actual user. While that is unknown, the files are only checked.
+    ///
+    /// # Errors
+    /// As with [`Self::sync`], or a variable for the launcher is invalid.
+    pub fn sync_as(
+        &self,
+        member: &MemberPlan,
+        user: Option<UserIds>,
+        secrets: &SecretMap,
+    ) -> Result<BTreeSet<String>, FilesError> {
         let mut wanted = Vec::new();
-        let mut total = 0;
-        for file in &member.rendered.files {
+        let mut total = launcher::encode(&member.rendered.options.secret_env, secrets)?.expose().len();
+        for file in member.files() {
             let content = fill_in(&file.content, secrets).map_err(FilesError::SecretMissing)?;
             total += content.expose().len();
             wanted.push((file, self.place(member.member, file)?, content));
@@ -101,7 +128,8 @@ impl Files {
         if total > MEMBER_MAX {
             return Err(FilesError::TooLarge);
         }
-        let user = member.rendered.user;
+        let Some(user) = user else { return Ok(BTreeSet::new()) };
+        let switches = can_switch(user, &member.rendered.capabilities);
         let root = self.of(member.member);
         for directory in [root.join("muster"), root.join("at")] {
             directory_for(&directory, user).map_err(at(&directory))?;
@@ -111,14 +139,16 @@ impl Files {
             fs::read_to_string(&noted).unwrap_or_default().lines().map(str::to_owned).collect();
         let mut kept = BTreeSet::new();
         for (file, path, content) in wanted {
-            if !is_written(&path, content.expose(), file.mode, user).map_err(at(&path))? {
+            // The spec cannot set the modes under `/muster`. On the host, the private root directory protects these files.
+            let mode = if switches && file.path.starts_with(MOUNT) { file.mode | 0o444 } else { file.mode };
+            if !is_written(&path, content.expose(), mode, user).map_err(at(&path))? {
                 if let OnChange::Reload(action) = &file.on_change
                     && due.insert(action.clone())
                 {
                     // First: if this agent ends now, the next one finds the file as it should be.
                     note(&noted, &due)?;
                 }
-                write(&path, content.expose(), file.mode, user, file.path.starts_with(MOUNT))
+                write(&path, content.expose(), mode, user, file.path.starts_with(MOUNT))
                     .map_err(at(&path))?;
             }
             kept.insert(path);
@@ -126,6 +156,23 @@ impl Files {
         sweep(&root.join("muster"), &kept).map_err(at(&root))?;
         sweep(&root.join("at"), &kept).map_err(at(&root))?;
         Ok(due)
+    }
+
+    /// Where the variables for a member's launcher are.
+    #[must_use]
+    pub fn variables(&self, member: MemberId) -> PathBuf {
+        self.of(member).join(VARIABLES)
+    }
+
+    /// Writes the variables for the launcher. This is done only before a start, so that programs that are run in the container
+    /// later get the same values as its first process.
+    ///
+    /// # Errors
+    /// A secret is missing, a variable is invalid, or the system refuses.
+    pub fn write_variables(&self, member: &MemberPlan, user: UserIds, secrets: &SecretMap) -> Result<(), FilesError> {
+        let content = launcher::encode(&member.rendered.options.secret_env, secrets)?;
+        let path = self.variables(member.member);
+        write(&path, content.expose(), 0o400, user, true).map_err(at(&path))
     }
 
     /// The member has read its files, or reads them now because it starts: no action is due any more but those that failed.

@@ -2,5 +2,6 @@
 
 pub mod disk;
 pub mod files;
+mod unpack;
 pub mod volume_check;
 pub mod volumes;

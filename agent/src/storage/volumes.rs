@@ -1,18 +1,22 @@
 //! Members' data directories: created once, verified before each start, quarantined, and deleted only on request.
 
+mod seed;
+mod sharing;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, chown};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use muster_model::ids::{MemberId, Name};
-use muster_model::plan::{ANSWER_LEN_MAX, HostPlan, MemberPlan, VolumeSpec};
+use muster_model::plan::{ANSWER_LEN_MAX, HostPlan, MemberPlan, UserIds, VolumeSpec};
 use muster_model::time::Timestamp;
 use muster_runtime::state_dir::{self, PRIVATE};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
 use crate::container::profile::data_dir;
+use crate::container::user::can_switch;
 use crate::state::persistent::KnownVolumes;
 use crate::storage::volume_check::{Expected, Found, Marker, Verdict, judge};
 
@@ -20,6 +24,11 @@ const MARKER: &str = "marker.json";
 const MARKER_MAX: u64 = 64 * 1024;
 /// Ends the name of what is being deleted: whoever finds it knows what was meant.
 const DELETED: &str = ".deleted";
+/// The mode of a new volume.
+const PRIVATE_VOLUME: u32 = 0o700;
+/// The same for a container that can change to users that the agent does not know. On the host, the private parent directory
+/// keeps other users out.
+const OPEN_VOLUME: u32 = 0o777;
 
 /// The data directories of this host.
 #[derive(Debug, Clone)]
@@ -87,6 +96,20 @@ impl Volumes {
         member: &MemberPlan,
         known: Option<&KnownVolumes>,
     ) -> Result<(), String> {
+        self.prepare_as(plan, member, member.rendered.user, known)
+    }
+
+    /// [`Self::prepare`] for the container's actual user, after [`Self::seed`]. An existing volume keeps its owner and mode.
+    ///
+    /// # Errors
+    /// As with [`Self::prepare`].
+    pub fn prepare_as(
+        &self,
+        plan: &HostPlan,
+        member: &MemberPlan,
+        user: UserIds,
+        known: Option<&KnownVolumes>,
+    ) -> Result<(), String> {
         for volume in &member.rendered.volumes {
             let expected = expected(plan, member, volume, known);
             match judge(&expected, &self.look(member.member, &volume.name)) {
@@ -94,8 +117,13 @@ impl Volumes {
                 Verdict::Use => {}
                 Verdict::Make => {
                     let failed = |error: String| format!("cannot create volume {}: {error}", volume.name);
-                    self.make(member, &volume.name, &expected.marker).map_err(failed)?;
+                    self.mark(member.member, &volume.name, &expected.marker).map_err(failed)?;
+                    let data = data_dir(&self.of(member.member), volume.name.as_str());
+                    create_data_dir(&data, member, user).map_err(|error| failed(error.to_string()))?;
                 }
+            }
+            if member.rendered.options.seeded_volumes.contains(&volume.name) {
+                self.set_seeded(member.member, &volume.name)?;
             }
         }
         Ok(())
@@ -202,14 +230,9 @@ impl Volumes {
     }
 
     // Safety of this order: a directory without a marker is another's, so the marker comes first.
-    fn make(&self, member: &MemberPlan, volume: &Name, marker: &Marker) -> Result<(), String> {
-        let root = self.of(member.member);
-        state_dir::create_private_dir(&root.join(volume.as_str())).map_err(|e| e.to_string())?;
-        self.write_marker(member.member, volume, marker)?;
-        let data = data_dir(&root, volume.as_str());
-        let user = member.rendered.user;
-        let made = fs::DirBuilder::new().mode(0o700).create(&data);
-        made.and_then(|()| chown(&data, Some(user.uid), Some(user.gid))).map_err(|e| e.to_string())
+    fn mark(&self, member: MemberId, volume: &Name, marker: &Marker) -> Result<(), String> {
+        state_dir::create_private_dir(&self.of(member).join(volume.as_str())).map_err(|e| e.to_string())?;
+        self.write_marker(member, volume, marker)
     }
 
     fn write_marker(&self, member: MemberId, volume: &Name, marker: &Marker) -> Result<(), String> {
@@ -217,6 +240,14 @@ impl Volumes {
         let text = serde_json::to_vec(marker).map_err(|e| e.to_string())?;
         state_dir::write_atomic(&path, &text, PRIVATE).map_err(|e| e.to_string())
     }
+}
+
+fn create_data_dir(path: &Path, member: &MemberPlan, user: UserIds) -> io::Result<()> {
+    fs::DirBuilder::new().mode(PRIVATE_VOLUME).create(path)?;
+    if can_switch(user, &member.rendered.capabilities) {
+        fs::set_permissions(path, fs::Permissions::from_mode(OPEN_VOLUME))?;
+    }
+    chown(path, Some(user.uid), Some(user.gid))
 }
 
 fn remove(directory: &Path) -> Result<(), String> {
@@ -254,10 +285,9 @@ fn expected(
 mod tests {
     use super::*;
     use crate::fixtures::{data_volume, member, name, plan};
-    use muster_model::plan::UserIds;
     use std::os::unix::fs::MetadataExt;
 
-    fn here() -> (tempfile::TempDir, Volumes, HostPlan) {
+    pub(super) fn here() -> (tempfile::TempDir, Volumes, HostPlan) {
         let dir = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(dir.path()).unwrap();
         let mut mine = member(1);

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,17 +30,20 @@ use muster_model::plan::{ANSWER_LEN_MAX, StopSpec};
 use muster_model::time::Timestamp;
 use tokio::sync::mpsc;
 
+use super::docker_archive::archive;
 use super::docker_networks::DockerNetworks;
 use super::docker_program::{converse, kill};
 use super::{
-    Call, Change, ContainerRuntime, EngineError, Exited, Input, LABEL_PLATFORM, NewContainer, Output, Program,
+    Call, Change, ContainerRuntime, EngineError, Exited, ImageConfig, Input, LABEL_PLATFORM, NewContainer,
+    Output, Program,
 };
+use crate::container::options::check_capabilities;
 use crate::container::profile::{
     LABEL_FIRST, LABEL_HASH, LABEL_IMAGE, LABEL_MEMBER, LABEL_RESTARTS, LABEL_REVISION,
 };
 use crate::container::profile::{LABEL_SLOT, LABEL_TASK};
 use crate::container::runtime::docker_body::{body, engine_network};
-use crate::container::status::{ContainerPhase, ContainerStatus};
+use crate::container::status::{ContainerPhase, ContainerStatus, Setup};
 use crate::network::engine::{EngineError as NetworkError, EngineNetwork, NetworkEngine};
 
 /// Oldest API that has all we ask for.
@@ -131,6 +135,7 @@ impl DockerEngine {
     }
 
     async fn make(&self, container: &NewContainer) -> Result<String, EngineError> {
+        check_capabilities(&container.capabilities).map_err(EngineError::Refused)?;
         let client = self.client().await?;
         let body = body(container, self.resolve(&container.image).await?);
         let options = CreateContainerOptions {
@@ -231,6 +236,22 @@ impl ContainerRuntime for DockerEngine {
             });
             Ok(names.collect())
         })
+    }
+
+    fn image_config<'a>(&'a self, image: &'a str) -> Call<'a, ImageConfig> {
+        Box::pin(async move {
+            let image = self.resolve(image).await?;
+            let config = within(READ, self.client().await?.inspect_image(&image)).await?.config.unwrap_or_default();
+            Ok(ImageConfig {
+                user: config.user.unwrap_or_default(),
+                entrypoint: config.entrypoint.unwrap_or_default(),
+                command: config.cmd.unwrap_or_default(),
+            })
+        })
+    }
+
+    fn archive<'a>(&'a self, id: &'a str, path: &'a str, to: &'a mut (dyn Write + Send)) -> Call<'a, bool> {
+        Box::pin(async move { archive(self.client().await?, id, path, to).await })
     }
 
     fn create<'a>(&'a self, container: &'a NewContainer) -> Call<'a, String> {
@@ -486,6 +507,7 @@ fn read_container(container: ContainerInspectResponse) -> Option<ContainerStatus
         restarts: number(LABEL_RESTARTS).unwrap_or_default(),
         first: labels.contains_key(LABEL_FIRST),
         addresses: addresses(networks),
+        setup: Setup::of(|key| labels.get(key)),
         state: match status {
             ContainerStateStatusEnum::CREATED => ContainerPhase::Created,
             ContainerStateStatusEnum::REMOVING => ContainerPhase::Removing,

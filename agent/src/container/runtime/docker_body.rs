@@ -9,10 +9,12 @@ use bollard::models::{
 };
 use muster_model::ids::Name;
 use muster_model::network::Protocol;
+use muster_model::plan::Ulimit;
 
 use super::docker::endpoint;
 use super::docker_resolvers::resolvers;
 use super::{Bind, NewContainer};
+use crate::container::user::can_switch;
 pub(super) use crate::network::names::engine_network;
 
 /// The request that makes the container of `image`, as resolved by the engine's list.
@@ -23,11 +25,14 @@ pub(super) fn body(container: &NewContainer, image: String) -> ContainerCreateBo
     });
     let exposed: Vec<String> =
         container.ports.iter().map(|(port, protocol, _)| port_key(*port, *protocol)).collect();
+    let ids = || format!("{}:{}", container.user.uid, container.user.gid);
     ContainerCreateBody {
         image: Some(image),
+        entrypoint: container.deviations.entrypoint.clone(),
+        working_dir: container.deviations.working_dir.clone(),
         cmd: (!container.command.is_empty()).then(|| container.command.clone()),
         env: Some(container.env.iter().map(|(key, value)| format!("{key}={value}")).collect()),
-        user: Some(format!("{}:{}", container.user.uid, container.user.gid)),
+        user: Some(container.deviations.user.clone().unwrap_or_else(ids)),
         hostname: Some(container.hostname.clone()),
         labels: Some(container.labels.clone().into_iter().collect()),
         stop_signal: Some(container.stop.signal.clone()),
@@ -44,8 +49,11 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
     let limits = &container.limits;
     let bytes = |value: u64| Some(i64::try_from(value).unwrap_or(i64::MAX));
     let (uid, gid) = (container.user.uid, container.user.gid);
+    let switches = can_switch(container.user, &container.capabilities);
     let tmpfs = container.tmpfs.iter().map(|(path, size)| {
-        (path.clone(), format!("rw,nosuid,nodev,noexec,size={size},uid={uid},gid={gid},mode=0755"))
+        // Init systems refuse a `/run` that everybody can write to.
+        let mode = if switches && path != "/run" { "1777" } else { "0755" };
+        (path.clone(), format!("rw,nosuid,nodev,noexec,size={size},uid={uid},gid={gid},mode={mode}"))
     });
     HostConfig {
         memory: bytes(limits.memory_bytes),
@@ -54,12 +62,12 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
         nano_cpus: Some(i64::from(limits.cpu_millis) * 1_000_000),
         pids_limit: Some(i64::from(limits.pids)),
         shm_size: bytes(limits.shm_bytes),
-        // A core dump is a member's memory, passwords included, in its data directory.
-        ulimits: Some(vec![ResourcesUlimits { name: Some("core".to_owned()), soft: Some(0), hard: Some(0) }]),
+        ulimits: Some(ulimits(container)),
+        init: container.deviations.init.then_some(true),
         cap_drop: Some(vec!["ALL".to_owned()]),
         cap_add: Some(container.capabilities.clone()),
         security_opt: Some(vec!["no-new-privileges:true".to_owned()]),
-        readonly_rootfs: Some(true),
+        readonly_rootfs: Some(!container.deviations.writable_root),
         privileged: Some(false),
         tmpfs: Some(tmpfs.collect()),
         mounts: Some(container.mounts.iter().map(mount).collect()),
@@ -80,6 +88,14 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
         }),
         ..HostConfig::default()
     }
+}
+
+fn ulimits(container: &NewContainer) -> Vec<ResourcesUlimits> {
+    let mut limits = container.deviations.ulimits.clone();
+    // A core dump is a member's memory, passwords included, in its data directory.
+    limits.insert("core".to_owned(), Ulimit { soft: 0, hard: 0 });
+    let limit = |(name, Ulimit { soft, hard })| ResourcesUlimits { name: Some(name), soft: Some(soft), hard: Some(hard) };
+    limits.into_iter().map(limit).collect()
 }
 
 fn mount(bind: &Bind) -> Mount {

@@ -1,6 +1,7 @@
 //! A container engine in memory, for tests: every call can be made to fail.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,11 +14,13 @@ use muster_model::plan::StopSpec;
 use muster_model::time::Timestamp;
 use tokio::sync::mpsc;
 
-use super::{Call, Change, ContainerRuntime, EngineError, Exited, Input, NewContainer, Output, Program};
+use super::{
+    Call, Change, ContainerRuntime, EngineError, Exited, ImageConfig, Input, NewContainer, Output, Program,
+};
 use crate::container::profile::{
     LABEL_FIRST, LABEL_HASH, LABEL_MEMBER, LABEL_RESTARTS, LABEL_REVISION, LABEL_SLOT,
 };
-use crate::container::status::{ContainerPhase, ContainerStatus};
+use crate::container::status::{ContainerPhase, ContainerStatus, Setup};
 
 /// The engine.
 #[derive(Default)]
@@ -127,6 +130,15 @@ impl ContainerRuntime for Fake {
 
     fn images(&self) -> Call<'_, Vec<String>> {
         self.reading(|state| state.images.iter().cloned().collect())
+    }
+
+    fn image_config<'a>(&'a self, _: &'a str) -> Call<'a, ImageConfig> {
+        self.reading(|_| ImageConfig { command: vec!["sh".to_owned()], ..ImageConfig::default() })
+    }
+
+    /// Its images have no files.
+    fn archive<'a>(&'a self, _: &'a str, _: &'a str, _: &'a mut (dyn Write + Send)) -> Call<'a, bool> {
+        self.reading(|_| false)
     }
 
     fn create<'a>(&'a self, container: &'a NewContainer) -> Call<'a, String> {
@@ -256,5 +268,6 @@ fn seen(id: &str, made: &NewContainer, state: &ContainerPhase) -> ContainerStatu
         first: made.labels.contains_key(LABEL_FIRST),
         addresses: made.addresses.iter().cloned().collect(),
         state: state.clone(),
+        setup: Setup::of(|key| made.labels.get(key)),
     }
 }

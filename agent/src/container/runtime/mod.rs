@@ -1,6 +1,7 @@
 //! What the agent needs of a container engine. Docker is named in `docker` only.
 
 pub mod docker;
+mod docker_archive;
 mod docker_body;
 mod docker_content;
 pub mod docker_facts;
@@ -13,6 +14,7 @@ mod docker_resolvers;
 pub mod fake;
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +24,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use muster_model::ids::{Name, TaskId};
 use muster_model::network::Protocol;
-use muster_model::plan::{Limits, StopSpec, UserIds};
+use muster_model::plan::{Limits, StopSpec, Ulimit, UserIds};
 use tokio::sync::mpsc;
 
 use crate::container::status::ContainerStatus;
@@ -80,6 +82,36 @@ pub struct NewContainer {
     pub ports: Vec<(u16, Protocol, SocketAddr)>,
     /// How it is stopped.
     pub stop: StopSpec,
+    /// Where it differs from the hardened default.
+    pub deviations: Deviations,
+}
+
+/// Settings that only a member's options change.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Deviations {
+    /// Replaces the image's entrypoint and command.
+    pub entrypoint: Option<Vec<String>>,
+    /// Replaces the image's working directory.
+    pub working_dir: Option<String>,
+    /// `USER[:GROUP]` in place of the ids, so that Docker adds the user's supplementary groups.
+    pub user: Option<String>,
+    /// The root file system is writable.
+    pub writable_root: bool,
+    /// Docker's init process is PID 1.
+    pub init: bool,
+    /// Resource limits by name.
+    pub ulimits: BTreeMap<String, Ulimit>,
+}
+
+/// The defaults that an image sets for its containers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ImageConfig {
+    /// `USER`; empty for root.
+    pub user: String,
+    /// `ENTRYPOINT`.
+    pub entrypoint: Vec<String>,
+    /// `CMD`.
+    pub command: Vec<String>,
 }
 
 /// A path of the host seen inside.
@@ -167,6 +199,10 @@ pub trait ContainerRuntime: Send + Sync {
     fn list<'a>(&'a self, platform: &'a str) -> Call<'a, Vec<ContainerStatus>>;
     /// Tags and digests of all images, and the `muster.image` labels of ours.
     fn images(&self) -> Call<'_, Vec<String>>;
+    /// The defaults of an image, named as in [`NewContainer::image`].
+    fn image_config<'a>(&'a self, image: &'a str) -> Call<'a, ImageConfig>;
+    /// Writes a path in a container to `to` as a tar archive. False if the path does not exist.
+    fn archive<'a>(&'a self, id: &'a str, path: &'a str, to: &'a mut (dyn Write + Send)) -> Call<'a, bool>;
     /// Makes a container; its id.
     fn create<'a>(&'a self, container: &'a NewContainer) -> Call<'a, String>;
     /// Starts it; started already is fine.

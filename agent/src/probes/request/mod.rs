@@ -18,6 +18,7 @@ use muster_model::plan::{ANSWER_LEN_MAX, Ask, Guard, Probe, previous_secret};
 use muster_runtime::net;
 use muster_runtime::secret::Secret;
 
+use crate::container::launcher;
 use crate::container::runtime::ContainerRuntime;
 use crate::storage::files::SecretMap;
 
@@ -34,11 +35,19 @@ pub struct Target {
     pub address: Option<Ipv4Addr>,
     /// Its container, if there is one.
     pub container: Option<String>,
+    /// The container has the launcher.
+    pub launcher: bool,
     /// Secrets that questions refer to.
     pub secrets: Arc<SecretMap>,
 }
 
 impl Target {
+    /// The arguments that run `argv` in the container with all of its variables.
+    #[must_use]
+    pub fn command(&self, argv: &[String]) -> Vec<String> {
+        if self.launcher { launcher::wrap(argv) } else { argv.to_vec() }
+    }
+
     fn at(&self, other: Option<Ipv4Addr>, port: u16) -> Result<SocketAddr, String> {
         let address = other.or(self.address).ok_or("the member has no address")?;
         Ok(SocketAddr::new(IpAddr::V4(address), port))
@@ -104,7 +113,8 @@ async fn ask_it(
         }
         Ask::Exec { argv } => {
             let container = target.container.as_deref().ok_or("the member has no container")?;
-            let exited = runtime.exec(container, argv, limit).await.map_err(|error| error.to_string())?;
+            let argv = target.command(argv);
+            let exited = runtime.exec(container, &argv, limit).await.map_err(|error| error.to_string())?;
             Ok(Answer {
                 ok: exited.code == 0,
                 code: i32::try_from(exited.code).ok(),

@@ -58,7 +58,7 @@ impl Engine {
         let port = listener.local_addr().unwrap().port();
         let secrets = BTreeMap::from([("s".to_owned(), Secret::new(b"hunter2".to_vec()))]);
         let target =
-            Target { address: Some(Ipv4Addr::LOCALHOST), container: None, secrets: Arc::new(secrets) };
+            Target { address: Some(Ipv4Addr::LOCALHOST), container: None, launcher: false, secrets: Arc::new(secrets) };
         Self { runtime, listener, target, port }
     }
 

@@ -176,7 +176,7 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let secrets = BTreeMap::from([("s3/root".to_owned(), Secret::new(b"hunter2".to_vec()))]);
         let target =
-            Target { address: Some(Ipv4Addr::LOCALHOST), container: None, secrets: Arc::new(secrets) };
+            Target { address: Some(Ipv4Addr::LOCALHOST), container: None, launcher: false, secrets: Arc::new(secrets) };
         let what = S3What::Canary { bucket: "canary".to_owned() };
         let ask = S3Ask { port, user: "muster".to_owned(), secret: Some("s3/root".to_owned()), what };
         tokio::join!(super::ask(&target, &ask, Duration::from_secs(5)), serve(listener, lies, requests))

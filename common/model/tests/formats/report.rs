@@ -6,7 +6,7 @@ use muster_model::ids::{BootId, Generation, HostId, MemberId, Revision, Slot, Ta
 use muster_model::image::HeldImage;
 use muster_model::link::{Link, Links};
 use muster_model::observed::{
-    Answer, Condition, ContainerState, EngineStatus, HostFacts, MemberStatus, ProbeResult, Refusal, Report,
+    Answer, Condition, ContainerState, CrashCause, CrashHint, EngineStatus, FinishedRun, HostFacts, MemberStatus, ProbeResult, Refusal, Report,
     TaskAnswer, TaskOutcome,
 };
 use muster_model::time::Timestamp;
@@ -29,6 +29,8 @@ fn member(state: ContainerState) -> MemberStatus {
         system_id: Some("7001".to_owned()),
         refused: None,
         successor: None,
+        finished: None,
+        hint: None,
         probes: vec![ProbeResult { name: "patroni".to_owned(), at: AT, took_ms: 3, answer }],
     }
 }
@@ -111,11 +113,21 @@ pub fn present() -> Report {
     report
 }
 
-/// Architecture, features, and the progress of a pull.
+/// Architecture, features, the progress of a pull, and the results of container options.
 pub fn with_pins() -> Report {
     let mut report = first();
     (report.facts.architecture, report.facts.features) = ("arm64".to_owned(), vec!["image-pins".to_owned()]);
     let why = Refusal::ImageMissing { image: "shop:1".to_owned(), detail: "pulling, 40 %".to_owned() };
-    report.members = vec![member(ContainerState::Refused { why })];
+    let refusals = [
+        why,
+        Refusal::SharedVolumeMissing { volume: name("html"), detail: "not created".to_owned() },
+        Refusal::Setup { problem: "no such user".to_owned() },
+    ];
+    report.members = refusals.map(|why| member(ContainerState::Refused { why })).to_vec();
+    report.members.push(MemberStatus {
+        finished: Some(FinishedRun { number: 2, container_hash: "0123456789abcdef".to_owned(), code: Some(1) }),
+        hint: Some(CrashHint { cause: CrashCause::Chown, path: Some("/data".to_owned()), root: true }),
+        ..member(ContainerState::Stopped { code: Some(1) })
+    });
     report
 }

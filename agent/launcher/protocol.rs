@@ -1,0 +1,13 @@
+//! What the agent and the launcher agree on. Existing containers get the newest launcher when they restart, so these
+//! values cannot change.
+
+/// The variables, as `NAME=VALUE` entries that each end with a NUL byte.
+pub const ENV_FILE: &str = "/.muster/env";
+/// Begins each error message of the launcher.
+pub const PREFIX: &str = "muster-launcher: ";
+/// Exit code if the launcher itself fails. The three codes are those of `docker run`.
+pub const EXIT_FAILED: u8 = 125;
+/// Exit code if the program cannot be executed.
+pub const EXIT_NOT_EXECUTABLE: u8 = 126;
+/// Exit code if the program does not exist.
+pub const EXIT_NOT_FOUND: u8 = 127;

@@ -1,0 +1,109 @@
+//! Provides what a container needs on the host immediately before it is created or started: its user, volumes and files.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use muster_model::observed::Refusal;
+use muster_model::plan::{HostPlan, MemberPlan, UserIds, VolumeSpec};
+use muster_runtime::simulated;
+
+use crate::container::image_reader::ImageReader;
+use crate::container::runtime::NewContainer;
+use crate::container::{launcher, options, profile, user};
+use crate::reconcile::steps::Stopped;
+use crate::state::shared::Shared;
+use crate::storage::files::FilesError;
+
+/// The definition of a new container, with everything in place that it mounts.
+pub(super) async fn for_create(
+    shared: &Shared,
+    plan: &Arc<HostPlan>,
+    member: &MemberPlan,
+    first: bool,
+) -> Result<NewContainer, Stopped> {
+    let mut wanted = profile::container(plan, member, &shared.places(member.member), first);
+    if !member.rendered.options.is_default() {
+        let image = shared.runtime.image_config(&wanted.image).await?;
+        let user = match options::image_user(&member.rendered, &image) {
+            Some(spec) => look_up(shared, &wanted, spec).await?,
+            None => member.rendered.user,
+        };
+        options::apply(&mut wanted, member, &image, user, &shared.sources(member.member)).map_err(setup)?;
+    }
+    provide(shared, plan, member, wanted.user).await?;
+    Ok(wanted)
+}
+
+/// Puts everything in place for the start of the member's existing container.
+pub(super) async fn for_start(shared: &Shared, plan: &Arc<HostPlan>, member: &MemberPlan) -> Result<(), Stopped> {
+    let user = shared.state().host.user(member).unwrap_or(member.rendered.user);
+    provide(shared, plan, member, user).await
+}
+
+async fn look_up(shared: &Shared, container: &NewContainer, spec: &str) -> Result<UserIds, Stopped> {
+    let reader = ImageReader::open(shared.runtime.as_ref(), container).await?;
+    let (passwd, group) = (reader.text("/etc/passwd").await, reader.text("/etc/group").await);
+    reader.close().await;
+    user::resolve(spec, &passwd?, &group?).map_err(setup)
+}
+
+async fn provide(shared: &Shared, plan: &Arc<HostPlan>, member: &MemberPlan, user: UserIds) -> Result<(), Stopped> {
+    let (known, lent) = {
+        let state = shared.state();
+        let lent = state.host.memory.values().any(|memory| memory.setup.lenders.contains(&member.member));
+        (state.host.ledger.volumes.get(&member.member).cloned(), lent)
+    };
+    for volume in shared.volumes.to_seed(plan, member, known.as_ref(), lent) {
+        seed(shared, plan, member, volume, user).await?;
+    }
+    let lost = |found: String| Stopped::Refused(Refusal::VolumeLost { found });
+    shared.volumes.prepare_as(plan, member, user, known.as_ref()).map_err(lost)?;
+    for volume in &member.rendered.options.shared_volumes {
+        if let Some(why) = shared.volumes.unavailable(plan, volume) {
+            return Err(Stopped::Refused(why));
+        }
+        let failed = |error| setup(format!("cannot share volume {}: {error}", volume.volume));
+        shared.volumes.admit(member, user, volume).map_err(failed)?;
+    }
+    let secrets = Arc::clone(&shared.state().secrets);
+    shared.files.sync_as(member, Some(user), &secrets).map_err(files)?;
+    if !member.rendered.options.secret_env.is_empty() {
+        shared.files.write_variables(member, user, &secrets).map_err(files)?;
+        let installed = launcher::install(&shared.sources(member.member).launcher);
+        installed.map_err(|error| setup(format!("cannot install the launcher: {error}")))?;
+    }
+    shared.files.reloaded(member.member, &BTreeSet::new());
+    Ok(())
+}
+
+async fn seed(
+    shared: &Shared,
+    plan: &Arc<HostPlan>,
+    member: &MemberPlan,
+    volume: VolumeSpec,
+    user: UserIds,
+) -> Result<(), Stopped> {
+    let name = volume.name.clone();
+    let failed = |error: String| setup(format!("cannot fill volume {name} from the image: {error}"));
+    let mut archive = shared.volumes.spool().map_err(|error| failed(error.to_string()))?;
+    let container = profile::container(plan, member, &shared.places(member.member), false);
+    let reader = ImageReader::open(shared.runtime.as_ref(), &container).await?;
+    let exists = reader.directory(&volume.path, &mut archive).await;
+    reader.close().await;
+    let archive = exists.map_err(|error| failed(error.to_string()))?.then_some(archive);
+    let (volumes, plan, member) = (shared.volumes.clone(), Arc::clone(plan), member.clone());
+    let filled = simulated::blocking(move || volumes.seed(&plan, &member, &volume, user, archive)).await;
+    filled.unwrap_or_else(|error| Err(error.to_string())).map_err(failed)
+}
+
+fn setup(problem: String) -> Stopped {
+    Stopped::Refused(Refusal::Setup { problem })
+}
+
+fn files(error: FilesError) -> Stopped {
+    Stopped::Refused(match error {
+        FilesError::SecretMissing(name) => Refusal::SecretMissing { name },
+        FilesError::Variable { .. } => Refusal::Setup { problem: error.to_string() },
+        other => Refusal::Engine { message: other.to_string() },
+    })
+}
