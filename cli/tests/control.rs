@@ -30,6 +30,7 @@ fn plan() -> PlanView {
         survivability: Vec::new(),
         warnings: Vec::new(),
         refusals: Vec::new(),
+        sections: Vec::new(),
     }
 }
 
@@ -55,6 +56,8 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
             revision: Revision(1),
             health: Health { word, reasons },
             creating: false,
+            stopped: false,
+            job: None,
             members: Vec::new(),
             promises: Vec::new(),
             operation: None,

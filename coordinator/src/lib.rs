@@ -5,3 +5,4 @@ pub mod leader;
 pub mod lifecycle;
 pub mod pki;
 pub mod rpc;
+mod secrets;

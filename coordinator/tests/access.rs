@@ -73,7 +73,7 @@ fn expected(method: &str) -> Vec<Role> {
             "Apply" | "RemoveService" | "RemoveHost" | "CreateToken" | "IssueOperator" | "Operators"
             | "Revoke" | "RemoveCoordinator" | "RotateCa" | "SaveSnapshot" | "SettleHost" | "Audit"
             | "ReleaseBrake" | "BeginImage" | "SendImage" | "ImagePush" | "AdoptService" | "ApplyPinned"
-            | "RegistryLogin" | "RegistryLogout",
+            | "SetSecret" | "RemoveSecret" | "ReadSecret" | "RegistryLogin" | "RegistryLogout",
         ) => {
             vec![Admin]
         }

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use muster_model::ids::{LogIndex, Name};
 use muster_model::image::query::ImagePlan;
-use muster_model::view::{PlanView, PlatformView};
+use muster_model::view::{PlanSection, PlanView, PlatformView};
 use muster_proto::control::{ApplyPinnedRequest, SpecRequest};
 use serde_json::json;
 use tonic::{Code, Status};
 
 use super::plan::{fetch, judge, refused};
+use super::secret::declared::require_set;
 use crate::app::App;
 use crate::args::ApplyArgs;
 use crate::ask::{Care, confirm};
@@ -52,7 +53,10 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     let reached = if args.detach {
         Ok(None)
     } else {
-        reach(app, &client, &file, &before, applied, args).await.map(Some)
+        match require_secrets(&client, &plan).await {
+            Ok(()) => reach(app, &client, &file, &before, applied, args).await.map(Some),
+            Err(error) => Err(error),
+        }
     };
     // It is applied, reached or not.
     let told = report(app, &plan, applied, &reached);
@@ -99,6 +103,14 @@ fn outdated(status: Status) -> anyhow::Error {
         return Failure::new(Exit::Error, message).code("aborted").into();
     }
     status.into()
+}
+
+/// Waiting would not help a service that is held until the operator sets a secret.
+async fn require_secrets(client: &Client, plan: &PlanView) -> Result<()> {
+    if plan.sections.iter().all(|section| section.code != PlanSection::SECRETS_NOT_SET.0) {
+        return Ok(());
+    }
+    require_set(&client.status(PATIENCE).await?.services)
 }
 
 async fn reach(

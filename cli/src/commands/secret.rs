@@ -1,9 +1,11 @@
-//! `muster secret`: what passwords there are, and new ones. Never prints a value: `muster conn` does, for those allowed.
+//! `muster secret`: lists secrets and rotates the passwords of services.
+
+pub(super) mod declared;
 
 use anyhow::Result;
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
-use muster_model::view::SecretView;
+use muster_model::view::{SecretSource, SecretView};
 use muster_proto::control::SecretsRequest;
 use muster_proto::control::start_operation_request::Parameter;
 
@@ -19,6 +21,9 @@ use crate::output::{Table, Tone, clean};
 pub async fn run(app: &App, command: SecretCommand) -> Result<Exit> {
     match command {
         SecretCommand::Ls { service } => list(app, service.as_ref()).await,
+        SecretCommand::Set(args) => declared::set(app, &args).await,
+        SecretCommand::Get { name } => declared::get(app, &name).await,
+        SecretCommand::Rm { name } => declared::remove(app, &name).await,
         SecretCommand::Rotate { what: (service, which), wait } => {
             rotate(app, &service, &which, wait.detach).await
         }
@@ -26,7 +31,7 @@ pub async fn run(app: &App, command: SecretCommand) -> Result<Exit> {
 }
 
 async fn fetch(client: &Client, service: Option<&Name>) -> Result<Vec<SecretView>> {
-    let request = SecretsRequest { service: service.map(Name::to_string).unwrap_or_default() };
+    let request = SecretsRequest { service: service.map(Name::to_string).unwrap_or_default(), declared: true };
     let view = client.call(PATIENCE, async |mut control| control.secrets(request.clone()).await).await?;
     decode(&view)
 }
@@ -38,33 +43,59 @@ async fn list(app: &App, service: Option<&Name>) -> Result<Exit> {
         app.console.json(&found)?;
         return Ok(Exit::Ok);
     }
-    let mut table = Table::new(&["SECRET", "VERSION", "AGE", "ROTATION"]);
-    for one in found {
-        let rotation = match (one.refused, one.stops) {
-            (true, _) => format!("not supported: {}", one.rotation),
-            (_, true) => format!("causes downtime: {}", one.rotation),
-            _ => one.rotation,
+    let age = |one: &SecretView| match (one.version, one.changed.0) {
+        (0, _) => "not set".to_owned(),
+        (_, 0) => "unknown".to_owned(),
+        _ => age(Timestamp(client.now_ms()), one.changed),
+    };
+    let mut passwords = Table::new(&["SECRET", "VERSION", "AGE", "ROTATION"]);
+    let mut others = Table::new(&["SECRET", "VERSION", "AGE", "SOURCE", "USED BY"]);
+    for one in &found {
+        let (name, version) = (clean(&one.name), one.version.to_string());
+        let Some(declared) = &one.declared else {
+            let rotation = match (one.refused, one.stops) {
+                (true, _) => format!("not supported: {}", one.rotation),
+                (_, true) => format!("causes downtime: {}", one.rotation),
+                _ => one.rotation.clone(),
+            };
+            passwords.row(Tone::Plain, [name, version, age(one), clean(&rotation)]);
+            continue;
         };
-        let age = if one.changed.0 == 0 {
-            "unknown".to_owned()
-        } else {
-            age(Timestamp(client.now_ms()), one.changed)
+        let source = match declared.source {
+            SecretSource::Generated => "generated",
+            SecretSource::External => "external",
+            SecretSource::Undeclared => "not in the spec",
         };
-        table.row(Tone::Plain, [one.name, one.version.to_string(), age, clean(&rotation)]);
+        let users: Vec<&str> = declared.used_by.iter().map(Name::as_str).collect();
+        let tone = if one.version == 0 { Tone::Warn } else { Tone::Plain };
+        others.row(tone, [name, version, age(one), source.to_owned(), users.join(", ")]);
     }
-    app.console.say(table.render(app.console.paint))?;
+    let declared = found.iter().filter(|one| one.declared.is_some()).count();
+    let tables = [(passwords, declared == 0 || declared < found.len()), (others, declared > 0)];
+    let shown = tables.iter().filter(|(_, shown)| *shown).map(|(table, _)| table.render(app.console.paint));
+    app.console.say(shown.collect::<Vec<_>>().join("\n"))?;
     Ok(Exit::Ok)
 }
 
 async fn rotate(app: &App, service: &Name, which: &str, detach: bool) -> Result<Exit> {
     let client = app.client()?;
-    let found = fetch(&client, Some(service)).await?;
+    if which.is_empty() && names_declared_secret(service, &fetch(&client, None).await?) {
+        return declared::rotate(app, &client, service, detach).await;
+    }
+    let mut found = fetch(&client, Some(service)).await?;
+    found.retain(|one| one.declared.is_none());
     let (care, question) = question(service, which, &found)?;
     app.agree(care, &question)?;
     let request =
         op::request("rotate", service.as_str(), String::new(), Some(Parameter::Secret(which.to_owned())));
     let id = op::start(&client, request).await?;
     op::follow(app, &client, id, detach).await
+}
+
+/// A service with passwords takes precedence over a secret of the same name.
+fn names_declared_secret(name: &Name, all: &[SecretView]) -> bool {
+    all.iter().any(|one| one.declared.is_some() && one.name == name.as_str())
+        && all.iter().all(|one| one.service.as_ref() != Some(name))
 }
 
 /// What is asked first: what would change, and what clients see of it.
@@ -109,7 +140,8 @@ mod tests {
     fn secret(name: &str, stops: bool, refused: bool) -> SecretView {
         SecretView {
             name: name.to_owned(),
-            service: Name::new("s3").unwrap(),
+            service: Name::new("s3").ok(),
+            declared: None,
             version: 1,
             changed: Timestamp(1),
             stops,

@@ -24,6 +24,9 @@ pub fn plan(view: &PlanView, paint: Paint) -> String {
         "Impact of losing a host or zone",
         view.survivability.iter().map(|line| clean(line)),
     );
+    for topic in &view.sections {
+        section(&mut text, paint, &clean(&topic.title), topic.lines.iter().map(|line| clean(line)));
+    }
     section(
         &mut text,
         paint,

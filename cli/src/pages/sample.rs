@@ -82,6 +82,8 @@ pub fn service(text: &str, kind: &str, members: u32, word: HealthWord, revision:
         revision: Revision(revision),
         health: Health { word, reasons: Vec::new() },
         creating: false,
+        stopped: false,
+        job: None,
         members: (1..=members).map(member).collect(),
         promises: Vec::new(),
         details: Vec::new(),
@@ -148,5 +150,6 @@ pub fn plan() -> PlanView {
         survivability: vec!["pg-main: no single host stops writes".to_owned()],
         warnings: vec!["one zone only: its loss stops everything".to_owned()],
         refusals: Vec::new(),
+        sections: Vec::new(),
     }
 }

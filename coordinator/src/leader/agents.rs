@@ -8,6 +8,7 @@ use muster_core::plan::{Plans, secret_names};
 use muster_core::state::State;
 use muster_model::ids::{Generation, HostId};
 use muster_model::plan::{HostPlan, previous_secret};
+use muster_model::spec::DECLARED_SECRET_PREFIX;
 use muster_proto::agents::{PlanUpdate, to_agent};
 
 use super::{Leader, TICK};
@@ -56,7 +57,9 @@ impl Leader {
     /// Absent = a secret cannot be opened: the plan is not sent, and the log says why.
     fn update(&self, state: &State, host: &HostId, plan: &HostPlan) -> Option<PlanUpdate> {
         let mut secrets = HashMap::new();
-        let names = secret_names(plan);
+        let mut names = secret_names(plan);
+        // Without a declared secret, the agent holds only the members that need it.
+        names.retain(|name| !name.starts_with(DECLARED_SECRET_PREFIX) || state.secrets.contains_key(name));
         let before =
             names.iter().map(|name| previous_secret(name)).filter(|name| state.secrets.contains_key(name));
         let before: Vec<String> = before.collect();

@@ -15,6 +15,7 @@ use muster_core::recovery::state_copy::StateCopy;
 use muster_core::state::command::{Command, CommandKind, LogMeta};
 use muster_core::state::{SecretRow, State};
 use muster_model::ids::{HostId, LogIndex, Name};
+use muster_model::spec::declared_name;
 use muster_model::time::Timestamp;
 use muster_runtime::ca::Ca;
 use muster_runtime::certificate::PeerCertificate;
@@ -226,7 +227,11 @@ fn reseal(state: &mut State, bundles: &[HostBundle], seal: &SealKey, now: Timest
         state.secrets.keys().filter(|name| !found.contains_key(name.as_str())).cloned().collect();
     for name in absent {
         state.secrets.remove(&name);
-        if !name.starts_with('/') {
+        if let Some(declared) = declared_name(&name) {
+            lines.push(format!(
+                "secret {declared} is on no host; restore it with `muster secret set {declared}`, because a generated one gets a new value"
+            ));
+        } else if !name.starts_with('/') {
             lines.push(format!(
                 "secret {name} is on no host, because no member used it; it will be regenerated when needed"
             ));

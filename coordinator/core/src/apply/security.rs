@@ -2,6 +2,7 @@
 
 use muster_model::ids::Name;
 use muster_model::plan::{next_secret, previous_secret};
+use muster_model::spec::declared_secret;
 use muster_model::time::Timestamp;
 
 use super::{Refusal, event, reason, refusals, unfit, unknown};
@@ -40,6 +41,10 @@ pub fn put_secret(
     state.secrets.insert(name.to_owned(), row);
     event(state, meta, name, &reason::secret_stored());
     Ok(())
+}
+
+pub fn remove_secret(state: &mut State, name: &Name) -> Result<(), Refusal> {
+    state.secrets.remove(&declared_secret(name)).map(drop).ok_or_else(|| unknown("secret", name))
 }
 
 /// The next value becomes the present one; the one before is kept until [`forget_previous`].

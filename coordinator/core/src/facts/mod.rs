@@ -4,6 +4,7 @@ pub mod backends;
 pub mod drill;
 pub(crate) mod fencing;
 mod reason;
+pub mod secrets;
 pub mod survivability;
 
 use crate::kind::Policy;
@@ -157,6 +158,7 @@ pub fn needed_secrets(state: &State) -> Vec<String> {
         let OperationKind::Procedure(procedure) = &operation.kind else { return Vec::new() };
         rotate::to_make(procedure, &state.secrets)
     }));
+    names.extend(secrets::to_generate(state));
     names.sort();
     names.dedup();
     names
@@ -180,6 +182,7 @@ pub fn has_secrets(state: &State, name: &Name) -> bool {
     let has = |name: &Name, service: &Service| missing_secrets(state, name, service).next().is_none();
     let uses = state.services.get(name).and_then(|s| Some(kind_of(s)?.uses(&s.spec))).unwrap_or_default();
     state.family(name).all(|(name, service)| has(name, service))
+        && secrets::missing_at_startup(state, name).is_empty()
         && uses.iter().all(|used| state.services.get(used).is_none_or(|service| has(used, service)))
 }
 

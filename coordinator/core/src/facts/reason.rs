@@ -1,10 +1,13 @@
-//! Why a drill cannot run now.
+//! Why a drill cannot run now, and why a service waits for a secret.
 
 use muster_model::ids::{Name, OperationId};
 use muster_model::spec::Span;
 use muster_model::view::HealthWord;
 
 muster_model::reasons! {
+    "secret-not-set" fn secret_not_set(secret: &Name) =>
+        "secret `{secret}` is not set; run `muster secret set {secret}`";
+
     "drill-file-invalid" fn drill_file_invalid(error: &str) => "invalid drill file: {error}";
     "drill-observe-too-short" fn drill_observe_too_short(least: Span) =>
         "`observe` must be longer than {least}: the service is not counted as healthy before then";

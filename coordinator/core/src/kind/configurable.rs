@@ -29,6 +29,9 @@ pub trait Configurable: Sync {
     /// The JSON schema of its settings.
     fn schema(&self) -> Value;
 
+    /// Expands the abbreviations that only this kind knows, before the spec is validated and stored.
+    fn canonicalize(&self, _spec: &mut ServiceSpec) {}
+
     /// Whether a service that has members may change from the `present` spec to the `written` one.
     fn may_become(
         &self,
@@ -48,6 +51,21 @@ pub trait Configurable: Sync {
 
     /// Warnings that `muster plan` shows for this spec.
     fn remarks(&self, _name: &Name, _spec: &ServiceSpec) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The settings that relax the hardened container, one line each.
+    fn relaxations(&self, _spec: &ServiceSpec) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Settings that appear to contain a password, as path and value. `muster plan` warns of them and hides the values.
+    fn literal_secrets(&self, _spec: &ServiceSpec) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    /// The services without which its members cannot be rendered, and which therefore cannot be removed.
+    fn requires(&self, _spec: &ServiceSpec) -> Vec<Name> {
         Vec::new()
     }
 

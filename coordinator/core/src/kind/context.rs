@@ -45,7 +45,7 @@ pub struct RenderContext<'a> {
     pub children: &'a BTreeMap<Name, Vec<Peer>>,
     /// Owner: its name, spec and placed members.
     pub owner: Option<(&'a Name, &'a ServiceSpec, &'a [Peer])>,
-    /// The services that [`super::Kind::uses`] names, with their placed members.
+    /// The services that [`super::Kind::uses`] and [`super::Kind::volume_owners`] name, with their placed members.
     pub uses: &'a BTreeMap<Name, Used<'a>>,
     /// The member joins a cluster that exists already (a replacement), instead of forming it.
     pub joins_existing: bool,

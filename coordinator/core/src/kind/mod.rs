@@ -6,9 +6,11 @@
 //! A kind chooses no hosts. All methods are pure: the same facts give the same result on every coordinator.
 
 pub(crate) mod accounts;
+pub(crate) mod claims;
 mod configurable;
 pub mod connection;
 mod context;
+pub(crate) mod crash_hint;
 mod drillable;
 mod facts;
 mod failover;
@@ -21,6 +23,7 @@ pub(crate) mod parts;
 mod policy;
 mod procedure;
 mod provider;
+pub mod publish;
 pub(crate) mod quorum;
 pub mod reason;
 pub mod rotate;
@@ -103,6 +106,23 @@ pub trait Kind: Lifecycle {
         Vec::new()
     }
 
+    /// The stored names of the secrets that its members read only when they start. Members wait for these, and a new
+    /// value re-creates them.
+    fn startup_secrets(&self, _spec: &ServiceSpec, _platform: &PlatformSpec) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
+
+    /// The services whose volumes its members mount. They run on the same host as those services' members.
+    fn volume_owners(&self, _spec: &ServiceSpec) -> Vec<Name> {
+        Vec::new()
+    }
+
+    /// The services of [`Self::uses`] that its members reach by name, each with the user to connect as. Members get a
+    /// virtual address and connection files for these.
+    fn logins(&self, _spec: &ServiceSpec) -> Vec<(Name, Option<String>)> {
+        Vec::new()
+    }
+
     /// Renders a member's container, files, probes and actions.
     fn render(&self, context: &RenderContext<'_>) -> Rendered;
 
@@ -145,6 +165,11 @@ pub trait Kind: Lifecycle {
         None
     }
 
+    /// See [`routing::Routable`].
+    fn routable(&self) -> Option<&dyn routing::Routable> {
+        None
+    }
+
     /// See [`Provider`].
     fn provider(&self) -> Option<&dyn Provider> {
         None
@@ -153,6 +178,11 @@ pub trait Kind: Lifecycle {
 
 /// Questions with a default answer for kinds that do not implement the optional trait.
 impl dyn Kind + '_ {
+    /// The services that its members are rendered from: those that they use, and the owners of their volumes.
+    pub fn reads(&self, spec: &ServiceSpec) -> Vec<Name> {
+        [self.uses(spec), self.volume_owners(spec)].concat()
+    }
+
     /// See [`Configurable::may_become`].
     pub fn may_become(
         &self,

@@ -124,7 +124,7 @@ impl Scene {
             let spec = self.platform.services.get(&service).unwrap_or(&self.spec);
             (service, Used { spec, peers, children })
         };
-        self.kind().uses(&self.spec).into_iter().map(used).collect()
+        self.kind().reads(&self.spec).into_iter().map(used).collect()
     }
 }
 
@@ -284,6 +284,8 @@ pub fn running(service: &str, slot: u32, member: u64, answers: &[(&str, bool, Va
         system_id: None,
         refused: None,
         successor: None,
+        finished: None,
+        hint: None,
         probes: answers.iter().map(result).collect(),
     }
 }

@@ -2,3 +2,4 @@
 
 pub mod ports;
 pub mod scheduler;
+pub mod shared_volumes;

@@ -9,7 +9,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::{CoordinatorView, Diagnostic};
 use muster_spec::Places;
 
-use crate::kind::HostPort;
+use crate::kind::{HostPort, publish};
 use crate::kinds;
 use crate::placement::scheduler::not_allowed;
 use crate::state::State;
@@ -77,7 +77,10 @@ pub fn of_coordinators(
 }
 
 fn published(name: &Name, service: &ServiceSpec) -> Vec<HostPort> {
-    kinds::kind(service.kind.as_str()).map(|kind| kind.layout(name, service).host_ports).unwrap_or_default()
+    let Some(kind) = kinds::kind(service.kind.as_str()) else { return Vec::new() };
+    // A database's proxies publish its port, and have its `place`.
+    let database = kind.provider().and_then(|provider| provider.published(service));
+    if database.is_some() { publish::host_ports(database) } else { kind.layout(name, service).host_ports }
 }
 
 /// Two services that name no common host never share one.
@@ -96,6 +99,9 @@ fn place(places: &Places, path: &str) -> String {
 
 /// Where a service publishes this port of the host.
 fn publisher(name: &Name, service: &ServiceSpec, port: HostPort) -> String {
+    if service.settings.contains_key(publish::KEY) {
+        return format!("services.{name}.publish.port");
+    }
     let ports = service.settings.get("ports").and_then(|ports| ports.as_array());
     let publishes = |entry: &serde_json::Value| {
         let udp = entry["protocol"].as_str() == Some("udp");

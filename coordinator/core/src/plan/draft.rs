@@ -62,7 +62,7 @@ pub struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Collects it; absent if the revision is no longer known.
+    /// Collects it; absent if the revision is no longer known, or needs a secret that has no value.
     #[must_use]
     pub fn new(state: &'a State, service: &Name, revision: Revision) -> Option<Self> {
         let (service, row) = state.services.get_key_value(service)?;
@@ -73,7 +73,7 @@ impl<'a> Source<'a> {
             let members = if kind.policy(spec).follows_outgoing { peers_and_outgoing } else { peers_of };
             Some((name, &*owner.spec, members(state, name)))
         });
-        let uses = kind.uses(spec).into_iter().filter_map(|name| {
+        let uses = kind.reads(spec).into_iter().filter_map(|name| {
             let used = state.services.get(&name)?;
             let row =
                 Used { spec: &used.spec, peers: peers_of(state, &name), children: child_peers(state, &name) };
@@ -90,7 +90,7 @@ impl<'a> Source<'a> {
             owner,
             uses: uses.collect(),
             contents: row.pins.replaced(revision),
-            secret_versions: super::secret_versions::of(state, service, spec),
+            secret_versions: super::secret_versions::of(state, spec)?,
             routing: super::routing::of(state, service, spec),
             hash: String::new(),
         };
@@ -132,10 +132,16 @@ impl<'a> Source<'a> {
         }))
     }
 
-    /// One of its members; absent if its host is not known.
+    /// One of its members; absent if its host is not known, or does not have the volumes that it mounts.
     #[must_use]
     pub fn draft(&self, id: MemberId, member: &Member) -> Option<Draft<'_>> {
         let me = peer(self.state, id, member)?;
+        let is_here = |owner: &Name| {
+            self.uses.get(owner).is_some_and(|owner| owner.peers.iter().any(|peer| peer.host == me.host))
+        };
+        if !self.kind.volume_owners(self.spec).iter().all(is_here) {
+            return None;
+        }
         let formed = self.state.services.get(self.service).is_some_and(|row| row.formed);
         let newcomer = formed && !member.has_data && self.kind.policy(self.spec).marks_newcomers;
         Some(Draft { source: self, me, joins_existing: member.joins_existing, newcomer })

@@ -2,12 +2,33 @@
 
 use std::collections::BTreeMap;
 
-use muster_model::ids::Name;
+use muster_model::plan::previous_secret;
 use muster_model::spec::ServiceSpec;
 
-use crate::state::State;
+use crate::kind::rotate;
+use crate::kinds::kind;
+use crate::state::{OperationKind, State};
 
-/// The versions of those secrets, by stored name.
-pub fn of(_state: &State, _service: &Name, _spec: &ServiceSpec) -> BTreeMap<String, u64> {
-    BTreeMap::new()
+/// The versions of those secrets, by stored name; `None` while one of them has no value.
+pub fn of(state: &State, spec: &ServiceSpec) -> Option<BTreeMap<String, u64>> {
+    let names = kind(spec.kind.as_str())?.startup_secrets(spec, state.spec()?);
+    let with_version = |name: String| {
+        let version = state.secrets.get(&name)?.version;
+        let version = before_rotation(state, &name).unwrap_or(version);
+        Some((name, version))
+    };
+    names.into_iter().map(with_version).collect()
+}
+
+/// The version that a password had before its rotation, until the servers are known to accept the new one. A client
+/// that is re-created earlier could be refused at its start.
+fn before_rotation(state: &State, name: &str) -> Option<u64> {
+    state.secrets.get(&previous_secret(name))?;
+    let mut running = state.operations.values().filter(|operation| operation.outcome.is_none());
+    running.find_map(|operation| match &operation.kind {
+        OperationKind::Procedure(procedure) if procedure.name == rotate::NAME => {
+            procedure.arguments.get(name)?.parse().ok()
+        }
+        _ => None,
+    })
 }

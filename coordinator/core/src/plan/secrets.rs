@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::Name;
-use muster_model::view::SecretView;
+use muster_model::spec::{declared_name, declared_secret};
+use muster_model::view::{Declaration, SecretSource, SecretView};
 
+use crate::facts::secrets::users_of;
 use crate::facts::{kind_of, secrets_of};
 use crate::kind::rotate::{self, Rotation};
 use crate::kind::tls::{self, Tls};
 use crate::model::procedure::Procedure;
-use crate::state::{OperationKind, SecretRow, Service, State};
+use crate::state::{OperationKind, Rendering, SecretRow, Service, State};
 
 /// Secrets of the services, or of one, by name; values that come next or went before are not shown.
 #[must_use]
@@ -18,12 +20,61 @@ pub fn list(state: &State, only: Option<&Name>) -> Vec<SecretView> {
     services.flat_map(|(name, service)| of_service(state, name, service)).collect()
 }
 
+/// The secrets of applications and routes, including those without a value or a declaration; with `only`, those that
+/// this service uses.
+#[must_use]
+pub fn list_declared(state: &State, only: Option<&Name>) -> Vec<SecretView> {
+    let Some(spec) = state.spec() else { return Vec::new() };
+    let stored = state.secrets.keys().filter_map(|name| declared_name(name));
+    let names: BTreeSet<Name> = spec.secrets.keys().cloned().chain(stored).collect();
+    let mut users = users_of(spec);
+    let view = |name: Name| {
+        let used_by = Vec::from_iter(users.remove(&name).unwrap_or_default());
+        if only.is_some_and(|only| !used_by.contains(only)) {
+            return None;
+        }
+        let (source, rotation) = match spec.secrets.get(&name) {
+            None => (SecretSource::Undeclared, format!("not in the spec; delete it with `muster secret rm {name}`")),
+            Some(secret) if secret.external => {
+                (SecretSource::External, format!("supply a value with `muster secret set {name}`"))
+            }
+            Some(_) => (SecretSource::Generated, "the services that use it get a rolling update".to_owned()),
+        };
+        let row = state.secrets.get(&declared_secret(&name));
+        Some(SecretView {
+            name: name.to_string(),
+            service: None,
+            declared: Some(Declaration { source, used_by }),
+            version: row.map_or(0, |row| row.version),
+            changed: row.map(|row| row.changed).unwrap_or_default(),
+            stops: false,
+            refused: source != SecretSource::Generated,
+            rotation,
+        })
+    };
+    names.into_iter().filter_map(view).collect()
+}
+
+/// Why the value of a declared secret cannot be deleted; `None` if it can.
+#[must_use]
+pub fn removal_refusal(state: &State, name: &Name) -> Option<String> {
+    if state.spec().is_some_and(|spec| spec.secrets.contains_key(name)) {
+        return Some(format!("secret `{name}` is declared in the spec; remove it from `secrets:` and apply first"));
+    }
+    let stored = declared_secret(name);
+    let needs = |it: &Rendering| super::of_member(&it.rendered, it.guard.as_deref()).contains(&stored);
+    let mut planned = state.members.values().filter(|member| member.is_planned());
+    let user = planned.find(|member| member.rendering.iter().chain(&member.pending).any(needs))?;
+    Some(format!("secret `{name}` is still used by {}; try again when its update has finished", user.slot))
+}
+
 fn of_service(state: &State, name: &Name, service: &Service) -> Vec<SecretView> {
     let view = |(secret, row): (&String, &SecretRow)| {
         let rotation = rotation(service, secret);
         SecretView {
             name: secret.clone(),
-            service: name.clone(),
+            service: Some(name.clone()),
+            declared: None,
             version: row.version,
             changed: row.changed,
             stops: rotation.as_ref().is_ok_and(|rotation| rotation.stops),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_model::ids::{LogIndex, Name};
-use muster_model::spec::{PlatformSpec, ServiceSpec};
+use muster_model::spec::{PlatformSpec, ServiceSpec, declared_secret};
 use muster_model::time::Timestamp;
 use muster_model::view::{ChangeView, CoordinatorView, PlanView};
 use muster_spec::Places;
@@ -16,7 +16,7 @@ use crate::facts::{brake, kind_of, layout_of, needed_secrets};
 use crate::kind::{Kind, SecretNeed, rotate};
 use crate::placement::ports;
 use crate::placement::scheduler::{self, choose, not_allowed};
-use crate::query::refusals;
+use crate::query::{app_review, refusals};
 use crate::reconcile::{self, Reconciler};
 use crate::state::command::{Command, CommandKind, LogMeta};
 use crate::state::{Liveness, Member, Service, State};
@@ -40,6 +40,7 @@ pub fn plan(
         placement: Vec::new(),
         survivability: Vec::new(),
         warnings: Vec::new(),
+        sections: Vec::new(),
         refusals: refusals::before(state, spec, places),
     };
     view.refusals.extend(ports::of_coordinators(state, spec, places, coordinators));
@@ -53,6 +54,7 @@ pub fn plan(
     let hopeful = with_all_hosts(&after, now);
     placement(state, &after, &hopeful, (spec, places), &mut view);
     outgrown(state, &after, places, &mut view);
+    app_review::review(state, &after, (spec, places), &mut view);
     view.survivability = survivability::lines(&after, now, coordinators);
     demands(state, hopeful, (spec, places), &mut view, now);
     view.refusals.sort_by_key(|one| (one.line, one.column));
@@ -60,6 +62,9 @@ pub fn plan(
     excluded(&after, spec, &mut view);
     taken_back(state, spec, &mut view);
     view.warnings.extend(costs(state, spec));
+    super::routes::review(state, spec, &mut view);
+    view.warnings.extend(super::connection::plan_warnings(state, spec));
+    view.warnings.extend(muster_spec::unexpanded_variables(spec));
     view
 }
 
@@ -128,11 +133,15 @@ fn drop_surplus(copy: &mut State) {
 
 /// Runs the reconcilers that place and render, until nothing changes.
 fn settle(copy: &mut State, now: Timestamp) {
-    let harmless = |name: &str| matches!(name, "expand" | "blocks" | "place" | "render");
+    let harmless = |name: &str| matches!(name, "expand" | "follow" | "blocks" | "place" | "render");
     let wanted: Vec<Reconciler> =
         reconcile::ALL.iter().filter(|(name, _)| harmless(name)).map(|(_, reconciler)| *reconciler).collect();
     for _ in 0..ROUNDS_MAX {
-        for name in needed_secrets(copy) {
+        // The plan shows what happens once every external secret is set.
+        let declared = copy.spec().into_iter().flat_map(|spec| spec.secrets.keys()).map(declared_secret);
+        let unset = declared.filter(|name| !copy.secrets.contains_key(name));
+        let missing: BTreeSet<String> = unset.chain(needed_secrets(copy)).collect();
+        for name in missing {
             let what = CommandKind::PutSecret { name, sealed: String::new(), replaces: 0, certificate: None };
             let _ = step(copy, what, now);
         }
@@ -168,14 +177,14 @@ fn changes(state: &State, after: &State, spec: &PlatformSpec) -> Vec<ChangeView>
     for name in networks {
         // A default network that is written as it is anyway is no other one.
         let (before, now) = (old.network(name), spec.network(name));
-        let mark = match (&before, &now) {
-            (before, now) if before == now => continue,
-            (None, _) => "+",
-            (_, None) => "-",
-            _ => "~",
-        };
+        let Some(mark) = mark_of(before.as_ref(), now.as_ref()) else { continue };
         let (from, to) = (before.as_ref().and_then(text), now.as_ref().and_then(text));
         changes.push(change(mark, format!("network {name}"), from, to));
+    }
+    for name in old.secrets.keys().chain(spec.secrets.keys()).collect::<BTreeSet<_>>() {
+        let (before, now) = (old.secrets.get(name), spec.secrets.get(name));
+        let Some(mark) = mark_of(before, now) else { continue };
+        changes.push(change(mark, format!("secret {name}"), before.and_then(text), now.and_then(text)));
     }
     for (name, service) in &spec.services {
         match old.services.get(name) {
@@ -192,22 +201,33 @@ fn changes(state: &State, after: &State, spec: &PlatformSpec) -> Vec<ChangeView>
     changes
 }
 
+/// The mark of something that is added, removed or changed in place; `None` if it stays as it is.
+fn mark_of<T: PartialEq>(before: Option<&T>, now: Option<&T>) -> Option<&'static str> {
+    match (before, now) {
+        _ if before == now => None,
+        (None, _) => Some("+"),
+        (_, None) => Some("-"),
+        _ => Some("~"),
+    }
+}
+
 /// One line per changed field of a service; `+/-` if its members, or its children's, get new containers.
 fn fields(after: &State, name: &Name, old: &ServiceSpec, new: &ServiceSpec, changes: &mut Vec<ChangeView>) {
     let family: Vec<&Name> = after.family(name).map(|(name, _)| name).collect();
     let recreated = after.members.values().any(|m| m.pending.is_some() && family.contains(&&m.slot.service));
     let mark = if recreated { "+/-" } else { "~" };
+    let secrets: Vec<String> = [old, new].into_iter().flat_map(app_review::hidden_values).collect();
     let (Ok(Value::Object(old)), Ok(Value::Object(new))) =
         (serde_json::to_value(old), serde_json::to_value(new))
     else {
         return;
     };
-    differences(mark, &format!("service {name}: "), &old, &new, changes);
+    differences((mark, &secrets), &format!("service {name}: "), &old, &new, changes);
 }
 
 /// One line per value that differs, as deep as both sides are mappings.
 fn differences(
-    mark: &str,
+    (mark, secrets): (&str, &[String]),
     path: &str,
     old: &serde_json::Map<String, Value>,
     new: &serde_json::Map<String, Value>,
@@ -218,12 +238,23 @@ fn differences(
         match (old.get(key), new.get(key)) {
             (before, now) if before == now => {}
             (Some(Value::Object(before)), Some(Value::Object(now))) => {
-                differences(mark, &format!("{path}{key}."), before, now, changes);
+                differences((mark, secrets), &format!("{path}{key}."), before, now, changes);
             }
             (before, now) => {
-                changes.push(change(mark, format!("{path}{key}"), before.map(words), now.map(words)));
+                let shown = |value: &Value| words(&without(value, secrets));
+                changes.push(change(mark, format!("{path}{key}"), before.map(shown), now.map(shown)));
             }
         }
+    }
+}
+
+/// A value in which these strings are hidden.
+fn without(value: &Value, secrets: &[String]) -> Value {
+    match value {
+        Value::String(text) if secrets.contains(text) => "(hidden)".into(),
+        Value::Array(items) => items.iter().map(|item| without(item, secrets)).collect(),
+        Value::Object(map) => map.iter().map(|(key, item)| (key.clone(), without(item, secrets))).collect(),
+        other => other.clone(),
     }
 }
 
@@ -385,7 +416,7 @@ fn excluded(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
 /// What a verb changed since the last file was applied, and what this file takes back.
 fn taken_back(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
     let Some(platform) = &state.platform else { return };
-    let Ok(file) = muster_spec::parse(&platform.yaml) else { return };
+    let Ok(file) = super::spec_file::parse(&platform.yaml) else { return };
     let settings = |spec: &PlatformSpec, name: &Name| match serde_json::to_value(spec.services.get(name)) {
         Ok(Value::Object(map)) => map,
         _ => serde_json::Map::new(),
@@ -395,6 +426,9 @@ fn taken_back(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
             (settings(&file.spec, name), settings(spec, name), settings(&platform.spec, name));
         for (key, value) in present.iter().filter(|(key, value)| file.get(*key) != Some(*value)) {
             if new.get(key) != Some(value) {
+                let both = [spec, platform.spec.as_ref()].into_iter().filter_map(|spec| spec.services.get(name));
+                let secrets: Vec<String> = both.flat_map(app_review::hidden_values).collect();
+                let words = |value: &Value| words(&without(value, &secrets));
                 let says = new.get(key).map_or_else(|| "no value".to_owned(), words);
                 view.warnings.push(format!(
                     "service {name}: `{key}` was changed to {} by a command since the last apply; this file has {says}, so \

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use muster_model::ids::Name;
+use muster_model::ids::{Name, Slot};
 
 use crate::placement::scheduler::NoHost;
 
@@ -10,5 +10,7 @@ muster_model::reasons! {
     "kind-not-supported" fn kind_not_supported(kind: &Name) => "this version of Muster does not support the kind `{kind}`";
     "removal-in-progress" fn removal_in_progress() => "being removed";
     "slot-unschedulable" fn slot_unschedulable(hosts: &NoHost) => "{hosts}";
+    "shared-volumes-on-other-host" fn volumes_on_other_host(slot: &Slot, owner: &Name) =>
+        "{slot} mounts volumes of {owner}, which runs on another host, and cannot follow because it has volumes of its own; remove `from`, or remove the service and apply it again";
     "surplus-member-remains" fn surplus_member_remains(detail: impl Display) => "{detail}";
 }

@@ -38,14 +38,7 @@ pub fn before(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagno
     }
     found.extend(new_services(state, spec).filter_map(|name| kept_for_drills(name, places)));
     found.extend(too_many(spec, places));
-    if !spec.images.is_empty() && !state.pins_images() {
-        let message = "`images` needs Muster 0.2.0 or later on every coordinator and on at least one host";
-        found.push(places.diagnostic(
-            "images",
-            message,
-            "`muster upgrade` lists those that still need an upgrade",
-        ));
-    }
+    found.extend(super::upgrade_gate::refusals(state, spec, places));
     subnets(state, platform.spec.as_ref(), spec, places, &mut found);
     found
 }
@@ -238,6 +231,7 @@ pub fn no_host(
         "place.hosts" | "place.labels" | "place.spread" => {
             format!("{MORE_HOSTS}, or allow other hosts here")
         }
+        "volumes" => "services that share volumes need one host that has room for all, and that their `place` allows".to_owned(),
         "resources.memory" | "resources.cpus" => {
             "lower this value, free up capacity, or add a host (`muster token host`)".to_owned()
         }

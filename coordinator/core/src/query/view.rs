@@ -12,10 +12,12 @@ use muster_model::view::{
     OperationView, PlatformView, ServiceView,
 };
 
+use crate::facts::secrets::not_set;
 use crate::facts::survivability::promises;
 use crate::facts::{brake, child_peers, kind_of, layout_of, needed_secrets, peers_of, service_facts};
 use crate::kind::Endpoint;
 use crate::placement::scheduler::choose;
+use crate::placement::shared_volumes::separated;
 use crate::query::creating::is_creating;
 use crate::query::detail::details;
 use crate::query::reason;
@@ -164,10 +166,12 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         || Health { word: HealthWord::Unknown, reasons: vec![reason::kind_not_supported(&row.spec.kind)] };
     let mut health = health.unwrap_or_else(unknown);
     let unplaced = not_placed(state, name);
-    let creating = unplaced.is_none() && is_creating(state, name, local.now);
+    let held = held(state, name);
+    let creating = unplaced.is_none() && held.is_empty() && is_creating(state, name, local.now);
     if row.removing.is_some() {
         health.reasons.insert(0, reason::removal_in_progress());
     } else {
+        health.reasons.splice(..0, held);
         health.reasons.extend(unplaced);
         if let Some(why) = surplus_waits(state, name, local.now) {
             health.word = health.word.max(HealthWord::Degraded);
@@ -185,6 +189,8 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         revision: row.revision,
         health,
         creating,
+        stopped: false,
+        job: None,
         members,
         promises: if row.parent.is_none() { promises(state, name, local.now) } else { Vec::new() },
         details: details(state, name, local.now),
@@ -199,6 +205,13 @@ fn endpoint_map(endpoints: Vec<Endpoint>) -> BTreeMap<String, Vec<String>> {
         map.entry(endpoint.role).or_default().push(endpoint.url);
     }
     map
+}
+
+/// Why a service's members cannot be started or updated until an operator acts.
+fn held(state: &State, name: &Name) -> Vec<Reason> {
+    let apart = separated(state, name).into_iter();
+    let apart = apart.map(|(member, owner)| reason::volumes_on_other_host(&member.slot, &owner));
+    not_set(state, name).into_iter().chain(apart).collect()
 }
 
 /// Why slots are empty, in the scheduler's words.
@@ -326,6 +339,10 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
         let lines = host.conditions.iter().map(|c| format!("host {}: {}: {}", host.name, c.code, c.text));
         notices.extend(lines);
     }
+    for (name, _) in state.services.iter().filter(|(_, row)| row.removing.is_none()) {
+        notices.extend(held(state, name).iter().map(|why| format!("{name} is waiting: {why}")));
+    }
+    notices.extend(super::routes::notices(state, local.now));
     let missing = needed_secrets(state);
     if !missing.is_empty() {
         notices.push(format!("generating secrets: {}", missing.join(", ")));

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::Ipv4Net;
 use muster_model::ids::{HostId, MemberId, Name};
-use muster_model::spec::NetworkSpec;
+use muster_model::spec::{NetworkSpec, SecretSpec, declared_name};
 
 use crate::facts::kind_of;
+use crate::facts::secrets::users_of;
 use crate::state::command::{Adoption, NewBlock};
 use crate::state::key_holders;
 use crate::state::secret_is_of;
@@ -35,16 +36,30 @@ pub fn of(state: &State, before: &State, name: &Name) -> Result<Adoption, String
     let services: Services = before.family(name).map(|(name, row)| (name.clone(), row.clone())).collect();
     has_what_it_uses(state, before, &services)?;
     let members = members(state, before, &services)?;
-    let ours = |secret: &str| services.keys().any(|service| secret_is_of(secret, service));
+    let declared = declared_secrets(before, name);
+    let version = |state: &State, secret: &str| state.secrets.get(secret).map_or(0, |row| row.version);
+    let is_newer = |secret: &str| {
+        declared_name(secret).is_some_and(|name| declared.contains_key(&name))
+            && version(before, secret) > version(state, secret)
+    };
+    let ours = |secret: &str| is_newer(secret) || services.keys().any(|service| secret_is_of(secret, service));
     let secrets = before.secrets.iter().filter(|(secret, _)| ours(secret));
     Ok(Adoption {
         service: name.clone(),
         networks: networks(state, before, &members)?,
         blocks: blocks(state, before, &members)?,
         secrets: secrets.map(|(secret, row)| (secret.clone(), row.clone())).collect(),
+        declared,
         services,
         members,
     })
+}
+
+/// The declarations of the secrets that a service uses.
+fn declared_secrets(before: &State, service: &Name) -> BTreeMap<Name, SecretSpec> {
+    let Some(spec) = before.spec() else { return BTreeMap::new() };
+    let used = users_of(spec).into_iter().filter(|(_, users)| users.contains(service));
+    used.filter_map(|(name, _)| Some((name.clone(), spec.secrets.get(&name)?.clone()))).collect()
 }
 
 fn is_unknown(state: &State, before: &State, name: &Name) -> Result<(), String> {
@@ -66,7 +81,7 @@ fn is_unknown(state: &State, before: &State, name: &Name) -> Result<(), String> 
 /// Without it its members would be rendered again, and perhaps started again.
 fn has_what_it_uses(state: &State, before: &State, services: &Services) -> Result<(), String> {
     for (name, row) in services {
-        let uses = kind_of(row).map(|kind| kind.uses(&row.spec)).unwrap_or_default();
+        let uses = kind_of(row).map(|kind| kind.reads(&row.spec)).unwrap_or_default();
         let known = |used: &Name| state.services.contains_key(used) || services.contains_key(used);
         if let Some(used) = uses.iter().find(|used| before.services.contains_key(*used) && !known(used)) {
             return Err(format!(

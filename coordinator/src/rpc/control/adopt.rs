@@ -16,6 +16,7 @@ use muster_core::state::command::{Adoption, CommandKind};
 use muster_core::state::secret_is_of;
 use muster_core::state::{SecretRow, State};
 use muster_model::ids::{HostId, Name};
+use muster_model::spec::declared_secret;
 use muster_proto::agents::{LogChunk, LogRequest};
 use muster_proto::control as pb;
 use muster_runtime::host_bundle::{HostBundle, Kept};
@@ -100,7 +101,7 @@ impl Controls {
     ) -> anyhow::Result<Vec<String>> {
         let mut known = std::mem::take(&mut found.secrets);
         for (name, value) in told_secrets(found, bundles) {
-            let ours = found.services.keys().any(|service| secret_is_of(name, service));
+            let ours = known.contains_key(name) || found.services.keys().any(|service| secret_is_of(name, service));
             if !ours || found.secrets.contains_key(name) {
                 continue;
             }
@@ -113,7 +114,8 @@ impl Controls {
             found.secrets.insert(name.clone(), row);
         }
         let needed = found.services.iter().flat_map(|(name, service)| secrets_of(name, service));
-        Ok(needed.filter(|name| known.contains_key(name)).collect())
+        let declared = found.declared.keys().map(declared_secret);
+        Ok(needed.chain(declared).filter(|name| known.contains_key(name)).collect())
     }
 }
 
@@ -203,6 +205,7 @@ mod tests {
             networks: BTreeMap::new(),
             blocks: Vec::new(),
             members: BTreeMap::from([(MemberId(1), member)]),
+            declared: BTreeMap::new(),
             secrets: BTreeMap::new(),
         };
         let told: Vec<&String> = told_secrets(&found, &bundles).map(|(_, value)| value).collect();

@@ -1,10 +1,20 @@
 //! The kind `app`: runs any container image, stateless or with simple volumes.
 
+#[cfg(test)]
+mod container_tests;
+mod literal_secrets;
 mod reason;
+#[cfg(test)]
+mod reference_tests;
+mod references;
+mod relaxations;
 pub(super) mod render;
 pub(super) mod settings;
+mod routable;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeSet;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
@@ -17,8 +27,8 @@ use serde_json::Value;
 
 use crate::kind::settings_schema::describe;
 use crate::kind::{
-    Configurable, HostPort, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
-    Survivability, UpdateStep, parts,
+    Configurable, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
+    Survivability, UpdateStep, crash_hint, parts,
 };
 use crate::model::observed::Observed;
 use muster_model::reason::Reason;
@@ -31,8 +41,12 @@ impl Kind for App {
         "app"
     }
 
-    fn validate(&self, _name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
-        let mut problems = Settings::read(spec, Some(platform)).1;
+    fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
+        let (settings, mut problems) = Settings::read(spec, Some(platform));
+        // Its paths are by index, which an unreadable entry would shift.
+        if problems.iter().all(|problem| !problem.path.starts_with("volumes")) {
+            problems.extend(settings::check_shared(name, &settings, platform));
+        }
         problems.extend(parts::judge_resources(spec, 0));
         problems
     }
@@ -42,28 +56,23 @@ impl Kind for App {
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
-        let settings = Settings::of(spec);
-        let published = settings.ports.iter().filter_map(|port| {
-            port.publish.map(|address| HostPort { port: address.port(), protocol: port.protocol })
-        });
-        let host_ports: Vec<HostPort> = published.collect();
-        let has_data = !settings.volumes.is_empty();
-        Layout {
-            slots: settings.replicas,
-            numbers: Vec::new(),
-            apart: Vec::new(),
-            networks: settings.networks.clone(),
-            limits: parts::limits(spec, &render::LIMITS),
-            one_per_host: !host_ports.is_empty(),
-            never_with: Vec::new(),
-            host_ports,
-            has_data,
-            exclusive: has_data,
-        }
+        Settings::of(spec).layout(spec)
     }
 
     fn uses(&self, spec: &ServiceSpec) -> Vec<Name> {
-        Settings::of(spec).uses.clone().into_iter().map(|used| used.service).collect()
+        Settings::of(spec).used_services()
+    }
+
+    fn startup_secrets(&self, spec: &ServiceSpec, platform: &PlatformSpec) -> BTreeSet<String> {
+        Settings::of(spec).startup_secrets(platform)
+    }
+
+    fn volume_owners(&self, spec: &ServiceSpec) -> Vec<Name> {
+        Settings::of(spec).volume_owners()
+    }
+
+    fn logins(&self, spec: &ServiceSpec) -> Vec<(Name, Option<String>)> {
+        Settings::of(spec).uses.iter().map(|used| (used.service.clone(), used.user.clone())).collect()
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
@@ -74,7 +83,7 @@ impl Kind for App {
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = parts::observed(status);
         if !seen.running {
-            return seen;
+            return crash_hint::explained(seen, status);
         }
         let answer = parts::answer(status, "ready").map(|answer| answer.ok);
         seen.ready = match Settings::of(spec).probe {
@@ -87,7 +96,7 @@ impl Kind for App {
                     .to_owned();
         }
         seen.caught_up = seen.ready;
-        seen
+        crash_hint::explained(seen, status)
     }
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
@@ -96,6 +105,10 @@ impl Kind for App {
 
     fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
         parts::stateless_survivability(service)
+    }
+
+    fn routable(&self) -> Option<&dyn crate::kind::routing::Routable> {
+        Some(self)
     }
 
     fn configurable(&self) -> Option<&dyn Configurable> {
@@ -118,16 +131,25 @@ impl Configurable for App {
         describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
+    fn canonicalize(&self, spec: &mut ServiceSpec) {
+        crate::kind::settings::canonicalize(&mut spec.settings, |fields| {
+            drop(Settings::from_fields(fields, None));
+        });
+    }
+
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
         let (old, new) = (Settings::of(old), Settings::of(new));
-        if old.user == new.user || old.volumes.is_empty() {
+        if old.user == new.user || old.own_volumes().next().is_none() {
             return Ok(());
         }
-        let message = format!("the volumes of `{name}` are owned by user {}", old.user);
+        let message = format!("the volumes of `{name}` are owned by user `{}`", old.user);
         Err(Problem::new(
             "user",
             message,
-            "restore the previous value, or create another service and copy the data",
+            format!(
+                "restore the previous value, or create another service and copy the data; if there is no data yet, \
+                 run `muster service remove {name} --keep-data` first"
+            ),
         ))
     }
 
@@ -139,15 +161,28 @@ impl Configurable for App {
         Ok(("replicas", Value::from(count)))
     }
 
+    fn relaxations(&self, spec: &ServiceSpec) -> Vec<String> {
+        relaxations::of(Settings::of(spec))
+    }
+
+    fn literal_secrets(&self, spec: &ServiceSpec) -> Vec<(String, String)> {
+        literal_secrets::of(spec)
+    }
+
+    fn requires(&self, spec: &ServiceSpec) -> Vec<Name> {
+        let settings = Settings::of(spec);
+        settings.templates().flat_map(references::referenced_services).chain(settings.volume_owners()).collect()
+    }
+
     fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
         let (present, written) = (Settings::of(present), Settings::of(written));
         let leave = present.replicas.saturating_sub(written.replicas);
         let line =
             || format!("{name}: {leave} members will be removed, and their data quarantined on their hosts");
-        let aside = (leave > 0 && !present.volumes.is_empty()).then(line);
+        let aside = (leave > 0 && present.own_volumes().next().is_some()).then(line);
         // A volume is known by its name: under another one it begins empty.
         let left =
-            present.volumes.iter().filter(|old| written.volumes.iter().all(|new| new.name != old.name));
+            present.own_volumes().filter(|old| written.own_volumes().all(|new| new.name != old.name));
         let unused = left.map(|old| {
             format!(
                 "{name}: volume `{}` will no longer be mounted; its data stays on the host, unused",

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use muster_model::plan::{Ask, FileSpec, Limits, OnChange, Rendered, UserIds, VolumeSpec};
+use muster_model::network::{Audience, Protocol};
+use muster_model::plan::{Ask, ContainerOptions, FileSpec, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec};
 
-use super::settings::{AppProbe, Settings, Use};
+use super::references::Scope;
+use super::settings::{AppProbe, AppVolume, Settings, Use};
 use crate::kind::{CONSOLE, RenderContext, parts, tls};
 use crate::kinds::kind;
 
@@ -28,13 +30,9 @@ pub fn render_with(context: &RenderContext<'_>, settings: &Settings) -> Rendered
         };
         parts::probe("ready", *every_ms, *timeout_ms, ask)
     });
-    let own = settings
-        .files
-        .iter()
-        .map(|file| parts::file(&file.path, file.content.clone(), file.mode, OnChange::Restart));
-    let mut files: Vec<FileSpec> =
-        own.chain(settings.uses.iter().flat_map(|used| connection_files(context, used))).collect();
-    files.extend(tls::ca_file(&files, OnChange::None));
+    let Templates { mut files, env, secret_env, needs_ca } = Templates::resolve(context, settings);
+    files.extend(settings.uses.iter().flat_map(|used| connection_files(context, used)));
+    files.extend(tls::ca_file(&files, OnChange::None).or_else(|| needs_ca.then(tls::own_ca_file)));
     if let Some(names) = names(context, settings, &files) {
         files.push(names);
         // A file outside of our folder is there only in a container that was made with it: this one has it made anew.
@@ -45,29 +43,88 @@ pub fn render_with(context: &RenderContext<'_>, settings: &Settings) -> Rendered
         content: None,
         command: settings.command.clone(),
         first_command: None,
-        env: settings.env.clone(),
-        user: UserIds { uid: settings.user, gid: settings.user },
+        env,
+        user: settings.user.ids(),
         files,
         volumes: settings
-            .volumes
-            .iter()
+            .own_volumes()
             .map(|volume| VolumeSpec {
                 name: volume.name.clone(),
                 path: volume.path.clone(),
                 may_be_empty: true,
             })
             .collect(),
-        tmpfs: Vec::new(),
-        limits: parts::limits(context.spec, &LIMITS),
-        capabilities: Vec::new(),
+        tmpfs: settings.container.tmpfs.clone(),
+        limits: settings.limits(context.spec),
+        capabilities: settings.container.capabilities.iter().cloned().collect(),
         stop: settings.stop.clone(),
-        ports: settings.ports.clone(),
+        ports: ports(context, settings),
         probes: probes.collect(),
         actions: BTreeMap::new(),
         release: None,
         system_id: None,
-        options: Default::default(),
+        options: ContainerOptions { secret_env, ..options(context, settings) },
     }
+}
+
+/// The environment and the application's own files, with their references resolved.
+#[derive(Default)]
+struct Templates {
+    files: Vec<FileSpec>,
+    env: BTreeMap<String, String>,
+    /// Variables that contain a secret, and therefore must not pass through Docker.
+    secret_env: BTreeMap<String, String>,
+    needs_ca: bool,
+}
+
+impl Templates {
+    fn resolve(context: &RenderContext<'_>, settings: &Settings) -> Self {
+        let scope = Scope::new(&settings.uses, context.platform);
+        let mut all = Self::default();
+        for file in &settings.files {
+            all.files.push(parts::file(&file.path, scope.resolve(&file.content).text, file.mode, OnChange::Restart));
+        }
+        for (name, value) in &settings.env {
+            let resolved = scope.resolve(value);
+            all.needs_ca |= resolved.needs_ca;
+            let env = if resolved.secrets.is_empty() { &mut all.env } else { &mut all.secret_env };
+            env.insert(name.clone(), resolved.text);
+        }
+        all
+    }
+}
+
+fn options(context: &RenderContext<'_>, settings: &Settings) -> ContainerOptions {
+    let container = &settings.container;
+    let shared = |volume: &AppVolume| {
+        let owners = &context.uses.get(volume.from.as_ref()?)?.peers;
+        let owner = owners.iter().find(|owner| owner.host == context.me.host)?.member;
+        let (path, read_only) = (volume.path.clone(), volume.read_only);
+        Some(SharedVolume { owner, volume: volume.name.clone(), path, read_only })
+    };
+    ContainerOptions {
+        entrypoint: container.entrypoint.clone(),
+        working_dir: container.working_dir.clone(),
+        writable_root: container.writable_root,
+        user: settings.user.in_image().cloned(),
+        init: container.init,
+        ulimits: container.ulimits.clone(),
+        secret_versions: context.secret_versions.clone(),
+        seeded_volumes: settings.own_volumes().filter(|it| it.seeded).map(|it| it.name.clone()).collect(),
+        shared_volumes: settings.volumes.iter().filter_map(shared).collect(),
+        ..ContainerOptions::default()
+    }
+}
+
+/// The listed ports, and those that only a route names.
+fn ports(context: &RenderContext<'_>, settings: &Settings) -> Vec<PortSpec> {
+    let mut ports = settings.ports.clone();
+    for port in context.spec.routes.iter().filter_map(|route| route.port) {
+        if ports.iter().all(|listed| (listed.port, listed.protocol) != (port, Protocol::Tcp)) {
+            ports.push(parts::port(port, Audience::Network));
+        }
+    }
+    ports
 }
 
 /// One file per role of the used service, `/muster/SERVICE/write` and so on: the connection string with its password.

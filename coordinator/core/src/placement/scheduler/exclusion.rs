@@ -23,6 +23,8 @@ pub enum Exclusion {
     MissingLabel { key: String, value: String },
     HasMemberOf(Name),
     HasSlot(Slot),
+    WithoutVolumesOf(Name),
+    RefusedBy(Name),
     ZoneTaken { zone: String, service: Name },
     CapacityUnknown,
     Memory { free: u64, wanted: u64 },
@@ -41,6 +43,7 @@ impl Exclusion {
         Some(match self {
             Self::NotListed => "place.hosts",
             Self::MissingLabel { .. } => "place.labels",
+            Self::WithoutVolumesOf(_) | Self::RefusedBy(_) => "volumes",
             Self::ZoneTaken { .. } => "place.spread",
             Self::Memory { .. } => "resources.memory",
             Self::TooFewCores { .. } | Self::CpuOvercommitted { .. } => "resources.cpus",
@@ -86,6 +89,8 @@ impl fmt::Display for Exclusion {
             Self::MissingLabel { key, value } => write!(f, "missing label {key}={value}"),
             Self::HasMemberOf(service) => write!(f, "already hosting a member of {service}"),
             Self::HasSlot(slot) => write!(f, "already hosting {slot}"),
+            Self::WithoutVolumesOf(service) => write!(f, "not hosting {service}, with which it shares volumes"),
+            Self::RefusedBy(service) => write!(f, "excluded by `place` of {service}, with which it shares volumes"),
             Self::ZoneTaken { zone, service } => {
                 write!(f, "in zone {zone}, which already has a member of {service}")
             }

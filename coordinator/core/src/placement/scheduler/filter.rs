@@ -8,13 +8,14 @@ use muster_model::view::Scheduling;
 use super::{Exclusion, Request};
 use crate::facts::layout_of;
 use crate::kind::{HostPort, Layout};
+use crate::placement::shared_volumes::{absent_owner, anchor, owners};
 use crate::state::{Host, Member, Phase};
 
 type Filter = fn(&Request<'_>, &HostId, &Host) -> Result<(), Exclusion>;
 
 /// All of them, the cheapest and plainest first.
 pub const ALL: &[Filter] =
-    &[up, open, adopted, disk, allowed, one_per_host, apart, never_with, zones, memory, cpu, ports];
+    &[up, open, adopted, disk, allowed, volumes, one_per_host, apart, never_with, zones, memory, cpu, ports];
 
 /// The filters of what members use up on a host, as far as a service asks for more of it than before.
 pub fn of_more(before: &Layout, now: &Layout) -> Vec<Filter> {
@@ -76,6 +77,17 @@ pub fn not_allowed(place: &PlaceSpec, host: &Host) -> Option<Exclusion> {
     missing.map(|(key, value)| Exclusion::MissingLabel { key: key.clone(), value: value.clone() })
 }
 
+fn volumes(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion> {
+    let owners = owners(request.row);
+    let fixed = anchor(request.state, &request.companions).filter(|(_, at)| owners.is_empty() && *at != id);
+    if let Some(other) = absent_owner(request.state, &owners, id).or(fixed.map(|(slot, _)| &slot.service)) {
+        return Err(Exclusion::WithoutVolumesOf(other.clone()));
+    }
+    let mut companions = request.companions.iter().filter(|_| owners.is_empty());
+    let refusing = companions.find(|(_, row)| not_allowed(&row.spec.place, host).is_some());
+    refusing.map_or(Ok(()), |(name, _)| Err(Exclusion::RefusedBy((*name).clone())))
+}
+
 fn one_per_host(request: &Request<'_>, id: &HostId, _: &Host) -> Result<(), Exclusion> {
     // Whose slot it is given runs there until it serves.
     let outgoing =
@@ -129,7 +141,10 @@ fn promised(request: &Request<'_>, id: &HostId, amount: impl Fn(&muster_model::p
 fn memory(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion> {
     let has = host.facts.memory_bytes;
     pass_if(has > 0, || Exclusion::CapacityUnknown)?;
-    let wanted = request.layout.limits.memory_bytes;
+    // The services that share its volumes can run nowhere else.
+    let follow = request.companions.iter().filter(|(name, _)| request.state.members_on(id).all(|(_, m)| !m.is_of(name)));
+    let followers: u64 = follow.filter_map(|(name, row)| layout_of(name, row)).map(|it| it.limits.memory_bytes).sum();
+    let wanted = request.layout.limits.memory_bytes.saturating_add(followers);
     let free = has.saturating_sub(MEMORY_RESERVED).saturating_sub(promised(request, id, |l| l.memory_bytes));
     pass_if(wanted <= free, || Exclusion::Memory { free: whole_mib(free), wanted: whole_mib(wanted) })
 }

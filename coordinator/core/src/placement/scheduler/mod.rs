@@ -15,6 +15,7 @@ use muster_model::plan::Attachment;
 use crate::facts::policy_of;
 use crate::kind::Layout;
 use crate::model::addresses;
+use crate::placement::shared_volumes::companions;
 use crate::state::command::NewBlock;
 use crate::state::{Host, Member, Phase, Service, State};
 
@@ -102,6 +103,8 @@ pub(crate) struct Request<'a> {
     pub slot: u32,
     /// Members of the service in its other slots.
     pub siblings: Vec<&'a Member>,
+    /// The services that share volumes with it.
+    pub companions: Vec<(&'a Name, &'a Service)>,
 }
 
 /// Chooses a host for a slot of the service. A member that is in it does not count: it is to be replaced.
@@ -109,7 +112,7 @@ pub fn choose(state: &State, service: &Name, layout: &Layout, slot: u32) -> Resu
     let Some(row) = state.services.get(service) else { return Err(NoHost::default()) };
     let planned = state.members.of(service).map(|(_, m)| m).filter(|m| m.is_planned());
     let siblings = planned.filter(|m| m.slot.index != slot).collect();
-    let request = Request { state, service, row, layout, slot, siblings };
+    let request = Request { state, service, row, layout, slot, siblings, companions: companions(state, service) };
     // Filters cost much more than scores: only hosts that would be preferred to the chosen one meet them.
     let mut hosts: Vec<(&HostId, &Host)> = state.hosts.iter().collect();
     hosts.sort_by_cached_key(|(id, host)| score(&request, id, host));
@@ -133,7 +136,7 @@ pub fn verdicts(state: &State, service: &Name, layout: &Layout, slot: u32) -> Ve
     let Some(row) = state.services.get(service) else { return Vec::new() };
     let planned = state.members.of(service).map(|(_, m)| m).filter(|m| m.is_planned());
     let siblings = planned.filter(|m| m.slot.index != slot).collect();
-    let request = Request { state, service, row, layout, slot, siblings };
+    let request = Request { state, service, row, layout, slot, siblings, companions: companions(state, service) };
     let verdict = |id: &HostId, host: &Host| match fit(&request, id, host) {
         Err(why) => why.to_string(),
         Ok(_) => {
@@ -152,7 +155,7 @@ pub fn verdicts(state: &State, service: &Name, layout: &Layout, slot: u32) -> Ve
 pub fn outgrown(state: &State, member: &Member, before: &Layout, now: &Layout) -> Option<Exclusion> {
     let (service, slot) = (&member.slot.service, member.slot.index);
     let (row, host) = (state.services.get(service)?, state.hosts.get(&member.host)?);
-    let request = Request { state, service, row, layout: now, slot, siblings: Vec::new() };
+    let request = Request { state, service, row, layout: now, slot, siblings: Vec::new(), companions: Vec::new() };
     filter::of_more(before, now).into_iter().find_map(|filter| filter(&request, &member.host, host).err())
 }
 

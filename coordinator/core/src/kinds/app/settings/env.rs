@@ -1,20 +1,24 @@
-//! Environment variables.
+//! Environment variables. The YAML layer has already turned lists, numbers and booleans into a mapping of strings.
 
 use std::collections::BTreeMap;
 
-use super::ENV_MAX;
+use serde_json::{Map, Value};
+
 use crate::kind::settings::Fields;
+use crate::kinds::app::references::has_reference;
+
+const ENV_MAX: usize = 256;
+const VALUE_LEN_MAX: usize = 32 * 1024;
 
 pub fn read_env(fields: &mut Fields<'_>) -> BTreeMap<String, String> {
-    let help = "write a mapping of names to strings; quote numbers and true/false";
+    let help = "write a mapping of names to values, or a list of NAME=value";
     let env: BTreeMap<String, String> = fields.get("env", help).unwrap_or_default();
     if env.len() > ENV_MAX {
         fields.problem("env", format!("more than {ENV_MAX} variables"), "use `files:` instead");
         return BTreeMap::new();
     }
     for (name, value) in &env {
-        let short: String = name.chars().take(80).collect();
-        let path = format!("env.{short}");
+        let path = path_of(name);
         let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
         if name.is_empty()
             || name.len() > 128
@@ -22,22 +26,32 @@ pub fn read_env(fields: &mut Fields<'_>) -> BTreeMap<String, String> {
             || name.starts_with(|c: char| c.is_ascii_digit())
         {
             fields.problem(&path, "invalid variable name", "use A-Z, 0-9 and `_`");
-        } else if holds_secret(name) && !value.is_empty() {
+        } else if holds_secret(name) && !value.is_empty() && !has_reference(value) {
             fields.problem(
                 &path,
-                "secrets are not allowed in the environment, which `docker inspect` shows",
-                "read the connection string from a file that `uses:` creates, and name the file here (..._FILE)",
+                "a literal secret is not allowed in the environment, which `docker inspect` shows",
+                "write `${uses:SERVICE.password}`, or `${secret:NAME}` with an entry in the top-level `secrets`",
             );
         }
-        if value.len() > 32 * 1024 || value.contains('\0') || value.contains("${secret:") {
-            fields.problem(&path, "invalid value", "write a string without `${secret:`, at most 32 KiB");
+        if value.len() > VALUE_LEN_MAX || value.contains('\0') {
+            fields.problem(&path, "invalid value", "write a string without NUL, at most 32 KiB");
         }
     }
     env
 }
 
+/// The path of a variable in error messages.
+pub fn path_of(name: &str) -> String {
+    format!("env.{}", name.chars().take(80).collect::<String>())
+}
+
+/// The setting `env` as a mapping; empty if it is none.
+pub fn normalized(env: &Value) -> Map<String, Value> {
+    env.as_object().cloned().unwrap_or_default()
+}
+
 /// Whether a variable of this name is there to hold a secret itself (`..._FILE` names a file with it).
-pub fn holds_secret(name: &str) -> bool {
+fn holds_secret(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
     ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "PRIVATE_KEY", "API_KEY", "ACCESS_KEY", "SECRET_KEY"]
         .iter()

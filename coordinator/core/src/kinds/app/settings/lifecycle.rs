@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::AppProbe;
-use super::command::{ARGV_HELP, judge_argv};
+use super::command::require_argv;
 use crate::kind::settings::Fields;
 
 pub fn read_probe(fields: &mut Fields<'_>) -> Option<(AppProbe, u64, u64)> {
@@ -25,12 +25,7 @@ pub fn read_probe(fields: &mut Fields<'_>) -> Option<(AppProbe, u64, u64)> {
                 Some(AppProbe::Tcp { port: tcp.required_number("port", 1, 65_535)? as u16 })
             });
             let exec = probe.section("exec", "write {argv: [PROGRAM, ...]}", |exec| {
-                let argv: Vec<String> = exec.required("argv", ARGV_HELP)?;
-                if argv.is_empty() {
-                    exec.problem("argv", "the command is empty", ARGV_HELP);
-                }
-                judge_argv(exec, "argv", &argv);
-                Some(AppProbe::Exec { argv })
+                Some(AppProbe::Exec { argv: require_argv(exec, "argv")? })
             });
             let every = span(probe, "every", 2_000);
             let timeout = span(probe, "timeout", 1_000);
@@ -47,7 +42,7 @@ pub fn read_probe(fields: &mut Fields<'_>) -> Option<(AppProbe, u64, u64)> {
 }
 
 /// A span between 100 ms and an hour, in milliseconds.
-pub fn span(fields: &mut Fields<'_>, key: &'static str, default: u64) -> u64 {
+fn span(fields: &mut Fields<'_>, key: &'static str, default: u64) -> u64 {
     let help = "write a duration, for example 2s";
     let Some(span) = fields.get::<Span>(key, help) else { return default };
     if (100..=3_600_000).contains(&span.0.0) {

@@ -7,6 +7,7 @@ use muster_model::ids::Name;
 use muster_model::network::{Audience, Protocol};
 use muster_model::plan::PortSpec;
 use muster_model::spec::PlatformSpec;
+use muster_spec::expand_port;
 
 use super::{DEFAULT_NETWORK, LIST_MAX};
 use crate::kind::parts;
@@ -34,7 +35,8 @@ pub fn read_networks(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -
 
 pub fn read_ports(fields: &mut Fields<'_>) -> Vec<PortSpec> {
     let (mut seen, mut published) = (BTreeSet::new(), BTreeSet::new());
-    fields.list("ports", LIST_MAX, "write a list of {port, audience}", |entry| {
+    let help = "write a list of PORT, \"HOST_PORT:PORT\" or {port, protocol, audience, publish}";
+    fields.short_list("ports", LIST_MAX, help, expand_port, |entry| {
         let port = entry.required_number("port", 1, 65_535);
         let protocol: Protocol = entry.get("protocol", "write tcp or udp").unwrap_or_default();
         let audience: Option<Audience> = entry.get("audience", "write network, members or public");

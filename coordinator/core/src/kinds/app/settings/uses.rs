@@ -5,14 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 
-use super::Use;
+use super::{Use, mapping};
 use crate::kind::settings::Fields;
 
 pub fn read_uses(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>, networks: &[Name]) -> Vec<Use> {
     let mut seen = BTreeSet::new();
-    fields.list("uses", 16, "write a list of {service, user}", |entry| {
+    let expand = |service: &serde_json::Value| Ok(mapping([("service", service.clone())]));
+    fields.short_list("uses", 16, "write a list of service names, or of {service, user, database}", expand, |entry| {
         let service: Name = entry.required("service", "write the name of a service in this spec")?;
         let user: Option<String> = entry.get("user", "write the name of one of the service's users");
+        // A claim is merged into the used service before validation, and is checked there.
+        let database: Option<String> = entry.get("database", "write the name of the database to create for this user");
+        let user = user.or(database);
         if let Some(platform) = platform {
             match platform.services.get(&service) {
                 None => entry.problem(
@@ -30,7 +34,7 @@ pub fn read_uses(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>, netwo
     })
 }
 
-pub fn judge_use(
+fn judge_use(
     fields: &mut Fields<'_>,
     name: &Name,
     used: &ServiceSpec,

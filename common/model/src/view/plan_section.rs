@@ -1,0 +1,42 @@
+//! Titled groups of lines in a plan.
+
+use serde::{Deserialize, Serialize};
+
+use super::PlanView;
+
+/// The stable code and the title of a section.
+pub type Topic = (&'static str, &'static str);
+
+/// The lines of a plan on one topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlanSection {
+    /// Stable code of the topic.
+    pub code: String,
+    /// Its heading.
+    pub title: String,
+    /// Its lines.
+    pub lines: Vec<String>,
+}
+
+impl PlanSection {
+    /// Settings that relax the hardened container.
+    pub const LESS_PROTECTED: Topic = ("less-protected", "Less protected than the default");
+    /// Routes and published ports.
+    pub const OPEN: Topic = ("open-to-the-internet", "Open to the internet");
+    /// Services that are held until an external secret is set.
+    pub const SECRETS_NOT_SET: Topic = ("secrets-not-set", "Waiting for secrets");
+}
+
+impl PlanView {
+    /// Adds a line to the section of this topic.
+    pub fn note(&mut self, (code, title): Topic, line: impl Into<String>) {
+        match self.sections.iter_mut().find(|section| section.code == code) {
+            Some(section) => section.lines.push(line.into()),
+            None => self.sections.push(PlanSection {
+                code: code.to_owned(),
+                title: title.to_owned(),
+                lines: vec![line.into()],
+            }),
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! What operators are shown of declared secrets.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::Name;
+
+/// Code of the health reason of a service that waits for an external secret. Its data `secret` is the name.
+pub const SECRET_NOT_SET: &str = "secret-not-set";
+
+/// What the spec says about a secret of applications and routes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declaration {
+    /// Where its value comes from.
+    pub source: SecretSource,
+    /// The services that use it.
+    pub used_by: Vec<Name>,
+}
+
+/// Where a secret's value comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SecretSource {
+    /// Muster generates it.
+    Generated,
+    /// The operator sets it.
+    External,
+    /// It has a value, but the spec does not declare it.
+    Undeclared,
+}

@@ -1,0 +1,198 @@
+//! References in an application's `env` and `files`: `${secret:NAME}` and `${uses:SERVICE.PART}`.
+//!
+//! The agent replaces every `${secret:STORED_NAME}` in rendered text with that secret, whoever owns it. So rendered text
+//! may contain only the placeholders that are produced here, and never one that the spec's own text spells.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_model::ids::Name;
+use muster_model::spec::{PlatformSpec, ServiceSpec, declared_secret};
+
+use super::settings::Use;
+use crate::kind::connection::Connection;
+use crate::kind::tls;
+use crate::kinds::kind;
+use crate::state::secret_is_of;
+
+const SECRET: &str = "${secret:";
+const USES: &str = "${uses:";
+/// Longest part of a wrong reference that an error message repeats, in characters.
+const SHOWN_MAX: usize = 80;
+
+/// Whether a text contains a reference, valid or not.
+pub fn has_reference(text: &str) -> bool {
+    text.contains(SECRET) || text.contains(USES)
+}
+
+/// The services that a text refers to.
+pub fn referenced_services(text: &str) -> impl Iterator<Item = Name> {
+    text.split(USES).skip(1).filter_map(|rest| Name::new(rest.split_once('.')?.0).ok())
+}
+
+/// The placeholder that the agent replaces with a secret.
+pub fn placeholder(stored_name: &str) -> String {
+    format!("{SECRET}{stored_name}}}")
+}
+
+/// An invalid reference.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mistake {
+    pub message: String,
+    pub help: String,
+}
+
+/// A text whose references are resolved.
+#[derive(Debug, Default)]
+pub struct Resolved {
+    /// With a placeholder for each secret.
+    pub text: String,
+    /// The stored names of those secrets.
+    pub secrets: BTreeSet<String>,
+    /// A reference produced the path of the CA certificate.
+    pub needs_ca: bool,
+    /// Invalid references; each is left out of `text`.
+    pub mistakes: Vec<Mistake>,
+    /// The text since the last placeholder.
+    literal: String,
+}
+
+impl Resolved {
+    fn refuse(&mut self, message: impl Into<String>, help: impl Into<String>) {
+        self.mistakes.push(Mistake { message: message.into(), help: help.into() });
+    }
+
+    fn push_secret(&mut self, stored_name: String) {
+        self.end_literal();
+        self.text.push_str(&placeholder(&stored_name));
+        self.secrets.insert(stored_name);
+    }
+
+    /// Literal pieces are checked after they are joined: `${${uses:db.user}:db/superuser}` spells a placeholder if the user
+    /// is called `secret`.
+    fn end_literal(&mut self) {
+        let literal = std::mem::take(&mut self.literal);
+        if literal.contains(SECRET) {
+            self.refuse("a reference cannot be built from other references", "write `${secret:NAME}` directly");
+        } else {
+            self.text.push_str(&literal);
+        }
+    }
+
+    /// A part of a connection may contain the passwords of its own service only.
+    fn push_part(&mut self, service: &Name, value: &str) {
+        self.needs_ca |= value.contains(tls::CA);
+        let value = value.replace(tls::CA, tls::CA_FILE);
+        let mut pieces = value.split(SECRET);
+        self.literal.push_str(pieces.next().unwrap_or_default());
+        for piece in pieces {
+            match piece.split_once('}').filter(|(name, _)| secret_is_of(name, service)) {
+                Some((name, rest)) => {
+                    self.push_secret(name.to_owned());
+                    self.literal.push_str(rest);
+                }
+                None => self.refuse(format!("`{service}` has an invalid connection string"), "check its settings"),
+            }
+        }
+    }
+}
+
+/// What the references of one application can reach.
+pub struct Scope {
+    connections: BTreeMap<Name, Connection>,
+}
+
+impl Scope {
+    /// For an application with these `uses`.
+    pub fn new(uses: &[Use], platform: &PlatformSpec) -> Self {
+        let connection = |using: &Use| {
+            let spec = platform.services.get(&using.service);
+            (using.service.clone(), spec.and_then(|spec| connection(using, spec)).unwrap_or_default())
+        };
+        Self { connections: uses.iter().map(connection).collect() }
+    }
+
+    /// Resolves the references of a text. Whether its secrets are declared is not checked, because a rollback can restore a
+    /// reference to a secret that the spec no longer declares.
+    pub fn resolve(&self, text: &str) -> Resolved {
+        let mut resolved = Resolved::default();
+        let mut rest = text;
+        while let Some(start) = rest.find("${") {
+            resolved.literal.push_str(&rest[..start]);
+            rest = &rest[start..];
+            let Some(opening) = [SECRET, USES].into_iter().find(|opening| rest.starts_with(opening)) else {
+                resolved.literal.push_str("${");
+                rest = &rest[2..];
+                continue;
+            };
+            let Some((inner, after)) = rest[opening.len()..].split_once('}') else {
+                resolved.refuse(format!("`{opening}` is not closed"), "add `}`");
+                rest = "";
+                break;
+            };
+            if opening == SECRET {
+                resolve_secret(inner, &mut resolved);
+            } else {
+                self.resolve_part(inner, &mut resolved);
+            }
+            rest = after;
+        }
+        resolved.literal.push_str(rest);
+        resolved.end_literal();
+        resolved
+    }
+
+    fn resolve_part(&self, inner: &str, resolved: &mut Resolved) {
+        let named = inner.split_once('.').and_then(|(service, part)| Some((Name::new(service).ok()?, part)));
+        let Some((service, part)) = named else {
+            let help = "write `${uses:SERVICE.PART}`, for example `${uses:db.url}`";
+            return resolved.refuse(format!("invalid reference `{USES}{}}}`", shown(inner)), help);
+        };
+        let Some(connection) = self.connections.get(&service) else {
+            return resolved.refuse(format!("`{service}` is not listed in `uses`"), format!("add `{service}` to `uses`"));
+        };
+        match connection.part(part) {
+            Some(value) => resolved.push_part(&service, value),
+            // The entry of `uses` is wrong, and is reported there.
+            None if connection.parts.is_empty() => {}
+            None => {
+                let parts: Vec<&str> = connection.parts.iter().map(|(part, _)| *part).collect();
+                let message = format!("the connection to `{service}` has no part `{}`", shown(part));
+                resolved.refuse(message, format!("use one of: {}", parts.join(", ")));
+            }
+        }
+    }
+}
+
+fn resolve_secret(inner: &str, resolved: &mut Resolved) {
+    match Name::new(inner) {
+        Ok(name) => resolved.push_secret(declared_secret(&name)),
+        Err(_) => resolved.refuse(
+            format!("`{}` is not the name of a declared secret", shown(inner)),
+            "name an entry of the top-level `secrets`; for a used service's password, write `${uses:SERVICE.password}`",
+        ),
+    }
+}
+
+/// Connections do not depend on placement, so no members are passed. A service without users has only a host name.
+fn connection(using: &Use, spec: &ServiceSpec) -> Option<Connection> {
+    match kind(spec.kind.as_str())?.provider() {
+        Some(provider) => provider.connection(&using.service, spec, &[], &BTreeMap::new(), using.user.as_deref()),
+        None => Some(Connection::default().with("host", &using.service)),
+    }
+}
+
+/// The error for a secret that the spec does not declare; `None` if it does.
+pub fn undeclared(name: &Name, platform: &PlatformSpec) -> Option<Mistake> {
+    if platform.secrets.contains_key(name) {
+        return None;
+    }
+    let help = match muster_spec::nearest(name.as_str(), platform.secrets.keys().map(Name::as_str)) {
+        Some(near) => format!("did you mean `{near}`?"),
+        None => format!("add `{name}: {{ generate: 32 }}` or `{name}: {{ external: true }}` to the top-level `secrets`"),
+    };
+    Some(Mistake { message: format!("secret `{name}` is not declared"), help })
+}
+
+fn shown(text: &str) -> String {
+    text.chars().take(SHOWN_MAX).flat_map(char::escape_debug).collect()
+}

@@ -1,0 +1,103 @@
+//! Refuses what a coordinator of 0.1 would misread, until the state is in format 3.
+//!
+//! A service's settings are stored as written, and 0.1 silently takes the default for one that it cannot parse. So this
+//! module describes the settings of 0.1, and must not follow later changes to the kinds.
+
+use std::sync::LazyLock;
+
+use muster_model::spec::{PlatformSpec, ServiceSpec};
+use muster_model::view::Diagnostic;
+use muster_spec::Places;
+use serde_json::{Value, json};
+
+use crate::state::State;
+
+const KINDS: [&str; 6] = ["app", "mariadb", "nats", "postgres", "redis", "s3"];
+
+/// Every setting of an app in 0.1. A value stands for its JSON type, and `null` for any value.
+static APP: LazyLock<Value> = LazyLock::new(|| {
+    json!({
+        "image": "", "command": [""], "env": null, "networks": [""], "replicas": 0, "user": "UID",
+        "files": [{ "path": "", "content": "", "mode": "" }],
+        "ports": [{ "port": 0, "protocol": "", "audience": "", "publish": "" }],
+        "volumes": [{ "name": "", "path": "" }],
+        "probe": {
+            "http": { "port": 0, "path": "" }, "tcp": { "port": 0 }, "exec": { "argv": [""] },
+            "every": "DURATION", "timeout": "DURATION"
+        },
+        "uses": [{ "service": "", "user": "" }],
+        "stop": { "signal": "", "timeout": "DURATION" }
+    })
+});
+
+/// One refusal for each part of the spec that needs 0.2.
+pub fn refusals(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
+    if state.pins_images() {
+        return Vec::new();
+    }
+    let top = [("images", !spec.images.is_empty()), ("secrets", !spec.secrets.is_empty())];
+    let top = top.into_iter().filter(|(_, written)| *written).map(|(key, _)| (key.to_owned(), format!("`{key}`")));
+    let services = spec.services.iter().filter(|(name, written)| {
+        state.services.get(*name).is_none_or(|present| *present.spec != **written)
+    });
+    let services = services.filter_map(|(name, service)| {
+        let path = first_new(service)?;
+        Some((format!("services.{name}.{path}"), format!("`{path}`, as written here,")))
+    });
+    let refuse = |(path, what): (String, String)| {
+        let message = format!("{what} needs Muster 0.2.0 or later on every coordinator and on at least one host");
+        places.diagnostic(&path, message, "`muster upgrade` lists those that still need an upgrade")
+    };
+    top.chain(services).map(refuse).collect()
+}
+
+/// The path of the first setting that 0.1 would misread.
+fn first_new(service: &ServiceSpec) -> Option<String> {
+    if !KINDS.contains(&service.kind.as_str()) {
+        return Some("kind".to_owned());
+    }
+    if !service.routes.is_empty() {
+        return Some("routes".to_owned());
+    }
+    let is_app = service.kind.as_str() == "app";
+    service.settings.iter().find_map(|(key, value)| {
+        let is_old = match key.as_str() {
+            "env" | "files" if has_reference(value) => false,
+            _ if is_app => APP.get(key).is_some_and(|shape| fits(value, shape)),
+            "publish" => false,
+            "users" | "databases" | "buckets" | "policies" | "extensions" => {
+                value.as_array().is_some_and(|entries| entries.iter().all(Value::is_object))
+            }
+            "gcache" | "maxmemory" | "storage" => fits(value, &"SIZE".into()),
+            "node_timeout" => fits(value, &"DURATION".into()),
+            _ => true,
+        };
+        (!is_old).then(|| key.clone())
+    })
+}
+
+fn has_reference(value: &Value) -> bool {
+    let text = value.to_string();
+    text.contains("${secret:") || text.contains("${uses:")
+}
+
+fn fits(value: &Value, shape: &Value) -> bool {
+    let has_unit = |units: &[&str]| {
+        let number = |unit: &&str| value.as_str()?.strip_suffix(unit)?.trim_end().parse::<u64>().ok();
+        units.iter().any(|unit| number(unit).is_some())
+    };
+    match (shape, value) {
+        (Value::Null, _) | (Value::Number(_), Value::Number(_)) => true,
+        (Value::String(form), _) => match form.as_str() {
+            "UID" => value.as_u64().is_some_and(|id| (1..=65_535).contains(&id)),
+            "DURATION" => has_unit(&["ms", "s", "m", "h", "d"]),
+            "SIZE" => value.is_u64() || has_unit(&["", "B", "kB", "MB", "GB", "TB", "KiB", "MiB", "GiB", "TiB"]),
+            _ => value.is_string(),
+        },
+        (Value::Array(_), Value::Array(items)) => items.iter().all(|item| fits(item, &shape[0])),
+        (Value::Object(shapes), Value::Object(fields)) => {
+            fields.iter().all(|(key, field)| shapes.get(key).is_some_and(|shape| fits(field, shape)))
+        }
+        _ => false,
+    }
+}
