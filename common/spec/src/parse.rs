@@ -122,11 +122,12 @@ fn mistyped(value: &Value, places: &Places, path: &str, message: &str) -> Option
         other => other.get(step),
     });
     let around = around?.as_object()?;
-    if missing == "kind" && around.contains_key("image") {
+    let meant = around.keys().find_map(|key| Some((key, foreign::meant_for(key, missing)?)));
+    if meant.is_none() && missing == "kind" && around.contains_key("image") {
         let help = "add `kind: app` to run this image, or convert a Compose file with `muster import compose`";
         return Some(places.diagnostic(path, plain(message), help));
     }
-    let (written, help) = around.keys().find_map(|key| Some((key, foreign::meant_for(key, missing)?)))?;
+    let (written, help) = meant?;
     let at = if path.is_empty() { written.clone() } else { format!("{path}.{written}") };
     Some(places.diagnostic(&at, format!("unknown field `{written}`"), help))
 }

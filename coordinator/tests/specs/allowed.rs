@@ -40,6 +40,9 @@ const OPTIONAL: &str = "detection services mesh mesh.* networks.*.egress service
 const FREE_TEXT: &str =
     "services.*.command.* services.*.probe.exec.argv.* services.*.files.*.content services.*.env.*";
 
+const NAMED_ENTRIES: &str = "services.*.users services.*.users.* services.*.databases services.*.databases.* \
+    services.*.buckets services.*.buckets.*";
+
 /// All of them.
 pub const RULES: &[Rule] = &[
     valid("missing", OPTIONAL, "", "has a default, or is something more that the platform shall have"),
@@ -91,12 +94,22 @@ pub const RULES: &[Rule] = &[
     ),
     valid("odd key", "services.*.env.*", "capitals", "the key is a name that the operator chooses"),
     valid("path as key", "services.*.parameters.*", "a.b", "a parameter of an extension"),
+    valid("wrong type", NAMED_ENTRIES, "word|number|list", "a name stands for the entry with that name"),
+    valid(
+        "wrong type",
+        "services.*.ports.* services.*.probe.http services.*.probe.tcp",
+        "number",
+        "a port stands for the mapping with that port",
+    ),
+    valid("wrong type", "services.*.probe.exec", "word|number|fraction|list", "a command stands for `argv`"),
+    valid("wrong type", "services.*.files.*.mode", "number", "a mode is octal"),
+    valid("wrong type|out of range", "services.*.user", "word|truth|0", "a user of the image, or root"),
     valid("wrong type", "services.*.resources.cpus", "number|fraction", "cores are whole or not"),
     valid("out of range", "services.*.replace_after services.*.update.soak", "0s", "at once"),
     valid(
         "wrong unit",
         "services.*.parameters.*",
-        "\"7\"|5|5min",
+        "\"7 \"|5",
         "PostgreSQL reads quoted numbers, and its own units",
     ),
     valid("wrong type", "services.*.parameters.*", "number", "a number in the parameter's own unit"),
@@ -113,6 +126,7 @@ pub const RULES: &[Rule] = &[
         "PostgreSQL sets it no upper limit",
     ),
     valid("odd text", "services.*.parameters.*", "space before", "PostgreSQL skips the space"),
+    elsewhere("wrong type", NAMED_ENTRIES, "another name; told where the former one is used"),
     elsewhere("missing|empty|unknown key", "networks networks.*", "told where the network is used"),
     elsewhere(
         "missing|empty",

@@ -30,7 +30,7 @@ fn bombs() -> Vec<(&'static str, String)> {
         ("deep below the limit", nest("[", "]", 39)),
         ("deep blocks", format!("{head}{}", many(&|n| format!("{}k:\n", " ".repeat(n)), 600))),
         ("long keys in each other", format!("{head}{steps}{}- x\n", "  ".repeat(39))),
-        ("merge key", merge.to_owned()),
+        ("merge of foreign fields", merge.to_owned()),
         ("merge of itself", format!("{head}x: &a\n  <<: *a\n")),
         ("many keys", head.to_owned() + &many(&|n| format!("k{n}: 1\n"), 20_000)),
         ("long key over many elements", long_key),

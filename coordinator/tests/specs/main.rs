@@ -12,13 +12,15 @@ mod meaning;
 mod mutate;
 mod properties;
 mod schema;
+mod spellings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::catch_unwind;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use muster_coordinator::rpc::validate::judge;
+use muster_model::spec::PlatformSpec;
 use muster_model::view::Diagnostic;
 use serde_json::Value;
 
@@ -52,6 +54,12 @@ fn verdict(yaml: &str) -> Result<Option<Vec<Diagnostic>>, String> {
     let verdict = catch_unwind(|| judge(yaml).err()).map_err(|_| "panicked".to_owned())?;
     let took = began.elapsed();
     if took > TIME_MAX { Err(format!("took {took:?}")) } else { Ok(verdict) }
+}
+
+/// The stored spec or the errors, without their lines.
+fn outcome(yaml: &str) -> Result<PlatformSpec, BTreeSet<String>> {
+    let messages = |found: Vec<Diagnostic>| found.into_iter().map(|one| one.message).collect();
+    judge(yaml).map(|parsed| parsed.spec).map_err(messages)
 }
 
 /// What is wrong with the answer to a wrong file.
@@ -91,7 +99,7 @@ struct Count {
 fn judge_all(mutations: &[Mutation], used: &mut [bool]) -> (BTreeMap<&'static str, Count>, Vec<String>) {
     let (mut counts, mut failures) = (BTreeMap::<_, Count>::new(), Vec::new());
     for mutation in mutations {
-        let Mutation { class, path, how, yaml, lines, suggest } = mutation;
+        let Mutation { class, path, how, yaml, lines, suggest, same_as } = mutation;
         let count = counts.entry(*class).or_default();
         let mut fail = |why: &str| failures.push(format!("{class}: {path}: {how}: {why}"));
         let found = match verdict(yaml) {
@@ -104,9 +112,12 @@ fn judge_all(mutations: &[Mutation], used: &mut [bool]) -> (BTreeMap<&'static st
         sample(class, path, how, &found);
         let told = found.as_ref().map(|found| complaint(found, lines, suggest.as_deref()));
         let rule = allowed::rule(class, path, how, told.is_some());
+        let is_respelled = || same_as.as_ref().is_some_and(|other| outcome(other) == outcome(yaml));
         match (told, rule) {
             (Some(None), _) => count.refused += 1,
             (Some(Some(_)), Some((at, _))) => (used[at], count.refused) = (true, count.refused + 1),
+            (Some(Some(_)), None) if is_respelled() => count.refused += 1,
+            (None, None) if is_respelled() => count.allowed += 1,
             (Some(Some(why)), None) => fail(&why),
             (None, Some((at, _))) => (used[at], count.allowed) = (true, count.allowed + 1),
             (None, None) => fail("accepted silently"),

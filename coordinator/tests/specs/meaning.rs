@@ -95,7 +95,7 @@ fn apps() -> Vec<(&'static str, String)> {
         ),
         ("no replicas", app("    replicas: 0 # <-\n")),
         ("too many replicas", app("    replicas: 101 # <-\n")),
-        ("runs as root", app("    user: 0 # <-\n")),
+        ("a negative user", app("    user: -1 # <-\n")),
         ("two probes", app("    probe:\n      tcp: {port: 1}\n      http: {port: 1} # <-\n")),
         ("a probe that asks nothing", app("    probe: # <-\n      every: 2s\n")),
         ("image with a space", app("    command: [x]\n").replace("a:1", "\"a b:1\" # <-")),

@@ -15,6 +15,8 @@ pub struct Mutation {
     pub lines: Vec<u64>,
     /// What the remedy must suggest.
     pub suggest: Option<String>,
+    /// The file of which this one may be another spelling.
+    pub same_as: Option<String>,
 }
 
 enum Edit {
@@ -43,6 +45,11 @@ pub fn all(root: &Node) -> Vec<Mutation> {
 }
 
 fn make(root: &Node, path: &Path, change: Change) -> Mutation {
+    let same_as = canonical(root.at(path), &change.edit).and_then(|edit| {
+        let is_item = matches!(root.at(&path[..path.len() - 1]), Node::List(_));
+        let change = Change { class: "", how: String::new(), edit, suggest: None };
+        (!is_item || matches!(change.edit, Edit::Value(_))).then(|| make(root, path, change).yaml)
+    });
     let mut document = root.clone();
     let (step, around) = path.split_last().expect("no change of the root");
     let parent = document.at_mut(around);
@@ -77,7 +84,24 @@ fn make(root: &Node, path: &Path, change: Change) -> Mutation {
     if renamed && suggest.is_none() {
         told.push(lines[around]);
     }
-    Mutation { class, path: root.words(path), how, yaml, lines: told, suggest }
+    Mutation { class, path: root.words(path), how, yaml, lines: told, suggest, same_as }
+}
+
+/// What an edit of the value `old` means, if it is accepted as another spelling.
+fn canonical(old: &Node, edit: &Edit) -> Option<Edit> {
+    let Edit::Value(new) = edit else { return None };
+    let value = match (old, new) {
+        (_, Node::Scalar(new)) if new == "null" => return Some(Edit::Gone),
+        (Node::Map(_), Node::Scalar(new)) if new.is_empty() => Node::Map(Vec::new()),
+        (Node::Map(_), Node::List(items)) if items.is_empty() => Node::Map(Vec::new()),
+        (Node::List(_), Node::Scalar(new)) if new.is_empty() || new == "\"\"" => Node::List(Vec::new()),
+        (Node::List(_), Node::Scalar(_)) => Node::List(vec![new.clone()]),
+        (Node::Scalar(old), Node::Scalar(new)) if sort(old) == "text" && sort(new) != "text" => {
+            Node::Scalar(text(new))
+        }
+        _ => return None,
+    };
+    Some(Edit::Value(value))
 }
 
 fn changes(root: &Node, path: &Path) -> Vec<Change> {
@@ -163,7 +187,7 @@ fn scalars(node: &Node) -> Vec<(&'static str, String, String)> {
                 add("out of range", other);
             }
         }
-        for other in ["7s", "7 MiB", "0x", "1_000", "\"7\""] {
+        for other in ["7s", "7 MiB", "0x", "1__0", "\"7 \""] {
             add("wrong unit", other);
         }
         return found;
@@ -173,7 +197,7 @@ fn scalars(node: &Node) -> Vec<(&'static str, String, String)> {
         && plain.chars().all(|c| c.is_ascii_alphanumeric())
         && plain.ends_with(|c: char| c.is_ascii_alphabetic());
     if quantity {
-        for other in ["5 parsecs", "5", "-5s", "1.5x", "5GIB", "5min", "s", "MiB", "1h30m", "0x10s"] {
+        for other in ["5 parsecs", "5", "-5s", "1.5x", "5GIG", "5mn", "s", "MiB", "30m1h", "0x10s"] {
             add("wrong unit", other);
         }
         for other in ["0s", "0MiB", "99999999999d", "99999999999TiB", "18446744073709551615s", "20000d"] {

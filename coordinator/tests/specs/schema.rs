@@ -19,13 +19,13 @@ fn text() -> String {
 }
 
 /// The schema, ready to be asked.
-struct Editor {
+pub struct Editor {
     schemas: Schemas,
     index: SchemaIndex,
 }
 
 impl Editor {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let mut compiler = Compiler::new();
         compiler.add_resource("spec.json", muster_core::query::schema::of_spec()).expect("a document");
         let mut schemas = Schemas::new();
@@ -34,9 +34,13 @@ impl Editor {
     }
 
     /// What it says against a file; absent = nothing. Files that are no data at all are not asked about.
-    fn complaint(&self, yaml: &str) -> Option<String> {
+    pub fn complaint(&self, yaml: &str) -> Option<String> {
         let (value, _) = muster_spec::parse_document::<Value>(yaml).ok()?;
-        self.schemas.validate(&value, self.index).err().map(|error| error.to_string())
+        self.complaint_about(&value)
+    }
+
+    pub fn complaint_about(&self, document: &Value) -> Option<String> {
+        self.schemas.validate(document, self.index).err().map(|error| error.to_string())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The spellings of single service fields, which their types alone do not imply.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
@@ -7,8 +8,8 @@ use serde_json::{Value, json};
 use super::by_schema::{decimal, respell};
 use crate::tree::{Node, Tree};
 
-/// Lists of names that Compose also writes as mappings.
-pub(super) const NAME_LISTS: [&str; 2] = ["networks", "depends_on"];
+/// Stop signals, which may be written without `SIG`.
+pub(super) const SIGNALS: [&str; 5] = ["TERM", "INT", "QUIT", "USR1", "HUP"];
 
 /// Common modes in decimal, as JSON and Kubernetes write them: 420 is 0644.
 const DECIMAL_MODES: [u32; 16] = [256, 288, 292, 320, 360, 365, 384, 416, 420, 432, 436, 438, 448, 488, 493, 511];
@@ -22,12 +23,7 @@ pub(super) static WORDS: LazyLock<Value> =
 
 /// Respells these fields of a service.
 pub(super) fn service(service: &mut Tree) {
-    if let Some(resources) = service.get_mut("resources") {
-        flatten_resources(resources);
-    }
-    for key in NAME_LISTS {
-        service.get_mut(key).into_iter().for_each(names);
-    }
+    service.get_mut("networks").into_iter().for_each(network_names);
     for key in ["files", "secrets"] {
         let Some(field) = service.get_mut(key) else { continue };
         let entries = if matches!(field.node, Node::List(_)) { field.children() } else { vec![field] };
@@ -37,7 +33,6 @@ pub(super) fn service(service: &mut Tree) {
         exec.get_mut("argv").into_iter().for_each(|argv| respell(argv, &WORDS));
     }
     if let Some(Node::Text(signal)) = at(service, "stop", "signal")
-        && !signal.to_ascii_uppercase().starts_with("SIG")
         && SIGNALS.iter().any(|name| name.eq_ignore_ascii_case(signal))
     {
         signal.insert_str(0, "SIG");
@@ -46,15 +41,14 @@ pub(super) fn service(service: &mut Tree) {
     service.get_mut("jobs").map(Tree::children).into_iter().flatten().for_each(program);
 }
 
-/// Stop signals, which may be written without `SIG`.
-pub(super) const SIGNALS: [&str; 5] = ["TERM", "INT", "QUIT", "USR1", "HUP"];
-
 fn at<'a>(tree: &'a mut Tree, section: &str, key: &str) -> Option<&'a mut Node> {
     Some(&mut tree.get_mut(section)?.get_mut(key)?.node)
 }
 
-/// What a program receives is the text as typed: `1.10` and `yes` do not become `1.1` and `true`.
+/// The fields that a service and its jobs have in common. A program receives text as it was typed: `1.10` and `yes`
+/// do not become `1.1` and `true`.
 fn program(owner: &mut Tree) {
+    owner.get_mut("resources").into_iter().for_each(flatten_resources);
     for (key, schema) in [("env", &ENV), ("command", &WORDS), ("entrypoint", &WORDS)] {
         owner.get_mut(key).into_iter().for_each(|field| respell(field, schema));
     }
@@ -71,7 +65,7 @@ fn flatten_resources(resources: &mut Tree) {
             _ => flat.push((key, value)),
         }
     }
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for (key, value) in &mut flat {
         if key == "cpu" {
             key.push('s');
@@ -89,22 +83,16 @@ fn flatten_resources(resources: &mut Tree) {
     *entries = flat;
 }
 
-/// The keys of a mapping as a list, if the values ask for nothing that Muster would not do anyway.
-fn names(field: &mut Tree) {
+/// Compose also writes a service's networks as a mapping of names to options.
+fn network_names(field: &mut Tree) {
     let Node::Entries(entries) = &field.node else { return };
     let item = |(name, options): &(String, Tree)| {
-        let is_default = |(key, value): &(String, Tree)| {
-            key == "condition" && matches!(value.node.typed(), Some("service_started" | "service_healthy"))
-        };
         let is_mapping = matches!(options.node, Node::Blank | Node::Null | Node::Entries(_));
-        if is_mapping && options.entries().iter().all(is_default) {
+        if is_mapping && options.entries().is_empty() {
             return options.with(Node::Text(name.clone()));
         }
-        let help = match options.get("condition").and_then(|condition| condition.node.typed()) {
-            Some("service_completed_successfully") => "make that service a job with `run: before-rollout`",
-            _ => "write a list of names",
-        };
-        options.with(Node::wrong(format!("the options of `{}` are not supported", name.escape_debug()), help))
+        let help = "write a list of names; Muster assigns addresses, and a service is reached by its own name";
+        options.with(Node::wrong("a service's network has no options", help))
     };
     field.node = Node::List(entries.iter().map(item).collect());
 }

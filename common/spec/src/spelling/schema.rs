@@ -49,13 +49,14 @@ impl<'a> Form<'a> {
     pub(super) fn is(self, json_type: &str) -> bool {
         match &self.0["type"] {
             Value::Array(types) => types.iter().any(|one| one == json_type),
+            Value::Null => json_type == "string" && self.choices().next().is_some(),
             one => one == json_type,
         }
     }
 
     /// Whether it allows any value.
     pub(super) fn is_open(self) -> bool {
-        self.0.get("type").is_none()
+        ["type", "enum", "const"].iter().all(|keyword| self.0.get(keyword).is_none())
     }
 
     /// The values of an enumeration.

@@ -2,20 +2,15 @@
 
 use serde_json::{Value, json};
 
-use super::by_name::{ENV, NAME_LISTS, SIGNALS, WORDS};
+use super::by_name::{ENV, SIGNALS, WORDS};
 use super::by_schema::{FALSE_WORDS, TRUE_WORDS};
 use super::schema::{Form, allows, forms};
 
 /// Like [`widen`], for all fields of a service of one kind.
 pub fn widen_service(service: &mut Value) {
     let fields = &mut service["properties"];
-    let resources = &mut fields["resources"]["properties"];
-    resources["cpus"]["type"] = json!(["number", "string"]);
-    resources["cpus"]["pattern"] = json!("^[0-9.]+m?$");
-    resources["cpu"] = resources["cpus"].clone();
-    resources["limits"] = json!({ "type": "object", "properties": resources, "additionalProperties": false });
-    for key in NAME_LISTS {
-        fields.get_mut(key).into_iter().for_each(|list| or(list, json!({ "type": "object" })));
+    if let Some(networks) = fields.get_mut("networks") {
+        or(networks, json!({ "type": "object" }));
     }
     if let Some(signal) = fields.pointer_mut("/stop/properties/signal") {
         or(signal, any_case(SIGNALS));
@@ -30,7 +25,14 @@ pub fn widen_service(service: &mut Value) {
     widen_parts(service);
 }
 
+/// The fields that a service and its jobs have in common.
 fn program(fields: &mut Value) {
+    if let Some(resources) = fields.pointer_mut("/resources/properties") {
+        resources["cpus"]["type"] = json!(["number", "string"]);
+        resources["cpus"]["pattern"] = json!("^[0-9.]+m?$");
+        resources["cpu"] = resources["cpus"].clone();
+        resources["limits"] = json!({ "type": "object", "properties": resources, "additionalProperties": false });
+    }
     for (key, schema) in [("env", &ENV), ("command", &WORDS), ("entrypoint", &WORDS)] {
         let Some(field) = fields.get_mut(key) else { continue };
         let description = field["description"].take();
