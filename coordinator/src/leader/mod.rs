@@ -15,6 +15,7 @@ mod observe;
 mod pins;
 pub mod pushes;
 mod reconcile;
+mod route_secrets;
 pub mod sessions;
 mod state_copies;
 
@@ -70,6 +71,7 @@ impl Leader {
             self.offer_images(),
             self.pin_images(),
             self.copy_images(),
+            self.obtain_route_secrets(),
             self.give_keepsakes()
         );
     }

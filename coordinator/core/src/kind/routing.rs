@@ -1,10 +1,64 @@
-//! What a gateway is rendered from, besides its own spec.
+//! What a gateway is rendered from, besides its own spec, and what other kinds offer to it.
 
+use std::net::SocketAddrV4;
+
+use muster_model::ids::Name;
+use muster_model::spec::{RouteSpec, ServiceSpec};
 use serde::Serialize;
 
-/// The platform's routes, with their backends and certificates.
+use super::Problem;
+
+/// A kind that routes can lead to.
+pub trait Routable: Sync {
+    /// The port that a route names, or the service's default one.
+    ///
+    /// # Errors
+    /// The port cannot be routed, or there is no default. The problem's path is `port`.
+    fn http_port(&self, spec: &ServiceSpec, port: Option<u16>) -> Result<HttpPort, Problem>;
+}
+
+/// A port of a service that speaks HTTP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HttpPort {
+    /// The port that the gateway connects to.
+    pub port: u16,
+    /// Whether it is open to the network even if no route of the service names it.
+    pub listed: bool,
+    /// The networks in which it can be reached.
+    pub networks: Vec<Name>,
+    /// The role of the child service that listens on it; absent = the service's own members.
+    pub child: Option<Name>,
+    /// Whether it requires TLS, with the service's certificate.
+    pub tls: bool,
+    /// How the gateway checks each backend.
+    pub check: Option<HttpCheck>,
+}
+
+/// An active health check: a GET request that must return 2xx or 3xx.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct HttpCheck {
+    /// The port.
+    pub port: u16,
+    /// Path and query.
+    pub path: String,
+    /// Milliseconds between two checks.
+    pub every_ms: u64,
+    /// Milliseconds until a check fails.
+    pub timeout_ms: u64,
+}
+
+/// A gateway's routes, with their backends and certificates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Routing {}
+pub struct Routing {
+    /// The routes.
+    pub routes: Vec<Route>,
+    /// One certificate for each host name that has one.
+    pub certificates: Vec<SecretVersion>,
+    /// The certificate for clients that ask for any other name.
+    pub default_certificate: Option<SecretVersion>,
+    /// The thumbprint of the ACME account's key, with which challenges are answered.
+    pub acme_thumbprint: Option<String>,
+}
 
 impl Routing {
     /// Whether there is nothing to route.
@@ -12,4 +66,43 @@ impl Routing {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+}
+
+/// A stored secret at one version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct SecretVersion {
+    /// Its full name.
+    pub name: String,
+    /// Its version.
+    pub version: u64,
+}
+
+/// A route, resolved against the members that exist.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Route {
+    /// The route as written.
+    pub spec: RouteSpec,
+    /// Where its requests go.
+    pub upstream: Upstream,
+    /// Where `forward_auth` asks.
+    pub auth: Option<Upstream>,
+    /// The validated user list of `basic_auth`.
+    pub users: Option<SecretVersion>,
+    /// A declared secret that is unset or invalid. While there is one, the route responds with 503.
+    pub unusable_secret: Option<Name>,
+}
+
+/// The backends of one port of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Upstream {
+    /// The service.
+    pub service: Name,
+    /// The port.
+    pub port: u16,
+    /// The backends that receive requests.
+    pub servers: Vec<SocketAddrV4>,
+    /// See [`HttpPort::tls`].
+    pub tls: bool,
+    /// See [`HttpPort::check`].
+    pub check: Option<HttpCheck>,
 }

@@ -5,11 +5,13 @@ mod etcd;
 #[cfg(test)]
 mod examples;
 mod exporter;
+pub mod gateway;
 #[cfg(test)]
 pub(crate) mod golden;
 mod haproxy;
 #[cfg(test)]
 mod injection;
+mod job;
 mod mariadb;
 mod nats;
 mod postgres;
@@ -17,16 +19,19 @@ mod redis;
 mod s3;
 mod writer;
 
+pub use job::EXIT as JOB_EXIT;
 pub use writer::IMAGE as WRITER_IMAGE;
 
 use crate::kind::Kind;
 
 /// Every kind, by name.
-pub static ALL: [&dyn Kind; 13] = [
+pub static ALL: [&dyn Kind; 15] = [
     &app::App,
     &etcd::Etcd,
     &exporter::Exporter,
+    &gateway::Gateway,
     &haproxy::Haproxy,
+    &job::Job,
     &mariadb::Mariadb,
     &mariadb::arbitrator::Arbitrator,
     &mariadb::router::MAXSCALE,

@@ -1,5 +1,7 @@
 //! Which certificates services show to their clients: for what names, and when a new one is due. Makes none.
 
+pub mod gateway;
+
 use std::collections::BTreeSet;
 
 use muster_model::ids::Name;
@@ -28,7 +30,7 @@ pub struct CertificateNeed {
 #[must_use]
 pub fn needed_certificates(state: &State, now: Timestamp) -> Vec<CertificateNeed> {
     let wanted = state.services.iter().filter(|(_, service)| service.removing.is_none());
-    wanted.filter_map(|(name, service)| needed(state, name, service, now)).collect()
+    wanted.filter_map(|(name, service)| needed(state, name, service, now)).chain(gateway::needed(state, now)).collect()
 }
 
 /// Whether a secret, or its next value, is a certificate with its key.
@@ -50,7 +52,12 @@ pub fn of_another_ca(state: &State) -> Vec<Name> {
     };
     // Without members nobody shows it, and nobody makes another one.
     let shown = |name: &Name| !state.members_of(name).is_empty();
-    wanted.map(|(name, _)| name).filter(|name| old(name) && shown(name)).cloned().collect()
+    let has_old = |name: &&Name| {
+        let signed = gateway::platform_signed(state, name);
+        signed.iter().filter_map(|(secret, _)| gateway::note(state, secret)).any(|note| !is_present(state, note))
+    };
+    let gateways = gateway::gateways(state).map(|(name, _)| name).filter(has_old);
+    wanted.map(|(name, _)| name).filter(|name| old(name) && shown(name)).chain(gateways).cloned().collect()
 }
 
 fn is_present(state: &State, note: &CertificateNote) -> bool {
@@ -99,6 +106,14 @@ fn is_asked_for(state: &State, secret: &str, version: u64) -> bool {
 /// Members and proxies by name and address. Nobody else's: an address may belong to another service later.
 fn names(state: &State, service: &Name, peers: &[Peer]) -> BTreeSet<String> {
     let mut names = BTreeSet::from([service.to_string()]);
+    // A coordinator of 0.1 would replace a certificate that has this name.
+    let read = crate::kind::connection::read_name(service).filter(|_| state.pins_images());
+    names.extend(read.map(|name| name.to_string()));
+    // For `muster tunnel`.
+    names.extend(["localhost", "127.0.0.1"].map(str::to_owned).into_iter().filter(|_| state.pins_images()));
+    let children = child_peers(state, service);
+    let published = state.services.get(service).and_then(|row| kind_of(row)?.provider()?.published(&row.spec));
+    names.extend(published.into_iter().flat_map(|port| crate::kind::publish::hosts(state, port, peers, &children)));
     let mut add = |owner: &str, peers: &[Peer]| {
         for peer in peers {
             names.insert(format!("{owner}-{}", peer.slot));
@@ -106,7 +121,6 @@ fn names(state: &State, service: &Name, peers: &[Peer]) -> BTreeSet<String> {
         }
     };
     add(service.as_str(), peers);
-    let children = child_peers(state, service);
     let proxies = children.iter().filter(|(role, _)| role.as_str() == "proxy");
     for (role, peers) in proxies {
         add(&format!("{service}-{role}"), peers);

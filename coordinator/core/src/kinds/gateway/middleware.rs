@@ -1,0 +1,103 @@
+//! The Traefik middleware of one route.
+
+use std::collections::BTreeMap;
+
+use muster_model::spec::{AddressRange, ForwardAuth, RouteSpec};
+use serde_json::{Value, json};
+
+use super::document::duration;
+use super::render::secret_path;
+use super::routes;
+use crate::kind::routing::Route;
+
+/// Headers that describe the request to a `forward_auth` service, and that a load balancer may pass on from a client.
+const DESCRIBING_HEADERS: [&str; 4] =
+    ["X-Forwarded-Host", "X-Forwarded-Method", "X-Forwarded-Prefix", "X-Forwarded-Uri"];
+/// Longest response of a `forward_auth` service, such as a login page.
+const AUTH_RESPONSE_MAX: u64 = 1 << 20;
+
+/// Middleware in the order in which a request passes it, each with a name that is unique within its route.
+pub type Chain = Vec<(String, Value)>;
+
+/// Responds with a fixed text.
+pub fn respond(status: u16, body: &str) -> Value {
+    json!({ "plugin": { "respond": { "status": status, "body": body } } })
+}
+
+/// The middleware that decides by the client's address. `proxies` are those that reported it in `X-Forwarded-For`;
+/// without any, it is the address of the connection.
+pub fn admission(route: &RouteSpec, proxies: &[AddressRange]) -> Chain {
+    let strategy = (!proxies.is_empty()).then(|| json!({ "excludedIPs": proxies }));
+    let mut chain = Chain::new();
+    if let Some(ranges) = &route.allow {
+        let mut allow = json!({ "sourceRange": ranges });
+        if let Some(strategy) = &strategy {
+            allow["ipStrategy"] = strategy.clone();
+        }
+        chain.push(("allow".to_owned(), json!({ "ipAllowList": allow })));
+    }
+    if let Some(limit) = &route.rate_limit {
+        let period = duration(limit.period.map_or(1_000, |period| period.0.0));
+        let mut limit = json!({ "average": limit.average, "burst": limit.burst.unwrap_or(limit.average), "period": period });
+        if let Some(strategy) = strategy {
+            limit["sourceCriterion"] = json!({ "ipStrategy": strategy });
+        }
+        chain.push(("limit".to_owned(), json!({ "rateLimit": limit })));
+    }
+    chain
+}
+
+/// The middleware between admission and the backend. `auth_origin` is where `forward_auth` requests go.
+pub fn forwarding(route: &Route, auth_origin: &str, proxied: bool) -> Chain {
+    let mut chain = Chain::new();
+    let mut add = |name: &str, middleware| chain.push((name.to_owned(), middleware));
+    let spec = &route.spec;
+    if !spec.headers.response.is_empty() {
+        add("response-headers", json!({ "headers": { "customResponseHeaders": spec.headers.response } }));
+    }
+    if let Some(users) = &route.users {
+        // Traefik reads the file only when the configuration changes, so the version is part of the name.
+        let auth = json!({ "usersFile": secret_path(users), "realm": spec.host, "removeHeader": true });
+        add(&format!("users-v{}", users.version), json!({ "basicAuth": auth }));
+    }
+    if let Some(auth) = &spec.forward_auth {
+        let forged = forgeable_headers(auth, proxied);
+        if !forged.is_empty() {
+            add("forged-headers", json!({ "headers": { "customRequestHeaders": forged } }));
+        }
+        add("auth", forward_auth(auth, auth_origin, proxied));
+    }
+    if spec.strip_prefix {
+        add("strip", json!({ "stripPrefix": { "prefixes": [routes::prefix(spec)] } }));
+    }
+    if !spec.headers.request.is_empty() {
+        add("request-headers", json!({ "headers": { "customRequestHeaders": spec.headers.request } }));
+    }
+    chain
+}
+
+/// Headers to remove from the client's request. CGI-style servers read `X_User` as `X-User`.
+fn forgeable_headers(auth: &ForwardAuth, proxied: bool) -> BTreeMap<String, &'static str> {
+    let copied = auth.response_headers.iter().filter(|name| !is_credential(name));
+    let aliases = copied.flat_map(|name| [name.replace('_', "-"), name.replace('-', "_")]);
+    let describing = DESCRIBING_HEADERS.iter().filter(|_| proxied).map(|name| (*name).to_owned());
+    aliases.chain(describing).map(|name| (name, "")).collect()
+}
+
+/// The authentication service must see these. Traefik replaces them afterwards.
+fn is_credential(header: &str) -> bool {
+    ["authorization", "cookie"].iter().any(|name| header.eq_ignore_ascii_case(name))
+}
+
+fn forward_auth(auth: &ForwardAuth, origin: &str, proxied: bool) -> Value {
+    let mut middleware = json!({
+        "address": format!("{origin}{}", auth.path.as_deref().unwrap_or("/")),
+        "trustForwardHeader": proxied,
+        "preserveLocationHeader": true,
+        "maxResponseBodySize": AUTH_RESPONSE_MAX,
+    });
+    if !auth.response_headers.is_empty() {
+        middleware["authResponseHeaders"] = json!(auth.response_headers);
+    }
+    json!({ "forwardAuth": middleware })
+}

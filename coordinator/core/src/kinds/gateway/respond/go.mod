@@ -1,0 +1,3 @@
+module muster.invalid/respond
+
+go 1.22

@@ -1,0 +1,255 @@
+//! Traefik's dynamic configuration: routers, services and certificates.
+
+use std::net::Ipv4Addr;
+
+use muster_model::spec::{RouteProtocol, RouteSpec};
+use serde_json::{Map, Value, json};
+
+use super::document::duration;
+use super::middleware::{self, Chain, respond};
+use super::render::{CA_FILE, HTTP, HTTPS, INTERNAL, INTERNAL_PORT, LOADED_PATH, LOOPBACK, secret_path};
+use super::{Settings, routes};
+use crate::kind::routing::{Route, Routing, SecretVersion, Upstream};
+
+/// The path that load balancers check, under any host name. It fails as soon as the member begins to stop.
+const HEALTH_PATH: &str = "/.muster/health";
+const CHALLENGE_RULE: &str = r"PathRegexp(`^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$`)";
+/// The service of routers whose middleware responds by itself.
+const NO_SERVICE: &str = "noop@internal";
+
+/// Priorities: the gateway's own paths, then exact hosts, then wildcards. Within each, the longest prefix wins.
+const OWN_PRIORITY: usize = 30_000;
+const GUARD_PRIORITY: usize = 20_000;
+const EXACT_PRIORITY: usize = 10_000;
+const WILDCARD_PRIORITY: usize = 1_000;
+
+/// Attempts to connect. Concurrent requests share the rotation, so a retry can pick the same dead backend again.
+const ATTEMPTS: u32 = 10;
+const DIAL_TIMEOUT_MS: u64 = 1_000;
+/// A request that was sent on an idle connection to a lost host cannot be retried, so these are not kept for long.
+/// It is also below the keep-alive timeouts of common servers.
+const IDLE_TIMEOUT_MS: u64 = 1_500;
+
+struct Builder<'a> {
+    settings: &'a Settings,
+    routers: Map<String, Value>,
+    middlewares: Map<String, Value>,
+    services: Map<String, Value>,
+    transports: Map<String, Value>,
+}
+
+/// What a router matches, and where it sends a request.
+struct Router<'a> {
+    rule: &'a str,
+    priority: usize,
+    middlewares: &'a [String],
+    service: &'a str,
+}
+
+/// The whole configuration. `id` is returned to the readiness probe.
+pub fn configuration(settings: &Settings, routing: &Routing, id: &str) -> Value {
+    let mut builder =
+        Builder { settings, routers: Map::new(), middlewares: Map::new(), services: Map::new(), transports: Map::new() };
+    builder.own_paths(routing, id);
+    for (index, route) in routing.routes.iter().enumerate() {
+        let name = format!("{}_{index}", route.upstream.service);
+        builder.route(&name, index, route);
+        if can_be_bypassed(&route.spec, routing) {
+            let rule = format!("{} && PathRegexp(`(?i)%2f|%5c`)", host_rule(&route.spec.host));
+            let refusal = respond(400, "Encoded slashes are not allowed on this host.\n");
+            builder.fixed(&format!("{name}_guard"), &[HTTP, HTTPS], &rule, GUARD_PRIORITY, refusal);
+        }
+    }
+    let sections = [
+        ("routers", builder.routers),
+        ("middlewares", builder.middlewares),
+        ("services", builder.services),
+        ("serversTransports", builder.transports),
+    ];
+    // Traefik rejects a file with an empty section.
+    let sections = sections.into_iter().filter(|(_, section)| !section.is_empty());
+    let http: Map<String, Value> = sections.map(|(key, section)| (key.to_owned(), section.into())).collect();
+    json!({ "http": http, "tls": tls(routing) })
+}
+
+fn tls(routing: &Routing) -> Value {
+    let files = |secret: &SecretVersion| json!({ "certFile": secret_path(secret), "keyFile": secret_path(secret) });
+    let mut tls = json!({ "options": { "default": { "minVersion": "VersionTLS12" } } });
+    if !routing.certificates.is_empty() {
+        tls["certificates"] = routing.certificates.iter().map(files).collect();
+    }
+    if let Some(default) = &routing.default_certificate {
+        tls["stores"] = json!({ "default": { "defaultCertificate": files(default) } });
+    }
+    tls
+}
+
+fn host_rule(host: &str) -> String {
+    match routes::wildcard_domain(host) {
+        Some(domain) => format!(r"HostRegexp(`^[^.]+\.{}$`)", domain.replace('.', r"\.")),
+        None => format!("Host(`{host}`)"),
+    }
+}
+
+fn rule(route: &RouteSpec) -> String {
+    match routes::prefix(route) {
+        "" => host_rule(&route.host),
+        prefix => format!("{} && (Path(`{prefix}`) || PathPrefix(`{prefix}/`))", host_rule(&route.host)),
+    }
+}
+
+/// Whether `/admin%2Fusers` would miss a restricted route for `/admin`, match another route, and be decoded by the backend.
+fn can_be_bypassed(route: &RouteSpec, routing: &Routing) -> bool {
+    let restricted = route.allow.is_some() || route.basic_auth.is_some() || route.forward_auth.is_some();
+    let mut others = routing.routes.iter().map(|other| &other.spec).filter(|other| *other != route);
+    restricted && !routes::prefix(route).is_empty() && others.any(|other| routes::covers(&other.host, &route.host))
+}
+
+impl Builder<'_> {
+    fn own_paths(&mut self, routing: &Routing, id: &str) {
+        self.fixed("loaded", &[INTERNAL], &format!("Path(`{LOADED_PATH}`)"), 1, respond(200, id));
+        let rule = format!("Path(`{HEALTH_PATH}`)");
+        for entry_point in [HTTP, HTTPS] {
+            let router = Router { rule: &rule, priority: OWN_PRIORITY, middlewares: &[], service: "ping@internal" };
+            self.router("health", entry_point, &router);
+        }
+        if let Some(thumbprint) = &routing.acme_thumbprint {
+            let mut response = respond(200, thumbprint);
+            response["plugin"]["respond"]["token"] = true.into();
+            self.fixed("challenge", &[HTTP, HTTPS], CHALLENGE_RULE, OWN_PRIORITY, response);
+        }
+    }
+
+    fn route(&mut self, name: &str, index: usize, route: &Route) {
+        let spec = &route.spec;
+        let rule = rule(spec);
+        let base = if routes::wildcard_domain(&spec.host).is_some() { WILDCARD_PRIORITY } else { EXACT_PRIORITY };
+        let priority = base + 2 * routes::prefix(spec).len();
+        let mut upstreams = route.auth.iter().chain([&route.upstream]);
+        let no_auth_service = spec.forward_auth.is_some() && route.auth.is_none();
+        if route.unusable_secret.is_some() || no_auth_service || upstreams.any(|one| one.servers.is_empty()) {
+            // The route stays, so that its requests do not reach a less specific one.
+            return self.fixed(name, &[HTTP, HTTPS], &rule, priority, respond(503, "Service Unavailable\n"));
+        }
+        let auth_origin = route.auth.as_ref().map(|auth| self.auth_router(name, index, auth)).unwrap_or_default();
+        let service = self.service(&route.upstream, spec.protocol, true);
+        let chain = |proxies: &[_]| {
+            let mut chain = middleware::admission(spec, proxies);
+            chain.extend(middleware::forwarding(route, &auth_origin, !proxies.is_empty()));
+            chain
+        };
+        let direct = self.chain(name, chain(&[]));
+        self.public(name, spec, &Router { rule: &rule, priority, middlewares: &direct, service: &service });
+
+        // Traefik takes a client's address either from the connection or from a header, so each way needs a router.
+        let proxies = self.settings.header_proxies();
+        if chain(proxies) != chain(&[]) {
+            let name = format!("{name}_proxied");
+            let sources: Vec<String> = proxies.iter().map(|range| format!("ClientIP(`{range}`)")).collect();
+            let rule = format!("{rule} && ({})", sources.join(" || "));
+            let proxied = self.chain(&name, chain(proxies));
+            let router = Router { rule: &rule, priority: priority + 1, middlewares: &proxied, service: &service };
+            self.public(&name, spec, &router);
+        }
+    }
+
+    /// The HTTPS router of a route, and its HTTP router. The redirect lets a request pass if a trusted proxy received
+    /// it over HTTPS.
+    fn public(&mut self, name: &str, route: &RouteSpec, router: &Router<'_>) {
+        self.router(name, HTTPS, router);
+        let mut middlewares = router.middlewares.to_vec();
+        if route.redirect_https {
+            let port = self.settings.https_port.to_string();
+            let redirect = json!({ "redirectScheme": { "scheme": "https", "port": port, "permanent": true } });
+            self.middlewares.insert("redirect".to_owned(), redirect);
+            middlewares.insert(0, "redirect".to_owned());
+        }
+        self.router(name, HTTP, &Router { middlewares: &middlewares, ..*router });
+    }
+
+    /// `forwardAuth` takes one URL, so it asks Traefik itself, which balances over the backends. Each route uses its own
+    /// loopback address as the host name. Returns the origin of that URL.
+    fn auth_router(&mut self, route: &str, index: usize, auth: &Upstream) -> String {
+        let address = Ipv4Addr::from(u32::from(Ipv4Addr::new(127, 1, 0, 1)) + index as u32);
+        let name = format!("{route}_auth-service");
+        let rule = format!("Host(`{address}`) && ClientIP(`{LOOPBACK}`)");
+        // On this second hop, Traefik would name the loopback address as the client's.
+        let hide = json!({ "headers": { "customRequestHeaders": { "X-Real-Ip": "" } } });
+        let middlewares = self.chain(&name, vec![("headers".to_owned(), hide)]);
+        let service = self.service(auth, RouteProtocol::Http, false);
+        self.router(&name, INTERNAL, &Router { rule: &rule, priority: 2, middlewares: &middlewares, service: &service });
+        format!("http://{address}:{INTERNAL_PORT}")
+    }
+
+    /// Adds middleware, followed by the retry of failed connections, and returns the names.
+    fn chain(&mut self, route: &str, chain: Chain) -> Vec<String> {
+        let retry = json!({ "retry": { "attempts": ATTEMPTS, "initialInterval": "20ms" } });
+        let own = chain.into_iter().map(|(name, middleware)| (format!("{route}_{name}"), middleware));
+        let all: Chain = own.chain([("retry".to_owned(), retry)]).collect();
+        let names = all.iter().map(|(name, _)| name.clone()).collect();
+        self.middlewares.extend(all);
+        names
+    }
+
+    fn fixed(&mut self, name: &str, entry_points: &[&str], rule: &str, priority: usize, response: Value) {
+        self.middlewares.insert(name.to_owned(), response);
+        for entry_point in entry_points {
+            let router = Router { rule, priority, middlewares: &[name.to_owned()], service: NO_SERVICE };
+            self.router(name, entry_point, &router);
+        }
+    }
+
+    fn router(&mut self, name: &str, entry_point: &str, router: &Router<'_>) {
+        let mut value = json!({
+            "entryPoints": [entry_point], "rule": router.rule, "priority": router.priority, "service": router.service,
+        });
+        if !router.middlewares.is_empty() {
+            value["middlewares"] = json!(router.middlewares);
+        }
+        if entry_point == HTTPS {
+            value["tls"] = json!({});
+        }
+        self.routers.insert(format!("{name}_{entry_point}"), value);
+    }
+
+    /// Adds the load balancer of an upstream, and returns its name.
+    fn service(&mut self, upstream: &Upstream, protocol: RouteProtocol, pass_host: bool) -> String {
+        let scheme = match protocol {
+            _ if upstream.tls => "https",
+            RouteProtocol::Http => "http",
+            RouteProtocol::Grpc => "h2c",
+        };
+        let name = format!("{}_{}_{scheme}{}", upstream.service, upstream.port, if pass_host { "" } else { "_auth" });
+        let servers: Vec<Value> = upstream.servers.iter().map(|server| json!({ "url": format!("{scheme}://{server}") })).collect();
+        let balancer = json!({ "servers": servers, "passHostHeader": pass_host, "serversTransport": self.transport(upstream) });
+        let Some(check) = upstream.check.as_ref().filter(|_| upstream.servers.len() > 1) else {
+            self.services.insert(name.clone(), json!({ "loadBalancer": balancer }));
+            return name;
+        };
+        let mut checked = balancer.clone();
+        checked["healthCheck"] = json!({
+            "scheme": if upstream.tls { "https" } else { "http" }, "port": check.port, "path": check.path,
+            "interval": duration(check.every_ms), "unhealthyInterval": "1s", "timeout": duration(check.timeout_ms),
+            "followRedirects": false,
+        });
+        // One slow check removes a backend. If that happens to all of them, as in an overload, all are used.
+        let (healthy, all) = (format!("{name}_healthy"), format!("{name}_all"));
+        self.services.insert(name.clone(), json!({ "failover": { "service": healthy, "fallback": all } }));
+        self.services.insert(healthy, json!({ "loadBalancer": checked }));
+        self.services.insert(all, json!({ "loadBalancer": balancer }));
+        name
+    }
+
+    fn transport(&mut self, upstream: &Upstream) -> String {
+        let timeouts = json!({ "dialTimeout": duration(DIAL_TIMEOUT_MS), "idleConnTimeout": duration(IDLE_TIMEOUT_MS) });
+        let mut transport = json!({ "forwardingTimeouts": timeouts, "maxIdleConnsPerHost": 200 });
+        let mut name = "plain".to_owned();
+        if upstream.tls {
+            name = format!("{}_tls", upstream.service);
+            transport["serverName"] = json!(upstream.service);
+            transport["rootCAs"] = json!([CA_FILE]);
+        }
+        self.transports.insert(name.clone(), transport);
+        name
+    }
+}

@@ -1,0 +1,203 @@
+//! What `plan` and `status` show about routes and their certificates.
+
+use muster_model::ids::Name;
+use muster_model::spec::{
+    CertificateIssuer, PlatformSpec, RouteCertificate, RouteProtocol, RouteSpec, declared_secret,
+};
+use muster_model::time::{Millis, Timestamp};
+use muster_model::view::{PlanSection, PlanView};
+
+use crate::kind::routing::Route;
+use crate::kinds::gateway::{Settings, has_loaded, routes};
+use crate::placement::scheduler::not_allowed;
+use crate::plan::certificates::gateway::{self as secrets, Host};
+use crate::plan::routing;
+use crate::state::{RouteSecretFailure, State};
+
+const DAY_MS: u64 = 86_400_000;
+/// A certificate gets a notice this long before it expires, or after half of its renewal period if that is later.
+const EXPIRY_NOTICE: Millis = Millis(21 * DAY_MS);
+/// Time after the last change of the state by which every member should have loaded its files.
+const LOAD_TIME_MAX: Millis = Millis::seconds(30);
+
+/// Adds what a spec opens to the internet to its plan.
+pub fn review(state: &State, platform: &PlatformSpec, view: &mut PlanView) {
+    exposure(platform).into_iter().for_each(|line| view.note(PlanSection::OPEN, line));
+    view.warnings.extend(warnings(state, platform));
+}
+
+/// One line for each gateway and each route.
+fn exposure(platform: &PlatformSpec) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (gateway, spec) in routes::gateways(platform) {
+        let settings = Settings::of(spec);
+        lines.push(format!("{gateway}: TCP ports {} and {} of its hosts", settings.http_port, settings.https_port));
+        let all: Vec<_> = routes::served_by(platform, gateway).collect();
+        for (service, route) in &all {
+            let port = routes::target(&platform.services[*service], route.port).map_or(0, |target| target.port);
+            let certificate = match routes::certificate(settings, &route.host, all.iter().map(|(_, route)| *route)) {
+                RouteCertificate::Managed(CertificateIssuer::Acme) => "ACME certificate".to_owned(),
+                RouteCertificate::Managed(CertificateIssuer::Platform) => "certificate from the platform's CA".to_owned(),
+                RouteCertificate::Own { secret } => format!("certificate from secret `{secret}`"),
+            };
+            let notes: Vec<String> = std::iter::once(certificate).chain(restrictions(route)).collect();
+            lines.push(format!("{} -> {service}:{port} ({})", routes::url(settings, route), notes.join("; ")));
+        }
+    }
+    lines
+}
+
+fn restrictions(route: &RouteSpec) -> impl Iterator<Item = String> {
+    let ranges = route.allow.iter().flatten().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let notes = [
+        (route.protocol == RouteProtocol::Grpc).then(|| "gRPC".to_owned()),
+        (!route.redirect_https).then(|| "also over plain HTTP".to_owned()),
+        route.allow.as_ref().map(|_| format!("only from {ranges}")),
+        route.basic_auth.as_ref().map(|_| "basic auth".to_owned()),
+        route.forward_auth.as_ref().map(|auth| format!("authenticated by {}", auth.service)),
+        route.rate_limit.as_ref().map(|_| "rate limit".to_owned()),
+    ];
+    notes.into_iter().flatten()
+}
+
+/// Warns of gateways that can move to a host which DNS does not name.
+fn warnings(state: &State, platform: &PlatformSpec) -> Vec<String> {
+    let movable = routes::gateways(platform).filter(|(_, spec)| {
+        let allowed = state.hosts.values().filter(|host| not_allowed(&spec.place, host).is_none());
+        allowed.count() > Settings::of(spec).members(spec) as usize
+    });
+    let line = |(name, _)| {
+        format!("{name}: its members can move to other hosts; set `place.hosts` to those that DNS or the load balancer names")
+    };
+    movable.map(line).collect()
+}
+
+/// The lines on a service's status page: all routes of a gateway, or the service's own.
+#[must_use]
+pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
+    let mut lines = Vec::new();
+    let is_routed = state.services.get(name).is_some_and(|row| !row.spec.routes.is_empty());
+    for (gateway, row) in secrets::gateways(state).filter(|(gateway, _)| is_routed || *gateway == name) {
+        let mut own = routing::of(state, gateway, &row.spec).routes;
+        own.retain(|route| gateway == name || route.upstream.service == *name);
+        for route in &own {
+            let (url, upstream) = (routes::url(Settings::of(&row.spec), &route.spec), &route.upstream);
+            let backends = match upstream.servers.len() {
+                1 => "1 backend".to_owned(),
+                count => format!("{count} backends"),
+            };
+            let condition = disabled(state, gateway, route).unwrap_or(backends);
+            lines.push(format!("route {url} -> {}:{}: {condition}", upstream.service, upstream.port));
+        }
+        let hosts = secrets::hosts(state, gateway);
+        let shown = hosts.iter().filter(|host| own.iter().any(|route| route.spec.host == host.name));
+        lines.extend(shown.map(|host| certificate(state, host, now)));
+    }
+    lines
+}
+
+/// Disabled routes, certificates that need attention, and members that do not load their configuration.
+#[must_use]
+pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
+    let mut notices = Vec::new();
+    for (gateway, row) in secrets::gateways(state) {
+        let all = routing::of(state, gateway, &row.spec).routes;
+        for route in all.iter().filter(|route| route.unusable_secret.is_some()) {
+            let url = routes::url(Settings::of(&row.spec), &route.spec);
+            notices.extend(disabled(state, gateway, route).map(|why| format!("route {url} is {why}")));
+        }
+        for host in secrets::hosts(state, gateway) {
+            let reported = matches!(host.source, RouteCertificate::Own { .. }) && !host.is_obtained(state);
+            if !reported && (last_failure(state, &host).is_some() || expires_soon(state, &host, now)) {
+                notices.push(certificate(state, &host, now));
+            }
+        }
+        for (_, member) in state.members_of(gateway).into_values() {
+            let Some((rendering, seen)) = member.rendering.as_ref().zip(member.seen()) else { continue };
+            let host_works = state.hosts.get(&member.host).is_some_and(|host| host.works());
+            if host_works && seen.ready && !has_loaded(&rendering.rendered, seen) && now.since(state.at) > LOAD_TIME_MAX {
+                notices.push(format!("{0} still serves its previous routes; see `muster logs {0}`", member.slot));
+            }
+        }
+    }
+    notices
+}
+
+/// Why a route responds with 503, unless that is for lack of backends.
+fn disabled(state: &State, gateway: &Name, route: &Route) -> Option<String> {
+    let Some(secret) = &route.unusable_secret else {
+        let auth = route.auth.as_ref().filter(|auth| auth.servers.is_empty())?;
+        return Some(format!("disabled: its authentication service `{}` has no ready member", auth.service));
+    };
+    if !state.secrets.contains_key(&declared_secret(secret)) {
+        return Some(format!("disabled: secret `{secret}` is not set; run `muster secret set {secret}`"));
+    }
+    let copy = match route.spec.basic_auth.is_some() && route.users.is_none() {
+        true => secrets::users(gateway, secret),
+        false => secrets::hosts(state, gateway).iter().find(|host| host.name == route.spec.host)?.obtained(),
+    };
+    Some(match failure(state, &copy) {
+        Some(failure) => format!("disabled: secret `{secret}` is invalid: {}", failure.error),
+        None => format!("disabled until secret `{secret}` has been validated"),
+    })
+}
+
+fn failure<'a>(state: &'a State, secret: &str) -> Option<&'a RouteSecretFailure> {
+    state.route_secrets.get(secret)?.failure.as_ref()
+}
+
+fn last_failure<'a>(state: &'a State, host: &Host<'_>) -> Option<&'a RouteSecretFailure> {
+    match host.source {
+        RouteCertificate::Managed(CertificateIssuer::Platform) => None,
+        RouteCertificate::Managed(CertificateIssuer::Acme) => {
+            let account = secrets::thumbprint(state, host.gateway).is_none().then(|| secrets::account(host.gateway));
+            // Only failed ACME requests are retried; any other failure is from a previous `certificate` setting.
+            let order = || failure(state, &host.obtained()).filter(|failure| failure.retry.is_some());
+            account.and_then(|account| failure(state, &account)).or_else(order)
+        }
+        RouteCertificate::Own { .. } => failure(state, &host.obtained()),
+    }
+}
+
+fn expires_soon(state: &State, host: &Host<'_>, now: Timestamp) -> bool {
+    secrets::note(state, &host.served(state)).is_some_and(|note| {
+        let renewal_period = note.expires.since(note.renew).0;
+        let notice = if renewal_period == 0 { EXPIRY_NOTICE.0 } else { EXPIRY_NOTICE.0.min(renewal_period / 2) };
+        note.expires.since(now).0 <= notice
+    })
+}
+
+/// The issuer and expiry of a host's certificate, and the last error in obtaining it.
+fn certificate(state: &State, host: &Host<'_>, now: Timestamp) -> String {
+    let served = host.served(state);
+    let mut line = format!("certificate for {}: ", host.name);
+    line += &match state.route_secrets.get(&served) {
+        Some(row) => format!("issued by {}", row.label),
+        None if host.is_obtained(state) => "issuer unknown".to_owned(),
+        None if host.source == RouteCertificate::Managed(CertificateIssuer::Platform) => "issued by the platform's CA".to_owned(),
+        None => "temporary, issued by the platform's CA".to_owned(),
+    };
+    match secrets::note(state, &served).map(|note| note.expires) {
+        Some(expires) if expires > now => line += &format!(", expires in {}", span(expires.since(now))),
+        Some(expires) => line += &format!(", expired {} ago", span(now.since(expires))),
+        None => {}
+    }
+    match (last_failure(state, host), &host.source) {
+        (Some(failure), RouteCertificate::Own { secret }) => {
+            line += &format!("; secret `{secret}` is invalid: {}", failure.error);
+        }
+        (Some(failure), _) => {
+            let wait = span(failure.retry.unwrap_or(now).since(now));
+            line += &format!("; ACME failed: {}; next attempt in {wait}", failure.error);
+        }
+        (None, RouteCertificate::Own { secret }) if expires_soon(state, host, now) => {
+            line += &format!("; replace it with `muster secret set {secret}`");
+        }
+        (None, _) => {}
+    }
+    line
+}
+
+fn span(span: Millis) -> String {
+    if span.0 >= 2 * DAY_MS { format!("{} days", span.0 / DAY_MS) } else { span.to_string() }
+}

@@ -1,0 +1,55 @@
+//! The gateway: routes, certificates from a real ACME server, and requests during updates and faults.
+
+mod certificates;
+pub mod https;
+mod load;
+pub mod pebble;
+
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::platform::Platform;
+use crate::run::Scenario;
+
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "gateway",
+        what: "all gateways serve one ACME certificate and its renewal; secrets and allow-lists guard routes; routes work without coordinators, also after a reboot",
+        runs: 3,
+        in_ci: false,
+        medians: &[],
+        act: certificates::run,
+    },
+    Scenario {
+        name: "gateway-load",
+        what: "under steady HTTPS load, an update fails no request, and a lost host fails none that began 3 s later",
+        runs: 5,
+        in_ci: false,
+        medians: &[],
+        act: load::run,
+    },
+];
+
+const SOON: Duration = Duration::from_secs(90);
+
+/// Each scenario applies and removes its own services.
+pub fn prepare(platform: &Platform) -> Result<()> {
+    platform.up()
+}
+
+/// A gateway named `edge` on these hosts. `more` is further fields, indented by four spaces.
+fn edge(hosts: &[muster_testbed::Host], more: &str) -> String {
+    let names: Vec<&str> = hosts.iter().map(muster_testbed::Host::name).collect();
+    format!(
+        "  edge:\n    kind: gateway\n    place: {{ hosts: [{}] }}\n    drain: {{ delay: 0s, timeout: 1s }}\n{more}",
+        names.join(", ")
+    )
+}
+
+fn remove_services(platform: &Platform) -> Result<()> {
+    for service in [platform.settings.app.as_str(), "edge"] {
+        platform.cli.run(&["--yes", "service", "remove", service, "--destroy-data"])?;
+    }
+    Ok(())
+}
