@@ -8,3 +8,4 @@ pub mod logs;
 pub mod renew;
 pub mod session;
 pub mod side_channel;
+mod tunnel;

@@ -30,6 +30,7 @@ use tonic::{Code, Streaming};
 
 use crate::control::enroll::hello;
 use crate::control::exec::ExecSessions;
+use crate::control::tunnel::Tunnels;
 use crate::control::identity_dir::{Coordinator, Link};
 use crate::control::logs::Readers;
 use crate::images::queries::Queries;
@@ -171,6 +172,7 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
     };
     let mut readers = Readers::new(Arc::clone(shared), local.clone(), log_out);
     let programs = ExecSessions::new(Arc::clone(shared), Arc::clone(link), local.clone());
+    let tunnels = Tunnels::new(Arc::clone(shared), Arc::clone(link), local.clone());
     let began = Instant::now();
     let mut answered = began;
     // The newest plan, while the disk refuses it: the leader has sent it, and sends it no second time.
@@ -218,6 +220,7 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
             }
             Some(to_agent::Message::Log(request)) => readers.handle(&request),
             Some(to_agent::Message::Program(request)) => programs.begin(request),
+            Some(to_agent::Message::Tunnel(request)) => tunnels.begin(request),
             Some(to_agent::Message::Image(offer)) => shared.images.offer(offer),
             Some(to_agent::Message::ImageRequest(request)) => queries.handle(request),
             Some(to_agent::Message::Keepsake(keepsake)) => keep(shared, keepsake).await,

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
-use muster_model::view::PlatformView;
+use muster_model::view::{PlatformView, ServiceView};
 use serde::Serialize;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -176,6 +177,9 @@ fn declared(spec: &PlatformSpec, status: &PlatformView, host: &str, address: IpA
     }
     for service in &status.services {
         let here = service.members.iter().any(|member| member.host.as_str() == host);
+        if let Some((port, owner)) = database_port(spec, status, service).filter(|_| here) {
+            all.insert(port, format!("service {owner}, for the addresses in `publish.allow`"));
+        }
         let Some(written) = spec.services.get(&service.name).filter(|_| here) else { continue };
         for port in published(written) {
             if port.ip().is_unspecified() || port.ip() == address {
@@ -186,16 +190,36 @@ fn declared(spec: &PlatformSpec, status: &PlatformView, host: &str, address: IpA
     all
 }
 
+/// The port that these members publish for a database, and its name: they are its proxies, or it has none.
+fn database_port<'a>(spec: &PlatformSpec, status: &PlatformView, service: &'a ServiceView) -> Option<(u16, &'a Name)> {
+    let owner = service.owner.as_ref().unwrap_or(&service.name);
+    let port = number(&spec.services.get(owner)?.settings.get("publish")?["port"])?;
+    let is_proxy = |one: &&ServiceView| one.owner.as_ref() == Some(owner) && one.kind.as_str() == "haproxy";
+    let publisher = status.services.iter().find(is_proxy).map_or(owner, |proxies| &proxies.name);
+    (*publisher == service.name).then_some((u16::try_from(port).ok()?, owner))
+}
+
+/// A number, which may be in quotes.
+fn number(value: &serde_json::Value) -> Option<u64> {
+    value.as_u64().or_else(|| value.as_str()?.parse().ok())
+}
+
 /// TCP ports that a service publishes.
 fn published(service: &ServiceSpec) -> Vec<SocketAddr> {
-    let ports = service.settings.get("ports").and_then(|ports| ports.as_array());
-    let tcp = |port: &&serde_json::Value| port["protocol"].as_str().unwrap_or("tcp") == "tcp";
-    ports
-        .into_iter()
-        .flatten()
-        .filter(tcp)
-        .filter_map(|port| port["publish"].as_str()?.parse().ok())
-        .collect()
+    let ports = service.settings.get("ports");
+    if service.kind.as_str() == muster_model::spec::GATEWAY_KIND {
+        let written = |key: &str| u16::try_from(number(ports?.get(key)?)?).ok();
+        let ports = [written("http").unwrap_or(80), written("https").unwrap_or(443)];
+        return ports.map(|port| SocketAddr::from(([0, 0, 0, 0], port))).to_vec();
+    }
+    // The file is read without its kinds, so ports may be in any spelling.
+    let entries = ports.map(|ports| ports.as_array().map_or(std::slice::from_ref(ports), Vec::as_slice));
+    let address = |entry: &serde_json::Value| {
+        let port = entry.as_object().cloned().or_else(|| muster_spec::expand_port(entry).ok())?;
+        let protocol = port.get("protocol").and_then(|name| name.as_str()).unwrap_or("tcp");
+        port.get("publish")?.as_str()?.parse().ok().filter(|_| protocol.eq_ignore_ascii_case("tcp"))
+    };
+    entries.into_iter().flatten().filter_map(address).collect()
 }
 
 /// What each port of an address says.
@@ -275,7 +299,7 @@ services:
     ports:
       - { port: 80, audience: public, publish: '0.0.0.0:8080' }
       - { port: 81, audience: public, publish: '127.0.0.1:8081' }
-      - { port: 82, audience: public, publish: '10.0.0.1:8082' }
+      - 10.0.0.1:8082:82
       - { port: 83, protocol: udp, audience: public, publish: '0.0.0.0:8083' }
       - { port: 84 }
 ";

@@ -2,6 +2,7 @@
 
 pub mod ca;
 pub mod compat;
+pub mod connection;
 pub mod ids;
 pub mod image;
 pub mod link;

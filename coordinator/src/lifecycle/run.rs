@@ -31,7 +31,7 @@ use crate::cluster::proposer::{ChangeError, Proposer};
 use crate::cluster::replica::Replica;
 use crate::cluster::wall_clock::{self, FilteredClock};
 use crate::leader;
-use crate::leader::exec::ExecSessions;
+use crate::leader::exec::{ExecSessions, TunnelSessions};
 use crate::leader::pushes::Pushes;
 use crate::leader::sessions::Sessions;
 use crate::leader::{Heard, Leader};
@@ -76,6 +76,8 @@ pub struct Parts {
     pub spool: Spool,
     /// Programs that operators run inside members.
     pub programs: ExecSessions,
+    /// Tunnels that wait for their agents.
+    pub tunnels: TunnelSessions,
     /// What this node heard of hosts while it leads.
     pub heard: Heard,
     /// Random text of this process.
@@ -239,6 +241,7 @@ async fn take_part(
         sessions: Sessions::default(),
         pushes: Pushes::default(),
         programs: ExecSessions::default(),
+        tunnels: TunnelSessions::default(),
         spool: Spool::new(&home.path("images")),
         heard: Heard::default(),
         run: random_text()?,
@@ -293,6 +296,7 @@ async fn serve(parts: &Parts, listen: SocketAddr) -> Result<()> {
         sessions: parts.sessions.clone(),
         pushes: parts.pushes.clone(),
         programs: parts.programs.clone(),
+        tunnels: parts.tunnels.clone(),
         spool: parts.spool.clone(),
         clock: Arc::clone(&parts.clock),
         tasks: parts.tasks.clone(),

@@ -13,7 +13,7 @@ use muster_model::image::PushState;
 use muster_proto::agents::agents_server::Agents;
 use muster_proto::agents::{
     AgentHello, Beat, FromAgent, ImagePartReply, ImagePartRequest, ImageStateReply, ImageStateRequest,
-    NotLeader, ProgramInput, ProgramOutput, ToAgent, UploadImageReply, UploadImageRequest, Welcome,
+    NotLeader, ProgramInput, ProgramOutput, ToAgent, TunnelFrame, UploadImageReply, UploadImageRequest, Welcome,
     from_agent, to_agent,
 };
 use muster_runtime::access;
@@ -29,7 +29,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::cluster::group;
 use crate::cluster::replica::Replica;
 use crate::leader::ack::ack;
-use crate::leader::exec::{ExecSessions, ExecStreams};
+use crate::leader::exec::{ExecSessions, ExecStreams, TunnelSessions, TunnelStreams};
 use crate::leader::pushes::Pushes;
 use crate::leader::sessions::{AgentRun, NoSession, Sessions};
 use crate::rpc;
@@ -63,6 +63,8 @@ pub struct AgentSessions {
     pub spool: Spool,
     /// Programs that operators run inside members.
     pub programs: ExecSessions,
+    /// Tunnels that wait for their agents.
+    pub tunnels: TunnelSessions,
     /// The time.
     pub clock: SharedClock,
     /// Tasks of the process.
@@ -70,12 +72,14 @@ pub struct AgentSessions {
 }
 
 type Inputs = Pin<Box<dyn Stream<Item = Result<ProgramInput, Status>> + Send>>;
+type Frames = Pin<Box<dyn Stream<Item = Result<TunnelFrame, Status>> + Send>>;
 type Out = Pin<Box<dyn Stream<Item = Result<ToAgent, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Agents for AgentSessions {
     type SessionStream = Out;
     type ProgramStream = Inputs;
+    type TunnelStream = Frames;
 
     async fn session(&self, request: Request<Streaming<FromAgent>>) -> Result<Response<Out>, Status> {
         let (host, address) = (host_of(&request)?, address_of(&request)?);
@@ -155,6 +159,19 @@ impl Agents for AgentSessions {
         let (to, out) = mpsc::channel(4);
         if !self.programs.arrived(&host, number, ExecStreams { from, to }) {
             return Err(Status::not_found("no client is waiting for this command any more"));
+        }
+        Ok(Response::new(Box::pin(ReceiverStream::new(out).map(Ok))))
+    }
+
+    async fn tunnel(&self, request: Request<Streaming<TunnelFrame>>) -> Result<Response<Frames>, Status> {
+        let host = host_of(&request)?;
+        let mut from = request.into_inner();
+        let first = tokio::time::timeout(HELLO, from.message()).await;
+        let first =
+            first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
+        let (to, out) = mpsc::channel(muster_runtime::tunnel::QUEUE);
+        if !self.tunnels.arrived(&host, first.map_or(0, |message| message.request), TunnelStreams { from, to }) {
+            return Err(Status::not_found("no client is waiting for this tunnel any more"));
         }
         Ok(Response::new(Box::pin(ReceiverStream::new(out).map(Ok))))
     }

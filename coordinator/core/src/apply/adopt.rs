@@ -28,6 +28,7 @@ pub fn service(state: &mut State, found: &Adoption, meta: LogMeta) -> Result<(),
         member(&mut next, *id, row)?;
     }
     next.secrets.extend(found.secrets.clone());
+    super::claims::refresh(&mut next, meta);
     event(&mut next, meta, found.service.as_str(), &reason::service_adopted());
     *state = next;
     Ok(())
@@ -41,6 +42,7 @@ fn write(state: &mut State, found: &Adoption, meta: LogMeta) {
         whole.services.insert(found.service.clone(), (*row.spec).clone());
     }
     whole.networks.extend(found.networks.clone());
+    whole.secrets.extend(found.declared.clone());
     platform.spec = Arc::new(whole);
     platform.spec_index = meta.index;
 }

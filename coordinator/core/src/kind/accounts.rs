@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
+use super::claims;
 use super::settings::Fields;
 
 /// User and database of a service that names none.
@@ -104,6 +105,40 @@ pub fn databases(fields: &mut Fields<'_>, users: &[String], reserved: &Reserved)
         );
     }
     vec![Database { name: owner.clone(), owner }]
+}
+
+/// Adds the claimed users and databases after the service's own.
+pub fn add_claims(
+    fields: &mut Fields<'_>,
+    users: &mut Vec<String>,
+    databases: &mut Vec<Database>,
+    reserved: &Reserved,
+) {
+    claims::read(fields, USERS_MAX, |entry, claim| {
+        let (user, database) = (claim.user.as_str(), claim.database.as_str());
+        let syntax = "use at most 63 of a-z, 0-9 and `_`, and do not start with a digit";
+        let owner = databases.iter().find(|known| known.name == database).map(|known| &known.owner);
+        let owned = databases.iter().find(|known| known.owner == user).map(|known| &known.name);
+        if !is_identifier(database) {
+            entry.problem("database", "invalid database name", syntax);
+        } else if reserved.databases.contains(&database) {
+            entry.problem("database", format!("`{database}` is reserved by the server"), "choose another name");
+        } else if !is_identifier(user) {
+            entry.problem("user", "invalid user name", syntax);
+        } else if reserved.users.contains(&user) || reserved.prefixes.iter().any(|prefix| user.starts_with(prefix)) {
+            entry.problem("user", format!("`{user}` is reserved by the server or by Muster"), "choose another name");
+        } else if let Some(owner) = owner.filter(|owner| *owner != user) {
+            let message = format!("database `{database}` is already owned by user `{owner}`");
+            entry.problem("database", message, format!("use another database, or `user: {owner}` to share it"));
+        } else if let Some(other) = owned.filter(|other| *other != database) {
+            claims::leads_elsewhere(entry, &claim, other);
+        } else if owner.is_none() {
+            databases.push(Database { name: database.to_owned(), owner: user.to_owned() });
+        }
+        if !users.contains(&claim.user) {
+            users.push(claim.user);
+        }
+    });
 }
 
 /// The database that a user's connections lead to: the first one that it owns, or else the first one.

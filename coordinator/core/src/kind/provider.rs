@@ -9,6 +9,7 @@ use super::Peer;
 use super::connection::{Connection, Entrance, ServiceAddress};
 use super::front::Front;
 use super::metrics::Source;
+use super::publish::Publish;
 
 /// The role of an endpoint that is a web console.
 pub const CONSOLE: &str = "console";
@@ -66,6 +67,11 @@ pub trait Provider: Sync {
         _user: Option<&str>,
         _entrance: Option<Entrance<'_>>,
     ) -> Option<Connection> {
+        None
+    }
+
+    /// Its published port, if the spec has one.
+    fn published<'a>(&self, _spec: &'a ServiceSpec) -> Option<&'a Publish> {
         None
     }
 

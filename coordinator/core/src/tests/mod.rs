@@ -1,12 +1,15 @@
 //! Tests of the core as a whole: a platform in memory, with agents that do at once what their plan says.
 
 mod adopting;
+mod app_secrets;
 mod bootstrap;
 mod ca;
 mod ca_entries;
 mod callers;
 mod certificates;
+mod claims;
 mod compat;
+mod connections;
 mod drill_steps;
 mod drills;
 mod dry;
@@ -21,6 +24,7 @@ mod guards;
 mod history;
 mod host_entries;
 mod leaving;
+mod links;
 mod liveness;
 mod locks;
 mod loss;
@@ -43,9 +47,11 @@ mod replace;
 mod replace_steps;
 mod resumed;
 mod rotation;
+mod routes;
 mod scale;
 mod secret_entries;
 mod service_entries;
+mod shared_volumes;
 mod shut_out;
 mod spares;
 mod spec_entries;

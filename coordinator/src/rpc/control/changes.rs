@@ -7,12 +7,11 @@ use std::time::Duration;
 use muster_core::apply::{refusal as apply_refusal, remembered};
 use muster_core::facts::drill::refusal as drill_refusal;
 use muster_core::facts::{brake, kind_of as kind_of_service};
-use muster_core::kind::CA;
 use muster_core::plan::secrets::rotation_of;
 use muster_core::query::host_removal;
-use muster_core::query::view::{endpoints, operation as operation_view};
+use muster_core::query::view::operation as operation_view;
 use muster_core::reconcile::{
-    maintenance_refusal, replace_refusal, role_refusal, rollback_of, rollback_refusal, woken,
+    maintenance_refusal, replace_refusal, request_refusal, role_refusal, rollback_of, rollback_refusal, woken,
 };
 use muster_core::state::command::{Caller, Command, CommandKind, Rejected, Reply, Verb};
 use muster_core::state::key_holders;
@@ -21,7 +20,7 @@ use muster_model::ids::{HostId, LogIndex, Name, OperationId};
 use muster_model::image::query::Pin;
 use muster_model::spec::PlatformSpec;
 use muster_model::time::Timestamp;
-use muster_model::view::{ConnView, Scheduling};
+use muster_model::view::Scheduling;
 use muster_proto::control as pb;
 use muster_runtime::identity::{Identity, Role};
 use muster_runtime::token::{JoinToken, TokenKind};
@@ -29,7 +28,7 @@ use tonic::{Code, Response, Status};
 
 use super::client::Client;
 use super::requested::{self, Requested};
-use super::{Controls, caller, host_of, name, view};
+use super::{Controls, caller, host_of, name};
 use crate::cluster::group;
 use crate::cluster::proposer::ChangeError;
 use crate::pki::authority::{Given, record};
@@ -243,6 +242,7 @@ impl Controls {
             Requested::Scale(count) => {
                 return self.scale(actor, request.caller, &state, &service, count).await;
             }
+            Requested::Run => return self.run_job(actor, request.caller, &state, service).await,
             Requested::Rotate(secret) => rotation_of(&state, &service, &secret).map_err(|why| {
                 errors::refused_as("rotation-refused", format!("cannot rotate secrets of {service}: {why}"))
             })?,
@@ -256,6 +256,9 @@ impl Controls {
             }
             Requested::Operation(kind) => kind,
         };
+        if let Some(why) = request_refusal(&state, &service, &kind) {
+            return Err(errors::refused(&format!("{} {service}", kind.title()), &why));
+        }
         if let Some(why) = rollback_refusal(&state, &service, &kind) {
             return Err(errors::refused_as("rollback-refused", format!("cannot roll back {service}: {why}")));
         }
@@ -442,56 +445,12 @@ impl Controls {
         request: pb::RemoveServiceRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let service = name("service", &request.service)?;
+        if let Some(why) = muster_core::query::app_review::removal_refusal(&*self.read().await?, &service) {
+            return Err(errors::refused_as("service-in-use", format!("cannot remove {service}: {why}")));
+        }
         let what = CommandKind::RemoveService { service, destroy: request.destroy_data };
         let reply = self.propose(actor, request.caller, what).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
-    }
-
-    pub(super) fn connections(
-        &self,
-        state: &State,
-        request: &pb::ConnRequest,
-    ) -> Result<Response<pb::View>, Status> {
-        let service = name("service", &request.service)?;
-        if !state.services.contains_key(&service) {
-            return Err(Status::not_found(format!("there is no service `{service}`")));
-        }
-        let user = (!request.user.is_empty()).then_some(request.user.as_str());
-        let ca = if request.ca.is_empty() { "muster-ca.pem" } else { request.ca.as_str() };
-        let plain = |c: char| c.is_ascii_alphanumeric() || "/._-%".contains(c);
-        if ca.len() > 4096 || !ca.chars().all(plain) {
-            return Err(Status::invalid_argument("ca: the path must be URL-encoded and at most 4096 bytes"));
-        }
-        let mut found = Vec::new();
-        for endpoint in endpoints(state, &service, user) {
-            let url = endpoint.url.replace(CA, ca);
-            let url = self.with_passwords(state, &url)?;
-            found.push(ConnView { role: endpoint.role, url });
-        }
-        if found.is_empty() {
-            return Err(Status::not_found(format!(
-                "`{service}` has no connection strings, or none for this user"
-            )));
-        }
-        Ok(view(&found))
-    }
-
-    /// Puts passwords where a connection string names them.
-    fn with_passwords(&self, state: &State, text: &str) -> Result<String, Status> {
-        let mut parts = text.split("${secret:");
-        let mut url = parts.next().unwrap_or_default().to_owned();
-        for part in parts {
-            let (name, rest) =
-                part.split_once('}').ok_or_else(|| Status::internal("a connection string is malformed"))?;
-            let secret = self
-                .parts
-                .authority
-                .open(state, name)
-                .map_err(|error| Status::internal(format!("{error:#}")))?;
-            url.push_str(&String::from_utf8_lossy(secret.expose()));
-            url.push_str(rest);
-        }
-        Ok(url)
     }
 
     pub(super) async fn token(

@@ -11,6 +11,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
 use super::exporter::relay::Page;
+use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
 use crate::kind::{
     Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts,
@@ -39,6 +40,8 @@ struct Settings {
     /// A second network that they join, for the listeners that are open there.
     entrance: Option<Name>,
     image: String,
+    /// The port that they publish for their owner.
+    publish: Option<Publish>,
 }
 
 impl Settings {
@@ -52,7 +55,8 @@ impl Settings {
         let network = parts::network(&mut fields, "dbnet", platform);
         let entrance = fields.get("entrance", "write the name of a network");
         let image = parts::image(&mut fields, "image", IMAGE);
-        (Self { replicas, network, entrance, image }, fields.finish())
+        let publish = fields.get(publish::KEY, "set `publish` in the parent service");
+        (Self { replicas, network, entrance, image, publish }, fields.finish())
     }
 }
 
@@ -91,7 +95,7 @@ impl Kind for Haproxy {
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: true,
             never_with: Vec::new(),
-            host_ports: Vec::new(),
+            host_ports: publish::host_ports(settings.publish.as_ref()),
             has_data: false,
             exclusive: false,
         }

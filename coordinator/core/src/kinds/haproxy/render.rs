@@ -9,7 +9,7 @@ use muster_model::plan::{Act, ActionSpec, Ask, Limits, OnChange, PortSpec, Rende
 
 use super::Settings;
 use crate::kind::front::{Check, Front, Listener, Mode, Port, Server, Vital};
-use crate::kind::{RenderContext, parts, tls};
+use crate::kind::{RenderContext, parts, publish, tls};
 use crate::kinds::kind;
 
 const TEMPLATE: &str = include_str!("haproxy.cfg");
@@ -36,6 +36,8 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let owner = context.owner.filter(|_| front.ends_tls());
     files.extend(owner.map(|(name, ..)| tls::file(name, "reload")));
     files.extend(front.holds.then(|| reloaded(HOLD_AT, HOLD.to_owned())));
+    let ports = front.listeners.iter().flat_map(|listener| listener.ports.iter().map(|port| open(*port, listener)));
+    let ports = ports.chain([parts::port(HEALTH_PORT, Audience::Members)]);
     Rendered {
         image: settings.image.clone(),
         content: None,
@@ -49,12 +51,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
         limits: parts::limits(context.spec, &LIMITS),
         capabilities: Vec::new(),
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 10_000 },
-        ports: front
-            .listeners
-            .iter()
-            .flat_map(|listener| listener.ports.iter().map(|port| open(*port, listener)))
-            .chain([parts::port(HEALTH_PORT, Audience::Members)])
-            .collect(),
+        ports: publish::opened(settings.publish.as_ref(), ports.collect()),
         probes: vec![
             parts::probe("alive", 1_000, 1_000, ask("/alive")),
             parts::probe("write", 2_000, 1_000, ask("/write")),

@@ -31,6 +31,7 @@ use self::settings::{Mode, Settings};
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
 use crate::kind::metrics::{Source, WHAT};
+use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::{self, Rotation};
 use crate::kind::settings_schema::describe;
 use crate::kind::tls;
@@ -93,7 +94,7 @@ impl Kind for Mariadb {
         let proxies = || {
             let mut proxy = front::child(spec, &settings.network, PROXIES, &settings.proxy_image);
             proxy.spec.kind = parts::known_name(settings.router.name());
-            proxy
+            publish::on_proxies(settings.publish.as_ref(), proxy)
         };
         let proxies = (settings.mode == Mode::Ha).then(proxies);
         let arbitrator = arbitrator::child(name, spec, settings);
@@ -112,7 +113,7 @@ impl Kind for Mariadb {
             limits,
             one_per_host: true,
             never_with: arbitrated.then(|| arbitrator::name_of(name)).into_iter().collect(),
-            host_ports: Vec::new(),
+            host_ports: publish::host_ports(settings.own_publish()),
             has_data: true,
             // A majority decides who writes: a lost member may be replaced while the old one is only silent. A single
             // member is the only copy.
@@ -175,6 +176,10 @@ impl Kind for Mariadb {
 }
 
 impl Lifecycle for Mariadb {
+    fn account_action(&self) -> Option<&'static str> {
+        Some("converge")
+    }
+
     fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
         decide::is_formed(service)
     }
@@ -234,7 +239,8 @@ impl Configurable for Mariadb {
                 .to_owned()
         });
         let remarks = settings.router.remark().into_iter().chain(votes);
-        remarks.map(|remark| format!("{name}: {remark}")).collect()
+        let published = publish::remark(name, settings.publish.as_ref(), settings.mode == Mode::Ha);
+        remarks.map(|remark| format!("{name}: {remark}")).chain(published).collect()
     }
 }
 
@@ -385,6 +391,10 @@ impl Provider for Mariadb {
         entrance: Option<Entrance<'_>>,
     ) -> Option<Connection> {
         connection::connection(name, Settings::of(spec), user, entrance)
+    }
+
+    fn published<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Publish> {
+        Settings::of(spec).publish.as_ref()
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {

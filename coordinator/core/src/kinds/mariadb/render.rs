@@ -16,7 +16,7 @@ use super::settings::{Mode, Settings};
 use super::{CHECK_PORT, MONITOR, PORT};
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
-use crate::kind::{RenderContext, parts};
+use crate::kind::{RenderContext, parts, publish};
 
 const TEMPLATE: &str = include_str!("mariadb.cnf");
 const CLUSTER: &str = include_str!("cluster.cnf");
@@ -93,7 +93,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         capabilities: Vec::new(),
         // It hands the writing over first, and the server writes out what it has.
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 120_000 },
-        ports,
+        ports: publish::opened(settings.own_publish(), ports),
         probes: vec![parts::probe("status", 1_000, 1_500, get("/status"))],
         actions: actions(settings),
         release: None,

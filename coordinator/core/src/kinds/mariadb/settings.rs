@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::router::choice::Router;
 use crate::kind::accounts::{self, Database, Reserved};
 use crate::kind::metrics::{self, Metrics};
+use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
 use crate::kind::tls::{self, Tls};
 use crate::kind::{Problem, parts};
@@ -100,6 +101,8 @@ pub struct Settings {
     pub gcache: u64,
     /// Whether clients are served over TLS.
     pub tls: Tls,
+    /// The port for clients outside the platform.
+    pub publish: Option<Publish>,
     /// Variables of the server, beside ours.
     pub parameters: BTreeMap<String, Value>,
     /// Exporters beside the members.
@@ -133,6 +136,11 @@ impl Settings {
         (settings, fields.finish())
     }
 
+    /// The port that the members themselves publish: with proxies, those do.
+    pub fn own_publish(&self) -> Option<&Publish> {
+        self.publish.as_ref().filter(|_| self.mode == Mode::Single)
+    }
+
     /// Asks for every setting that there is.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let mode: Mode = fields.get("mode", "use `ha` or `single`").unwrap_or_default();
@@ -150,10 +158,15 @@ impl Settings {
         let proxy_image = parts::image(fields, "proxy_image", haproxy::IMAGE);
         let gcache = read_gcache(fields);
         let tls = read_tls(fields, router);
+        let publish = match router {
+            Router::Haproxy => publish::setting(fields, tls, super::PORT),
+            _ => publish::unsupported(fields, &format!("`router: {}` does not support TLS", router.name())),
+        };
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
         let parameters = read_parameters(fields);
-        let users = accounts::users(fields, &RESERVED);
-        let databases = accounts::databases(fields, &users, &RESERVED);
+        let mut users = accounts::users(fields, &RESERVED);
+        let mut databases = accounts::databases(fields, &users, &RESERVED);
+        accounts::add_claims(fields, &mut users, &mut databases, &RESERVED);
         Self {
             mode,
             members,
@@ -163,6 +176,7 @@ impl Settings {
             proxy_image,
             gcache,
             tls,
+            publish,
             metrics,
             parameters,
             users,

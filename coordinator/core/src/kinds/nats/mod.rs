@@ -149,6 +149,10 @@ impl Kind for Nats {
 }
 
 impl Lifecycle for Nats {
+    fn account_action(&self) -> Option<&'static str> {
+        Some("reload")
+    }
+
     fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
         quorum::has_majority(service)
     }

@@ -7,7 +7,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec, Size};
 
 use crate::kind::metrics::{self, Metrics};
 use crate::kind::settings::Fields;
-use crate::kind::{Problem, parts};
+use crate::kind::{Problem, claims, parts, publish};
 
 const IMAGE: &str = "muster/nats:2.9";
 /// Image of the exporters if the spec names none.
@@ -57,6 +57,7 @@ impl Settings {
             fields.problem("storage", "too small to hold a stream", "use at least 1MiB");
         }
         let metrics = metrics::settings(fields, platform, EXPORTER);
+        publish::unsupported(fields, "a nats service offers no TLS");
         let users = read_users(fields);
         Self { members, network, image, storage: storage.0, metrics, users }
     }
@@ -64,7 +65,7 @@ impl Settings {
 
 fn read_users(fields: &mut Fields<'_>) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    let users = fields.list("users", USERS_MAX, "use a list of `- name: NAME`", |user| {
+    let mut users = fields.list("users", USERS_MAX, "use a list of `- name: NAME`", |user| {
         let name: Name = user.required("name", "specify the user name")?;
         if name.as_str() == "system" {
             user.problem("name", "`system` is reserved for Muster", "choose another name");
@@ -73,5 +74,19 @@ fn read_users(fields: &mut Fields<'_>) -> Vec<String> {
         }
         Some(name.to_string())
     });
-    if users.is_empty() { vec!["app".to_owned()] } else { users }
+    if users.is_empty() {
+        users.push("app".to_owned());
+    }
+    // There are no databases, so a claim creates only the user.
+    claims::read(fields, USERS_MAX, |entry, claim| {
+        if let Err(error) = Name::new(claim.user.as_str()) {
+            entry.problem("user", error.to_string(), "use a-z, 0-9 and `-`");
+        } else if claim.user == "system" {
+            entry.problem("user", "`system` is reserved for Muster", "choose another name");
+        }
+        if !users.contains(&claim.user) {
+            users.push(claim.user);
+        }
+    });
+    users
 }

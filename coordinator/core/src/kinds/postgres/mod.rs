@@ -34,6 +34,7 @@ use self::settings::{Mode, Settings};
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::{Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
 use crate::kind::metrics::{Source, WHAT};
+use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
 use crate::kind::tls;
@@ -118,7 +119,8 @@ impl Kind for Postgres {
         let mut children = vec![replaced(child("etcd", "etcd", ChildOrder::BeforeOwner, etcd))];
         if settings.mode == Mode::Ha {
             let proxy = json!({ "replicas": PROXIES, "image": settings.proxy_image });
-            children.push(child("proxy", "haproxy", ChildOrder::AfterOwner, proxy));
+            let proxies = child("proxy", "haproxy", ChildOrder::AfterOwner, proxy);
+            children.push(publish::on_proxies(settings.publish.as_ref(), proxies));
         }
         children.extend(metrics::children(name, spec, settings));
         children
@@ -134,7 +136,7 @@ impl Kind for Postgres {
             networks: vec![settings.network.clone()],
             one_per_host: true,
             never_with: Vec::new(),
-            host_ports: Vec::new(),
+            host_ports: publish::host_ports(settings.own_publish()),
             has_data: true,
             // Patroni's lock decides who writes, and a replacement has a name of its own: a lost replica may be
             // replaced while the old one is only silent. A single member is the only copy.
@@ -197,6 +199,10 @@ impl Kind for Postgres {
 }
 
 impl Lifecycle for Postgres {
+    fn account_action(&self) -> Option<&'static str> {
+        Some("converge")
+    }
+
     fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
         decide::is_formed(service, Settings::of(service.spec))
     }
@@ -257,7 +263,8 @@ impl Configurable for Postgres {
                 "{name}: writes stop while no synchronous standby is available{two} (`synchronous_strict`)"
             )
         });
-        strict.into_iter().collect()
+        let published = publish::remark(name, settings.publish.as_ref(), settings.mode == Mode::Ha);
+        strict.into_iter().chain(published).collect()
     }
 
     fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
@@ -418,6 +425,10 @@ impl Provider for Postgres {
         entrance: Option<Entrance<'_>>,
     ) -> Option<Connection> {
         connection::connection(name, Settings::of(spec), user, entrance)
+    }
+
+    fn published<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Publish> {
+        Settings::of(spec).publish.as_ref()
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::settings::{Mode, Settings};
 use super::{PORT, REST_PORT, release, slots};
 use crate::kind::tls::{self, Tls};
-use crate::kind::{Peer, RenderContext, metrics, parts};
+use crate::kind::{Peer, RenderContext, metrics, parts, publish};
 use crate::kinds::etcd;
 
 const TEMPLATE: &str = include_str!("patroni.yml");
@@ -99,7 +99,10 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         limits: limits(context.spec, settings),
         capabilities: Vec::new(),
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 60_000 },
-        ports: vec![parts::port(PORT, Audience::Network), parts::port(REST_PORT, Audience::Members)],
+        ports: publish::opened(
+            settings.own_publish(),
+            vec![parts::port(PORT, Audience::Network), parts::port(REST_PORT, Audience::Members)],
+        ),
         probes: vec![
             parts::probe("patroni", 1_000, 2_000, get("/patroni")),
             parts::probe("cluster", 2_000, 2_000, get("/cluster")),
@@ -291,5 +294,8 @@ fn hba(context: &RenderContext<'_>, settings: &Settings) -> String {
     lines.push("host replication all all reject".to_owned());
     let clients = if settings.tls == Tls::Required { "hostssl" } else { "host" };
     lines.push(format!("{clients} all all {anywhere} scram-sha-256"));
+    // Without proxies, the server sees the addresses of clients outside the platform.
+    let outside = settings.own_publish().into_iter().flat_map(|publish| &publish.allow);
+    lines.extend(outside.map(|source| format!("hostssl all all {source} scram-sha-256")));
     lines.iter().map(|line| format!("    - {line}")).collect::<Vec<_>>().join("\n")
 }

@@ -8,9 +8,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::parameters;
+use super::{PORT, WRITE_PORT, parameters};
 use crate::kind::accounts::{self, Database, Reserved};
 use crate::kind::metrics::{self, Metrics};
+use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
 use crate::kind::tls::{self, Tls};
 use crate::kind::{Problem, parts};
@@ -140,6 +141,8 @@ pub struct Settings {
     pub parameters: BTreeMap<String, Value>,
     /// TLS of clients.
     pub tls: Tls,
+    /// The port for clients outside the platform.
+    pub publish: Option<Publish>,
     /// Exporters beside the members.
     pub metrics: Option<Metrics>,
     /// Users, at least one.
@@ -178,6 +181,11 @@ impl Settings {
         self.mode == Mode::Ha && !self.synchronous
     }
 
+    /// The port that the members themselves publish: with proxies, those do.
+    pub fn own_publish(&self) -> Option<&Publish> {
+        self.publish.as_ref().filter(|_| self.mode == Mode::Single)
+    }
+
     /// Asks for every setting that there is.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let mode: Mode = fields.get("mode", "use `ha` or `single`").unwrap_or_default();
@@ -196,10 +204,12 @@ impl Settings {
             fields.problem("synchronous_strict", "requires synchronous replication", help);
         }
         let tls = tls::setting(fields);
+        let publish = publish::setting(fields, tls, if mode == Mode::Ha { WRITE_PORT } else { PORT });
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
         let parameters = read_parameters(fields, &image);
-        let users = accounts::users(fields, &RESERVED);
-        let databases = accounts::databases(fields, &users, &RESERVED);
+        let mut users = accounts::users(fields, &RESERVED);
+        let mut databases = accounts::databases(fields, &users, &RESERVED);
+        accounts::add_claims(fields, &mut users, &mut databases, &RESERVED);
         let extensions = read_extensions(fields, &databases);
         Self {
             mode,
@@ -212,6 +222,7 @@ impl Settings {
             strict,
             parameters,
             tls,
+            publish,
             metrics,
             users,
             databases,

@@ -7,7 +7,7 @@ use super::settings::{Mode, Settings};
 use super::{PORT, TLS_PORT, render};
 use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
 use crate::kind::tls::Tls;
-use crate::kind::{Child, Peer, parts};
+use crate::kind::{Child, Peer, parts, publish};
 
 /// The proxies' way to any member that has the master's data.
 pub const READ_PORT: u16 = 6_380;
@@ -19,7 +19,10 @@ const SOON: &str = "inter 200ms fastinter 100ms downinter 100ms";
 
 /// The proxies, where the platform says who leads.
 pub fn child(owner: &ServiceSpec, settings: &Settings) -> Option<Child> {
-    let child = || front::child(owner, &settings.network, PROXIES, &settings.proxy_image);
+    let child = || {
+        let proxies = front::child(owner, &settings.network, PROXIES, &settings.proxy_image);
+        publish::on_proxies(settings.publish.as_ref(), proxies)
+    };
     (settings.mode == Mode::Replicated).then(child)
 }
 

@@ -47,6 +47,7 @@ use self::settings::{Mode, Settings};
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
+use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
 use crate::kind::tls;
@@ -121,7 +122,7 @@ impl Kind for Redis {
             limits: parts::limits(spec, &render::LIMITS),
             one_per_host: settings.mode == Mode::Replicated,
             never_with: Vec::new(),
-            host_ports: Vec::new(),
+            host_ports: publish::host_ports(settings.own_publish()),
             has_data: true,
             // The cluster's own votes decide who writes, or the recorded term, and a replacement is another node: a lost
             // member may be replaced while the old one is only silent. A single member is the only copy.
@@ -184,6 +185,10 @@ impl Kind for Redis {
 }
 
 impl Lifecycle for Redis {
+    fn account_action(&self) -> Option<&'static str> {
+        Some("users")
+    }
+
     fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
         match Settings::of(service.spec).mode {
             Mode::Single => service.members.iter().any(parts::is_ready),
@@ -260,7 +265,8 @@ impl Configurable for Redis {
              redirects TLS clients to plaintext ports; use `flavour: valkey` for TLS"
         );
         let replicated = (settings.mode == Mode::Replicated).then_some(said);
-        replicated.into_iter().chain(settings.lacks_tls().then_some(plain)).collect()
+        let published = publish::remark(name, settings.publish.as_ref(), settings.mode == Mode::Replicated);
+        replicated.into_iter().chain(settings.lacks_tls().then_some(plain)).chain(published).collect()
     }
 }
 
@@ -390,6 +396,10 @@ impl Provider for Redis {
         entrance: Option<Entrance<'_>>,
     ) -> Option<Connection> {
         connection::connection(name, Settings::of(spec), user, entrance)
+    }
+
+    fn published<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Publish> {
+        Settings::of(spec).publish.as_ref()
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {

@@ -15,7 +15,7 @@ use super::settings::{Mode, Settings};
 use super::{BUS_PORT, PORT, TLS_PORT, master, metrics};
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
-use crate::kind::{RenderContext, parts};
+use crate::kind::{RenderContext, parts, publish};
 
 const CONFIG: &str = include_str!("redis.conf");
 const CLUSTER: &str = include_str!("cluster.conf");
@@ -161,7 +161,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         limits: parts::limits(context.spec, &LIMITS),
         capabilities: Vec::new(),
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 30_000 },
-        ports,
+        ports: publish::opened(settings.own_publish(), ports),
         probes: vec![
             parts::probe("redis", 1_000, 2_000, Ask::Resp(admin(service, calls))),
             parts::probe("write", 2_000, 2_000, Ask::Resp(admin(service, beats(settings.mode)))),

@@ -9,9 +9,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::kind::metrics::{self, Metrics};
+use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
 use crate::kind::tls::{self, Tls};
-use crate::kind::{Problem, parts, versions};
+use crate::kind::{Problem, claims, parts, versions};
 use crate::kinds::haproxy;
 
 /// The user if the spec names none.
@@ -120,6 +121,8 @@ pub struct Settings {
     pub eviction: Eviction,
     /// TLS of clients.
     pub tls: Tls,
+    /// The port for clients outside the platform.
+    pub publish: Option<Publish>,
     /// Exporters beside the members.
     pub metrics: Option<Metrics>,
     pub users: Vec<String>,
@@ -138,6 +141,11 @@ impl Settings {
         (settings, fields.finish())
     }
 
+    /// The port that the members themselves publish: with proxies, those do.
+    pub fn own_publish(&self) -> Option<&Publish> {
+        self.publish.as_ref().filter(|_| self.mode == Mode::Single)
+    }
+
     /// Asks for every setting that there is.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let mode = fields.get("mode", "use single, replicated or cluster").unwrap_or(Mode::Cluster);
@@ -153,6 +161,10 @@ impl Settings {
         let help = "use noeviction, allkeys-lru, allkeys-lfu, volatile-lru or volatile-ttl";
         let eviction = fields.get("eviction", help).unwrap_or(Eviction::Noeviction);
         let tls = read_tls(fields, mode, flavour, &image);
+        let publish = match mode {
+            Mode::Cluster => publish::unsupported(fields, "a cluster redirects clients to its members' private addresses"),
+            Mode::Single | Mode::Replicated => publish::setting(fields, tls, super::TLS_PORT),
+        };
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
         let users = read_users(fields);
         let none: &[&'static str] = match mode {
@@ -197,6 +209,7 @@ impl Settings {
             maxmemory,
             eviction,
             tls,
+            publish,
             metrics,
             users,
         }
@@ -246,17 +259,39 @@ fn node_timeout(fields: &mut Fields<'_>) -> Millis {
 
 fn read_users(fields: &mut Fields<'_>) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    let inner = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
-    let users = fields.list("users", USERS_MAX, "use a list of `- name: NAME`", |user| {
+    let mut users = fields.list("users", USERS_MAX, "use a list of `- name: NAME`", |user| {
         let name: String = user.required("name", "specify the user name")?;
-        if name.is_empty() || name.len() > 63 || !name.chars().all(inner) {
-            user.problem("name", "invalid user name", "use a-z, 0-9, `_` and `-`, at most 63 characters");
-        } else if name == "default" || name.starts_with("muster-") {
-            user.problem("name", format!("`{name}` is reserved for Redis or Muster"), "choose another name");
-        } else if !seen.insert(name.clone()) {
+        if check_user(user, "name", &name) && !seen.insert(name.clone()) {
             user.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
         Some(name)
     });
-    if users.is_empty() { vec![DEFAULT_USER.to_owned()] } else { users }
+    if users.is_empty() {
+        users.push(DEFAULT_USER.to_owned());
+    }
+    // All users share database 0, so a claim creates only the user.
+    claims::read(fields, USERS_MAX, |entry, claim| {
+        if claim.database.parse::<u32>().is_ok_and(|number| number != 0) {
+            let help = "write a name here, and build the URL from its parts to select another database";
+            entry.problem("database", "connection strings of a redis service lead to database 0", help);
+        }
+        check_user(entry, "user", &claim.user);
+        if !users.contains(&claim.user) {
+            users.push(claim.user);
+        }
+    });
+    users
+}
+
+/// Whether the name in the field `key` is valid.
+fn check_user(fields: &mut Fields<'_>, key: &str, name: &str) -> bool {
+    let inner = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
+    if name.is_empty() || name.len() > 63 || !name.chars().all(inner) {
+        fields.problem(key, "invalid user name", "use a-z, 0-9, `_` and `-`, at most 63 characters");
+    } else if name == "default" || name.starts_with("muster-") {
+        fields.problem(key, format!("`{name}` is reserved for Redis or Muster"), "choose another name");
+    } else {
+        return true;
+    }
+    false
 }

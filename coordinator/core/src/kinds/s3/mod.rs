@@ -16,6 +16,7 @@ mod observe;
 mod reason;
 mod render;
 mod settings;
+mod routable;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -165,6 +166,10 @@ impl Kind for S3 {
         decide::survivability(service, Settings::of(service.spec))
     }
 
+    fn routable(&self) -> Option<&dyn crate::kind::routing::Routable> {
+        Some(self)
+    }
+
     fn configurable(&self) -> Option<&dyn Configurable> {
         Some(self)
     }
@@ -187,6 +192,10 @@ impl Kind for S3 {
 }
 
 impl Lifecycle for S3 {
+    fn has_accounts(&self, service: &ServiceFacts<'_>) -> bool {
+        service.formed && declare::due(service, Settings::of(service.spec)).is_none()
+    }
+
     fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
         decide::is_formed(service)
     }

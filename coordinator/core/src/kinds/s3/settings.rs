@@ -12,7 +12,7 @@ use super::erasure::{DRIVES_MAX, Erasure};
 use crate::kind::metrics::{self, Metrics};
 use crate::kind::settings::Fields;
 use crate::kind::tls::{self, Tls};
-use crate::kind::{Problem, parts};
+use crate::kind::{Problem, claims, parts, publish};
 use crate::kinds::haproxy;
 
 /// The image if the spec names none.
@@ -132,9 +132,11 @@ impl Settings {
         let console_network = read_console_network(fields, platform, mode);
         let tls = read_tls(fields, mode);
         let metrics = metrics::settings(fields, platform, haproxy::IMAGE);
-        let buckets = read_buckets(fields);
+        publish::unsupported(fields, "an s3 service is reached from outside through `routes`");
+        let mut buckets = read_buckets(fields);
         let mut policies = read_policies(fields);
-        let users = read_users(fields, &buckets, &mut policies);
+        let mut users = read_users(fields, &buckets, &mut policies);
+        add_claims(fields, &mut buckets, &mut users, &mut policies);
         Self {
             mode,
             erasure,
@@ -334,6 +336,41 @@ fn read_users(
     }
     policies.extend(made);
     users
+}
+
+/// Adds each claimed bucket, and a user with access to it alone. The service's own users gain no access to it.
+fn add_claims(
+    fields: &mut Fields<'_>,
+    buckets: &mut Vec<Bucket>,
+    users: &mut Vec<User>,
+    policies: &mut BTreeMap<String, Value>,
+) {
+    claims::read(fields, DECLARED_MAX, |entry, claim| {
+        let (name, bucket) = (&claim.user, &claim.database);
+        if !is_bucket(bucket) || is_ours(bucket) {
+            let help = "use 3 to 63 characters from a-z, 0-9 and `-`, not starting with `muster`";
+            entry.problem("database", "invalid bucket name", help);
+        } else if !is_key(name) || is_ours(name) {
+            let help = "use 3 to 20 characters from a-z, 0-9 and `-`, not starting with `muster`";
+            entry.problem("user", "invalid user name", help);
+        }
+        if let Some(user) = users.iter().find(|user| user.name == *name) {
+            if user.bucket.as_ref() != Some(bucket) {
+                claims::leads_elsewhere(entry, &claim, user.bucket.as_deref().unwrap_or("no bucket"));
+            }
+            return;
+        }
+        if buckets.iter().all(|known| known.name != *bucket) {
+            buckets.push(Bucket { name: bucket.clone(), versioning: false });
+        }
+        let (policy, access) = (format!("muster-{name}"), Access::ReadWrite);
+        policies.insert(policy.clone(), grant(std::slice::from_ref(bucket), access));
+        users.push(User { name: name.clone(), policy, bucket: Some(bucket.clone()), access: Some(access) });
+        if users.len().max(buckets.len()) > DECLARED_MAX {
+            let message = format!("the service would have more than {DECLARED_MAX} users or buckets");
+            entry.problem("database", message, "use a second s3 service");
+        }
+    });
 }
 
 /// A policy for these buckets.

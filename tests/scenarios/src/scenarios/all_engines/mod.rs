@@ -3,11 +3,13 @@
 pub mod confirmation;
 pub mod drain;
 pub mod drills;
+pub mod drivers;
 pub mod frozen_host;
 pub mod lost_volume;
 pub mod members;
 pub mod metrics;
 pub mod one_writer;
+pub mod outside;
 pub mod platform;
 pub mod rollback;
 pub mod singles;
