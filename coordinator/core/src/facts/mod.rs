@@ -3,6 +3,8 @@
 pub mod backends;
 pub mod drill;
 pub(crate) mod fencing;
+pub mod jobs;
+pub mod prerequisites;
 mod reason;
 pub mod secrets;
 pub mod survivability;
@@ -216,7 +218,7 @@ pub fn slot_is_clear(state: &State, service: &Name, slot: u32, layout: &Layout) 
     let mut in_slot = state.members.of(service).filter(|(_, m)| m.slot.index == slot);
     in_slot.all(|(_, m)| match m.phase {
         Phase::Active => false,
-        Phase::Outgoing => !layout.exclusive,
+        Phase::Incoming | Phase::Outgoing => !layout.exclusive,
         Phase::Retiring { lost, .. } => lost || !layout.exclusive,
     })
 }

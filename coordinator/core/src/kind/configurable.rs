@@ -59,6 +59,11 @@ pub trait Configurable: Sync {
         Vec::new()
     }
 
+    /// The ports that it publishes beyond the host's loopback interface, one line each.
+    fn published_ports(&self, _spec: &ServiceSpec) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Settings that appear to contain a password, as path and value. `muster plan` warns of them and hides the values.
     fn literal_secrets(&self, _spec: &ServiceSpec) -> Vec<(String, String)> {
         Vec::new()

@@ -21,6 +21,7 @@ pub(crate) mod lost_members;
 pub(crate) mod metrics;
 pub(crate) mod parts;
 mod policy;
+pub mod prerequisites;
 mod procedure;
 mod provider;
 pub mod publish;

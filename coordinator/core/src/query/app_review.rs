@@ -31,6 +31,9 @@ pub fn review(state: &State, after: &State, (spec, places): (&PlatformSpec, &Pla
         for line in kind.relaxations(service) {
             view.note(PlanSection::LESS_PROTECTED, format!("{name}: {line}"));
         }
+        for line in kind.published_ports(service) {
+            view.note(PlanSection::OPEN, format!("{name}: {line}"));
+        }
         view.warnings.extend(kind.literal_secrets(service).into_iter().map(|(path, _)| {
             format!(
                 "{name}: `{path}` appears to contain a secret, which the spec history and `docker inspect` would show; \

@@ -59,12 +59,15 @@ fn first_new(service: &ServiceSpec) -> Option<String> {
     if !service.routes.is_empty() {
         return Some("routes".to_owned());
     }
+    if service.update.drain.is_some() {
+        return Some("update.drain".to_owned());
+    }
     let is_app = service.kind.as_str() == "app";
     service.settings.iter().find_map(|(key, value)| {
         let is_old = match key.as_str() {
             "env" | "files" if has_reference(value) => false,
             _ if is_app => APP.get(key).is_some_and(|shape| fits(value, shape)),
-            "publish" => false,
+            "publish" | "claims" => false,
             "users" | "databases" | "buckets" | "policies" | "extensions" => {
                 value.as_array().is_some_and(|entries| entries.iter().all(Value::is_object))
             }

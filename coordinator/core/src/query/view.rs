@@ -182,7 +182,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
     let mut members: Vec<MemberView> =
         of_service.map(|(id, row)| member(state, local, name, id, row)).collect();
     members.sort_by(|a, b| (&a.slot, a.member).cmp(&(&b.slot, b.member)));
-    Some(ServiceView {
+    let view = ServiceView {
         name: name.clone(),
         kind: row.spec.kind.clone(),
         owner: row.parent.as_ref().map(|parent| parent.owner.clone()),
@@ -196,7 +196,8 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         details: details(state, name, local.now),
         operation: state.holder(name).filter(|(_, op)| op.service == *name).map(|(id, _)| id),
         endpoints: endpoint_map(endpoints(state, name, None)),
-    })
+    };
+    Some(super::jobs::complete(state, view, local.now))
 }
 
 fn endpoint_map(endpoints: Vec<Endpoint>) -> BTreeMap<String, Vec<String>> {
@@ -225,7 +226,8 @@ fn not_placed(state: &State, name: &Name) -> Option<Reason> {
 fn member(state: &State, local: &Local, service: &Name, id: MemberId, row: &Member) -> MemberView {
     let host_up = state.hosts.get(&row.host).is_some_and(Host::works);
     let seen = row.seen().filter(|_| host_up);
-    let (word, detail) = condition(state, local, service, row, host_up);
+    let special = super::jobs::condition(state, row);
+    let (word, detail) = special.unwrap_or_else(|| condition(state, local, service, row, host_up));
     MemberView {
         slot: row.slot.clone(),
         member: id,
@@ -343,6 +345,7 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
         notices.extend(held(state, name).iter().map(|why| format!("{name} is waiting: {why}")));
     }
     notices.extend(super::routes::notices(state, local.now));
+    notices.extend(super::jobs::notices(state, local.now));
     let missing = needed_secrets(state);
     if !missing.is_empty() {
         notices.push(format!("generating secrets: {}", missing.join(", ")));

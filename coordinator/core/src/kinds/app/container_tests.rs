@@ -89,6 +89,12 @@ fn a_user_is_given_by_ids_or_is_looked_up_in_the_image() {
 }
 
 #[test]
+fn a_port_that_is_published_beyond_loopback_is_a_line_of_the_plan() {
+    let ports = spec(&app(json!({ "ports": [81, "127.0.0.1:82:82", "53:5353/udp"] })));
+    assert_eq!(App.published_ports(&ports), ["0.0.0.0:53 of its hosts -> port 5353/udp"]);
+}
+
+#[test]
 fn a_port_that_a_route_names_is_open_once() {
     let routes = json!([{ "host": "a.example", "port": 80 }, { "host": "b.example", "port": 81 }, { "host": "c.example", "port": 81 }]);
     assert_eq!(rendered(json!({ "ports": [80], "routes": routes })).ports, rendered(json!({ "ports": [80, 81] })).ports);

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod container_tests;
+mod jobs;
 mod literal_secrets;
 mod reason;
 #[cfg(test)]
@@ -18,16 +19,17 @@ use std::collections::BTreeSet;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::Rendered;
+use muster_model::plan::{PortSpec, Rendered};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
 use self::settings::Settings;
 use serde_json::Value;
 
+use crate::kind::prerequisites::Prerequisites;
 use crate::kind::settings_schema::describe;
 use crate::kind::{
-    Configurable, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
+    Child, Configurable, HostPort, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
     Survivability, UpdateStep, crash_hint, parts,
 };
 use crate::model::observed::Observed;
@@ -48,6 +50,7 @@ impl Kind for App {
             problems.extend(settings::check_shared(name, &settings, platform));
         }
         problems.extend(parts::judge_resources(spec, 0));
+        problems.extend(jobs::validate(name, spec, platform));
         problems
     }
 
@@ -57,6 +60,10 @@ impl Kind for App {
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
         Settings::of(spec).layout(spec)
+    }
+
+    fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
+        jobs::children(name, spec)
     }
 
     fn uses(&self, spec: &ServiceSpec) -> Vec<Name> {
@@ -117,6 +124,10 @@ impl Kind for App {
 }
 
 impl Lifecycle for App {
+    fn prerequisites<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Prerequisites> {
+        jobs::Rollout::of(spec).prerequisites()
+    }
+
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
         parts::one_at_a_time(service, |member| self.may_stop(service, member))
     }
@@ -135,6 +146,13 @@ impl Configurable for App {
         crate::kind::settings::canonicalize(&mut spec.settings, |fields| {
             drop(Settings::from_fields(fields, None));
         });
+        let jobs = spec.settings.get_mut("jobs").and_then(Value::as_object_mut);
+        for job in jobs.into_iter().flat_map(|jobs| jobs.values_mut()).filter_map(Value::as_object_mut) {
+            crate::kind::settings::canonicalize(job, |fields| {
+                settings::command::read_argv(fields, "command");
+                settings::command::read_argv(fields, "entrypoint");
+            });
+        }
     }
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
@@ -165,13 +183,24 @@ impl Configurable for App {
         relaxations::of(Settings::of(spec))
     }
 
+    fn published_ports(&self, spec: &ServiceSpec) -> Vec<String> {
+        let line = |port: &PortSpec| {
+            let address = port.publish.filter(|address| !address.ip().is_loopback())?;
+            let inside = HostPort { port: port.port, protocol: port.protocol };
+            Some(format!("{address} of its hosts -> port {inside}"))
+        };
+        Settings::of(spec).ports.iter().filter_map(line).collect()
+    }
+
     fn literal_secrets(&self, spec: &ServiceSpec) -> Vec<(String, String)> {
         literal_secrets::of(spec)
     }
 
     fn requires(&self, spec: &ServiceSpec) -> Vec<Name> {
         let settings = Settings::of(spec);
-        settings.templates().flat_map(references::referenced_services).chain(settings.volume_owners()).collect()
+        let jobs = spec.settings.get("jobs").map(Value::to_string).unwrap_or_default();
+        let texts = settings.templates().chain([jobs.as_str()]);
+        texts.flat_map(references::referenced_services).chain(settings.volume_owners()).collect()
     }
 
     fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {

@@ -6,7 +6,7 @@ use muster_model::spec::{FailureDomain, PlaceSpec};
 use muster_model::view::Scheduling;
 
 use super::{Exclusion, Request};
-use crate::facts::layout_of;
+use crate::facts::{jobs, layout_of};
 use crate::kind::{HostPort, Layout};
 use crate::placement::shared_volumes::{absent_owner, anchor, owners};
 use crate::state::{Host, Member, Phase};
@@ -127,7 +127,7 @@ fn taken<'a>(request: &'a Request<'_>, id: &'a HostId) -> impl Iterator<Item = (
         member.phase == Phase::Active && member.slot.index == request.slot && member.is_of(request.service)
     };
     let others = request.state.members_on(id).map(|(_, member)| member);
-    others.filter(move |member| !goes_first(member)).filter_map(move |member| {
+    others.filter(move |member| !goes_first(member) && !jobs::is_finished(request.state, member)).filter_map(move |member| {
         let service = &member.slot.service;
         Some((service, layout_of(service, request.state.services.get(service)?)?))
     })

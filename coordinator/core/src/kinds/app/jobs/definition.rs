@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::kind::prerequisites::Schedule;
 use crate::kind::{Problem, parts};
-use crate::kinds::app::settings::Settings;
+use crate::kinds::app::settings::{Settings, env};
 use crate::kinds::job::{self, Timing};
 
 const TIMEOUT_DEFAULT: Millis = Millis::seconds(3_600);
@@ -79,10 +79,8 @@ impl Definition {
             (job::NAME, Some(json!(timing))),
         ];
         settings.extend(own.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
-        let volumes = settings.get_mut("volumes").and_then(Value::as_array_mut);
-        for volume in volumes.into_iter().flatten().filter_map(Value::as_object_mut) {
-            volume.remove("nocopy");
-            volume.entry("from").or_insert_with(|| owner.as_str().into());
+        if let Some(volumes) = settings.get_mut("volumes") {
+            *volumes = Settings::of(app).volumes_from(owner);
         }
         let own = self.resources.clone().unwrap_or_default();
         ServiceSpec {
@@ -176,7 +174,7 @@ fn timezone_problem(zone: &str) -> Option<Problem> {
 /// The app's variables with the job's on top. What is in neither form of `env` is left for the app's reader to refuse.
 fn merged(inherited: Option<&Value>, own: &Value) -> Value {
     let Some(variables_of_job) = variables(own) else { return own.clone() };
-    let mut all = inherited.and_then(variables).unwrap_or_default();
+    let mut all = inherited.map(env::normalized).unwrap_or_default();
     all.extend(variables_of_job);
     all.into()
 }

@@ -82,6 +82,9 @@ pub fn read(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Vec<Dep
         }
         found.push(Dependency { service, started_only: is_started_only(fields, &path, &how) });
     }
+    if fields.has(KEY) && found.iter().all(|dependency| !dependency.started_only) {
+        fields.store_as(KEY, found.iter().map(|dependency| dependency.service.as_str()).collect());
+    }
     found
 }
 

@@ -92,7 +92,7 @@ fn a_job_inherits_the_container_but_not_what_concerns_replicas() {
     let [tidy] = &children[..] else { panic!("{children:?}") };
     let mut settings = (*tidy.spec.settings).clone();
     assert!(settings.remove("job").is_some());
-    let volumes = json!([{ "name": "data", "path": "/data", "from": "web" }]);
+    let volumes = json!([{ "name": "data", "path": "/data", "from": "web", "read_only": false }]);
     let expected =
         json!({ "image": "demo/web:1", "command": ["tidy"], "env": { "A": "1", "B": "3" }, "volumes": volumes });
     assert_eq!(Value::from(settings), expected);

@@ -1,5 +1,8 @@
 //! Health checks and stopping.
 
+use muster_model::network::Protocol;
+use muster_model::plan::PortSpec;
+use muster_model::spec::ServiceSpec;
 use muster_model::plan::StopSpec;
 use muster_model::spec::Span;
 use schemars::JsonSchema;
@@ -80,4 +83,11 @@ pub fn read_stop(fields: &mut Fields<'_>) -> StopSpec {
         Some(Signal::Hup) => "SIGHUP",
     };
     StopSpec { signal: signal.to_owned(), timeout_ms }
+}
+
+/// The health check of a routed app that has none: its first route's port accepts connections. Otherwise a new member would
+/// get requests before it listens.
+pub fn route_probe(spec: &ServiceSpec, ports: &[PortSpec]) -> Option<(super::AppProbe, u64, u64)> {
+    let listed = ports.iter().find(|listed| listed.protocol == Protocol::Tcp).map(|listed| listed.port);
+    Some((super::AppProbe::Tcp { port: spec.routes.first()?.port.or(listed)? }, 1_000, 1_000))
 }

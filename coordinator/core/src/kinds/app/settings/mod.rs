@@ -86,7 +86,8 @@ impl Settings {
     /// Reads and judges.
     pub fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
-        let settings = Self::from_fields(&mut fields, platform);
+        let mut settings = Self::from_fields(&mut fields, platform);
+        settings.probe = settings.probe.take().or_else(|| lifecycle::route_probe(spec, &settings.ports));
         (settings, fields.finish().into_iter().map(unsupported::explain).collect())
     }
 
@@ -106,6 +107,7 @@ impl Settings {
         for (name, value) in &env {
             check(fields, &env::path_of(name), value);
         }
+        super::jobs::Rollout::from_fields(fields, platform);
         let mut mounts = Mounts::default();
         let mut files = read_files(fields, &mut mounts, check);
         files.extend(read_secrets(fields, &mut mounts, platform));

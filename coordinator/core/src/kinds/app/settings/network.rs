@@ -44,7 +44,9 @@ pub fn read_ports(fields: &mut Fields<'_>) -> Vec<PortSpec> {
         let publish: Option<SocketAddr> = entry.get("publish", help);
         let audience = audience.unwrap_or(Audience::Network);
         match (audience, publish) {
-            (Audience::Public, None) => entry.problem("publish", "a public port needs an address", help),
+            (Audience::Public, None) if !entry.has("publish") => {
+                entry.problem("publish", "a public port needs an address", help);
+            }
             (Audience::Members | Audience::Network, Some(_)) => {
                 entry.problem(
                     "publish",
