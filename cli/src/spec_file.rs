@@ -101,6 +101,23 @@ impl SpecFile {
     }
 }
 
+/// The file whose text is `text` once variables are filled in: every `${NAME}` in it stays as it is.
+#[must_use]
+pub fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for line in text.split_inclusive('\n') {
+        let (code, comment) = line.split_at(comment_at(line));
+        for (at, c) in code.char_indices() {
+            if c == '$' && variable(&code[at..]).is_some() {
+                escaped.push('$');
+            }
+            escaped.push(c);
+        }
+        escaped.push_str(comment);
+    }
+    escaped
+}
+
 fn bounded(reader: impl Read) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     reader.take(SPEC_MAX as u64 + 1).read_to_end(&mut bytes)?;
@@ -229,6 +246,15 @@ mod tests {
         let file = fill("a: $${PATH}:${HOST} $${HOST} $$x $${secret:y}\n").unwrap();
         assert_eq!(file.filled, "a: ${PATH}:h1.example.org ${HOST} $$x $${secret:y}\n");
         assert_eq!([file.column(1, 4), file.column(1, 11), file.column(1, 12)], [4, 12, 13]);
+    }
+
+    #[test]
+    fn a_compose_file_is_recognized_before_its_variables_are_missed() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "services:\n  web:\n    image: web:${MUSTER_TEST_NOT_SET}\n").unwrap();
+        let error = SpecFile::read(file.path().to_str().unwrap(), Paint::new(false)).unwrap_err();
+        let told = format!("{error:?}");
+        assert!(told.contains("muster import compose") && !told.contains("is not set"), "{told}");
     }
 
     #[test]

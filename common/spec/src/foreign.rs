@@ -78,6 +78,7 @@ const EXPLAINED: &[(&str, &str, &str)] = &[
     ("version", "image", "select the version with `image`"),
     ("environment env", "users", "use this kind's own fields, such as `users`; Muster generates the passwords"),
     ("volumes volumeMounts", "users", "remove it; this kind manages its own volumes"),
+    ("ports expose", "users", "remove it; services connect through `uses`, and people with `muster tunnel`"),
     ("healthcheck", "users", "remove it; this kind has its own health checks"),
     ("password", "name", "remove it; Muster generates the password, and `muster conn` shows it"),
 ];
@@ -92,6 +93,9 @@ fn lists(names: &str, name: &str) -> bool {
 /// What to write instead of the unknown field `written`, in a mapping that has the fields `known`.
 #[must_use]
 pub fn field_hint(written: &str, known: &[&str]) -> Option<String> {
+    if written.contains('\u{a0}') {
+        return Some("the name contains a non-breaking space (U+00A0); replace it by a space".to_owned());
+    }
     let explained = EXPLAINED.iter().find(|(names, field, _)| lists(names, written) && known.contains(field));
     if let Some((.., hint)) = explained {
         return Some((*hint).to_owned());

@@ -56,9 +56,28 @@ pub(crate) fn read(yaml: &str) -> Result<Tree, Diagnostic> {
 
 fn syntax_error(yaml: &str, error: &Error) -> Diagnostic {
     let (line, column) = error.location().map_or((1, 1), |place| (place.line().max(1), place.column().max(1)));
+    if let Some(pasted) = paste_damage(yaml, line) {
+        return pasted;
+    }
     let text = usize::try_from(line - 1).ok().and_then(|index| yaml.lines().nth(index));
     let (message, help) = library_errors::syntax(error, text.unwrap_or_default());
     Diagnostic { line, column, path: String::new(), message, help: help.to_owned() }
+}
+
+/// What copying from a web page leaves behind. The parser notices it only in that line or the next one.
+fn paste_damage(yaml: &str, error_line: u64) -> Option<Diagnostic> {
+    let mut near = (1..).zip(yaml.lines()).filter(|(line, _)| (error_line - 1..=error_line).contains(line));
+    near.find_map(|(line, text)| {
+        let in_syntax = text.trim_start_matches([' ', '-']).starts_with('\u{a0}') || text.contains(":\u{a0}");
+        let (column, message, help) = if text.starts_with("```") {
+            (0, "a Markdown code fence is not YAML", "remove the lines that start with three backticks")
+        } else {
+            let column = text.chars().position(|c| c == '\u{a0}').filter(|_| in_syntax)?;
+            (column as u64, "a non-breaking space (U+00A0) is not a space in YAML", "replace each one by a space")
+        };
+        let (message, help) = (message.to_owned(), help.to_owned());
+        Some(Diagnostic { line, column: column + 1, path: String::new(), message, help })
+    })
 }
 
 /// `place` is where errors in the value are reported: its key, if it has one.

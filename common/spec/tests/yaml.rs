@@ -117,6 +117,8 @@ fn errors_point_at_the_text_that_is_wrong() {
         (format!("{a}    env:\n      - A=1\n      - A=2 # <-\n"), "listed twice"),
         (format!("{a}    env:\n      - A=1\n      - B # <-\n"), "from the environment"),
         (format!("{a}    env:\n      A: 1\n      B: # <-\n"), "from the environment"),
+        (format!("{a}    image:\u{a0}a # <-\n    user: 1\n"), "non-breaking space"),
+        (format!("{a}``` # <-\n"), "code fence"),
         (format!("{a}    env: {{A: ${{secret:key}}}} # <-\n"), "contains `${...}` in quotes"),
     ] {
         let found = error(&rest);

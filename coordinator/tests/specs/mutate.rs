@@ -92,8 +92,7 @@ fn canonical(old: &Node, edit: &Edit) -> Option<Edit> {
     let Edit::Value(new) = edit else { return None };
     let value = match (old, new) {
         (_, Node::Scalar(new)) if new == "null" => return Some(Edit::Gone),
-        (Node::Map(_), Node::Scalar(new)) if new.is_empty() => Node::Map(Vec::new()),
-        (Node::Map(_), Node::List(items)) if items.is_empty() => Node::Map(Vec::new()),
+        (Node::Map(_), Node::Scalar(new)) if new.is_empty() || new == "[]" => Node::Map(Vec::new()),
         (Node::List(_), Node::Scalar(new)) if new.is_empty() || new == "\"\"" => Node::List(Vec::new()),
         (Node::List(_), Node::Scalar(_)) => Node::List(vec![new.clone()]),
         (Node::Scalar(old), Node::Scalar(new)) if sort(old) == "text" && sort(new) != "text" => {

@@ -52,7 +52,7 @@ const SAME: &[(&str, &str, &str)] = &[
     ("s3", "buckets: media\nusers: [{name: web, buckets: media}]", "buckets: [{name: media}]\nusers: [{name: web, buckets: [media]}]"),
     ("app", "env: {PORT: 8080, DEBUG: true}", "env: {PORT: '8080', DEBUG: 'true'}"),
     ("app", "env: [PORT=8080, A=b=c, E=]", "env: {PORT: '8080', A: b=c, E: ''}"),
-    ("app", "env: [{name: PORT, value: 8080}]", "env: {PORT: '8080'}"),
+    ("app", "env: [{name: PORT, value: 8080}, {A: 1}]", "env: {PORT: '8080', A: '1'}"),
     ("app", "command: sh -c 'echo a b'", "command: [sh, -c, echo a b]"),
     ("app", "command: [sleep, 1.50]\nentrypoint: /init -v", "command: [sleep, '1.50']\nentrypoint: [/init, -v]"),
     ("app", "ports: [8080, '9090']", "ports: [{port: 8080}, {port: 9090}]"),

@@ -173,7 +173,7 @@ fn is_single_item(tree: &Tree, items: &Value) -> bool {
     }
 }
 
-/// A mapping from Compose's `NAME=value` items, or from Kubernetes' `{name, value}` items.
+/// A mapping from Compose's `NAME=value` items, Kubernetes' `{name, value}` items, or `NAME: value` items.
 fn pairs(items: Vec<Tree>) -> Node {
     let mut names = BTreeSet::new();
     let mut entries = Vec::new();
@@ -197,6 +197,12 @@ fn pair(item: &mut Tree) -> Option<(String, Node)> {
             Some((name, value)) => (name.to_owned(), Node::Text(value.to_owned())),
             None => (text.clone(), no_value(text)),
         });
+    }
+    if let Node::Entries(entries) = &mut item.node
+        && let [(name, value)] = entries.as_mut_slice()
+        && name != "name"
+    {
+        return Some((name.clone(), value.take().node));
     }
     let name = item.get("name")?.node.typed()?.to_owned();
     if item.get("valueFrom").is_some() {
