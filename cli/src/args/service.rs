@@ -26,6 +26,29 @@ pub enum ServiceCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
+    /// Stop an app or a gateway until it is started again
+    ///
+    /// Its data is kept, and its jobs are suspended. It stays stopped through `muster apply` and restarts.
+    Stop {
+        /// The service
+        service: Name,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Start a stopped service
+    Start {
+        /// The service
+        service: Name,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Run a job of an app now, and wait for its result
+    Run {
+        /// The job, for example web-cleanup for the job `cleanup` of the app `web`
+        job: Name,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
     /// Replace a member with a new one, on another host if one fits
     #[command(after_help = "\
 Examples:

@@ -1,5 +1,8 @@
 //! `muster service`: verbs that are the same for every kind. Each disturbs clients, so each asks first.
 
+mod job;
+mod start;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -36,6 +39,12 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
         }
         ServiceCommand::Scale { service, members, wait } => {
             return scale(app, &service, members, wait.detach).await;
+        }
+        ServiceCommand::Run { job, wait } => return job::run(app, &job, wait.detach).await,
+        ServiceCommand::Start { service, wait } => return start::start(app, &service, wait.detach).await,
+        ServiceCommand::Stop { service, wait } => {
+            let question = format!("Stop {service}? It stays stopped until `muster service start {service}`.");
+            (question, op::request("stop", service.as_str(), String::new(), None), wait)
         }
         ServiceCommand::Switchover { service, to, wait } => {
             let slot =

@@ -25,10 +25,22 @@ use crate::output::Tone;
 /// Shown in place of the health of a service that has never been available.
 pub const CREATING: &str = "creating";
 
+/// Shown in place of the health of a service that an operator stopped.
+pub const STOPPED: &str = "stopped";
+
 /// The health of a service for people, and its colour.
 #[must_use]
 pub fn health_word(service: &ServiceView) -> (String, Tone) {
+    if let Some(job) = &service.job {
+        return match &job.last {
+            _ if job.running => ("running".to_owned(), Tone::Plain),
+            Some(last) if last.succeeded => ("succeeded".to_owned(), Tone::Good),
+            Some(_) => ("failed".to_owned(), Tone::Warn),
+            None => ("idle".to_owned(), Tone::Plain),
+        };
+    }
     match service.health.word {
+        _ if service.stopped => (STOPPED.to_owned(), Tone::Plain),
         word if service.creating && word != HealthWord::Healthy => (CREATING.to_owned(), Tone::Plain),
         word => (word.to_string(), tone_of(word)),
     }
@@ -37,6 +49,9 @@ pub fn health_word(service: &ServiceView) -> (String, Tone) {
 /// The ready members of a service and their total, such as `2/3`. Retiring members fill no slot, and do not count.
 #[must_use]
 pub fn ready_members(service: &ServiceView) -> String {
+    if service.job.is_some() {
+        return "-".to_owned();
+    }
     let wanted = || service.members.iter().filter(|member| member.state != "retiring");
     format!("{}/{}", wanted().filter(|member| member.ready).count(), wanted().count())
 }

@@ -63,6 +63,9 @@ impl Services {
 
     /// The worst health in a group, leaving out the services that are being created.
     fn phase(&mut self, group: &[&ServiceView]) -> (String, Tone) {
+        if group.iter().any(|one| one.stopped) {
+            return (pages::STOPPED.to_owned(), Tone::Good);
+        }
         for one in group {
             if one.health.word == HealthWord::Healthy {
                 self.creating.remove(&one.name);
@@ -131,7 +134,8 @@ fn counts(owner: &Name, group: &[&ServiceView]) -> String {
             Some("proxy") => "proxies",
             suffix => suffix.unwrap_or(one.name.as_str()),
         };
-        format!("{label} {}", pages::ready_members(one))
+        let state = if one.job.is_some() { pages::health_word(one).0 } else { pages::ready_members(one) };
+        format!("{label} {state}")
     };
     let mut counts: Vec<String> = group.iter().map(count).collect();
     counts.sort();

@@ -308,6 +308,7 @@ fn container(plan: &MemberPlan, first: bool) -> Container {
         first,
         addresses: plan.addresses.iter().map(|a| (a.network.clone(), a.address)).collect(),
         state: ContainerPhase::Created,
+        setup: Default::default(),
     };
     Container { seen, made_of: plan.clone(), serves_at: u64::MAX }
 }

@@ -3,6 +3,7 @@
 //! See `docs/development/simulation.md` for what is simulated, what is judged, and how a failure is replayed.
 
 pub mod apart;
+pub mod apps;
 pub mod clocks;
 pub mod each_entry;
 pub mod engines;

@@ -30,6 +30,9 @@ struct Arguments {
     /// Loses the leader behind each entry of an update and of a replacement of each kind; `K/N` is one of N parts.
     #[arg(long, value_parser = part, num_args = 0..=1, default_missing_value = "0/1")]
     each_entry: Option<(u64, u64)>,
+    /// Runs the seeds with a routed app and its jobs instead of the databases.
+    #[arg(long, conflicts_with_all = ["plants", "plant", "each_entry"])]
+    apps: bool,
     /// Goes on after a failure, and counts them all.
     #[arg(long)]
     all: bool,
@@ -76,13 +79,15 @@ fn main() -> ExitCode {
         return plants(&seeds);
     }
     let begun = std::time::Instant::now();
-    let (tally, failures) = run_all(&seeds, arguments.plant, arguments.all);
+    let (apps, plant) = (arguments.apps, arguments.plant);
+    let run = |seed| if apps { muster_sim::apps::run(seed) } else { scenario::run(seed, plant) };
+    let (tally, failures) = run_all(&seeds, run, arguments.all);
     for (seed, failure) in &failures {
         println!("seed {seed} failed at {} ms: {}", failure.at, failure.what);
         if arguments.seed.is_some() {
             failure.history.iter().for_each(|line| println!("  {line}"));
         }
-        println!("repeat: cargo run -q --release -p muster-sim -- --seed {seed}");
+        println!("repeat: cargo run -q --release -p muster-sim -- --seed {seed}{}", if apps { " --apps" } else { "" });
     }
     println!(
         "seeds {} failures {} entries {} refused {} operations {} words {} hosts removed {} slowest repair {} ms wall {:.1} s",
@@ -102,7 +107,7 @@ fn main() -> ExitCode {
 /// A table with a row for each planted bug. A seed that fails anyway catches nothing, and one without anything that the bug
 /// is in need not run again.
 fn plants(seeds: &[u64]) -> ExitCode {
-    let (_, failures) = run_all(seeds, None, true);
+    let (_, failures) = run_all(seeds, |seed| scenario::run(seed, None), true);
     let sound = seeds.iter().copied().filter(|seed| failures.iter().all(|(failed, _)| failed != seed));
     let sound: Vec<(u64, Platform)> = sound.map(|seed| (seed, scenario::platform(seed))).collect();
     let mut runs = Vec::new();
@@ -158,10 +163,10 @@ fn each_entry((which, of): (u64, u64)) -> ExitCode {
 }
 
 /// Runs the seeds on all cores. Unless `all` of them are wanted, no new one is begun after a failure.
-fn run_all(seeds: &[u64], plant: Option<Plant>, all: bool) -> (Tally, Vec<(u64, Failure)>) {
+fn run_all(seeds: &[u64], run: impl Fn(u64) -> Result<Tally, Failure> + Sync, all: bool) -> (Tally, Vec<(u64, Failure)>) {
     let over = AtomicBool::new(false);
     let results = on_all_cores(seeds, |seed| {
-        let result = (!over.load(Ordering::Relaxed)).then(|| scenario::run(seed, plant))?;
+        let result = (!over.load(Ordering::Relaxed)).then(|| run(seed))?;
         over.fetch_or(result.is_err() && !all, Ordering::Relaxed);
         Some((seed, result))
     });

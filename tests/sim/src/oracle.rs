@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use muster_core::facts::{kind_of, layout_of, service_facts};
+use muster_core::facts::{jobs, kind_of, layout_of, service_facts};
 use muster_core::state::command::{Act, Command, CommandKind};
 use muster_core::state::{Member, Phase, State};
 use muster_model::ids::{Generation, HostId, MemberId, Name, Slot};
@@ -196,7 +196,7 @@ pub fn unfinished(world: &World) -> Option<String> {
     if let Some(host) = world.state.hosts.values().find(|host| !host.is_up()) {
         return Some(format!("host {} is down", host.name));
     }
-    for (name, service) in &world.state.services {
+    for (name, service) in world.state.services.iter().filter(|(_, row)| jobs::policy(row).is_none()) {
         let slots = layout_of(name, service).map_or(0, |layout| layout.slots as usize);
         let members = world.state.members_of(name);
         if members.len() != slots {

@@ -84,7 +84,13 @@ pub fn platform(seed: u64) -> Platform {
 /// What must never happen did, or what must happen did not.
 pub fn run(seed: u64, plant: Option<Plant>) -> Result<Tally, Failure> {
     let (mut world, platform) = begin(seed, plant);
-    match play(&mut world, &platform, seed) {
+    let result = play(&mut world, &platform, seed);
+    outcome(&world, result)
+}
+
+/// The tally or the failure of a run that ended with this time of repair, or this error.
+pub(crate) fn outcome(world: &World, result: Result<u64, String>) -> Result<Tally, Failure> {
+    match result {
         Ok(repaired_ms) => Ok(Tally {
             entries: world.entries.0,
             refused: world.entries.1,
@@ -93,7 +99,7 @@ pub fn run(seed: u64, plant: Option<Plant>) -> Result<Tally, Failure> {
             words: world.words,
             removed: world.hosts.iter().filter(|host| host.removed).count() as u64,
         }),
-        Err(what) => Err(Failure { at: world.now, what, history: history(&world) }),
+        Err(what) => Err(Failure { at: world.now, what, history: history(world) }),
     }
 }
 
@@ -223,7 +229,7 @@ fn reshard(world: &mut World, platform: &Platform) -> Result<(), String> {
     Ok(())
 }
 
-fn fault(world: &mut World, may_ruin: bool, cut_off: u64) {
+pub(crate) fn fault(world: &mut World, may_ruin: bool, cut_off: u64) {
     let now = world.now;
     let mut at = world.rng.below(world.hosts.len() as u64) as usize;
     let span = now + world.rng.between(500, 25_000);
@@ -331,8 +337,8 @@ fn destroy(world: &mut World, chance: &mut Rng) {
     host.ruined.insert(member);
 }
 
-/// All faults end, the operator wants something that can be had, and everything must come right and stay so.
-fn repair(world: &mut World, platform: &Platform, mut leaves: Option<usize>) -> Result<u64, String> {
+/// All faults end, and every host but the one that `leaves` takes members again.
+pub(crate) fn end_faults(world: &mut World, leaves: Option<usize>) {
     let now = world.now;
     world.weather = FAIR;
     world.leader_at = world.leader_at.min(now);
@@ -347,6 +353,12 @@ fn repair(world: &mut World, platform: &Platform, mut leaves: Option<usize>) -> 
         let host = host_id(number);
         world.enter(CommandKind::SetScheduling { host, scheduling: Scheduling::Open, outage: false });
     }
+}
+
+/// All faults end, the operator wants something that can be had, and everything must come right and stay so.
+fn repair(world: &mut World, platform: &Platform, mut leaves: Option<usize>) -> Result<u64, String> {
+    let now = world.now;
+    end_faults(world, leaves);
     world.apply_spec(platform.spec("good-last", 2));
     let mut right_since = None;
     let mut missing = String::new();

@@ -13,6 +13,15 @@ fn a_few_seeds_hold() {
     }
 }
 
+#[test]
+fn a_few_seeds_with_apps_hold() {
+    for seed in 0..6 {
+        if let Err(failure) = muster_sim::apps::run(seed) {
+            panic!("seed {seed} at {} ms: {}\n{}", failure.at, failure.what, failure.history.join("\n"));
+        }
+    }
+}
+
 /// Found once, and not met by the first thousand: a replicated Redis whose old master led again before the next one ever did; an update
 /// of S3 that stood still beside an older order; a Redis Cluster that lost a member while it was made; a forgotten master that took writes; a
 /// cold start of MariaDB that passed an emptied volume over; servers of NATS that were stopped too early, in a new service and by a

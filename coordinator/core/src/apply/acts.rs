@@ -8,7 +8,7 @@ use muster_model::plan::Attachment;
 use muster_model::reason::Reason;
 use muster_model::spec::ServiceSpec;
 
-use super::{Refusal, event, platform, reason, refusals, security, unfit, unknown};
+use super::{Refusal, event, job, platform, reason, refusals, security, traffic, unfit, unknown};
 use crate::state::command::{Act, LogMeta, NewBlock, Rejected};
 use crate::state::secret_is_of;
 use crate::state::{
@@ -52,32 +52,31 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
             Ok(())
         }
         Act::Place { slot, member, host, addresses, blocks, joins_existing } => {
-            let slot = Slot { service: name.clone(), index: *slot };
-            take_blocks(state, host, blocks)?;
-            place(state, slot, *member, host, addresses, *joins_existing, meta)
+            let row = placed(name, *slot, host, addresses, meta);
+            place(state, *member, Member { joins_existing: *joins_existing, ..row }, blocks, meta)
         }
+        Act::PlaceIncoming { slot, member, host, addresses, blocks } => {
+            let row = placed(name, *slot, host, addresses, meta);
+            place(state, *member, Member { phase: Phase::Incoming, ..row }, blocks, meta)
+        }
+        Act::Promote { member } => traffic::promote(state, name, *member, meta),
+        Act::Drain { member, change } => traffic::drain(state, name, *member, *change, meta),
+        Act::Clear { revision } => service(state, name).map(|row| row.clear(*revision)),
+        Act::Job(change) => job::change(state, name, change, meta),
         Act::Render { member, rendering } => render(state, name, *member, rendering),
         Act::Pend { member, rendering } => {
             self::member(state, name, *member)?.pending.clone_from(rendering);
             Ok(())
         }
         Act::Adopt { member } => adopt(state, name, *member, meta),
-        Act::Start { member } => {
-            let row = self::member(state, name, *member)?;
-            if row.rendering.is_none() {
-                return Err(unfit(&refusals::member_not_rendered(&row.slot)));
-            }
-            change(state, name, *member, meta, &reason::member_start_requested(), |row| {
-                (row.started, row.parked, row.told) = (true, false, None);
-            })
-        }
+        Act::Start { member } => start(state, name, *member, meta),
         Act::Stop { member } => change(state, name, *member, meta, &reason::member_stop_requested(), |row| {
             (row.started, row.parked, row.told) = (false, true, None);
         }),
         Act::Restart { member } => {
             change(state, name, *member, meta, &reason::member_restart_requested(), |row| {
                 row.restarts += 1;
-                (row.unguarded, row.told) = (false, None);
+                (row.unguarded, row.told, row.drain) = (false, None, None);
             })
         }
         Act::Relieve { member } => {
@@ -94,10 +93,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
             let text = reason::member_unfenced(member);
             change(state, name, *member, meta, &text, |row| row.shut_out = None)
         }
-        Act::Unguard { member } => {
-            self::member(state, name, *member)?.unguarded = true;
-            Ok(())
-        }
+        Act::Unguard { member } => self::member(state, name, *member).map(|row| row.unguarded = true),
         Act::Retire { member, why, destroy, lost } => {
             retire(state, name, *member, why, (*destroy, *lost), meta)
         }
@@ -114,14 +110,8 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
             names.iter().for_each(|secret| security::forget_previous(state, secret));
             Ok(())
         }
-        Act::HasData { member } => {
-            self::member(state, name, *member)?.has_data = true;
-            Ok(())
-        }
-        Act::Hold { revision } => {
-            service(state, name)?.held = *revision;
-            Ok(())
-        }
+        Act::HasData { member } => self::member(state, name, *member).map(|row| row.has_data = true),
+        Act::Hold { revision } => service(state, name).map(|row| row.held = *revision),
         Act::GoBack => go_back(state, name, None, meta),
     }
 }
@@ -130,7 +120,7 @@ fn service<'a>(state: &'a mut State, name: &Name) -> Result<&'a mut Service, Ref
     state.services.get_mut(name).ok_or_else(|| unknown("service", name))
 }
 
-fn member<'a>(state: &'a mut State, name: &Name, id: MemberId) -> Result<&'a mut Member, Refusal> {
+pub(super) fn member<'a>(state: &'a mut State, name: &Name, id: MemberId) -> Result<&'a mut Member, Refusal> {
     let row = state.members.get_mut(id).filter(|m| m.is_of(name) && m.is_planned());
     row.ok_or_else(|| unknown("member", id))
 }
@@ -149,6 +139,16 @@ fn change(
     let about = row.slot.to_string();
     event(state, meta, &about, reason);
     Ok(())
+}
+
+fn start(state: &mut State, name: &Name, id: MemberId, meta: LogMeta) -> Result<(), Refusal> {
+    let row = member(state, name, id)?;
+    if row.rendering.is_none() {
+        return Err(unfit(&refusals::member_not_rendered(&row.slot)));
+    }
+    change(state, name, id, meta, &reason::member_start_requested(), |row| {
+        (row.started, row.parked, row.told) = (true, false, None);
+    })
 }
 
 fn record(service: &mut Service, key: &str, value: &str) -> Result<(), Refusal> {
@@ -204,15 +204,14 @@ pub(super) fn take_blocks(state: &mut State, host: &HostId, blocks: &[NewBlock])
     Ok(())
 }
 
-fn place(
-    state: &mut State,
-    slot: Slot,
-    id: MemberId,
-    host: &HostId,
-    addresses: &[Attachment],
-    joins_existing: bool,
-    meta: LogMeta,
-) -> Result<(), Refusal> {
+fn placed(service: &Name, index: u32, host: &HostId, addresses: &[Attachment], meta: LogMeta) -> Member {
+    let slot = Slot { service: service.clone(), index };
+    Member { addresses: addresses.to_vec(), ..Member::placed(slot, host.clone(), false, meta.at) }
+}
+
+fn place(state: &mut State, id: MemberId, member: Member, blocks: &[NewBlock], meta: LogMeta) -> Result<(), Refusal> {
+    let (slot, host) = (&member.slot, &member.host);
+    take_blocks(state, host, blocks)?;
     if id != state.next_member {
         return Err(unfit(&refusals::member_id_out_of_order(state.next_member, id)));
     }
@@ -224,13 +223,11 @@ fn place(
         return Err(unfit(&refusals::placement_host_down(&row.name)));
     }
     let host_name = row.name.to_string();
-    if state.members.of(&slot.service).any(|(_, m)| m.slot == slot && m.phase == Phase::Active) {
-        return Err(unfit(&refusals::slot_in_use(&slot)));
+    if state.members.of(&slot.service).any(|(_, m)| m.slot == *slot && m.phase == member.phase) {
+        return Err(unfit(&refusals::slot_in_use(slot)));
     }
-    refuse_taken(state, host, &host_name, addresses)?;
+    refuse_taken(state, host, &host_name, &member.addresses)?;
     let about = slot.to_string();
-    let mut member = Member::placed(slot, host.clone(), joins_existing, meta.at);
-    member.addresses = addresses.to_vec();
     state.members.insert(id, member);
     state.next_member = id.next();
     event(state, meta, &about, &reason::member_placed(id, &host_name));
@@ -278,8 +275,7 @@ fn adopt(state: &mut State, name: &Name, id: MemberId, meta: LogMeta) -> Result<
         row.pending.take().ok_or_else(|| unfit(&refusals::member_without_pending_revision(&row.slot)))?;
     let text = reason::member_recreation_requested(pending.revision);
     row.rendering = Some(pending);
-    row.unguarded = false;
-    row.told = None;
+    (row.unguarded, row.told, row.drain) = (false, None, None);
     let about = row.slot.to_string();
     event(state, meta, &about, &text);
     Ok(())
@@ -307,7 +303,7 @@ pub fn go_back(state: &mut State, name: &Name, to: Option<Revision>, meta: LogMe
     let row = service(state, name)?;
     let found = to.map_or_else(|| row.previous.last_key_value(), |to| row.previous.get_key_value(&to));
     let (target, spec) = found.ok_or_else(|| unfit(&refusals::no_such_earlier_revision(name)))?;
-    let (target, spec) = (*target, Arc::clone(spec));
+    let (target, spec) = (*target, Arc::new(crate::model::claims::carried_over(spec, &row.spec)));
     if row.pins.restore(target, row.revision.next()) {
         platform::add_revision(row, &spec, meta.index);
     } else {
@@ -323,6 +319,7 @@ pub fn go_back(state: &mut State, name: &Name, to: Option<Revision>, meta: LogMe
             platform.spec_index = meta.index;
         }
     }
+    super::claims::refresh(state, meta);
     event(state, meta, name.as_str(), &reason::spec_rolled_back(revision));
     Ok(())
 }

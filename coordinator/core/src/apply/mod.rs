@@ -7,21 +7,26 @@ mod acts;
 mod adopt;
 mod audited_refusals;
 mod ca;
+mod claims;
 mod coordinator;
 mod host;
 mod images;
+mod job;
 mod observe;
 mod operation;
 mod platform;
 mod reason;
 mod refusals;
+mod route_secrets;
 mod security;
 mod summary;
+mod traffic;
 
 use std::sync::Arc;
 
 use crate::state::format::REASONS_FORMAT;
 pub(crate) use acts::SERVICES_MAX;
+pub(crate) use job::run_end;
 use muster_model::compat;
 use muster_model::ids::{HostId, LogIndex, Name};
 use muster_model::reason::{Reason, UNTYPED};
@@ -132,6 +137,8 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         CommandKind::PutSecret { name, sealed, replaces, certificate } => {
             security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?;
         }
+        CommandKind::RemoveSecret { name } => security::remove_secret(state, name)?,
+        CommandKind::RouteSecret { name, change } => route_secrets::change(state, name, change, meta)?,
         CommandKind::CreateToken { hash, role, expires } => {
             security::create_token(state, hash, *role, *expires, meta)?;
         }
@@ -150,6 +157,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
             let id = operation::remove_service(state, service, *destroy, actor, meta)?;
             return Ok(Reply { operation: Some(id), ..done });
         }
+        CommandKind::RunJob { service } => job::request(state, service, meta)?,
         CommandKind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
         CommandKind::ReleaseBrake => {
             state.brake_released = Some(meta.at);

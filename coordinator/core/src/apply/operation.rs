@@ -25,7 +25,8 @@ const ANSWERS_KEPT: usize = 16;
 /// Starts an operation, if no other one holds the service's family.
 ///
 /// A rollback, or a removal, takes the place of an update or a procedure that waits for an operator, and the replacement of a member
-/// that lost its data that of any work on members; whatever an operator asks for takes the place of work that can wait.
+/// that lost its data that of any work on members; whatever an operator asks for takes the place of work that can wait. A
+/// stop takes the place of any work on members.
 pub fn start(
     state: &mut State,
     service: &Name,
@@ -43,10 +44,12 @@ pub fn start(
                 replaces_lost(state, service, kind)
             }
             OperationKind::Rollback | OperationKind::RollbackTo { .. } => replaces_lost(state, service, kind),
-            OperationKind::Replace { .. } | OperationKind::Remove | OperationKind::Drill(_) => false,
+            OperationKind::Stop => matches!(kind, OperationKind::Start | OperationKind::Remove),
+            OperationKind::Replace { .. } | OperationKind::Start | OperationKind::Remove | OperationKind::Drill(_) => false,
         };
         let stuck = may_yield && holder.needs_operator.is_some();
-        if !(stuck || holder.is_housekeeping() && actor != PLATFORM) {
+        let stops = *kind == OperationKind::Stop && !matches!(holder.kind, OperationKind::Remove | OperationKind::Drill(_));
+        if !(stuck || stops || holder.is_housekeeping() && actor != PLATFORM) {
             let (operation, kind) = (id, holder.kind.name().to_owned());
             return Err(Rejected::Held { service: service.clone(), operation, kind }.into());
         }
@@ -160,6 +163,18 @@ fn begin(
         OperationKind::Update => {
             let row = state.services.get_mut(service).ok_or_else(|| unknown("service", service))?;
             row.held = None;
+            Ok(Vec::new())
+        }
+        OperationKind::Stop | OperationKind::Start => {
+            let row = state.services.get_mut(service).ok_or_else(|| unknown("service", service))?;
+            row.stopped = *kind == OperationKind::Stop;
+            if row.stopped {
+                let started = state.members.of(service).filter(|(_, row)| row.is_planned() && row.started);
+                // They start again at the newest revision.
+                let stop = |(member, _)| [Act::Stop { member }, Act::Pend { member, rendering: None }];
+                let stops = started.flat_map(stop).collect();
+                acts::all(state, &[(service.clone(), stops)], meta)?;
+            }
             Ok(Vec::new())
         }
         OperationKind::Switchover { .. }

@@ -1,6 +1,6 @@
 //! Commands about the whole platform: `init` and a new spec.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_model::ids::{LogIndex, Name, Revision};
@@ -9,7 +9,7 @@ use muster_model::spec::{PlatformSpec, SPEC_FORMAT, ServiceSpec};
 use super::{Refusal, event, reason, refusals, unfit};
 use crate::state::command::{LogMeta, Rejected};
 use crate::state::format;
-use crate::state::{PREVIOUS_KEPT, Pins, Platform, Service, State};
+use crate::state::{JobState, PREVIOUS_KEPT, Pins, Platform, Service, State};
 
 pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(), Refusal> {
     if let Some(platform) = &state.platform {
@@ -122,6 +122,9 @@ pub fn new_service(spec: Arc<ServiceSpec>, index: LogIndex) -> Service {
         removing: None,
         records: BTreeMap::new(),
         pins: Pins::default(),
+        stopped: false,
+        cleared: BTreeSet::new(),
+        job: JobState::default(),
         version: index,
     }
 }

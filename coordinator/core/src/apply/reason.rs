@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use muster_model::ids::{MemberId, Name, OperationId, Revision};
+use muster_model::spec::Span;
 
 /// The code of [`service_created`].
 pub const SERVICE_CREATED: &str = "service-created";
@@ -75,4 +76,19 @@ muster_model::reasons! {
         "operation {operation}: {actor} sent `{verb}`";
     "operation-ended" fn operation_ended(operation: OperationId, kind: &str, outcome: &str; status) =>
         "operation {operation} ({kind}) {outcome}: {status}";
+    "member-draining" fn member_draining(member: MemberId) => "member {member} is leaving the gateways";
+    "member-withdrawn" fn member_withdrawn(member: MemberId) => "no gateway sends new requests to member {member}";
+    "member-drain-ended" fn member_drain_ended(member: MemberId) => "member {member} is no longer being drained";
+    "member-took-over" fn member_took_over(member: MemberId) => "member {member} takes over the slot";
+    "job-run-requested" fn job_requested(run: u64, trigger: &str) => "run {run} requested by {trigger}";
+    "job-run-skipped" fn job_skipped(run: u64) => "scheduled run skipped: run {run} has not ended";
+    "job-run-ended" fn job_ended(run: u64; result) => "run {run} {result}";
+    "job-succeeded" fn job_succeeded() => "succeeded";
+    "job-exited" fn job_exited(exit_code: i64) => "exited with code {exit_code}";
+    "job-exited-with-hint" fn job_exited_with_hint(exit_code: i64, hint: &str) => "exited with code {exit_code} ({hint})";
+    "job-timed-out" fn job_timed_out(timeout: Span) => "exceeded its timeout of {timeout}";
+    "job-not-started" fn job_not_started(cause: &str) => "did not start in time ({cause})";
+    "job-host-lost" fn job_host_lost(host: &str) => "was lost with host {host}";
+    "job-result-unknown" fn job_vanished() => "ended without an exit code";
+    "job-cancelled" fn job_cancelled() => "was cancelled";
 }

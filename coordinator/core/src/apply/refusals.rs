@@ -92,4 +92,6 @@ muster_model::reasons! {
         "service `{service}` is missing from the spec; to delete it, run `muster service remove {service} --keep-data|--destroy-data`";
     "service-name-unavailable" fn service_name_unavailable(service: &Name) =>
         "service `{service}` is being removed, or is part of another service";
+    "job-already-running" fn job_already_running(job: &Name) => "job `{job}` is already running";
+    "job-not-running" fn job_not_running(job: &Name) => "job `{job}` is not running";
 }

@@ -48,6 +48,8 @@ pub fn of(what: &CommandKind) -> String {
         CommandKind::SteerOperation { operation, verb } => format!("{verb:?} operation {operation}"),
         CommandKind::AnswerOperation { operation, .. } => format!("Continue operation {operation}"),
         CommandKind::PutSecret { name, .. } => format!("put secret {name}"),
+        CommandKind::RemoveSecret { name } => format!("remove secret {name}"),
+        CommandKind::RouteSecret { name, .. } => format!("change secret {name} of a gateway"),
         CommandKind::CreateToken { role, .. } => format!("create a join token for a {role:?}"),
         CommandKind::UseToken { role, user, .. } => format!("use a join token for a {role:?}, key {user}"),
         CommandKind::RecordCertificate { serial, subject, .. } => {
@@ -66,6 +68,7 @@ pub fn of(what: &CommandKind) -> String {
                 if *destroy { "destroy its data" } else { "keep its data" }
             )
         }
+        CommandKind::RunJob { service } => format!("run job {service}"),
         CommandKind::FreeBlocks { network, host } => {
             format!("free the blocks of host {host} in network {network}")
         }

@@ -2,9 +2,11 @@
 
 use muster_model::ids::MemberId;
 use muster_model::plan::{Guard, Rendered};
-
-use super::{RenderContext, ServiceFacts};
 use muster_model::reason::Reason;
+use muster_model::spec::ServiceSpec;
+
+use super::prerequisites::{JobPolicy, Prerequisites};
+use super::{RenderContext, ServiceFacts};
 
 /// The next step of a rolling update.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +43,27 @@ pub trait Lifecycle: Sync {
     /// Whether the member in `slot` may be started now. This enforces the bootstrap order.
     fn may_start(&self, _service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Reason> {
         Ok(())
+    }
+
+    /// What must hold before any member of a new revision starts, if anything.
+    fn prerequisites<'a>(&self, _spec: &'a ServiceSpec) -> Option<&'a Prerequisites> {
+        None
+    }
+
+    /// When the service runs, if it is a job.
+    fn job<'a>(&self, _spec: &'a ServiceSpec) -> Option<&'a JobPolicy> {
+        None
+    }
+
+    /// The action of its members that creates the users and databases of their rendering. It runs on the primaries, or
+    /// else on all members, before a dependent service starts.
+    fn account_action(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Whether the users of its spec exist, for a kind that creates them in a procedure.
+    fn has_accounts(&self, _service: &ServiceFacts<'_>) -> bool {
+        true
     }
 
     /// The next step of a rolling update to the newest revision.

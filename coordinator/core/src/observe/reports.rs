@@ -146,7 +146,7 @@ fn gone(state: &State, id: &HostId, report: &Report) -> Vec<MemberId> {
         Phase::Retiring { dropped_at: Some(counter), .. } => {
             report.generation >= Generation { incarnation, counter } && !left(*member)
         }
-        Phase::Retiring { dropped_at: None, .. } | Phase::Active | Phase::Outgoing => false,
+        Phase::Retiring { dropped_at: None, .. } | Phase::Active | Phase::Incoming | Phase::Outgoing => false,
     });
     dropped.map(|(member, _)| member).collect()
 }

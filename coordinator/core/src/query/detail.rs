@@ -24,6 +24,7 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
     let service_lines = kind.detail(&facts);
     lines.extend(versions(&facts));
     lines.extend(service_lines);
+    lines.extend(super::routes::details(state, name, now));
     let written = kind.children(name, &row.spec);
     for (child, row) in state.children(name) {
         let facts = service_facts(state, child, now);

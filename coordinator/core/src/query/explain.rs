@@ -149,7 +149,10 @@ fn gates(state: &State, facts: &ServiceFacts<'_>, now: Timestamp) -> Vec<String>
     let mut lines = Vec::new();
     let health = kind.health(facts);
     let reasons = health.reasons.iter().map(|reason| format!(": {reason}"));
-    lines.push(format!("{}{}", health.word, reasons.collect::<String>()));
+    match state.services.get(facts.name).is_some_and(|service| service.stopped) {
+        true => lines.push("stopped by an operator".to_owned()),
+        false => lines.push(format!("{}{}", health.word, reasons.collect::<String>())),
+    }
     if kind.is_made_once(facts.name, facts.spec) {
         let formed = if facts.formed {
             "bootstrapped; it will not be initialized again"

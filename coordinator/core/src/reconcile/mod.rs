@@ -5,12 +5,15 @@
 //! harmless. To add one: a file with one public function, and one line in [`ALL`].
 
 pub(crate) mod hosts;
+mod jobs;
 mod members;
 mod operations;
 mod reason;
 
 pub use hosts::drain::stays;
 pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
+pub use jobs::{launch_blocker, run_refusal};
+pub use members::dependencies::awaited_prerequisite;
 pub use members::expand::kept_image;
 pub use members::retire::surplus_waits;
 pub use members::start::may_start;
@@ -25,6 +28,7 @@ pub use operations::rollout::held_updates;
 #[cfg(test)]
 pub use operations::step::Turn;
 pub use operations::step::since_led;
+pub use operations::stop::refusal as request_refusal;
 pub use operations::switchover::refusal as role_refusal;
 
 use muster_model::ids::Name;
@@ -57,12 +61,15 @@ impl Reconciler {
 pub const ALL: &[(&str, Reconciler)] = &[
     ("expand", Reconciler::Changes(members::expand::expand)),
     ("retire", Reconciler::Times(members::retire::retire)),
+    ("follow", Reconciler::Changes(members::follow::follow)),
     ("admit", Reconciler::Times(members::unfence::admit)),
     ("blocks", Reconciler::Changes(hosts::blocks::blocks)),
     ("place", Reconciler::Times(members::place::place)),
     ("render", Reconciler::Changes(members::render::render)),
     ("bootstrap", Reconciler::Times(members::bootstrap::bootstrap)),
     ("start", Reconciler::Times(members::start::start)),
+    ("traffic", Reconciler::Times(members::traffic::traffic)),
+    ("jobs", Reconciler::Times(jobs::jobs)),
     ("procedure", Reconciler::Times(operations::procedure::due)),
     ("drain", Reconciler::Times(hosts::drain::drain)),
     ("maintenance", Reconciler::Times(hosts::maintenance::maintenance)),

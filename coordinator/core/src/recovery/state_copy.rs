@@ -86,6 +86,7 @@ impl StateCopy {
             next_operation: OperationId(state.next_operation.0.next_multiple_of(OPERATIONS_STEP)),
             next_task: TaskId(state.next_task.0.next_multiple_of(TASKS_STEP)),
             secrets: state.secrets.iter().map(|(name, row)| (name.clone(), sealed_elsewhere(row))).collect(),
+            route_secrets: state.route_secrets.clone(),
             brake_released: None,
             ..State::default()
         };
@@ -178,6 +179,7 @@ fn host_row(host: &Host) -> Host {
 fn member_row(member: &Member) -> Member {
     let phase = match &member.phase {
         Phase::Active => Phase::Active,
+        Phase::Incoming => Phase::Incoming,
         Phase::Outgoing => Phase::Outgoing,
         Phase::Retiring { destroy, lost, .. } => {
             Phase::Retiring { since: Timestamp(0), destroy: *destroy, dropped_at: None, lost: *lost }
@@ -189,6 +191,7 @@ fn member_row(member: &Member) -> Member {
         pending: None,
         started: false,
         parked: false,
+        drain: None,
         observed: None,
         observed_at: Timestamp(0),
         last_start: None,

@@ -34,10 +34,13 @@ impl State {
         if !self.members.is_consistent() {
             found.push(Violation("the member index is inconsistent".to_owned()));
         }
-        let mut slots = BTreeSet::new();
+        let (mut slots, mut incoming) = (BTreeSet::new(), BTreeSet::new());
         for (id, member) in self.members.iter() {
             if member.phase == Phase::Active && !slots.insert(&member.slot) {
                 found.push(Violation(format!("two active members in slot {}", member.slot)));
+            }
+            if member.phase == Phase::Incoming && !incoming.insert(&member.slot) {
+                found.push(Violation(format!("two incoming members in slot {}", member.slot)));
             }
             if !self.hosts.contains_key(&member.host) {
                 found.push(Violation(format!("member {id} is on unknown host {}", member.host)));

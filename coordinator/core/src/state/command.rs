@@ -20,7 +20,7 @@ use crate::model::drill::DrillProgress;
 use crate::model::observed::Observed;
 use crate::model::procedure::ProcedureProgress;
 use crate::state::{
-    CaFollower, CertificateNote, Liveness, Member, NeedsOperator, OperationKind, Outcome, Rendering,
+    CaFollower, CertificateNote, DrainChange, JobChange, Liveness, Member, NeedsOperator, OperationKind, Outcome, Rendering,
     SecretRow, Service, ServiceParent, Step, TokenRole,
 };
 
@@ -244,6 +244,18 @@ pub enum CommandKind {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         certificate: Option<CertificateNote>,
     },
+    /// Deletes the value of a declared secret.
+    RemoveSecret {
+        /// Its name in the spec.
+        name: Name,
+    },
+    /// Stores, removes or records the failure of a gateway's certificate, user list or ACME account.
+    RouteSecret {
+        /// Full name, `<gateway>/<what>`.
+        name: String,
+        /// The change.
+        change: Box<super::RouteSecretChange>,
+    },
     /// Stores a join token.
     CreateToken {
         /// Hash of its text, hex.
@@ -318,6 +330,11 @@ pub enum CommandKind {
         /// Delete its data instead of keeping it aside.
         destroy: bool,
     },
+    /// Requests a run of a job.
+    RunJob {
+        /// The job.
+        service: Name,
+    },
     /// Takes a network's blocks back from a host without members there.
     FreeBlocks {
         /// The network.
@@ -379,6 +396,9 @@ pub struct Adoption {
     pub members: BTreeMap<MemberId, Member>,
     /// Their secrets.
     pub secrets: BTreeMap<String, SecretRow>,
+    /// The declarations of the secrets that they use.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub declared: BTreeMap<Name, muster_model::spec::SecretSpec>,
 }
 
 /// What an agent saw of its members.
@@ -449,6 +469,38 @@ pub enum Act {
         /// It joins a cluster that exists.
         joins_existing: bool,
     },
+    /// Puts a new member beside the one in a slot, as [`super::Phase::Incoming`].
+    PlaceIncoming {
+        /// The slot.
+        slot: u32,
+        /// The number that it will get; must be the next one.
+        member: MemberId,
+        /// Its host.
+        host: HostId,
+        /// Its addresses.
+        addresses: Vec<Attachment>,
+        /// Blocks that these need.
+        blocks: Vec<NewBlock>,
+    },
+    /// The incoming member takes its slot, and the one that had it becomes outgoing.
+    Promote {
+        /// The member.
+        member: MemberId,
+    },
+    /// Takes a member out of the gateways, or puts it back.
+    Drain {
+        /// The member.
+        member: MemberId,
+        /// The step.
+        change: DrainChange,
+    },
+    /// This revision has met its prerequisites.
+    Clear {
+        /// The revision.
+        revision: Revision,
+    },
+    /// Changes the runs of a job.
+    Job(JobChange),
     /// Gives a member a rendering that needs no new container (or its first one).
     Render {
         /// The member.

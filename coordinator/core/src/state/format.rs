@@ -10,7 +10,7 @@ use crate::state::command::Command;
 pub const HISTORY: &[(u32, &str)] = &[
     (1, "first"),
     (2, "hosts at rest, a new CA, members that are shut out"),
-    (PINS_FORMAT, "image pins, image settings, registry logins, typed reasons"),
+    (PINS_FORMAT, "image pins, image settings, registry logins, typed reasons, jobs, drains"),
 ];
 
 /// The format that a platform starts in. The leader raises it once every coordinator reads the newest one, so that old and new

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use muster_model::ids::{HostId, MemberId, Name, Revision, Slot};
+use muster_model::ids::{HostId, MemberId, Name, OperationId, Revision, Slot};
 use muster_model::plan::{Attachment, Guard, Rendered, hash_of};
 use muster_model::reason::MemberFlag;
 use muster_model::time::Timestamp;
@@ -52,6 +52,8 @@ impl Rendering {
 pub enum Phase {
     /// Fills its slot.
     Active,
+    /// Starts beside the member in its slot, and takes the slot once it is ready. Only in state format 3.
+    Incoming,
     /// Another one was given its slot. It runs on until that one serves.
     Outgoing,
     /// No longer wanted; its row stays until its host's own agent confirmed that the container is gone.
@@ -66,6 +68,32 @@ pub enum Phase {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         lost: bool,
     },
+}
+
+/// A member of a routed app that gets no new requests, because it is about to be stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drain {
+    /// The operation that is to stop it, if one asked for the drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<OperationId>,
+    /// When every reachable gateway was known to leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withdrawn: Option<Timestamp>,
+}
+
+/// A change to a member's [`Drain`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainChange {
+    /// It stops being a backend.
+    Begin {
+        /// See [`Drain::operation`].
+        operation: Option<OperationId>,
+    },
+    /// Every reachable gateway leaves it out.
+    Withdrawn,
+    /// It may be a backend again.
+    End,
 }
 
 /// One start of a member's container.
@@ -111,6 +139,9 @@ pub struct Member {
     /// purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unguarded: bool,
+    /// It is leaving the gateways, or has left them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Drain>,
     /// Restarts asked for so far.
     pub restarts: u64,
     /// It was seen running with data: an empty directory is a loss from now on.
@@ -149,6 +180,7 @@ impl Member {
             parked: false,
             shut_out: None,
             unguarded: false,
+            drain: None,
             restarts: 0,
             has_data: false,
             observed: None,
@@ -160,10 +192,10 @@ impl Member {
         }
     }
 
-    /// Its host keeps it: it fills its slot, or whoever was given that does not serve yet.
+    /// Its host keeps it: it fills its slot, is about to, or runs until its successor serves.
     #[must_use]
     pub fn is_planned(&self) -> bool {
-        matches!(self.phase, Phase::Active | Phase::Outgoing)
+        matches!(self.phase, Phase::Active | Phase::Incoming | Phase::Outgoing)
     }
 
     /// What was seen, if it belongs to what must run now: the present container, after the last restart asked for; or the one

@@ -7,11 +7,13 @@ pub mod command;
 pub mod downgrade;
 pub mod format;
 mod host;
+mod job;
 pub mod key_holders;
 mod member;
 mod members;
 mod operation;
 mod pins;
+mod route_secrets;
 mod security;
 mod service;
 
@@ -30,13 +32,15 @@ pub use blocks::{Block, Blocks};
 pub use ca::{CA_KEY, CaFollower, CaRotation, CaRow};
 pub use check::Violation;
 pub use host::{Host, Liveness};
-pub use member::{Member, Phase, Rendering, Start};
+pub use job::{JobChange, JobResult, JobRun, JobState, NextRun, RunEnd, Trigger};
+pub use member::{Drain, DrainChange, Member, Phase, Rendering, Start};
 pub use members::Members;
 pub use operation::{
     ATTEMPTS_MAX, DrillReport, NeedsOperator, OPERATIONS_KEPT, Operation, OperationKind, Outcome, Step,
     TaskRow,
 };
 pub use pins::{PinRow, Pins};
+pub use route_secrets::{RouteSecret, RouteSecretChange, RouteSecretFailure};
 pub use security::{
     AuditEntry, AuditLog, Certificate, CertificateNote, ClientRow, SecretRow, TokenRole, TokenRow,
     login_secret, registry_of, secret_is_of,
@@ -99,6 +103,9 @@ pub struct State {
     pub drills: VecDeque<Arc<DrillReport>>,
     /// Sealed secrets by name.
     pub secrets: BTreeMap<String, SecretRow>,
+    /// The origins of the secrets that the leader obtains for gateways, by secret name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub route_secrets: BTreeMap<String, RouteSecret>,
     /// Join tokens by the hash of their text.
     pub tokens: BTreeMap<String, TokenRow>,
     /// Issued certificates by serial, until they have expired.

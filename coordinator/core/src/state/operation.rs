@@ -50,6 +50,10 @@ pub enum OperationKind {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         confirm_lost: bool,
     },
+    /// Marks the service as stopped, and waits until its members have stopped.
+    Stop,
+    /// Lets the members of a stopped service start again.
+    Start,
     /// Retires all members and forgets the service.
     Remove,
     /// A fault with measured effect.
@@ -80,6 +84,8 @@ impl OperationKind {
             Self::Switchover { .. } => "switchover",
             Self::Restart { .. } => "restart",
             Self::Replace { .. } => "replace",
+            Self::Stop => "stop",
+            Self::Start => "start",
             Self::Remove => "remove",
             Self::Drill(_) => "drill",
             Self::Procedure(procedure) => &procedure.name,
@@ -99,6 +105,25 @@ pub enum Step {
         member: MemberId,
         /// Since when it serves.
         good_since: Option<Timestamp>,
+    },
+    /// Waits until an incoming member serves, and stays so for the soak time.
+    Surge {
+        /// The member.
+        member: MemberId,
+        /// Since when it serves.
+        good_since: Option<Timestamp>,
+    },
+    /// Waits for the tasks that create the users and databases of the service's dependencies.
+    Accounts {
+        /// The revision that needs them.
+        revision: Revision,
+    },
+    /// Waits for the end of a job that runs before the rollout.
+    Job {
+        /// The job.
+        service: Name,
+        /// The revision that it runs for.
+        revision: Revision,
     },
     /// Waits for the leading role to move: for the task's answer, then for the role to be seen.
     Switching {

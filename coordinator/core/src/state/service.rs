@@ -1,13 +1,13 @@
 //! A service's row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_model::ids::{LogIndex, Name, OperationId, Revision};
 use muster_model::spec::ServiceSpec;
 use serde::{Deserialize, Serialize};
 
-use super::Pins;
+use super::{JobState, Pins};
 
 /// Earlier specs kept for a rollback.
 pub const PREVIOUS_KEPT: usize = 10;
@@ -74,6 +74,15 @@ pub struct Service {
     /// The content that its image names stand for.
     #[serde(default, skip_serializing_if = "Pins::is_empty")]
     pub pins: Pins,
+    /// An operator stopped it; nothing of it runs until an operator starts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
+    /// The latest revisions that met their prerequisites; only those that have any.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub cleared: BTreeSet<Revision>,
+    /// Its runs, if it is a job.
+    #[serde(default, skip_serializing_if = "JobState::is_empty")]
+    pub job: JobState,
     /// Last entry that changed anything that decisions about it read.
     pub version: LogIndex,
 }
@@ -89,6 +98,14 @@ impl Service {
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.held == Some(self.revision)
+    }
+
+    /// Records that a revision met its prerequisites, for as long as a rollback can reach it.
+    pub fn clear(&mut self, revision: Revision) {
+        self.cleared.insert(revision);
+        if self.cleared.len() > PREVIOUS_KEPT + 1 {
+            self.cleared.pop_first();
+        }
     }
 
     /// The spec of a revision, present or kept.

@@ -23,6 +23,8 @@ pub enum Requested {
     Rotate(String),
     /// A rollback to the previous revision.
     Rollback,
+    /// A run of a job.
+    Run,
     /// An operation that the request describes completely.
     Operation(OperationKind),
 }
@@ -35,6 +37,9 @@ pub fn parse(request: &StartOperationRequest, service: &Name) -> Result<Requeste
         ("scale", Some(Parameter::Members(count))) => return Ok(Requested::Scale(count)),
         ("rotate", Some(Parameter::Secret(secret))) => return Ok(Requested::Rotate(secret)),
         ("rollback", None) => return Ok(Requested::Rollback),
+        ("run", None) => return Ok(Requested::Run),
+        ("stop", None) => OperationKind::Stop,
+        ("start", None) => OperationKind::Start,
         ("switchover", None) => OperationKind::Switchover { to: slot()? },
         ("restart", None) => OperationKind::Restart { slot: slot()? },
         ("replace", Some(Parameter::ConfirmLost(confirm_lost))) => {

@@ -38,10 +38,15 @@ fn newest<T>(mut all: Vec<T>, tail: u32) -> Vec<T> {
 
 /// The member that is in a slot now, and its host, which is not known to be down.
 pub fn member_in(state: &State, slot: &str) -> Result<(MemberId, HostId), Status> {
+    first_member_in(state, slot, &[Phase::Active])
+}
+
+fn first_member_in(state: &State, slot: &str, phases: &[Phase]) -> Result<(MemberId, HostId), Status> {
     let slot: Slot = slot
         .parse()
         .map_err(|_| Status::invalid_argument(format!("slot: expected SERVICE/NUMBER, not `{slot}`")))?;
-    let found = state.members.iter().find(|(_, m)| m.slot == slot && m.phase == Phase::Active);
+    let in_phase = |phase: &Phase| state.members.iter().find(|(_, m)| m.slot == slot && m.phase == *phase);
+    let found = phases.iter().find_map(in_phase);
     let (id, member) = found.ok_or_else(|| Status::not_found(format!("there is no member in {slot}")))?;
     // "Unavailable" would be asked again, and blamed on the coordinators.
     if let Some(host) = state.hosts.get(&member.host).filter(|host| !host.is_up()) {
@@ -158,7 +163,8 @@ impl Controls {
         ask: LogRequest,
     ) -> Result<(u64, mpsc::Receiver<LogChunk>), Status> {
         let state = self.read().await?;
-        let (member, host) = member_in(&state, slot)?;
+        // During a start-first update, the new member's log is the one that explains a failure.
+        let (member, host) = first_member_in(&state, slot, &[Phase::Incoming, Phase::Active])?;
         let asked = self.parts.sessions.logs(&host, LogRequest { member: member.0, ..ask });
         asked.ok_or_else(|| {
             let name = state.host_name(&host);

@@ -42,6 +42,8 @@ pub const REPLICATED: &str = "session";
 pub const NATS: &str = "bus";
 /// MinIO.
 pub const S3: &str = "store";
+/// Traefik.
+pub const GATEWAY: &str = "edge";
 
 /// The simulated time, chance and hosts of one step.
 pub struct Moment<'a> {
@@ -253,6 +255,10 @@ impl Engines {
                 Ask::Resp(ask) => self.replicated.ask(hosts, at, member, ask, now),
                 _ => no("no answer"),
             },
+            // A gateway loads its files at once, and reports which ones.
+            Some(Which::Plain) if container.is_some_and(|c| c.seen.slot.service.as_str() == GATEWAY) => {
+                yes(file(&hosts[at], member, "/muster/configuration-id"))
+            }
             Some(Which::Plain) => yes("{}"),
         }
     }
@@ -312,6 +318,7 @@ impl Engines {
             (Which::S3, TaskKind::Act { act: Act::S3(ask) }) if serving => {
                 self.s3.ask(moment.hosts, task.member, &Ask::S3(ask.clone()), now)
             }
+            (Which::Postgres, TaskKind::Action { name }) if serving && name == "converge" => yes(""),
             (_, TaskKind::FreeSpace) => yes("1"),
             _ => no("not simulated, or it does not run"),
         };

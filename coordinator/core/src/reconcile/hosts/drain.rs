@@ -7,7 +7,7 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 
 use super::reason;
-use crate::facts::{brake, kind_of, layout_of, service_facts};
+use crate::facts::{brake, jobs, kind_of, layout_of, service_facts};
 use crate::kind::{MemberFacts, ServiceFacts};
 use crate::placement::scheduler::choose;
 use crate::reconcile::operations::replace;
@@ -26,8 +26,8 @@ pub fn drain(state: &State, now: Timestamp) -> Vec<Command> {
     let roots = state.services.iter().filter(|(_, s)| s.parent.is_none() && s.internal.is_none());
     let free = roots.filter(|(name, s)| s.removing.is_none() && state.holder(name).is_none());
     free.filter_map(|(root, _)| {
-        let (service, kind) =
-            state.family(root).find_map(|(name, _)| Some((name, next(state, name, now)?)))?;
+        let mut services = state.family(root).filter(|(_, row)| jobs::policy(row).is_none());
+        let (service, kind) = services.find_map(|(name, _)| Some((name, next(state, name, now)?)))?;
         let seen = Some(state.fence(service));
         Some(Command::internal(CommandKind::StartOperation { service: service.clone(), kind, seen }))
     })
@@ -87,6 +87,10 @@ const fn urgency(member: &MemberFacts) -> u8 {
 /// Why a member stays on its host although that is to be emptied; absent = it can leave.
 #[must_use]
 pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestamp) -> Option<Reason> {
+    // Its member is removed once its run has ended.
+    if jobs::is_job(state, name) {
+        return None;
+    }
     let Some(layout) = state.services.get(name).and_then(|row| layout_of(name, row)) else {
         return Some(unknown_kind());
     };

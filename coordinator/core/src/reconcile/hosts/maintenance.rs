@@ -8,8 +8,9 @@ use muster_model::view::CoordinatorView;
 
 use super::drain;
 use crate::facts::survivability;
-use crate::facts::{brake, kind_of, layout_of, service_facts};
+use crate::facts::{brake, jobs, kind_of, layout_of, prerequisites, service_facts};
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
+use crate::reconcile::members::traffic;
 use crate::reconcile::reason::stop_guard_failed;
 use crate::state::command::{Command, CommandKind};
 use crate::state::{Host, Member, OperationKind, Phase, State};
@@ -84,6 +85,9 @@ fn can_go(state: &State, name: &Name, id: &HostId, now: Timestamp) -> bool {
 
 /// Why the service stops without this host.
 fn stops(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<String> {
+    if prerequisites::is_dormant(state, name) {
+        return None;
+    }
     let mut result = survivability::of_service(state, name, now, FailureDomain::Host)?;
     result.stops_writes.remove(id).or_else(|| result.stops_reads.remove(id))
 }
@@ -91,6 +95,21 @@ fn stops(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<Stri
 /// What keeps the members of a host from being stopped now, one sentence each; nothing if they may be.
 #[must_use]
 pub fn waits(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<String> {
+    let why = obstacles(state, id, outage, now);
+    if !why.is_empty() {
+        return why;
+    }
+    let draining = state.members_on(id).filter_map(|(id, row)| traffic::progress(state, id, row, now).reason(row));
+    draining.map(|why| why.to_string()).collect()
+}
+
+/// Whether the members of a host that is entering maintenance only have to leave the gateways before they are stopped.
+pub fn is_prepared(state: &State, id: &HostId, now: Timestamp) -> bool {
+    let host = state.hosts.get(id).filter(|host| host.is_in_maintenance() && host.works());
+    host.is_some_and(|host| brake(state).is_none() && obstacles(state, id, host.outage_accepted, now).is_empty())
+}
+
+fn obstacles(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<String> {
     let leaving = state.members_on(id).filter(|(_, member)| member.phase != Phase::Active);
     let mut why: Vec<String> =
         leaving.map(|(_, member)| format!("{} is being removed", member.slot)).collect();
@@ -105,6 +124,13 @@ fn waits_for(state: &State, name: &Name, id: &HostId, outage: bool, now: Timesta
             row.kind.title(),
             row.service
         ));
+    }
+    if jobs::is_job(state, name) {
+        let runs = state.members.of(name).any(|(_, member)| member.host == *id && member.started);
+        return (runs && !outage).then(|| format!("job {name} is running"));
+    }
+    if prerequisites::is_dormant(state, name) {
+        return None;
     }
     let (kind, facts) = (kind_of(state.services.get(name)?)?, service_facts(state, name, now)?);
     if let Some(why) = stops(state, name, id, now) {

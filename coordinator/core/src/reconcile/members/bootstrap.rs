@@ -5,7 +5,7 @@ use crate::facts::policy_of;
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
 
-use crate::facts::{kind_of, layout_of, service_facts};
+use crate::facts::{kind_of, layout_of, prerequisites, service_facts};
 use crate::kind::versions::ReleaseLine;
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
@@ -17,6 +17,7 @@ pub fn bootstrap(state: &State, now: Timestamp) -> Vec<Command> {
         let mut acts = has_data(state, name, service);
         acts.extend(formed(state, name, service, now));
         acts.extend(served_image(state, name, service));
+        acts.extend(cleared(state, name, service));
         fenced(state, name, acts)
     });
     commands.collect()
@@ -31,6 +32,13 @@ fn has_data(state: &State, name: &Name, service: &Service) -> Vec<Act> {
         !member.has_data && seen.is_some_and(|seen| seen.system_id.is_some() || seen.ready)
     });
     with_data.map(|(member, _)| Act::HasData { member }).collect()
+}
+
+/// A revision that its members have shows that it met its prerequisites; the record outlives those members.
+fn cleared(state: &State, name: &Name, service: &Service) -> Option<Act> {
+    prerequisites::of(service)?;
+    let revision = prerequisites::cleared_revision(state, name)?;
+    (!service.cleared.contains(&revision)).then_some(Act::Clear { revision })
 }
 
 fn formed(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Act> {

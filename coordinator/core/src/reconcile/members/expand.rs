@@ -6,7 +6,7 @@ use std::sync::Arc;
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
 
-use crate::facts::kind_of;
+use crate::facts::{jobs, kind_of};
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command, CommandKind};
 use crate::state::{SERVED_IMAGE, Service, ServiceParent, State};
@@ -36,6 +36,9 @@ fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
         let Ok(name) = Name::new(format!("{owner}-{}", child.role)) else { continue };
         let row = state.services.get(&name);
         let spec = Arc::new(match row {
+            Some(row) if jobs::policy(row).is_some() => {
+                jobs::source(state, owner, &child.role).map_or(child.spec, |(_, spec)| spec)
+            }
             Some(row) => as_it_may_be(state, &name, row, child.spec),
             None => child.spec,
         });

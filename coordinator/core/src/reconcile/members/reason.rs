@@ -1,8 +1,10 @@
-//! Why a member is not started, or not replaced automatically.
+//! Why a member is not started, stopped or replaced yet.
 
 use std::fmt::Display;
 
-use muster_model::ids::Name;
+use muster_model::ids::{Name, Slot};
+use muster_model::spec::Span;
+use muster_model::view::HealthWord;
 
 muster_model::reasons! {
     "start-host-down" fn host_down(host: &str) => "host {host} is down";
@@ -10,6 +12,25 @@ muster_model::reasons! {
     "start-member-retiring" fn retiring() => "the member is being retired";
     "start-awaits-configuration" fn awaiting_configuration() => "waiting for its configuration to be generated";
     "start-awaits-service" fn starts_first(service: impl Display) => "waiting for {service} to start";
+    "service-stopped" fn service_stopped(service: &Name) =>
+        "it is stopped; start it with `muster service start {service}`";
+
+    "awaiting-dependency" fn awaiting_dependency(service: &Name; cause) => "waiting for {service}: {cause}";
+    "dependency-missing" fn dependency_missing() => "it does not exist";
+    "dependency-not-running" fn dependency_not_running() => "it is not running yet";
+    "dependency-unavailable" fn dependency_unavailable(service: &Name, health: HealthWord, reasons: &str) =>
+        "{service} is {health} ({reasons})";
+    "dependency-updating" fn dependency_updating() => "it is being updated";
+    "dependency-without-accounts" fn dependency_without_accounts() => "its users have not been created yet";
+    "verifying-dependencies" fn verifying_dependencies() => "checking its dependencies";
+    "awaiting-job" fn awaiting_job(job: &Name) => "waiting for job {job} to succeed";
+
+    "drain-leaving-gateways" fn leaving_gateways(member: &Slot) => "removing {member} from the gateways";
+    "drain-awaits-gateway" fn awaiting_gateway(member: &Slot, gateway: &Slot, host: &str) =>
+        "waiting for {gateway} on {host} to stop sending requests to {member}";
+    "drain-finishing-requests" fn finishing_requests(member: &Slot, period: Span) =>
+        "giving the requests in flight on {member} {period} to finish";
+    "drain-complete" fn drained(member: &Slot) => "{member} has been drained";
 
     "auto-replace-host-up" fn host_up() => "its host is up";
     "auto-replace-host-in-maintenance" fn host_in_maintenance() [HostUnavailable] => "its host is in maintenance";

@@ -1,13 +1,13 @@
 //! Renders members whose spec or peers changed, and stores the result. Never restarts anything.
 
 use crate::facts::policy_of;
-use muster_model::ids::{MemberId, Name};
+use muster_model::ids::{MemberId, Name, Revision};
 
-use crate::facts::{has_secrets, secrets_of};
+use crate::facts::{has_secrets, jobs, prerequisites, secrets_of};
 use crate::plan::draft::Source;
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
-use crate::state::{Member, Rendering, Service, State};
+use crate::state::{Member, Phase, Rendering, Service, State};
 
 /// Longest JSON of one command, unless a single member's is longer: the log takes no entry of more than 2 MiB.
 const COMMAND_MAX: usize = 1 << 20;
@@ -29,8 +29,15 @@ pub fn render(state: &State) -> Vec<Command> {
 /// As many of its members as one command takes; the next round finds the others.
 fn members(state: &State, service: &Service, newest: &Source<'_>, name: &Name) -> Vec<Act> {
     let (mut acts, mut length) = (Vec::new(), 0);
-    for (id, row) in state.members_of(name).into_values() {
-        let more = member(state, service, newest, id, row);
+    let incoming = state.members.of(name).filter(|(_, row)| row.phase == Phase::Incoming);
+    let fallback = prerequisites::fallback_revision(state, name);
+    for (id, row) in state.members_of(name).into_values().chain(incoming) {
+        let more = match fallback.filter(|_| !row.started) {
+            Some(revision) => at_revision(state, revision, id, row).into_iter().collect(),
+            // A run keeps its container until it ends.
+            None if row.started && jobs::policy(service).is_some() => refresh(state, id, row).into_iter().collect(),
+            None => member(state, service, newest, id, row),
+        };
         length += serde_json::to_vec(&more).expect("plain data always has a JSON form").len();
         if length > COMMAND_MAX && !acts.is_empty() {
             break;
@@ -73,6 +80,25 @@ fn member(state: &State, service: &Service, newest: &Source<'_>, id: MemberId, r
     }
     acts.extend(refresh(state, id, row));
     acts
+}
+
+/// A new member starts at an earlier revision while the newest one has not met its prerequisites.
+fn at_revision(state: &State, revision: Revision, id: MemberId, row: &Member) -> Option<Act> {
+    let source = Source::new(state, &row.slot.service, revision)?;
+    let draft = source.draft(id, row)?;
+    let inputs = draft.inputs();
+    if row.rendering.as_ref().is_some_and(|present| present.inputs == inputs && present.revision == revision) {
+        return None;
+    }
+    Some(Act::Render { member: id, rendering: draft.render(inputs)? })
+}
+
+/// Whether a member's rendering has the present inputs of its own revision, such as addresses and backends.
+pub fn is_current(state: &State, id: MemberId, row: &Member) -> bool {
+    row.rendering.as_ref().is_some_and(|present| {
+        let source = Source::new(state, &row.slot.service, present.revision);
+        source.and_then(|source| Some(source.draft(id, row)?.inputs())).as_ref() == Some(&present.inputs)
+    })
 }
 
 /// A member that waits for its turn keeps its old revision, but learns where its peers are now.

@@ -8,7 +8,8 @@ use muster_model::time::{Millis, Timestamp};
 use super::place::{fill, filled};
 use super::reason;
 use crate::apply::apply;
-use crate::facts::{brake, kind_of, layout_of, service_facts};
+use crate::facts::backends::is_routed;
+use crate::facts::{brake, jobs, kind_of, layout_of, prerequisites, service_facts};
 use crate::kind::{MemberFacts, REPLACE_DATA_AFTER};
 use crate::placement::scheduler::{beside, choose};
 use crate::plan::needs_secret_of;
@@ -35,6 +36,7 @@ pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
         }
         let acts = match service.removing {
             Some(removal) => removed(state, name, service, removal.destroy),
+            None if jobs::policy(service).is_some() => Vec::new(),
             None if !calm && brake(state).is_none() && bears_loss(state, name, service) => {
                 lost(state, name, service, now, &mut room).into_iter().collect()
             }
@@ -60,12 +62,16 @@ fn bears_loss(state: &State, name: &Name, service: &Service) -> bool {
         let moves = matches!(op.kind, OperationKind::Restart { .. } | OperationKind::Switchover { .. });
         op.needs_operator.is_some() && (moves || only_hosts_miss(state, state.root(name)))
     };
-    state.holder(name).is_some_and(|(_, op)| waits(op) || op.is_housekeeping() && !keeps())
+    // No member has been changed yet, and a new one gets the revision that runs.
+    let prepares = |op: &Operation| op.kind.is_rollout() && prerequisites::are_pending(state, name);
+    state.holder(name).is_some_and(|(_, op)| waits(op) || prepares(op) || op.is_housekeeping() && !keeps())
 }
 
 /// Some members of a family are on hosts that are not there, and every other one serves.
 pub fn only_hosts_miss(state: &State, root: &Name) -> bool {
-    let members = state.family(root).flat_map(|(name, _)| state.members_of(name).into_values());
+    let services = state.family(root).filter(|(_, row)| jobs::policy(row).is_none());
+    let members = services.flat_map(|(name, _)| state.members.of(name));
+    let members = members.filter(|(_, row)| matches!(row.phase, Phase::Active | Phase::Incoming));
     let is_up = |member: &Member| state.hosts.get(&member.host).is_some_and(Host::works);
     let (here, away): (Vec<&Member>, Vec<&Member>) = members.map(|(_, row)| row).partition(|row| is_up(row));
     !away.is_empty() && here.iter().all(|row| row.seen().is_some_and(|seen| seen.ready))
@@ -118,9 +124,10 @@ fn leaves_secrets(state: &State, name: &Name) -> bool {
     state.secrets.keys().any(|secret| secret_is_of(secret, name)) && !needs_secret_of(state, name)
 }
 
-/// One whose slot was given to another: it goes once all others are in step.
+/// One whose slot was given to another: it goes once all others are in step. `traffic` retires those of a routed app.
 pub fn relieved(state: &State, name: &Name, now: Timestamp) -> Option<Act> {
     state.members.of(name).find(|(_, member)| member.phase == Phase::Outgoing)?;
+    state.services.get(name).filter(|service| !is_routed(service))?;
     let facts = service_facts(state, name, now)?;
     let outgoing = facts.outgoing.first()?;
     let in_step =
@@ -136,7 +143,8 @@ pub fn relieved(state: &State, name: &Name, now: Timestamp) -> Option<Act> {
 
 /// The member in the highest slot that is no longer wanted.
 pub fn surplus_member(state: &State, name: &Name) -> Option<(u32, MemberId)> {
-    let wanted = layout_of(name, state.services.get(name)?)?.indexes();
+    let service = state.services.get(name).filter(|service| jobs::policy(service).is_none())?;
+    let wanted = layout_of(name, service)?.indexes();
     let surplus = state.members_of(name).into_iter().rfind(|(slot, _)| !wanted.contains(slot));
     surplus.map(|(slot, (member, _))| (slot, member))
 }
@@ -152,11 +160,12 @@ pub fn surplus_waits(state: &State, name: &Name, now: Timestamp) -> Option<Strin
     })
 }
 
-/// It goes, if it may.
+/// It goes, if it may. `traffic` retires those of a routed app.
 fn surplus(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Act> {
-    let (_, member) = surplus_member(state, name)?;
-    let facts = service_facts(state, name, now)?;
-    kind_of(service)?.may_retire(&facts, member).ok()?;
+    let (_, member) = surplus_member(state, name).filter(|_| !is_routed(service))?;
+    if !prerequisites::is_dormant(state, name) {
+        kind_of(service)?.may_retire(&service_facts(state, name, now)?, member).ok()?;
+    }
     let slots = layout_of(name, service)?.slots;
     Some(Act::Retire {
         member,
@@ -276,6 +285,9 @@ pub fn is_lost(
     let Some(host) = state.hosts.get(&row.host).filter(|host| !host.is_up()) else {
         return Err(reason::host_up());
     };
+    if service.stopped {
+        return Err(reason::service_stopped(name));
+    }
     if host.is_in_maintenance() {
         return Err(reason::host_in_maintenance());
     }

@@ -4,8 +4,9 @@ use muster_model::ids::{MemberId, Name};
 use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 
+use super::dependencies::awaited_prerequisite;
 use super::reason;
-use crate::facts::{has_secrets, kind_of, service_facts};
+use crate::facts::{has_secrets, jobs, kind_of, prerequisites, service_facts};
 use crate::plan::draft::Source;
 use crate::reconcile::fenced;
 use crate::reconcile::reason::{service_being_removed, unknown_kind};
@@ -15,7 +16,8 @@ use crate::state::{Member, Phase, Service, State};
 
 /// One command per service with members that may start.
 pub fn start(state: &State, now: Timestamp) -> Vec<Command> {
-    let commands = state.services.keys().filter_map(|name| {
+    let wanted = state.services.iter().filter(|(_, service)| !service.stopped && jobs::policy(service).is_none());
+    let commands = wanted.filter_map(|(name, _)| {
         let acts = ready(state, name, now).into_iter().map(|member| Act::Start { member }).collect();
         fenced(state, name, acts)
     });
@@ -29,8 +31,9 @@ fn ready(state: &State, name: &Name, now: Timestamp) -> Vec<MemberId> {
     let is_up = |row: &Member| state.hosts.get(&row.host).is_some_and(|host| host.is_up());
     // Those that are to run until the new one in their slot serves may have been stopped meanwhile: their data may be what is needed.
     let runs_on = |row: &Member| row.phase == Phase::Outgoing && waits(row) && is_up(row);
-    let members = state.members_of(name).into_values();
-    let prepared = members.filter(|(_, row)| waits(row) && is_prepared(state, name, row).is_ok());
+    let incoming = state.members.of(name).filter(|(_, row)| row.phase == Phase::Incoming);
+    let members = state.members_of(name).into_values().chain(incoming);
+    let prepared = members.filter(|(_, row)| waits(row) && is_prepared(state, name, row, now).is_ok());
     let outgoing = state.members.of(name).filter(|(_, row)| runs_on(row));
     let mut found: Vec<(MemberId, &Member)> = prepared.chain(outgoing).collect();
     let kind = state.services.get(name).and_then(kind_of).filter(|_| !found.is_empty());
@@ -49,7 +52,7 @@ fn ready(state: &State, name: &Name, now: Timestamp) -> Vec<MemberId> {
 
 /// Why a member is not started.
 pub fn may_start(state: &State, name: &Name, member: &Member, now: Timestamp) -> Result<(), Reason> {
-    is_prepared(state, name, member)?;
+    is_prepared(state, name, member, now)?;
     let facts = service_facts(state, name, now).zip(state.services.get(name).and_then(kind_of));
     let Some((facts, kind)) = facts else {
         return Err(unknown_kind());
@@ -58,7 +61,7 @@ pub fn may_start(state: &State, name: &Name, member: &Member, now: Timestamp) ->
 }
 
 /// Why it cannot be started yet, whatever its kind says.
-fn is_prepared(state: &State, name: &Name, member: &Member) -> Result<(), Reason> {
+fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> Result<(), Reason> {
     let Some(service) = state.services.get(name).filter(|service| service.removing.is_none()) else {
         return Err(service_being_removed());
     };
@@ -66,14 +69,19 @@ fn is_prepared(state: &State, name: &Name, member: &Member) -> Result<(), Reason
         return Err(reason::host_down(&state.host_name(&member.host)));
     }
     if !has_secrets(state, name) {
-        return Err(reason::awaiting_secrets());
+        return Err(crate::facts::secrets::not_set(state, name).pop().unwrap_or_else(reason::awaiting_secrets));
     }
-    let Some((id, _)) = state.members_of(name).remove(&member.slot.index) else {
+    let phase = if member.phase == Phase::Incoming { Phase::Incoming } else { Phase::Active };
+    let Some((id, _)) = state.members.of(name).find(|(_, row)| row.slot == member.slot && row.phase == phase) else {
         return Err(reason::retiring());
     };
-    let newest = Source::new(state, name, service.revision);
-    let inputs = newest.and_then(|source| Some(source.draft(id, member)?.inputs()));
-    if member.rendering.as_ref().map(|r| &r.inputs) != inputs.as_ref() {
+    let fallback = prerequisites::fallback_revision(state, name);
+    if let Some(why) = fallback.is_none().then(|| awaited_prerequisite(state, name, now)).flatten() {
+        return Err(why);
+    }
+    let source = Source::new(state, name, fallback.unwrap_or(service.revision));
+    let inputs = source.and_then(|source| Some(source.draft(id, member)?.inputs()));
+    if inputs.is_none() || member.rendering.as_ref().map(|r| &r.inputs) != inputs.as_ref() {
         return Err(reason::awaiting_configuration());
     }
     in_order(state, name, service)

@@ -1,5 +1,7 @@
 //! Advances operations: update and rollback here, the other kinds in files of their own.
 
+use std::ops::ControlFlow;
+
 use muster_model::ids::{MemberId, Name, OperationId};
 use muster_model::reason::{Reason, Signal};
 use muster_model::time::{Millis, Timestamp};
@@ -8,13 +10,14 @@ use muster_model::view::Scheduling;
 use super::reason::{step as reason, update};
 use super::replace::COPY_SPAN;
 use super::step::{Turn, gets_revision};
-use super::{drill, procedure, redundancy, replace, restart, rollout, switchover};
+use super::{drill, prepare, procedure, redundancy, replace, restart, rollout, stop, surge, switchover};
 use crate::apply::apply;
-use crate::facts::{kind_of, service_facts};
+use crate::facts::{jobs, kind_of, prerequisites, service_facts};
 use crate::kind::parts::title;
 use crate::kind::reason::{host_down, host_in_maintenance, not_caught_up, not_ready, not_running};
 use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell};
 use crate::plan::draft::Source;
+use crate::reconcile::members::dependencies::unmet;
 use crate::reconcile::members::unguard::order;
 use crate::reconcile::reason::{service_being_removed, stop_guard_failed};
 use crate::state::command::{Act, Advance, Command, LogMeta};
@@ -93,6 +96,12 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
     let carried_out = |id: &MemberId| not_held && turn.state.members.get(id).is_some_and(is_as_ordered);
     let is_there = |id: &MemberId| facts.members.iter().any(|member| member.member == *id);
     match &operation.step {
+        _ if is_overtaken(turn, &facts) => Some(turn.to(Step::Choose, None, reason::resumed_spec_changed())),
+        Step::Surge { member, .. } if surge::is_obsolete(turn.state, *member) => surge::watch(turn, *member, None),
+        Step::Choose if asked.reason.has(Signal::UpdateRejected) && prerequisites::are_pending(turn.state, facts.name) => {
+            let is_met = unmet(turn.state, facts.name, turn.now).is_none();
+            is_met.then(|| turn.to(Step::Choose, None, reason::resumed_update_accepted()))
+        }
         Step::Settle { member, .. } if !is_there(member) => {
             Some(turn.to(Step::Choose, None, reason::resumed_member_removed(*member)))
         }
@@ -130,6 +139,12 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
     }
 }
 
+/// Whether a rollout that is waiting for a member has a newer revision now, which must first meet its prerequisites.
+fn is_overtaken(turn: &Turn<'_>, facts: &ServiceFacts<'_>) -> bool {
+    let awaits_member = matches!(turn.operation.step, Step::Settle { .. } | Step::Surge { .. });
+    turn.operation.kind.is_rollout() && awaits_member && prerequisites::are_pending(turn.state, facts.name) && rendered(turn.state, facts)
+}
+
 /// It runs as it was ordered to, or not at all. That nothing is refused is not enough: an agent that has just
 /// begun anew has not looked yet, and the operation would ask its operator again and again.
 fn is_as_ordered(member: &Member) -> bool {
@@ -147,7 +162,7 @@ fn others_are_as_ordered(turn: &Turn<'_>) -> bool {
 
 /// Every member of the family, those of what belongs to the service too.
 fn family_serves(turn: &Turn<'_>) -> bool {
-    let family = turn.state.family(turn.root());
+    let family = turn.state.family(turn.root()).filter(|(_, row)| jobs::policy(row).is_none());
     let mut members = family.flat_map(|(name, _)| turn.state.members_of(name).into_values());
     let host_works = |row: &Member| turn.state.hosts.get(&row.host).is_some_and(Host::works);
     members.all(|(_, row)| host_works(row) && row.seen().is_some_and(|seen| seen.ready))
@@ -179,6 +194,12 @@ fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
         return Some(next);
     }
     match (&turn.operation.step, &turn.operation.kind) {
+        _ if is_overtaken(turn, &facts) => Some(turn.to(Step::Choose, None, update::prerequisites_changed())),
+        (Step::Surge { member, good_since }, _) => surge::watch(turn, *member, *good_since),
+        (Step::Accounts { revision }, _) => prepare::await_accounts(turn, *revision, facts.revision),
+        (Step::Job { service, revision }, _) => prepare::await_job(turn, service, *revision, facts.revision),
+        (_, OperationKind::Stop) => stop::stop(turn),
+        (_, OperationKind::Start) => Some(turn.end(Outcome::Done, update::started())),
         (Step::Settle { member, good_since }, _) => settle(turn, &facts, kind, *member, *good_since),
         (Step::Switching { from, to }, _) => switchover::switching(turn, &facts, kind, *from, *to),
         (_, rollout) if rollout.is_rollout() => update(turn, &facts, kind),
@@ -236,8 +257,17 @@ fn in_turn(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, chosen: Mem
 /// Update and rollback: one member at a time, in the order of the kind.
 fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
     let policy = turn.policy();
+    if turn.state.services.get(facts.name).is_some_and(|service| service.stopped) {
+        return Some(turn.end(Outcome::Done, update::service_is_stopped()));
+    }
     if !rendered(turn.state, facts) {
         return turn.wait(policy.deadline.0, &update::awaiting_configuration());
+    }
+    if prerequisites::are_pending(turn.state, facts.name) {
+        return prepare::prepare(turn, facts.revision);
+    }
+    if let ControlFlow::Break(wait) = surge::await_departures(turn, facts.name) {
+        return wait;
     }
     let crossed = crossed(turn.state, facts, kind);
     if let Some(why) = crossed.filter(|_| turn.operation.kind == OperationKind::Update) {
@@ -259,10 +289,7 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
         }
         UpdateStep::Recreate(member) => match kind.may_stop(facts, member) {
             Err(why) if !serves_not(turn.state, facts, member) => held_up(turn, facts, &why),
-            Ok(()) => match may_take(turn, facts, kind, member) {
-                Err(why) => turn.wait(policy.deadline.0, &why),
-                Ok(()) => recreate(turn, facts, kind, member, policy.deadline.0),
-            },
+            Ok(()) => renew(turn, facts, kind, member),
             Err(_) => recreate(turn, facts, kind, member, policy.deadline.0),
         },
         UpdateStep::Switch { to, .. } if turn.rested() => {
@@ -271,6 +298,30 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
         }
         UpdateStep::Switch { .. } => None,
     }
+}
+
+/// Updates a member that may be stopped: by starting its successor first where possible, otherwise in place after a drain.
+fn renew(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: MemberId) -> Option<Advance> {
+    let span = turn.policy().deadline.0;
+    // One that runs and is not ready may only await the first health check of a restarted agent.
+    let may_serve = |row: &Member| row.pending.is_some() && row.observed.as_ref().is_none_or(|seen| seen.running);
+    let starts_first = turn.state.members.get(&member).is_some_and(may_serve) && surge::starts_first(turn.state, member);
+    let no_room = match starts_first.then(|| surge::begin(turn, member)) {
+        Some(Ok(next)) => return next,
+        Some(Err(why)) => Some(why),
+        None => None,
+    };
+    if let Err(why) = may_take(turn, facts, kind, member) {
+        return turn.wait(span, &why);
+    }
+    if let ControlFlow::Break(wait) = surge::drain(turn, member) {
+        return wait;
+    }
+    let next = recreate(turn, facts, kind, member, span)?;
+    Some(match no_room {
+        Some(why) => Advance { status: why.clone(), note: Some(why), ..next },
+        None => next,
+    })
 }
 
 /// Of several that are to go by earlier orders each would wait for the others, and their guards for a server that only this one
@@ -350,7 +401,9 @@ fn recreate(
 /// Whether every member's newest rendering is stored: before that nobody knows what is new.
 fn rendered(state: &State, facts: &ServiceFacts<'_>) -> bool {
     let Some(newest) = Source::new(state, facts.name, facts.revision) else { return false };
-    state.members_of(facts.name).values().all(|(id, member)| {
+    let has_fallback = prerequisites::fallback_revision(state, facts.name).is_some();
+    let members = state.members_of(facts.name);
+    members.values().filter(|(_, member)| member.started || !has_fallback).all(|(id, member)| {
         let inputs = newest.draft(*id, member).map(|draft| draft.inputs());
         let stored = member.pending.as_ref().or(member.rendering.as_ref()).map(|r| &r.inputs);
         inputs.as_ref() == stored
@@ -403,7 +456,7 @@ fn is_mended(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member:
     let crosses = || crossed(turn.state, facts, kind).is_some();
     let first = || matches!(kind.next_update(facts), UpdateStep::Recreate(next) if next == member);
     let free = || serves_not(turn.state, facts, member) || is_kept_in_vain(turn, facts, kind, member);
-    made && pending && free() && !crosses() && first()
+    made && pending && !prerequisites::are_pending(turn.state, facts.name) && free() && !crosses() && first()
 }
 
 /// It serves on as it was, because no container can be made of what it was updated to, and may be stopped for something else.

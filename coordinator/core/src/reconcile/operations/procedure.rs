@@ -79,7 +79,7 @@ pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
         (_, Step::Choose | Step::Settle { .. }) => true,
         // The role did not move in time, and whoever was to get it may be lost.
         (_, Step::Switching { .. }) => operation.needs_operator.is_some(),
-        (_, Step::Removing) => false,
+        (_, Step::Removing | Step::Surge { .. } | Step::Accounts { .. } | Step::Job { .. }) => false,
     };
     if !fits || turn.now.since(operation.step_since) < PAUSE {
         return None;

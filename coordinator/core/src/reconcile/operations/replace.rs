@@ -1,5 +1,7 @@
 //! Replaces one member: removes it when that is safe, and waits until the new member in its slot is ready.
 
+use std::ops::ControlFlow;
+
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::Guard;
@@ -8,8 +10,8 @@ use muster_model::time::{Millis, Timestamp};
 
 use super::reason::replace as reason;
 use super::step::Turn;
-use super::{redundancy, switchover};
-use crate::facts::{brake, kind_of, layout_of, service_facts};
+use super::{redundancy, surge, switchover};
+use crate::facts::{brake, kind_of, layout_of, prerequisites, service_facts};
 use crate::kind::parts::title;
 use crate::kind::{Kind, Layout, MemberFacts, ServiceFacts, rotate};
 use crate::placement::scheduler::choose;
@@ -56,6 +58,9 @@ pub fn replace(
         let act = Act::Relieve { member: old.member };
         return Some(Advance { todo: Some(Vec::new()), ..next.with_acts(facts.name, vec![act]) });
     }
+    if let ControlFlow::Break(wait) = surge::drain(turn, old.member) {
+        return wait;
+    }
     if let Some(guard) = guard(turn.state, old) {
         match turn.answer() {
             Some(Some(TaskOutcome::Done { .. })) => {}
@@ -77,7 +82,7 @@ pub fn replace(
 /// It serves, and there is room for the new one elsewhere: no copy is missing meanwhile.
 fn runs_on(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, old: &MemberFacts) -> bool {
     let serves = old.host_up && old.seen.as_ref().is_some_and(|seen| seen.ready);
-    if !serves || !kind.policy(facts.spec).adds_before_removing {
+    if !serves || !(kind.policy(facts.spec).adds_before_removing || surge::starts_first(state, old.member)) {
         return false;
     }
     let mut beside = state.clone();
@@ -158,7 +163,10 @@ fn refilled(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u3
     // Where nothing serves yet the new one has a part in making it, and that may wait for other work.
     let is_made = !facts.formed && kind.is_made_once(facts.name, facts.spec);
     let runs = new.seen.as_ref().is_some_and(|seen| seen.running);
-    if is_made && runs || kind.settled(facts, new.member) {
+    if is_made && runs || kind.settled(facts, new.member) || prerequisites::is_dormant(turn.state, facts.name) {
+        if let ControlFlow::Break(wait) = surge::await_departures(turn, facts.name) {
+            return wait;
+        }
         let Some(old) = facts.outgoing.iter().find(|old| old.slot == slot) else {
             let status = reason::done(&title, new.member, &new.host_name);
             return Some(turn.end(Outcome::Done, status));
@@ -260,8 +268,9 @@ fn may_replace(
     // word nothing is taken away at all.
     let rests = state.hosts.get(&row.host).is_some_and(Host::is_in_maintenance);
     let gone = !host_up && !rests;
+    let is_dormant = prerequisites::is_dormant(state, facts.name);
     let excused = |m: &MemberFacts| {
-        gone && (confirm_lost || !layout.exclusive && (!m.host_up || kind.leads(facts, m.slot)))
+        is_dormant || gone && (confirm_lost || !layout.exclusive && (!m.host_up || kind.leads(facts, m.slot)))
     };
     let ready = |m: &MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.ready);
     let other = facts.members.iter().find(|m| m.member != id && !ready(m) && !excused(m));

@@ -1,10 +1,12 @@
 //! Restarts members one after the other, the leader last and after a switchover where there is one.
 
+use std::ops::ControlFlow;
+
 use muster_model::ids::MemberId;
 
 use super::reason::update as reason;
 use super::step::Turn;
-use super::{redundancy, switchover};
+use super::{redundancy, surge, switchover};
 use crate::kind::{Kind, ServiceFacts, why_not_ready};
 use crate::reconcile::members::unguard::order;
 use crate::state::command::{Act, Advance};
@@ -49,6 +51,9 @@ pub fn restart(
     }
     if let Err(why) = redundancy::may_take(turn, facts.name, next.member) {
         return turn.wait(policy.deadline.0, &why);
+    }
+    if let ControlFlow::Break(wait) = surge::drain(turn, next.member) {
+        return wait;
     }
     let todo: Vec<MemberId> =
         turn.operation.todo.iter().copied().filter(|member| *member != next.member).collect();

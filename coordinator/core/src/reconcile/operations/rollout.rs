@@ -2,6 +2,8 @@
 
 use muster_model::ids::Name;
 
+use crate::facts::prerequisites;
+use crate::reconcile::members::dependencies::unmet;
 use crate::state::ChildOrder;
 use crate::state::command::{Command, CommandKind};
 use crate::state::{OperationKind, Service, State};
@@ -49,5 +51,14 @@ pub fn turn_of(service: &Service) -> u8 {
 }
 
 fn has_new(state: &State, name: &Name, service: &Service) -> bool {
-    service.removing.is_none() && state.members_of(name).values().any(|(_, member)| member.pending.is_some())
+    if service.removing.is_some() || service.stopped {
+        return false;
+    }
+    let members = state.members_of(name);
+    if !prerequisites::block_start(state, name) {
+        return members.values().any(|(_, member)| member.pending.is_some());
+    }
+    // A first start waits for its dependencies without an operation, and so without a deadline.
+    let is_rendered = !members.is_empty() && members.values().all(|(_, member)| member.rendering.is_some());
+    is_rendered && unmet(state, name, state.at).is_none()
 }

@@ -136,6 +136,17 @@ impl<'a> Turn<'a> {
             let acts = vec![(self.root().clone(), vec![Act::GoBack])];
             return Advance { acts, ..self.end(Outcome::RolledBack, update::rolling_back(why)) };
         }
+        self.pause(why)
+    }
+
+    /// Stays in this step without a deadline, and says why.
+    pub fn show(&self, why: &Reason) -> Option<Advance> {
+        let is_shown = self.operation.deadline.is_none() && self.operation.status.is_same(why);
+        (!is_shown).then(|| Advance { deadline: None, status: why.clone(), ..self.same() })
+    }
+
+    /// Asks an operator.
+    pub fn pause(&self, why: &Reason) -> Advance {
         let paused =
             NeedsOperator { reason: why.clone(), remedy: self.remedy(), signal: Some(Signal::StepFailed) };
         Advance {

@@ -127,7 +127,7 @@ impl Definition {
             "image" => self.image.is_some(),
             "resources" => self.resources.is_some(),
             "env" => self.env.as_ref().is_some_and(|env| {
-                below.is_empty() || variables(env).is_none_or(|own| own.contains_key(below))
+                below.is_empty() || env.as_object().is_none_or(|own| own.contains_key(below))
             }),
             _ => false,
         }
@@ -171,20 +171,10 @@ fn timezone_problem(zone: &str) -> Option<Problem> {
     (!known).then(|| Problem::new("timezone", "unknown time zone", help))
 }
 
-/// The app's variables with the job's on top. What is in neither form of `env` is left for the app's reader to refuse.
+/// The app's variables with the job's on top. What is not a mapping is left for the app's reader to refuse.
 fn merged(inherited: Option<&Value>, own: &Value) -> Value {
-    let Some(variables_of_job) = variables(own) else { return own.clone() };
+    let Some(variables) = own.as_object() else { return own.clone() };
     let mut all = inherited.map(env::normalized).unwrap_or_default();
-    all.extend(variables_of_job);
+    all.extend(variables.clone());
     all.into()
-}
-
-/// A mapping, or a list of `NAME=value`, as a mapping.
-fn variables(env: &Value) -> Option<Map<String, Value>> {
-    let entry = |entry: &Value| entry.as_str()?.split_once('=').map(|(name, value)| (name.to_owned(), value.into()));
-    match env {
-        Value::Object(map) => Some(map.clone()),
-        Value::Array(entries) => entries.iter().map(entry).collect(),
-        _ => None,
-    }
 }

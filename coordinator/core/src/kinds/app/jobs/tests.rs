@@ -86,7 +86,7 @@ fn a_job_inherits_the_container_but_not_what_concerns_replicas() {
         "kind": "app", "image": "demo/web:1", "command": ["serve"], "env": { "A": "1", "B": "2" },
         "ports": [{ "port": 80 }], "probe": { "tcp": { "port": 80 } }, "resources": { "memory": "64MiB" },
         "volumes": [{ "name": "data", "path": "/data", "nocopy": false }],
-        "jobs": { "tidy": { "command": ["tidy"], "env": ["B=3"], "schedule": "@hourly" } },
+        "jobs": { "tidy": { "command": ["tidy"], "env": { "B": "3" }, "schedule": "@hourly" } },
     } }));
     let children = App.children(&name("web"), &platform.services[&name("web")]);
     let [tidy] = &children[..] else { panic!("{children:?}") };

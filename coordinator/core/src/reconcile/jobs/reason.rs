@@ -1,0 +1,12 @@
+//! Why a job does not start.
+
+use std::fmt::Display;
+
+use muster_model::ids::Name;
+
+muster_model::reasons! {
+    "job-awaits-configuration" fn awaiting_configuration() => "waiting for its configuration to be generated";
+    "job-awaits-secrets" fn awaiting_secrets(owner: &Name) => "waiting for its secrets; see `muster status {owner}`";
+    "job-awaits-image" fn awaiting_image(image: &str, detail: impl Display) => "waiting for image {image}: {detail}";
+    "not-a-job" fn not_a_job(service: &Name, jobs: &str) => "`{service}` is not a job; {jobs}";
+}

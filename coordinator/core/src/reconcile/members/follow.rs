@@ -1,0 +1,34 @@
+//! Moves a member to the host of the volumes that it mounts, by retiring it so that its slot is placed again.
+
+use muster_model::ids::Name;
+
+use crate::facts::{brake, has_secrets, layout_of};
+use crate::placement::scheduler::choose;
+use crate::placement::shared_volumes::{absent_owner, mounts_retired, owners};
+use crate::reconcile::fenced;
+use crate::state::command::{Act, Command};
+use crate::state::{Member, Service, State};
+
+/// At most one command per service. It does not wait for operations: the replacement of an application may be waiting
+/// for its job.
+pub fn follow(state: &State) -> Vec<Command> {
+    if brake(state).is_some() {
+        return Vec::new();
+    }
+    let wanted = state.services.iter().filter(|(_, service)| service.removing.is_none());
+    wanted.filter_map(|(name, service)| fenced(state, name, vec![stranded(state, name, service)?])).collect()
+}
+
+fn stranded(state: &State, name: &Name, service: &Service) -> Option<Act> {
+    let owners = owners(service);
+    owners.first()?;
+    // Its own volumes would stay behind, which only an operator may decide.
+    let layout = layout_of(name, service).filter(|layout| !layout.has_data)?;
+    // As long as the volumes that it runs with exist, it stays until it can start on the other host.
+    let can_move = |member: &Member| has_secrets(state, name) && choose(state, name, &layout, member.slot.index).is_ok();
+    state.members_of(name).into_values().find_map(|(id, member)| {
+        let owner = absent_owner(state, &owners, &member.host)?;
+        let why = format!("it mounts volumes of {owner}, which is not on this host");
+        (mounts_retired(state, member) || can_move(member)).then_some(Act::Retire { member: id, why, destroy: false, lost: false })
+    })
+}
