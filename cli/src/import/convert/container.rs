@@ -1,0 +1,402 @@
+//! The settings of an application's container: image, command, variables, privileges and limits.
+
+use muster_model::image::is_image_name;
+use muster_model::spec::{Size, Span};
+use muster_model::time::Millis;
+
+use super::catalog::{self, Known};
+use super::{Context, ports, probe, storage, vocabulary};
+use crate::import::compose::node::Node;
+use crate::import::compose::syntax;
+use crate::import::marks;
+use crate::import::model::{App, Field, Setting, Text};
+
+/// The capabilities that Muster can grant. Docker grants them all by default.
+const CAPABILITIES: [&str; 9] = [
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "SETUID",
+    "SETGID",
+    "NET_BIND_SERVICE",
+    "SYS_CHROOT",
+];
+const ULIMITS: [&str; 12] = [
+    "cpu",
+    "data",
+    "fsize",
+    "locks",
+    "memlock",
+    "msgqueue",
+    "nofile",
+    "nproc",
+    "rss",
+    "rttime",
+    "sigpending",
+    "stack",
+];
+const NOFILE_MAX: i64 = 1 << 20;
+const SIGNALS: [&str; 5] = ["SIGTERM", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGHUP"];
+const PIDS: u32 = 2048;
+const MIB: u64 = 1 << 20;
+
+pub fn read(cx: &mut Context<'_>, service: &Node, platform: &str) -> App {
+    let name = cx.names.of(&service.origin.service).unwrap_or_default().to_owned();
+    let mut app = App { name, origin: service.origin.clone(), replicas: 1, ..App::default() };
+    app.image = image(cx, service, &format!("{platform}-{}:latest", app.name));
+    let known = catalog::of(&app.image);
+    app.entrypoint = arguments(cx, service, "entrypoint");
+    app.command = arguments(cx, service, "command").unwrap_or_default();
+    environment(cx, service, &known, &mut app);
+    ports::read(cx, service, &mut app);
+    storage::read(cx, service, &known, &mut app);
+    probe::read(cx, service, &known, &mut app);
+    privileges(cx, service, &known, &mut app);
+    process(cx, service, &mut app);
+    lifecycle(cx, service, &mut app);
+    resources(cx, service, &known, &mut app);
+    let is_internal = |(name, _): &(String, Node)| {
+        cx.project
+            .definition("networks", name)
+            .and_then(|network| network.take("internal"))
+            .is_some_and(Node::is_true)
+    };
+    let networks = service.open_entries("networks");
+    let is_unpublished = app.ports.iter().all(|port| port.publish.is_none());
+    app.isolated = !networks.is_empty() && networks.iter().all(is_internal) && is_unpublished;
+    app
+}
+
+/// The words of `entrypoint` and `command`, also those inside a shell script.
+pub fn words(service: &Node) -> Vec<String> {
+    let parts = ["entrypoint", "command"].into_iter().filter_map(|key| syntax::arguments(service.peek(key)?));
+    let mut words: Vec<String> = Vec::new();
+    for argument in parts.flatten() {
+        let is_script = argument.contains([' ', '\n'])
+            && words.last().is_some_and(|last| last.starts_with('-') && last.ends_with('c'));
+        match syntax::split(&argument).filter(|_| is_script) {
+            Some(inner) => words.extend(inner),
+            None => words.push(argument),
+        }
+    }
+    words
+}
+
+fn image(cx: &mut Context<'_>, service: &Node, generated: &str) -> String {
+    let written = service.take("image");
+    let image = written
+        .map_or_else(|| generated.to_owned(), |node| cx.text(node).trim().trim_end_matches(':').to_owned());
+    let image = match written.filter(|_| !is_image_name(&image)) {
+        Some(node) if node.raw().is_some_and(marks::has_marks) => {
+            cx.report.todo(&node.origin, "the image name is incomplete; correct `image`");
+            generated.to_owned()
+        }
+        Some(node) => {
+            cx.report.fail(&node.origin, "invalid image name", "write [REGISTRY/]NAME[:TAG]");
+            image
+        }
+        None => image,
+    };
+    let Some(build) = service.open("build") else { return image };
+    let context = build.take("context").map_or_else(|| ".".to_owned(), Node::text);
+    let directory = if context.contains("://") { context.into() } else { build.path(&context) };
+    let mut command = ["docker", "build", "-t", &image].map(str::to_owned).to_vec();
+    if let Some(file) = build.take("dockerfile") {
+        command.extend(["-f".to_owned(), directory.join(file.text()).display().to_string()]);
+    }
+    if let Some(target) = build.take("target") {
+        command.extend(["--target".to_owned(), target.text()]);
+    }
+    for (name, value) in build.take("args").map_or(&[][..], Node::entries) {
+        let is_private = value.is_null() || vocabulary::is_secret(name) || value.text().contains('@');
+        command.extend([
+            "--build-arg".to_owned(),
+            if is_private { name.clone() } else { format!("{name}={}", value.text()) },
+        ]);
+    }
+    command.push(directory.display().to_string());
+    let command = shlex::try_join(command.iter().map(String::as_str)).unwrap_or_default();
+    cx.report.todo(
+        &build.origin,
+        format!("Muster does not build it; run `{command} && muster image push {image}`"),
+    );
+    image
+}
+
+fn arguments(cx: &mut Context<'_>, service: &Node, key: &str) -> Option<Vec<Text>> {
+    let node = service.take(key)?;
+    let words = syntax::arguments(node);
+    if words.is_none() {
+        cx.report.fail(&node.origin, "expected a list of strings, or a command line", "check the quotes");
+    }
+    let mut words = words?;
+    if words == [""] {
+        words.clear();
+    }
+    Some(with_options(words, node))
+}
+
+/// Names each argument after the option that precedes it.
+pub fn with_options(words: Vec<String>, node: &Node) -> Vec<Text> {
+    let mut option = String::new();
+    let named = |word: String| {
+        let is_option = word.starts_with('-');
+        let next = if is_option && !word.contains('=') { word.clone() } else { String::new() };
+        let name = std::mem::replace(&mut option, next);
+        Text::new(if is_option { String::new() } else { name }, word, &node.origin)
+    };
+    words.into_iter().map(named).collect()
+}
+
+fn environment(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
+    for (name, node) in service.take("environment").map_or(&[][..], Node::entries) {
+        let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '.');
+        let value = node.raw().unwrap_or_default();
+        if !is_word || !(1..=128).contains(&name.len()) || name.starts_with(|c: char| c.is_ascii_digit()) {
+            cx.report.todo(
+                &node.origin,
+                "Muster does not accept this variable name; set it in a configuration file",
+            );
+        } else if value.len() > 32 * 1024 {
+            cx.report.todo(&node.origin, "the value is longer than 32 KiB; pass it in a file");
+        } else {
+            app.env.push(Text::new(name, value, &node.origin));
+        }
+    }
+    let origin = &service.peek("image").unwrap_or(service).origin;
+    for (name, value) in known.defaults {
+        let hosts = super::scan::hosts(name, value);
+        let is_ours = hosts.iter().any(|host| cx.names.resolve(&value[host.name.clone()]).is_some());
+        let has_url = app.variable(if name.starts_with("DB_") { "DB_URL" } else { "REDIS_URL" }).is_some()
+            && name.contains("HOST");
+        if is_ours && !has_url && app.variable(name).is_none() {
+            app.env.push(Text::new(*name, *value, origin));
+        }
+    }
+    for name in known.secrets {
+        if app.variable(name).is_none() {
+            app.env.push(Text::new(*name, "", origin));
+        }
+    }
+}
+
+/// Gives the container what it had under Compose, except where the file itself restricts it.
+fn privileges(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
+    let user = service
+        .take("user")
+        .map(Node::text)
+        .map(|user| user.trim_matches(':').to_owned())
+        .filter(|user| !user.is_empty());
+    let is_root = user.as_ref().map(|user| matches!(user.split(':').next(), Some("root" | "0")));
+    app.fields.push(match user {
+        Some(user) if ["0", "0:0", "root:root"].contains(&user.as_str()) => {
+            Field::new("user", Setting::text("root"))
+        }
+        Some(user) if user.parse::<u32>().is_ok() => {
+            Field::new("user", Setting::bare(user.trim_start_matches('0')))
+        }
+        Some(user) => Field::new("user", Setting::text(user)),
+        None => {
+            Field::new("user", Setting::text("image")).comment("as under Compose; Muster's default is 10001")
+        }
+    });
+    if !service.take("read_only").is_some_and(Node::is_true) {
+        app.fields.push(
+            Field::new("read_only", Setting::bare(false))
+                .comment("as under Compose; remove it if the image allows"),
+        );
+    }
+    let name = |node: &Node| node.text().to_ascii_uppercase().trim_start_matches("CAP_").to_owned();
+    let dropped: Vec<String> = service.take_items("cap_drop").iter().map(name).collect();
+    let added: Vec<String> = service.take_items("cap_add").iter().map(name).collect();
+    for node in
+        service.take_items("cap_add").iter().filter(|node| !CAPABILITIES.contains(&name(node).as_str()))
+    {
+        cx.report.todo(
+            &node.origin,
+            format!("Muster cannot grant {}; check that the app works without it", name(node)),
+        );
+    }
+    let has = |list: &[String], wanted: &str| list.iter().any(|one| one == wanted || one == "ALL");
+    let may_be_root = is_root.unwrap_or(!known.unprivileged);
+    // Caddy's executable carries this capability, and does not start without it.
+    let is_default =
+        |one: &str| may_be_root || one == "NET_BIND_SERVICE" && catalog::is_one_of(&app.image, &["caddy"]);
+    let granted: Vec<&str> = CAPABILITIES
+        .into_iter()
+        .filter(|one| has(&added, one) || is_default(one) && !has(&dropped, one))
+        .collect();
+    if !granted.is_empty() {
+        let field = Field::new("cap_add", Setting::texts(granted));
+        app.fields.push(if dropped.is_empty() && may_be_root {
+            field.comment("Docker's defaults")
+        } else {
+            field
+        });
+    }
+    for option in service.open_items("security_opt") {
+        // Muster always sets this.
+        if ["no-new-privileges", "no-new-privileges:true", "no-new-privileges=true"]
+            .contains(&option.text().as_str())
+        {
+            option.consume();
+        }
+    }
+}
+
+fn process(cx: &mut Context<'_>, service: &Node, app: &mut App) {
+    if let Some(directory) = service.take("working_dir") {
+        app.fields.push(Field::new("working_dir", Setting::text(syntax::container_path(&directory.text()))));
+    }
+    if service.take("init").is_some_and(Node::is_true) {
+        app.fields.push(Field::new("init", Setting::bare(true)));
+    }
+    if let Some(bytes) = size(cx, service.take("shm_size")) {
+        app.fields
+            .push(Field::new("shm_size", Setting::bare(Size(bytes.next_multiple_of(MIB).min(64 << 30)))));
+    }
+    let mut ulimits = Vec::new();
+    for (name, node) in
+        service.open_entries("ulimits").iter().filter(|(name, _)| ULIMITS.contains(&name.as_str()))
+    {
+        let bound = |key| node.peek(key).unwrap_or(node).text().parse::<i64>().ok();
+        let allowed = |limit: i64| {
+            if name == "nofile" && !(0..=NOFILE_MAX).contains(&limit) { NOFILE_MAX } else { limit }
+        };
+        let bound = |key| bound(key).map(allowed).map(Setting::bare);
+        if let (Some(soft), Some(hard)) = (bound("soft"), bound("hard")) {
+            node.consume();
+            ulimits.push((
+                name.as_str(),
+                if soft == hard { soft } else { Setting::map([("soft", soft), ("hard", hard)]) },
+            ));
+        }
+    }
+    app.fields.extend((!ulimits.is_empty()).then(|| Field::new("ulimits", Setting::map(ulimits))));
+}
+
+fn lifecycle(cx: &mut Context<'_>, service: &Node, app: &mut App) {
+    let mut stop = Vec::new();
+    if let Some(node) = service.take("stop_signal") {
+        let signal = format!("SIG{}", node.text().to_ascii_uppercase().trim_start_matches("SIG"));
+        match SIGNALS.contains(&signal.as_str()) {
+            true => stop.push(("signal", Setting::text(signal))),
+            false => cx.report.left_out(
+                &node.origin,
+                format!("SIGTERM is sent; `stop.signal` can be {}", SIGNALS.join(", ")),
+            ),
+        }
+    }
+    stop.extend(span(cx, service.take("stop_grace_period")).map(|timeout| ("timeout", timeout)));
+    app.fields.extend((!stop.is_empty()).then(|| Field::new("stop", Setting::map(stop))));
+    let replicas =
+        service.open("deploy").and_then(|deploy| deploy.take("replicas")).or_else(|| service.take("scale"));
+    if let Some(node) = replicas {
+        match node.text().parse() {
+            Ok(count @ 1..=100) => app.replicas = count,
+            _ => cx.report.changed(
+                &node.origin,
+                "one replica runs, since the range is 1 to 100; `muster service stop` stops it",
+            ),
+        }
+        if app.replicas > 1 {
+            cx.report.changed(&node.origin, "each replica runs on a host of its own");
+        }
+    }
+}
+
+/// Parses a value that may be absent, or empty because its variable is not set.
+fn parse<T>(
+    cx: &mut Context<'_>,
+    node: Option<&Node>,
+    example: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Option<T> {
+    let node =
+        node.filter(|node| node.raw().is_none_or(|text| !text.is_empty() && !marks::has_marks(text)))?;
+    let value = parse(&node.text());
+    if value.is_none() {
+        cx.report.fail(&node.origin, "invalid value", format!("write a value such as {example}"));
+    }
+    value
+}
+
+pub fn size(cx: &mut Context<'_>, node: Option<&Node>) -> Option<u64> {
+    parse(cx, node, "512m", |text| if text == "-1" { Some(0) } else { syntax::size(text) })
+        .filter(|bytes| (1..1 << 50).contains(bytes))
+}
+
+pub fn milliseconds(cx: &mut Context<'_>, node: Option<&Node>) -> Option<u64> {
+    parse(cx, node, "1m30s", syntax::duration)
+}
+
+/// A duration within the range that Muster accepts for probes and stops.
+pub fn span(cx: &mut Context<'_>, node: Option<&Node>) -> Option<Setting> {
+    let written = milliseconds(cx, node)?;
+    let accepted = written.clamp(100, 3_600_000);
+    if accepted != written {
+        cx.report.changed(&node?.origin, "limited to the range from 100ms to 1h");
+    }
+    Some(Setting::bare(Span(Millis(accepted))))
+}
+
+/// The limits that the file states.
+pub fn limits(cx: &mut Context<'_>, service: &Node, minimum_mib: u64) -> Vec<Field> {
+    let deployed = service.open("deploy").and_then(|deploy| deploy.open("resources")?.open("limits"));
+    let take = |own, key| {
+        [service.take(own), deployed.and_then(|limits| limits.take(key))].into_iter().flatten().last()
+    };
+    let mut fields = Vec::new();
+    let memory = take("mem_limit", "memory");
+    if let Some((bytes, node)) = size(cx, memory).zip(memory) {
+        if bytes < minimum_mib * MIB {
+            cx.report.changed(&node.origin, format!("raised to Muster's minimum of {minimum_mib}MiB"));
+        }
+        fields.push(Field::new(
+            "memory",
+            Setting::bare(Size(bytes.next_multiple_of(MIB).max(minimum_mib * MIB))),
+        ));
+    }
+    let cpus =
+        parse(cx, take("cpus", "cpus"), "0.5", |text| text.parse::<f64>().ok()).filter(|cpus| *cpus > 0.0);
+    fields.extend(cpus.map(|cpus| Field::new("cpus", Setting::bare(cpus.clamp(0.01, 1024.0)))));
+    let pids = parse(cx, take("pids_limit", "pids"), "200", |text| text.parse::<i64>().ok());
+    let pids = pids.map(|pids| if pids > 0 { pids.clamp(16, 100_000) } else { 100_000 });
+    fields.extend(pids.map(|pids| Field::new("pids", Setting::bare(pids))));
+    fields
+}
+
+fn resources(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
+    let mut fields = limits(cx, service, 16);
+    let mut estimated = Vec::new();
+    if !fields.iter().any(|field| field.key == "memory") {
+        let deployed = service
+            .open("deploy")
+            .and_then(|deploy| deploy.open("resources")?.open("reservations")?.take("memory"));
+        let reserved = size(cx, service.take("mem_reservation").or(deployed)).unwrap_or(0);
+        // Shared memory and a Java heap count towards the limit.
+        let shared = syntax::size(&service.peek_text("shm_size")).unwrap_or(0).min(1 << 40);
+        let heaps = app
+            .env
+            .iter()
+            .filter_map(|text| syntax::size(text.value.split_once("-Xmx")?.1.split(' ').next()?));
+        let needed = reserved.max(shared).max(heaps.max().unwrap_or(0).min(1 << 40) * 2);
+        fields.insert(
+            0,
+            Field::new(
+                "memory",
+                Setting::bare(Size(needed.next_multiple_of(MIB).max(known.memory_mib * MIB))),
+            ),
+        );
+        estimated.push("memory");
+    }
+    if !fields.iter().any(|field| field.key == "pids") {
+        fields.push(Field::new("pids", Setting::bare(PIDS)));
+        estimated.push("pids");
+    }
+    let field = Field::new("resources", Setting::Map(fields));
+    let comment = format!("{} estimated: Compose sets no limit", estimated.join(" and "));
+    app.fields.push(if estimated.is_empty() { field } else { field.comment(comment) });
+}

@@ -1,0 +1,334 @@
+//! Moves passwords and keys out of the text, into declared secrets.
+
+use std::collections::BTreeMap;
+
+use percent_encoding::percent_decode_str;
+
+use super::scan::{self, Edit};
+use super::vocabulary::{self, Role};
+use super::{Context, image_of, names};
+use crate::import::compose::Project;
+use crate::import::compose::node::Node;
+use crate::import::marks;
+use crate::import::model::{App, Place, Platform, Secret, SecretSource, Text};
+use crate::import::report::{Origin, Report};
+
+/// Shorter values are too likely to occur by chance to be replaced wherever they occur.
+const DISTINCT_LEN_MIN: usize = 6;
+/// In these files, only a quoted value is a literal.
+const CODE_ENDINGS: [&str; 9] = [".py", ".js", ".mjs", ".ts", ".php", ".rb", ".lua", ".go", ".exs"];
+
+#[derive(Default)]
+pub struct Secrets {
+    declared: Vec<(Secret, Origin)>,
+    /// Names of the secrets, by value.
+    by_value: BTreeMap<String, String>,
+    project_words: Vec<String>,
+    generate_all: bool,
+}
+
+/// A value that must not be in the spec.
+pub struct Found<'a> {
+    /// The variable, key or file after which the secret is named.
+    pub name: &'a str,
+    /// With marks; empty if there is none.
+    pub value: &'a str,
+    /// A random value cannot replace it.
+    pub foreign: bool,
+    pub origin: &'a Origin,
+}
+
+impl Secrets {
+    pub fn new(project: &Project, services: &[&Node], generate_all: bool) -> Self {
+        let mut words = vec![project.name.clone(), "postgres".to_owned(), "mysql".to_owned()];
+        for service in services {
+            let image = image_of(service);
+            let path = muster_model::image::reference::Reference::parse(&image).path;
+            words.extend(path.split('/').chain([service.origin.service.as_str()]).map(str::to_owned));
+            let is_name = |name: &str| {
+                let last = vocabulary::words(name).pop().unwrap_or_default();
+                ["USER", "USERNAME", "DB", "DATABASE"].contains(&last.as_str())
+            };
+            words.extend(
+                service
+                    .peek_entries("environment")
+                    .iter()
+                    .filter(|(name, _)| is_name(name))
+                    .map(|(_, value)| value.text()),
+            );
+        }
+        let project_words = words.iter().map(|word| vocabulary::words(word).concat()).collect();
+        Self { project_words, generate_all, ..Self::default() }
+    }
+
+    pub fn is_placeholder(&self, value: &str) -> bool {
+        !marks::has_marks(value) && vocabulary::is_placeholder(value, &self.project_words)
+    }
+
+    pub fn stands_for(&self, value: &str) -> bool {
+        self.by_value.contains_key(value)
+    }
+
+    /// The secrets of the spec. Tells the user how each gets its value.
+    pub fn into_declared(self, report: &mut Report, are_stored: bool) -> Vec<Secret> {
+        for (Secret { name, source, .. }, origin) in &self.declared {
+            match source {
+                SecretSource::Generate { .. } => report.changed(
+                    origin,
+                    format!("replaced by the generated secret `{name}`; if existing data depends on the old value, make it `external`"),
+                ),
+                SecretSource::External(Some(_)) if are_stored => report.changed(origin, format!("moved to the secret `{name}`")),
+                SecretSource::External(Some(_)) => {
+                    report.todo(origin, format!("store this value with `muster secret set {name}`, or import with --store-secrets"));
+                }
+                SecretSource::External(None) => report.todo(origin, format!("has no usable value; set it with `muster secret set {name}`")),
+            }
+        }
+        self.declared.into_iter().map(|(secret, _)| secret).collect()
+    }
+}
+
+/// Declares a secret, or finds the one with the same value, and returns its name.
+pub fn declare(cx: &mut Context<'_>, found: &Found<'_>) -> String {
+    let store = &mut cx.secrets;
+    let is_gap = found.value.is_empty()
+        || marks::has_marks(found.value)
+        || store.is_placeholder(found.value.trim_end());
+    // Empty values are the same secret only under the same name, and examples only if both can be generated.
+    let identity = match found.value.is_empty() || is_gap && found.foreign && !marks::has_marks(found.value) {
+        true => marks::unset(found.name),
+        false => found.value.to_owned(),
+    };
+    if let Some(name) = store.by_value.get(&identity) {
+        return name.clone();
+    }
+    let is_taken =
+        |name: &str| cx.names.is_taken(name) || store.declared.iter().any(|(secret, _)| secret.name == name);
+    let mut name = names::valid(&vocabulary::words(found.name).join("-"), "secret");
+    if is_taken(&name) || !name.contains('-') {
+        name = names::valid(&format!("{}-{name}", found.origin.service), "secret");
+    }
+    let name = names::unique(&name, is_taken);
+    let source = if !found.foreign && (is_gap || store.generate_all) {
+        // Laravel's APP_KEY must have 32 characters, and some servers limit the length of passwords.
+        let bytes = if vocabulary::is_password(found.name) || found.name == "APP_KEY" { 16 } else { 32 };
+        SecretSource::Generate { bytes, base64: found.name.ends_with("VAULT_KEY") }
+    } else {
+        SecretSource::External((!is_gap).then(|| found.value.to_owned()))
+    };
+    store.by_value.insert(identity, name.clone());
+    store
+        .declared
+        .push((Secret { name: name.clone(), source, place: found.origin.to_string() }, found.origin.clone()));
+    name
+}
+
+pub fn extract(cx: &mut Context<'_>, platform: &mut Platform) {
+    // Variables first: they give the secrets the best names.
+    for app in &mut platform.apps {
+        variables(cx, app);
+        files(cx, app);
+    }
+    for (place, text) in platform.apps.iter_mut().flat_map(App::texts_mut) {
+        embedded(cx, place, text);
+    }
+    let old_passwords = platform.databases.iter().flat_map(|database| &database.declared.passwords);
+    let mut known: Vec<String> = cx.secrets.by_value.keys().chain(old_passwords).cloned().collect();
+    known.retain(|value| {
+        value.len() >= DISTINCT_LEN_MIN
+            && !marks::has_marks(value)
+            && !cx.secrets.is_placeholder(value.trim_end())
+    });
+    known.sort_by_key(|value| std::cmp::Reverse(value.len()));
+    for app in &mut platform.apps {
+        let used = platform
+            .databases
+            .iter()
+            .filter(|database| app.used(&database.name).is_some())
+            .collect::<Vec<_>>();
+        for (place, text) in app.texts_mut() {
+            for value in &known {
+                let server = used.iter().find(|database| database.declared.passwords.contains(value));
+                stray(cx, text, value, server.map(|database| marks::uses(&database.name, "password")));
+            }
+            text.value = cx.project.fill(&text.value);
+            if place != Place::Argument {
+                keep_literal(cx, text);
+            }
+        }
+    }
+}
+
+/// Muster has no escape for text that spells a reference, so its `$` comes from a secret.
+fn keep_literal(cx: &mut Context<'_>, text: &mut Text) {
+    let found = ["${secret:", "${uses:"].into_iter().flat_map(|start| text.value.match_indices(start));
+    let places: Vec<usize> = found.map(|(at, _)| at).collect();
+    if !places.is_empty() {
+        let dollar = marks::secret(&keep(cx, "dollar-sign", "$", &text.origin));
+        cx.report.changed(
+            &text.origin,
+            "this text looks like a reference; its `$` comes from a secret, so that it stays text",
+        );
+        text.value =
+            scan::edit(&text.value, places.into_iter().map(|at| (at..at + 1, dollar.clone())).collect());
+    }
+}
+
+/// Replaces a known secret where no name or syntax gave it away.
+fn stray(cx: &mut Context<'_>, text: &mut Text, value: &str, reference: Option<String>) {
+    let masked = marks::mask(&text.value);
+    let is_word = |c: char| c.is_ascii_alphanumeric();
+    let stands_alone = |at: usize| {
+        let (before, after) = (&masked[..at], &masked[at + value.len()..]);
+        (!before.ends_with(is_word) || before.ends_with("-p")) && !after.starts_with(is_word)
+    };
+    let places: Vec<usize> =
+        masked.match_indices(value).map(|(at, _)| at).filter(|at| stands_alone(*at)).collect();
+    if !places.is_empty() {
+        let found = Found { name: "password", value, foreign: true, origin: &text.origin };
+        let reference = reference.unwrap_or_else(|| marks::secret(&declare(cx, &found)));
+        text.value = scan::edit(
+            &text.value,
+            places.iter().map(|at| (*at..at + value.len(), reference.clone())).collect(),
+        );
+    }
+}
+
+fn is_switch(value: &str) -> bool {
+    vocabulary::is_boolean(value)
+        || ["on", "off", "0", "1", "none", "null"].contains(&value.to_ascii_lowercase().as_str())
+}
+
+fn variables(cx: &mut Context<'_>, app: &mut App) {
+    let all = app.env.clone();
+    let paths = app.clone();
+    for text in app
+        .env
+        .iter_mut()
+        .filter(|text| vocabulary::is_secret(&text.name) && !marks::has_reference(&text.value))
+    {
+        let value = marks::plain(&text.value);
+        let is_path = value.starts_with('/')
+            && (paths.mounts(&value)
+                || [".pem", ".key", ".json"].iter().any(|ending| value.ends_with(ending)));
+        if vocabulary::is_boolean(&value)
+            || (is_switch(&value) || is_path) && !vocabulary::must_be_secret(&text.name)
+        {
+            continue;
+        }
+        let is_for_outside = is_for_outside(cx, &text.name, &all);
+        let is_required = marks::unset_variables(&text.value).any(|name| cx.project.required.contains(name));
+        if value.is_empty()
+            && !is_required
+            && (is_for_outside || !vocabulary::is_mandatory(&text.name))
+            && !cx.secrets.by_value.contains_key(&text.value)
+        {
+            continue;
+        }
+        let foreign = is_for_outside || vocabulary::is_foreign(&text.name) || is_switch(&value) || is_path;
+        let found = Found { name: &text.name, value: &text.value, foreign, origin: &text.origin };
+        text.value = marks::secret(&declare(cx, &found));
+    }
+}
+
+/// Whether a password stands beside a host that is not part of the project.
+fn is_for_outside(cx: &Context<'_>, name: &str, variables: &[Text]) -> bool {
+    variables.iter().any(|host| {
+        let is_beside = vocabulary::stem(&host.name)
+            .is_some_and(|stem| !stem.is_empty() && vocabulary::role(name, &stem) == Some(Role::Password));
+        is_beside && vocabulary::is_password(name) && {
+            let hosts = scan::hosts(&host.name, &host.value);
+            !hosts.is_empty()
+                && !hosts.iter().any(|found| cx.names.is_internal(&host.value[found.name.clone()]))
+        }
+    })
+}
+
+fn files(cx: &mut Context<'_>, app: &mut App) {
+    for file in &mut app.secrets {
+        let content = file.value.as_deref().unwrap_or_default();
+        let line = content.trim_end_matches(['\r', '\n']);
+        let value = if line.contains('\n') { content } else { line };
+        // A secret that cannot be read exists somewhere else.
+        let is_unread = file.value.is_none() && !cx.secrets.generate_all;
+        let foreign = is_unread || value.contains('\n') || vocabulary::is_foreign(&file.source);
+        file.source = declare(cx, &Found { name: &file.source, value, foreign, origin: &file.origin });
+    }
+}
+
+/// Passwords in URLs, and the values of secret keys and options.
+fn embedded(cx: &mut Context<'_>, place: Place, text: &mut Text) {
+    let mut edits: Vec<Edit> = Vec::new();
+    let (value, origin) = (text.value.as_str(), &text.origin);
+    let is_literal = |value: &str| {
+        !value.is_empty() && !marks::has_reference(value) && !value.starts_with(['$', '{', '%', '<'])
+    };
+    for url in scan::urls(value) {
+        let host = &value[url.host.clone()];
+        // A DSN or a repository's URL can have a token in place of the user.
+        let token = Some(url.user.clone()).filter(|user| user.len() >= 20);
+        let Some(range) = url.password.clone().or(token).filter(|range| is_literal(&value[range.clone()]))
+        else {
+            continue;
+        };
+        let (written, foreign) = (&value[range.clone()], !cx.names.is_internal(host));
+        let decoded = percent_decode_str(written).decode_utf8_lossy();
+        // An encoded password that is kept needs a secret of its own, since references are not encoded.
+        let is_generated = !foreign && (cx.secrets.generate_all || cx.secrets.is_placeholder(&decoded));
+        let name =
+            format!("{}_PASSWORD", if foreign && place == Place::Variable { &text.name } else { host });
+        let found =
+            Found { name: &name, value: if is_generated { &decoded } else { written }, foreign, origin };
+        edits.push((range, marks::secret(&declare(cx, &found))));
+    }
+    if place == Place::Argument
+        && vocabulary::is_secret(&text.name)
+        && is_literal(value)
+        && !value.starts_with('/')
+    {
+        let found = Found {
+            name: &text.name,
+            value,
+            foreign: vocabulary::is_foreign(&text.name) || text.name.contains("token"),
+            origin,
+        };
+        edits.push((0..value.len(), marks::secret(&declare(cx, &found))));
+    }
+    let is_code = place == Place::File && CODE_ENDINGS.iter().any(|ending| text.name.ends_with(ending));
+    let is_prose = place == Place::File
+        && [".html", ".css", ".md", ".txt"].iter().any(|ending| text.name.ends_with(ending));
+    for pair in scan::pairs(value) {
+        let (key, written) = (&value[pair.key.clone()], &value[pair.value.clone()]);
+        let is_value = is_literal(written)
+            && !is_switch(written)
+            && !written.starts_with(['/', '|', '>', '[', '#', '*', '&']);
+        let is_expression = !pair.quoted && (is_code || written.contains(['(', '[']));
+        // A bare `key` is more often the key of a mapping.
+        let is_vague = ["key", "keys", "pass", "cookie", "seed"].contains(&key.to_ascii_lowercase().as_str())
+            && written.len() < 16;
+        let is_covered =
+            edits.iter().any(|(range, _)| range.start < pair.value.end && pair.value.start < range.end);
+        if vocabulary::is_secret(key) && is_value && !is_expression && !is_vague && !is_covered && !is_prose {
+            // Nothing says what the value belongs to, so it is kept even if it looks like an example.
+            let name = match cx.secrets.by_value.get(written) {
+                Some(name) => name.clone(),
+                None => keep(cx, key, written, origin),
+            };
+            edits.push((pair.value, marks::secret(&name)));
+        }
+    }
+    text.value = scan::edit(value, edits);
+}
+
+/// Declares an external secret with exactly this value.
+pub fn keep(cx: &mut Context<'_>, name: &str, value: &str, origin: &Origin) -> String {
+    let name = declare(cx, &Found { name, value, foreign: true, origin });
+    if let Some((secret, _)) = cx.secrets.declared.iter_mut().find(|(secret, _)| secret.name == name)
+        && matches!(secret.source, SecretSource::External(None))
+        && !marks::has_marks(value)
+        && !value.is_empty()
+    {
+        secret.source = SecretSource::External(Some(value.to_owned()));
+    }
+    name
+}
