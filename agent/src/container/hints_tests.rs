@@ -29,6 +29,7 @@ fn common_errors_give_their_cause_and_path() {
         ("tar: index.php: Cannot open: Permission denied", AccessDenied, ""),
         (r#"nginx: [emerg] chown("/var/cache/a", 101) failed (1: Operation not permitted)"#, Chown, "/var/cache/a"),
         ("chmod: changing permissions of '/srv': Operation not permitted", Chmod, "/srv"),
+        ("2026/01/02 03:04:05 [emerg] 8#8: setgid(33) failed (1: Operation not permitted)", SwitchUser, ""),
         ("su-exec: setgroups: Operation not permitted", SwitchUser, ""),
         (r#"error: failed switching to "app": operation not permitted"#, SwitchUser, ""),
         (r#"chroot("/var/empty"): Operation not permitted"#, Chroot, "/var/empty"),

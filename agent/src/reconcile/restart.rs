@@ -51,6 +51,8 @@ pub struct Memory {
     pub setup: Setup,
     /// It has crashed, and its log has not been read yet.
     pub unexamined: bool,
+    /// While it runs with a failing probe, its log is not read again before this time.
+    pub next_examination: Timestamp,
     /// The probable cause of its last failure, with the hash of the container that failed.
     pub hint: Option<(String, CrashHint)>,
 }
@@ -80,7 +82,6 @@ impl Memory {
             (Phase::Running { since }, true) => {
                 if now.since(*since) >= HEALTHY_AFTER {
                     self.crashes = 0;
-                    self.hint = None;
                 }
             }
             (_, true) => {

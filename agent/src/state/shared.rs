@@ -19,6 +19,7 @@ use muster_runtime::simulated;
 use muster_runtime::state_dir::StateError;
 use tokio::sync::{Notify, watch};
 
+use crate::container::launcher;
 use crate::container::options::Sources;
 use crate::container::profile::Places;
 use crate::container::runtime::ContainerRuntime;
@@ -436,11 +437,11 @@ impl Shared {
         Places { files: self.files.of(member), data: self.volumes.of(member) }
     }
 
-    /// The host paths that a member's options mount. The launcher is on disk, because `/run` is usually `noexec`.
+    /// The host paths that a member's options mount.
     #[must_use]
     pub fn sources(&self, member: MemberId) -> Sources {
         Sources {
-            launcher: self.dir.join("launcher"),
+            launcher: launcher::location(&self.dir, self.files.root()),
             variables: self.files.variables(member),
             members: self.volumes.root().to_owned(),
         }

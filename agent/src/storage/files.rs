@@ -93,6 +93,12 @@ impl Files {
         Self { root: root.to_owned() }
     }
 
+    /// Where all members' files are.
+    #[must_use]
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
     /// Where a member's files are.
     #[must_use]
     pub fn of(&self, member: MemberId) -> PathBuf {
@@ -188,7 +194,8 @@ impl Files {
 
     /// Takes away the files of every member that is not among these.
     pub fn keep_only(&self, members: &BTreeSet<MemberId>) {
-        let names: BTreeSet<String> = members.iter().map(ToString::to_string).collect();
+        let names = members.iter().map(ToString::to_string).chain([launcher::NAME.to_owned()]);
+        let names: BTreeSet<String> = names.collect();
         for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
             if !names.contains(entry.file_name().to_string_lossy().as_ref()) {
                 fs::remove_dir_all(entry.path()).ok();

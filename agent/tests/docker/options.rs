@@ -6,6 +6,9 @@ use std::path::PathBuf;
 
 use muster_model::observed::CrashCause;
 use muster_model::plan::{ImageUser, SharedVolume, TmpfsSpec, Ulimit};
+use rustix::fs::Mode;
+use rustix::mount::{MountFlags, UnmountFlags};
+use rustix::process::umask;
 
 use super::*;
 
@@ -99,11 +102,18 @@ struct Agent {
     group: TaskGroup,
     plan: HostPlan,
     key: &'static str,
+    /// The one to restore.
+    umask: Mode,
     _engine: tokio::sync::MutexGuard<'static, ()>,
 }
 
 impl Agent {
     async fn new() -> Option<Self> {
+        Self::with_state(false).await
+    }
+
+    /// With `noexec`, no program in the state directory can be executed.
+    async fn with_state(noexec: bool) -> Option<Self> {
         let engine = ENGINE.lock().await;
         if let Err(why) = docker(&["version"]) {
             eprintln!("SKIPPED: no Docker Engine to test with at {}: {why}", socket());
@@ -111,7 +121,13 @@ impl Agent {
         }
         let dir = tempfile::tempdir().unwrap();
         images(dir.path());
-        fs::create_dir(dir.path().join("state")).unwrap();
+        // As in the agent's systemd unit.
+        let umask = umask(Mode::from_raw_mode(0o077));
+        let state = dir.path().join("state");
+        fs::create_dir(&state).unwrap();
+        if noexec {
+            rustix::mount::mount("state", &state, "tmpfs", MountFlags::NOEXEC, Some(c"mode=0700")).unwrap();
+        }
         let plan = HostPlan {
             platform: format!("options-test-{}", std::process::id()),
             host: HostId::new("0123456789abcdef").unwrap(),
@@ -123,7 +139,7 @@ impl Agent {
             tasks: Vec::new(),
         };
         let (shared, group) = Self::start(dir.path(), &plan);
-        Some(Self { dir, shared, group, plan, key: VALUE, _engine: engine })
+        Some(Self { dir, shared, group, plan, key: VALUE, umask, _engine: engine })
     }
 
     fn start(dir: &Path, plan: &HostPlan) -> (Arc<Shared>, TaskGroup) {
@@ -196,11 +212,14 @@ impl Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         self.group.token().cancel();
+        umask(self.umask);
         for id in self.containers() {
             docker(&["rm", "-fv", &id]).ok();
         }
         docker(&["rmi", APP, BARE]).ok();
-        rustix::mount::unmount(self.dir.path().join("run"), rustix::mount::UnmountFlags::DETACH).ok();
+        for mount in ["run/launcher", "run", "state"] {
+            rustix::mount::unmount(self.dir.path().join(mount), UnmountFlags::DETACH).ok();
+        }
     }
 }
 
@@ -214,7 +233,7 @@ async fn eventually(what: &str, holds: impl Fn() -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_launcher_passes_secrets_that_docker_does_not_see() {
-    let Some(mut agent) = Agent::new().await else { return };
+    let Some(mut agent) = Agent::with_state(true).await else { return };
     let mut service = app(1, |rendered| {
         with_variable(rendered, "key");
         let ask = Ask::Exec { argv: words(&["sh", "-c", "printf %s \"$KEY\""]) };
@@ -267,7 +286,8 @@ async fn users_and_relaxations_apply_and_survive_a_reboot() {
     let root = app(2, |rendered| {
         (rendered.user, rendered.capabilities) = (ROOT, words(&["SETUID", "SETGID", "CHOWN"]));
         (rendered.files, rendered.volumes) = (files.clone(), vec![volume("data", "/data")]);
-        rendered.tmpfs = vec![TmpfsSpec { path: "/srv".to_owned(), bytes: 1 << 20 }];
+        // Not in the image: old versions of runc give a tmpfs the mode of the directory that it covers.
+        rendered.tmpfs = vec![TmpfsSpec { path: "/scratch".to_owned(), bytes: 1 << 20 }];
         (rendered.options.writable_root, rendered.options.entrypoint) = (true, Some(words(&["sleep", "999"])));
     });
     let unknown = app(3, |rendered| rendered.options.user = Some(ImageUser::Named("www".to_owned())));
@@ -286,7 +306,7 @@ async fn users_and_relaxations_apply_and_survive_a_reboot() {
         assert!(run_in(1, "touch /a").contains("Read-only"));
         agent.running(2).await;
         assert_eq!(run_in(2, "touch /a && cat /run/marker /proc/1/cmdline"), "image's /runsleep\x00999\0");
-        assert_eq!(run_in(2, &format!("su app -c '{uses_all} /srv/a && id -u'")), "1000");
+        assert_eq!(run_in(2, &format!("su app -c '{uses_all} /scratch/a && id -u'")), "1000");
         assert!(run_in(2, "cat /proc/1/status").contains("NoNewPrivs:\t1"));
         if !rebooted {
             assert_eq!(run_in(2, "chown 1000:50 /data"), "");
@@ -375,12 +395,15 @@ async fn a_crash_names_the_restriction() {
         ("mkdir /cache/a", false, CrashCause::AccessDenied, Some("/cache/a")),
         ("chown app /tmp", true, CrashCause::Chown, Some("/tmp")),
         ("su app", true, CrashCause::SwitchUser, None),
+        ("su app; sleep 1000", true, CrashCause::SwitchUser, None),
         ("cp /bin/entry /run/init; exec /run/init", false, CrashCause::NoExec, Some("/run/init")),
     ];
     for (number, (script, root, cause, path)) in (1..).zip(cases) {
         let crashing = app(number, |rendered| {
             rendered.command = words(&["sh", "-c", script]);
             rendered.user = if root { ROOT } else { rendered.user };
+            let probe = Probe { timeout_ms: 1_000, ask: Ask::Tcp { port: 80 } };
+            rendered.probes = vec![ProbeSpec { name: "fails".to_owned(), every_ms: 200, probe }];
         });
         agent.apply(&[&crashing]).await;
         let hint = agent.until(number.into(), |status| status.hint).await;

@@ -57,9 +57,7 @@ pub fn advice(hint: &CrashHint) -> Option<String> {
         CrashCause::ProgramNotExecutable => {
             format!("cannot execute {program}: check `entrypoint`, `command` and `user`")
         }
-        CrashCause::Launcher => "the launcher for secrets in `env` failed: check that the agent's state \
-                                 directory is not mounted `noexec`"
-            .to_owned(),
+        CrashCause::Launcher => "the launcher for the secrets in `env` failed: see `muster logs`".to_owned(),
         CrashCause::Other => return None,
     })
 }
