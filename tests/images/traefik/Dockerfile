@@ -7,7 +7,10 @@ FROM ${PARENT} AS parent
 
 FROM debian:12-slim AS build
 COPY traefik /out/usr/local/bin/
+# The program needs the dynamic loader, but no library.
 RUN set -eu; \
+    loader=$(ldd /bin/sh | awk '/ld-linux/ { print $1 }'); \
+    install -D "$loader" "/out$loader"; \
     printf '#!/bin/sh\nexec "$@"\n' >/out/entrypoint.sh; \
     chmod 755 /out/entrypoint.sh /out/usr/local/bin/traefik
 

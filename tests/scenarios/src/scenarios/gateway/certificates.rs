@@ -22,6 +22,7 @@ const PLATFORM_URL: &str = "https://inner.example.test/";
 const OWN_URL: &str = "https://own.example.test/";
 /// The user `ann` with the password `password`.
 const USERS: &str = "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n";
+const IDENTITY: &str = "/var/lib/muster/coordinator/identity";
 const DOCKER: Duration = Duration::from_secs(30);
 
 fn spec(platform: &Platform, pebble: &Pebble, all_routes: bool) -> Result<String> {
@@ -140,11 +141,13 @@ fn own_certificate(platform: &Platform, client: &Client, hosts: &[Host]) -> Resu
 fn without_coordinators(client: &Client, hosts: &[Host]) -> Result<()> {
     // Pebble's short-lived certificate may expire meanwhile, so it is compared and not verified.
     let acme = |host: &Host| Ok::<_, anyhow::Error>(client.expect(200, host.address(), ACME_URL, &["--insecure"])?.certificate);
-    let (killed, rebooted) = (&hosts[0], &hosts[hosts.len() - 1]);
+    let (killed, rebooted) = (&hosts[hosts.len() - 1], &hosts[0]);
     for host in hosts {
-        exec(host, &["systemctl", "disable", UNIT])?;
         host.unit_stop(UNIT)?;
     }
+    // A boot enables every unit, but the coordinator's does not start without its identity.
+    let hidden = format!("{IDENTITY}.hidden");
+    exec(rebooted, &["mv", IDENTITY, &hidden])?;
     let id = killed.docker(&["ps", "--quiet", "--filter", "name=edge"], DOCKER)?;
     killed.docker(&["kill", id.trim()], DOCKER)?;
     let certificate = acme(rebooted)?;
@@ -155,5 +158,5 @@ fn without_coordinators(client: &Client, hosts: &[Host]) -> Result<()> {
     for host in hosts {
         ensure!(host.unit_status(UNIT)?.pid.is_none(), "a coordinator runs on {}", host.name());
     }
-    hosts.iter().take(3).try_for_each(|host| exec(host, &["systemctl", "enable", UNIT]).map(drop))
+    exec(rebooted, &["mv", &hidden, IDENTITY]).map(drop)
 }
