@@ -344,9 +344,9 @@ impl App {
         self.uses.iter().find(|used| used.service == service)
     }
 
-    /// Uses another application.
+    /// Uses an application, which can be this one.
     pub fn call(&mut self, service: &str) {
-        if self.used(service).is_none() && service != self.name {
+        if self.used(service).is_none() {
             self.uses.push(Use { service: service.to_owned(), user: None, database: None });
         }
     }

@@ -9,8 +9,8 @@ use super::input::{self, Budget, FILE_LEN_MAX, Unreadable};
 use super::interpolate::{Interpolation, Variables};
 use super::node::{Node, Value};
 use super::{Project, dotenv, is_enabled, merge, yaml};
+use crate::import::Options;
 use crate::import::report::{Error, Origin, Report, Source};
-use crate::import::{Options, marks};
 
 const DEFAULT_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const SERVICES_MAX: usize = 200;
@@ -29,7 +29,8 @@ pub fn load(options: &Options, report: &mut Report) -> Result<Project, Error> {
     };
     let mut files = Vec::new();
     for path in &options.files {
-        files.extend(if path.is_dir() { find_in(path)? } else { vec![path.clone()] });
+        let found = if path.is_dir() { find_in(path)? } else { vec![path.clone()] };
+        files.extend(found.iter().map(|path| path.strip_prefix(".").unwrap_or(path).to_owned()));
     }
     let directory = files.first().and_then(|first| first.parent()).map(Path::to_owned).unwrap_or_default();
     let variables = loader.variables(&options.environment, &options.env_files, &directory)?;
@@ -328,7 +329,7 @@ impl Loader<'_> {
             service.remove("environment").unwrap_or_else(|| Node::new(Value::Null, service.origin.clone()));
         all.extend(written.entries().iter().cloned());
         for (name, node) in all.iter_mut().filter(|(_, node)| node.is_null()) {
-            node.value = Value::Scalar(variables.get(name).cloned().unwrap_or_else(|| marks::unset(name)));
+            node.value = variables.get(name).cloned().map_or(Value::Null, Value::Scalar);
         }
         if let Value::Map(entries) = &mut service.value {
             entries.push((

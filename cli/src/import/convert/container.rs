@@ -39,6 +39,7 @@ const ULIMITS: [&str; 12] = [
 ];
 const NOFILE_MAX: i64 = 1 << 20;
 const SIGNALS: [&str; 5] = ["SIGTERM", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGHUP"];
+const VARIABLES_MAX: usize = 256;
 const PIDS: u32 = 2048;
 const MIB: u64 = 1 << 20;
 
@@ -153,8 +154,16 @@ pub fn with_options(words: Vec<String>, node: &Node) -> Vec<Text> {
 fn environment(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
     for (name, node) in service.take("environment").map_or(&[][..], Node::entries) {
         let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '.');
-        let value = node.raw().unwrap_or_default();
-        if !is_word || !(1..=128).contains(&name.len()) || name.starts_with(|c: char| c.is_ascii_digit()) {
+        let value = node.raw().map_or_else(|| marks::unset(name), str::to_owned);
+        if node.is_null() && !(vocabulary::is_secret(name) && vocabulary::is_mandatory(name)) {
+            cx.report.left_out(&node.origin, "it takes its value from the environment, where it is not set");
+        } else if app.env.len() >= VARIABLES_MAX {
+            cx.report
+                .todo(&node.origin, format!("left out: an app can have at most {VARIABLES_MAX} variables"));
+        } else if !is_word
+            || !(1..=128).contains(&name.len())
+            || name.starts_with(|c: char| c.is_ascii_digit())
+        {
             cx.report.todo(
                 &node.origin,
                 "Muster does not accept this variable name; set it in a configuration file",
@@ -184,11 +193,16 @@ fn environment(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut Ap
 
 /// Gives the container what it had under Compose, except where the file itself restricts it.
 fn privileges(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
-    let user = service
-        .take("user")
-        .map(Node::text)
-        .map(|user| user.trim_matches(':').to_owned())
-        .filter(|user| !user.is_empty());
+    let user = service.take("user").map(Node::text).map(|user| user.trim_matches(':').to_owned());
+    let is_part = |part: &str| {
+        (1..=32).contains(&part.len()) && part.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    };
+    let user = user.filter(|user| user.splitn(2, ':').all(is_part));
+    if let Some(node) =
+        service.peek("user").filter(|node| user.is_none() && !node.text().trim_matches(':').is_empty())
+    {
+        cx.report.todo(&node.origin, "not a user or USER:GROUP, so the image's user is used; correct `user`");
+    }
     let is_root = user.as_ref().map(|user| matches!(user.split(':').next(), Some("root" | "0")));
     app.fields.push(match user {
         Some(user) if ["0", "0:0", "root:root"].contains(&user.as_str()) => {

@@ -153,6 +153,25 @@ pub fn read(cx: &mut Context<'_>, service: &Node, engine: Engine) -> Database {
     if let Some(check) = service.take("healthcheck") {
         cx.report.changed(&check.origin, "replaced by Muster's own health checks");
     }
+    for node in [
+        "user",
+        "init",
+        "read_only",
+        "tmpfs",
+        "shm_size",
+        "cap_add",
+        "cap_drop",
+        "ulimits",
+        "entrypoint",
+        "depends_on",
+        "stop_signal",
+        "stop_grace_period",
+    ]
+    .into_iter()
+    .filter_map(|key| service.take(key))
+    {
+        cx.report.left_out(&node.origin, "Muster defines the containers of this kind");
+    }
     let unread = service.open("environment").map(Node::unread).unwrap_or_default();
     for variable in unread {
         cx.report.left_out(
@@ -219,12 +238,11 @@ fn version(cx: &mut Context<'_>, service: &Node, database: &mut Database) {
     };
     let tag = Reference::parse(&image).tag.split('-').next().unwrap_or_default();
     let is_same = own.is_empty() || tag == own || tag.starts_with(&format!("{own}."));
-    let mut message = format!("becomes Muster's {}", format!("{product} {own}").trim_end());
+    let mut message =
+        format!("becomes Muster's {}, with generated passwords", format!("{product} {own}").trim_end());
     if !is_same {
         let (written, service) = (image.split('@').next().unwrap_or_default(), &service.origin.service);
-        message += &format!(
-            " instead of {written}; if the application needs that version, import with `--keep {service}`"
-        );
+        message += &format!(". If the application needs {written}, import with `--keep {service}`");
     }
     cx.report.changed(&node.origin, message);
 }

@@ -29,6 +29,12 @@ pub fn fold(cx: &mut Context<'_>, apps: &mut Vec<App>) {
         if !apps[index].jobs.is_empty() {
             break_cycles(cx, apps, index);
         }
+        // Jobs run in alphabetical order.
+        if !apps[index].jobs.is_sorted_by_key(|job| job.name.clone()) {
+            for (number, job) in (1..).zip(&mut apps[index].jobs) {
+                job.name = format!("{number:02}-{}", job.name);
+            }
+        }
     }
 }
 
@@ -93,7 +99,10 @@ fn adopt(cx: &mut Context<'_>, owner: &mut App, mut job: App) {
             cx.report.left_out(&node.origin, "a job has no such setting of its own");
         }
     }
-    for used in std::mem::take(&mut job.uses).into_iter().filter(|used| used.service != owner.name) {
+    for used in std::mem::take(&mut job.uses)
+        .into_iter()
+        .filter(|used| used.service != owner.name && used.service != job.name)
+    {
         match owner.used(&used.service) {
             None => owner.uses.push(used),
             Some(known) if *known == used => {}
@@ -125,7 +134,7 @@ fn adopt(cx: &mut Context<'_>, owner: &mut App, mut job: App) {
         job.image.clear();
     }
     let short = job.name.strip_prefix(&format!("{}-", owner.name)).unwrap_or(&job.name);
-    let short = names::valid(&short[..short.len().min(58 - owner.name.len().min(46))], "job");
+    let short = names::valid(&short[..short.len().min(55 - owner.name.len().min(46))], "job");
     job.name = names::unique(&short, |name| {
         let child = format!("{}-{name}", owner.name);
         owner.jobs.iter().any(|other| other.name == name) || cx.names.is_taken(&child) && child != job.name

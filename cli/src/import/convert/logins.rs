@@ -8,19 +8,21 @@ use super::vocabulary::{self, Role};
 use super::{Context, catalog, peers};
 use crate::import::marks;
 use crate::import::model::{App, Database, Engine, File, Place, Text, Use};
-use crate::import::report::Origin;
+use crate::import::report::{Level, Origin};
 
 /// The user of the kinds that have no databases.
 const DEFAULT_USER: &str = "app";
 
-pub fn connect(cx: &mut Context<'_>, app: &mut App, servers: &mut [Database]) {
+/// `is_only_app`: nothing else in the project can be what the databases are for.
+pub fn connect(cx: &mut Context<'_>, app: &mut App, servers: &mut [Database], is_only_app: bool) {
     let engines: Vec<Engine> = servers.iter().map(|server| server.engine).collect();
     for server in servers {
         // With a second server of this sort, a name such as DB_USER could belong to either.
         let is_rival =
             |engine: &&Engine| **engine == server.engine || engine.is_sql() && server.engine.is_sql();
         let is_alone = engines.iter().filter(is_rival).count() == 1;
-        Link { cx, server, login: None, has_password: false, is_alone }.connect(app);
+        Link { cx, server, login: None, has_user: false, has_password: false, is_alone }
+            .connect(app, is_only_app);
     }
 }
 
@@ -29,13 +31,14 @@ struct Link<'a, 'b> {
     cx: &'b mut Context<'a>,
     server: &'b mut Database,
     login: Option<Use>,
-    /// The application has been given the password.
+    /// The application has been given the user, and the password.
+    has_user: bool,
     has_password: bool,
     is_alone: bool,
 }
 
 impl Link<'_, '_> {
-    fn connect(mut self, app: &mut App) {
+    fn connect(mut self, app: &mut App, is_only_app: bool) {
         let mut stems = Vec::new();
         let mut mention = None;
         for (place, text) in app.texts_mut().filter(|(_, text)| !text.value.is_empty()) {
@@ -61,7 +64,7 @@ impl Link<'_, '_> {
             .or_else(|| Some(dependency?.1.origin.clone()))
             .or(shared)
             .or_else(|| Some(has_secret?.origin.clone()));
-        let Some(origin) = found else { return };
+        let Some(origin) = found.or_else(|| is_only_app.then(|| app.origin.clone())) else { return };
 
         // A URL states its own login. The variables beside it come first if they name the user.
         let variables = self.variables(app, &stems, is_named);
@@ -77,6 +80,10 @@ impl Link<'_, '_> {
         self.rewrite_the_rest(app, &user);
         self.report(app, &origin, &user);
         app.uses.extend(self.login);
+        // A managed database takes longer to start than a container did.
+        if !app.depends_on.contains(&self.server.name) {
+            app.depends_on.push(self.server.name.clone());
+        }
     }
 
     fn is_server(&self, host: &str) -> bool {
@@ -93,7 +100,8 @@ impl Link<'_, '_> {
     }
 
     /// An access key is treated as a secret, so it is written as a reference.
-    fn user_value(&self, user: &str) -> String {
+    fn user_value(&mut self, user: &str) -> String {
+        self.has_user = true;
         if self.server.engine == Engine::S3 { self.part("user") } else { user.to_owned() }
     }
 
@@ -105,10 +113,10 @@ impl Link<'_, '_> {
     fn is_its_password(&self, text: &Text) -> bool {
         let is_distinct =
             !self.cx.secrets.is_placeholder(&text.value) && !text.name.to_ascii_uppercase().contains("ADMIN");
-        self.is_declared_password(&text.value)
+        self.is_alone
+            && self.is_declared_password(&text.value)
             && vocabulary::is_secret(&text.name)
-            && (vocabulary::mentions(&text.name, self.server.engine) && self.is_alone
-                || is_distinct && self.is_alone)
+            && (is_distinct || vocabulary::mentions(&text.name, self.server.engine))
     }
 
     /// The variables that hold parts of the login, by index.
@@ -119,19 +127,27 @@ impl Link<'_, '_> {
             let mut hosts =
                 app.env.iter().filter(|text| vocabulary::stem(&text.name).as_deref() == Some(*stem));
             let is_specific = !["DB", "DATABASE", "SQL"].contains(stem);
-            hosts.all(|text| marks::plain(&text.value).is_empty())
-                && (self.is_alone || is_specific || !is_named)
-                && *stem != "AWS"
-                || *stem == "AWS" && is_named
+            match *stem {
+                "AWS" => is_named,
+                _ => {
+                    hosts.all(|text| marks::plain(&text.value).is_empty())
+                        && (self.is_alone || is_specific || !is_named)
+                }
+            }
         };
         let all: Vec<&str> =
             own.chain(vocabulary::stems(self.server.engine).iter().copied().filter(is_free)).collect();
         let role = |text: &Text| {
             let role = all.iter().find_map(|stem| vocabulary::role(&text.name, stem));
-            let role = role.or_else(|| self.is_its_password(text).then_some(Role::Password))?;
-            let is_key = self.server.engine == Engine::S3 && role == Role::Password;
-            (!marks::has_reference(&text.value) && (role != Role::Database || self.server.engine.is_sql())
-                || is_key)
+            // Beside SHOP_DB_HOST, SHOP_PASSWORD counts only if it has the server's value.
+            let mut short = stems
+                .iter()
+                .filter_map(|(_, stem)| stem.strip_suffix("DATABASE").or_else(|| stem.strip_suffix("DB")));
+            let is_beside = short.any(|stem| vocabulary::role(&text.name, stem) == Some(Role::Password));
+            let is_password =
+                self.is_its_password(text) || is_beside && self.is_declared_password(&text.value);
+            let role = role.or_else(|| is_password.then_some(Role::Password))?;
+            (!marks::has_reference(&text.value) && (role != Role::Database || self.server.engine.is_sql()))
                 .then_some(role)
         };
         app.env.iter().enumerate().filter_map(|(index, text)| Some((index, role(text)?))).collect()
@@ -239,9 +255,8 @@ impl Link<'_, '_> {
                     && !scheme.contains('+')
                     && (options.is_empty() || options.starts_with("sslmode=") && !options.contains('&'))
             }
-            Engine::Mariadb | Engine::Nats => {
-                scheme == if engine == Engine::Nats { "nats" } else { "mysql" } && options.is_empty()
-            }
+            Engine::Mariadb => scheme == "mysql" && options.is_empty(),
+            Engine::Nats => scheme == "nats" && options.is_empty(),
             Engine::Redis => {
                 scheme == "redis"
                     && options.is_empty()
@@ -254,6 +269,7 @@ impl Link<'_, '_> {
             || !(scheme.starts_with("jdbc")
                 || scheme.starts_with("http")
                 || engine.is_sql() && has_password_variable);
+        self.has_user |= takes_login;
         if is_whole
             && is_standard
             && takes_login
@@ -266,7 +282,8 @@ impl Link<'_, '_> {
         if takes_login {
             edits.push((url.login.clone(), format!("{user}:{}@", self.password())));
         }
-        if let Some(database) = database {
+        // A shell may fill in the database.
+        if let Some(database) = database.filter(|_| !text.value[url.database.end..].starts_with(['$', '{'])) {
             let slash = if text.value[..url.database.start].ends_with('/') { "" } else { "/" };
             edits.push((url.database.clone(), format!("{slash}{database}")));
         }
@@ -307,6 +324,7 @@ impl Link<'_, '_> {
                 |app: &App, role| app.env.iter().any(|text| vocabulary::role(&text.name, stem) == Some(role));
             if let Some(known) = catalog::login_of(&app.image, name) {
                 let password = self.password();
+                self.has_user = true;
                 for (name, value) in [
                     (known.user, Some(user)),
                     (known.password, Some(password.as_str())),
@@ -322,7 +340,7 @@ impl Link<'_, '_> {
                 let prefix = name.trim_end_matches(|c: char| c.is_ascii_alphabetic());
                 let (user_name, password_name) = (format!("{prefix}USERNAME"), format!("{prefix}PASSWORD"));
                 if !prefix.is_empty() {
-                    app.set_variable(&user_name, user.to_owned(), &host.origin);
+                    app.set_variable(&user_name, self.user_value(user), &host.origin);
                     if !has(app, Role::Password) {
                         app.set_variable(&password_name, self.password(), &host.origin);
                     }
@@ -397,24 +415,23 @@ impl Link<'_, '_> {
 
     fn report(&mut self, app: &App, origin: &Origin, user: &str) {
         let name = &self.server.name;
-        if self.has_password {
-            return;
-        }
-        // A second container of an application often reads the configuration that the first wrote.
-        let shares_files = self.cx.project.root.peek_entries("services").iter().any(|(other, service)| {
-            *other != app.origin.service
-                && super::image_of(service) == app.image
-                && !app.volumes.is_empty()
-                && app.env.is_empty()
-        });
-        let message = format!(
-            "no variable for its login to `{name}` was found. If it connects, give it the user `{user}` and ${{uses:{name}.password}}, or import with `--keep {}`",
-            self.server.origin.service
-        );
-        if shares_files {
-            self.cx.report.changed(origin, message)
-        } else {
-            self.cx.report.todo(origin, message)
+        let keep = format!("or import with `--keep {}`", self.server.origin.service);
+        if !self.has_password {
+            let message = format!(
+                "no variable for its login to `{name}` was found. If it connects, give it the user `{user}` and ${{uses:{name}.password}}, {keep}"
+            );
+            // A container without variables, such as a cron runner, reads the configuration that its twin writes.
+            let mut services = self.cx.project.root.peek_entries("services").iter();
+            let has_twin = services.any(|(other, service)| {
+                *other != app.origin.service && super::image_of(service) == app.image
+            });
+            let is_configured = has_twin && app.env.is_empty() && !app.volumes.is_empty();
+            self.cx.report.note(if is_configured { Level::Changed } else { Level::Todo }, origin, message);
+        } else if !self.has_user && user != self.server.declared.user {
+            self.cx.report.todo(
+                origin,
+                format!("no variable for its user on `{name}` was found. Make it log in as `{user}`, {keep}"),
+            );
         }
     }
 }

@@ -77,8 +77,9 @@ pub fn convert(project: &Project, options: &Options, report: &mut Report) -> Pla
     }
     peers::order(&mut cx, &mut platform);
     front.connect(&mut cx, &mut platform);
+    let is_only_app = platform.apps.len() == 1;
     for app in &mut platform.apps {
-        logins::connect(&mut cx, app, &mut platform.databases);
+        logins::connect(&mut cx, app, &mut platform.databases, is_only_app);
     }
     peers::connect(&mut cx, &mut platform);
     database::finish(&mut cx, &mut platform);

@@ -87,9 +87,7 @@ pub fn connect(cx: &mut Context<'_>, platform: &mut Platform) {
             }
         }
         for call in own {
-            if call.service == app.name {
-                // An application does not resolve its own name; `rename_hosts` has made it localhost.
-            } else if names.contains(&call.service) {
+            if names.contains(&call.service) {
                 app.call(&call.service);
                 calls.push(call);
             } else if !platform.databases.iter().any(|database| database.name == call.service)
@@ -147,11 +145,11 @@ fn rename_hosts(cx: &Context<'_>, app: &mut App) -> Vec<Call> {
         for host in scan::hosts(key, &text.value) {
             let Some(service) = cx.names.resolve(&text.value[host.name.clone()]) else { continue };
             let port = host.port.or(host.implied_port).or(beside);
-            if service != own {
-                edits.push((host.name, service.to_owned()));
-            } else if host.port.or(host.implied_port).is_some() {
-                edits.push((host.name, "localhost".to_owned()));
+            // Its own name alone is usually a label, or comes from a shared env_file.
+            if service == own && host.port.or(host.implied_port).is_none() {
+                continue;
             }
+            edits.push((host.name, service.to_owned()));
             calls.push(Call { service: service.to_owned(), port, origin: text.origin.clone() });
         }
         text.value = scan::edit(&text.value, edits);

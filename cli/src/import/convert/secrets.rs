@@ -10,7 +10,7 @@ use super::{Context, image_of, names};
 use crate::import::compose::Project;
 use crate::import::compose::node::Node;
 use crate::import::marks;
-use crate::import::model::{App, Place, Platform, Secret, SecretSource, Text};
+use crate::import::model::{App, File, Place, Platform, Secret, SecretFile, SecretSource, Text};
 use crate::import::report::{Origin, Report};
 
 /// Shorter values are too likely to occur by chance to be replaced wherever they occur.
@@ -20,10 +20,12 @@ const CODE_ENDINGS: [&str; 9] = [".py", ".js", ".mjs", ".ts", ".php", ".rb", ".l
 
 #[derive(Default)]
 pub struct Secrets {
-    declared: Vec<(Secret, Origin)>,
+    declared: BTreeMap<String, (Secret, Origin)>,
     /// Names of the secrets, by value.
     by_value: BTreeMap<String, String>,
     project_words: Vec<String>,
+    /// The passwords of MinIO containers.
+    store_keys: Vec<String>,
     generate_all: bool,
 }
 
@@ -58,7 +60,11 @@ impl Secrets {
             );
         }
         let project_words = words.iter().map(|word| vocabulary::words(word).concat()).collect();
-        Self { project_words, generate_all, ..Self::default() }
+        let variables = services.iter().flat_map(|service| service.peek_entries("environment"));
+        let store_keys = variables
+            .filter(|(name, _)| ["MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY"].contains(&name.as_str()));
+        let store_keys = store_keys.filter_map(|(_, value)| value.raw().map(str::to_owned)).collect();
+        Self { project_words, store_keys, generate_all, ..Self::default() }
     }
 
     pub fn is_placeholder(&self, value: &str) -> bool {
@@ -71,7 +77,7 @@ impl Secrets {
 
     /// The secrets of the spec. Tells the user how each gets its value.
     pub fn into_declared(self, report: &mut Report, are_stored: bool) -> Vec<Secret> {
-        for (Secret { name, source, .. }, origin) in &self.declared {
+        for (Secret { name, source, .. }, origin) in self.declared.values() {
             match source {
                 SecretSource::Generate { .. } => report.changed(
                     origin,
@@ -84,42 +90,57 @@ impl Secrets {
                 SecretSource::External(None) => report.todo(origin, format!("has no usable value; set it with `muster secret set {name}`")),
             }
         }
-        self.declared.into_iter().map(|(secret, _)| secret).collect()
+        self.declared.into_values().map(|(secret, _)| secret).collect()
     }
 }
 
 /// Declares a secret, or finds the one with the same value, and returns its name.
 pub fn declare(cx: &mut Context<'_>, found: &Found<'_>) -> String {
-    let store = &mut cx.secrets;
-    let is_gap = found.value.is_empty()
-        || marks::has_marks(found.value)
-        || store.is_placeholder(found.value.trim_end());
-    // Empty values are the same secret only under the same name, and examples only if both can be generated.
-    let identity = match found.value.is_empty() || is_gap && found.foreign && !marks::has_marks(found.value) {
-        true => marks::unset(found.name),
-        false => found.value.to_owned(),
-    };
-    if let Some(name) = store.by_value.get(&identity) {
-        return name.clone();
-    }
-    let is_taken =
-        |name: &str| cx.names.is_taken(name) || store.declared.iter().any(|(secret, _)| secret.name == name);
-    let mut name = names::valid(&vocabulary::words(found.name).join("-"), "secret");
-    if is_taken(&name) || !name.contains('-') {
-        name = names::valid(&format!("{}-{name}", found.origin.service), "secret");
-    }
-    let name = names::unique(&name, is_taken);
-    let source = if !found.foreign && (is_gap || store.generate_all) {
+    let is_example = cx.secrets.is_placeholder(found.value.trim_end());
+    let is_gap = found.value.is_empty() || marks::has_marks(found.value) || is_example;
+    // Empty values are the same secret only under the same name, and so are examples for outside accounts.
+    let by_name = found.value.is_empty() || is_example && found.foreign;
+    let identity = if by_name { marks::unset(found.name) } else { found.value.to_owned() };
+    let source = if !found.foreign && (is_gap || cx.secrets.generate_all) {
         // Laravel's APP_KEY must have 32 characters, and some servers limit the length of passwords.
         let bytes = if vocabulary::is_password(found.name) || found.name == "APP_KEY" { 16 } else { 32 };
         SecretSource::Generate { bytes, base64: found.name.ends_with("VAULT_KEY") }
     } else {
         SecretSource::External((!is_gap).then(|| found.value.to_owned()))
     };
+    insert(cx, identity, found.name, source, found.origin)
+}
+
+/// Declares an external secret with exactly this value, even if it looks like an example.
+pub fn keep(cx: &mut Context<'_>, name: &str, value: &str, origin: &Origin) -> String {
+    if value.is_empty() || marks::has_marks(value) {
+        return declare(cx, &Found { name, value, foreign: true, origin });
+    }
+    insert(cx, value.to_owned(), name, SecretSource::External(Some(value.to_owned())), origin)
+}
+
+fn insert(
+    cx: &mut Context<'_>,
+    identity: String,
+    hint: &str,
+    source: SecretSource,
+    origin: &Origin,
+) -> String {
+    let store = &mut cx.secrets;
+    if let Some(name) = store.by_value.get(&identity) {
+        return name.clone();
+    }
+    let is_taken = |name: &str| cx.names.is_taken(name) || store.declared.contains_key(name);
+    let mut name = names::valid(&vocabulary::words(hint).join("-"), "secret");
+    if is_taken(&name) || !name.contains('-') {
+        name = names::valid(&format!("{}-{name}", origin.service), "secret");
+    }
+    let name = names::unique(&name, is_taken);
     store.by_value.insert(identity, name.clone());
-    store
-        .declared
-        .push((Secret { name: name.clone(), source, place: found.origin.to_string() }, found.origin.clone()));
+    store.declared.insert(
+        name.clone(),
+        (Secret { name: name.clone(), source, place: origin.to_string() }, origin.clone()),
+    );
     name
 }
 
@@ -146,15 +167,13 @@ pub fn extract(cx: &mut Context<'_>, platform: &mut Platform) {
             .iter()
             .filter(|database| app.used(&database.name).is_some())
             .collect::<Vec<_>>();
-        for (place, text) in app.texts_mut() {
+        for (_, text) in app.texts_mut() {
             for value in &known {
                 let server = used.iter().find(|database| database.declared.passwords.contains(value));
                 stray(cx, text, value, server.map(|database| marks::uses(&database.name, "password")));
             }
             text.value = cx.project.fill(&text.value);
-            if place != Place::Argument {
-                keep_literal(cx, text);
-            }
+            keep_literal(cx, text);
         }
     }
 }
@@ -202,11 +221,9 @@ fn is_switch(value: &str) -> bool {
 fn variables(cx: &mut Context<'_>, app: &mut App) {
     let all = app.env.clone();
     let paths = app.clone();
-    for text in app
-        .env
-        .iter_mut()
-        .filter(|text| vocabulary::is_secret(&text.name) && !marks::has_reference(&text.value))
-    {
+    for text in app.env.iter_mut().filter(|text| {
+        vocabulary::holds_secret(&text.name, &text.value) && !marks::has_reference(&text.value)
+    }) {
         let value = marks::plain(&text.value);
         let is_path = value.starts_with('/')
             && (paths.mounts(&value)
@@ -225,7 +242,13 @@ fn variables(cx: &mut Context<'_>, app: &mut App) {
         {
             continue;
         }
-        let foreign = is_for_outside || vocabulary::is_foreign(&text.name) || is_switch(&value) || is_path;
+        // An S3 key is the project's own if its object store is part of it.
+        let is_own_key = ["S3", "AWS"].iter().any(|word| text.name.contains(word))
+            && cx.secrets.store_keys.contains(&text.value);
+        let foreign = is_for_outside
+            || vocabulary::is_foreign(&text.name) && !is_own_key
+            || is_switch(&value)
+            || is_path;
         let found = Found { name: &text.name, value: &text.value, foreign, origin: &text.origin };
         text.value = marks::secret(&declare(cx, &found));
     }
@@ -245,6 +268,19 @@ fn is_for_outside(cx: &Context<'_>, name: &str, variables: &[Text]) -> bool {
 }
 
 fn files(cx: &mut Context<'_>, app: &mut App) {
+    // A file that a variable such as DB_PASSWORD_FILE names is secret as a whole.
+    for variable in &app.env {
+        let Some(name) = variable.name.strip_suffix("_FILE").filter(|name| vocabulary::is_secret(name))
+        else {
+            continue;
+        };
+        let is_named =
+            |file: &mut File| file.text.name == variable.value && !marks::has_reference(&file.text.value);
+        for File { text, mode } in app.files.extract_if(.., is_named) {
+            let (source, value) = (name.to_owned(), Some(text.value));
+            app.secrets.push(SecretFile { source, target: text.name, mode, value, origin: text.origin });
+        }
+    }
     for file in &mut app.secrets {
         let content = file.value.as_deref().unwrap_or_default();
         let line = content.trim_end_matches(['\r', '\n']);
@@ -258,17 +294,54 @@ fn files(cx: &mut Context<'_>, app: &mut App) {
 
 /// Passwords in URLs, and the values of secret keys and options.
 fn embedded(cx: &mut Context<'_>, place: Place, text: &mut Text) {
-    let mut edits: Vec<Edit> = Vec::new();
+    let mut edits = url_passwords(cx, place, text);
     let (value, origin) = (text.value.as_str(), &text.origin);
-    let is_literal = |value: &str| {
-        !value.is_empty() && !marks::has_reference(value) && !value.starts_with(['$', '{', '%', '<'])
-    };
+    let mut pairs: Vec<_> = scan::pairs(value)
+        .into_iter()
+        .filter(|pair| is_secret_pair(place, text, pair))
+        .map(|pair| (&value[pair.key], pair.value))
+        .collect();
+    if place == Place::Argument
+        && vocabulary::is_secret(&text.name)
+        && is_literal(value)
+        && !value.starts_with('/')
+        && !is_switch(value)
+    {
+        pairs.insert(0, (&text.name, 0..value.len()));
+    }
+    for (name, range) in pairs {
+        if edits.iter().any(|(other, _)| other.start < range.end && range.start < other.end) {
+            continue;
+        }
+        // In a file or for a token, nothing says who else knows the value.
+        let (value, is_unknown) =
+            (&value[range.clone()], place == Place::File || name.to_ascii_lowercase().contains("token"));
+        let secret = match is_unknown || vocabulary::is_foreign(name) {
+            true => keep(cx, name, value, origin),
+            false => declare(cx, &Found { name, value, foreign: false, origin }),
+        };
+        edits.push((range, marks::secret(&secret)));
+    }
+    text.value = scan::edit(value, edits);
+}
+
+/// Whether a text is a value, and not a variable of a shell or a template.
+fn is_literal(text: &str) -> bool {
+    let is_variable = text
+        .strip_prefix('$')
+        .is_some_and(|name| name.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_'));
+    let is_template = ["${", "$(", "$_", "{", "%(", "%env", "<"].iter().any(|start| text.starts_with(start))
+        || text == "%s";
+    !(text.is_empty() || marks::has_reference(text) || is_variable || is_template)
+}
+
+fn url_passwords(cx: &mut Context<'_>, place: Place, text: &Text) -> Vec<Edit> {
+    let (value, origin, mut edits) = (text.value.as_str(), &text.origin, Vec::new());
     for url in scan::urls(value) {
         let host = &value[url.host.clone()];
         // A DSN or a repository's URL can have a token in place of the user.
-        let token = Some(url.user.clone()).filter(|user| user.len() >= 20);
-        let Some(range) = url.password.clone().or(token).filter(|range| is_literal(&value[range.clone()]))
-        else {
+        let token = Some(url.user).filter(|user| user.len() >= 20);
+        let Some(range) = url.password.or(token).filter(|range| is_literal(&value[range.clone()])) else {
             continue;
         };
         let (written, foreign) = (&value[range.clone()], !cx.names.is_internal(host));
@@ -281,54 +354,27 @@ fn embedded(cx: &mut Context<'_>, place: Place, text: &mut Text) {
             Found { name: &name, value: if is_generated { &decoded } else { written }, foreign, origin };
         edits.push((range, marks::secret(&declare(cx, &found))));
     }
-    if place == Place::Argument
-        && vocabulary::is_secret(&text.name)
-        && is_literal(value)
-        && !value.starts_with('/')
-    {
-        let found = Found {
-            name: &text.name,
-            value,
-            foreign: vocabulary::is_foreign(&text.name) || text.name.contains("token"),
-            origin,
-        };
-        edits.push((0..value.len(), marks::secret(&declare(cx, &found))));
-    }
-    let is_code = place == Place::File && CODE_ENDINGS.iter().any(|ending| text.name.ends_with(ending));
-    let is_prose = place == Place::File
-        && [".html", ".css", ".md", ".txt"].iter().any(|ending| text.name.ends_with(ending));
-    for pair in scan::pairs(value) {
-        let (key, written) = (&value[pair.key.clone()], &value[pair.value.clone()]);
-        let is_value = is_literal(written)
-            && !is_switch(written)
-            && !written.starts_with(['/', '|', '>', '[', '#', '*', '&']);
-        let is_expression = !pair.quoted && (is_code || written.contains(['(', '[']));
-        // A bare `key` is more often the key of a mapping.
-        let is_vague = ["key", "keys", "pass", "cookie", "seed"].contains(&key.to_ascii_lowercase().as_str())
-            && written.len() < 16;
-        let is_covered =
-            edits.iter().any(|(range, _)| range.start < pair.value.end && pair.value.start < range.end);
-        if vocabulary::is_secret(key) && is_value && !is_expression && !is_vague && !is_covered && !is_prose {
-            // Nothing says what the value belongs to, so it is kept even if it looks like an example.
-            let name = match cx.secrets.by_value.get(written) {
-                Some(name) => name.clone(),
-                None => keep(cx, key, written, origin),
-            };
-            edits.push((pair.value, marks::secret(&name)));
-        }
-    }
-    text.value = scan::edit(value, edits);
+    edits
 }
 
-/// Declares an external secret with exactly this value.
-pub fn keep(cx: &mut Context<'_>, name: &str, value: &str, origin: &Origin) -> String {
-    let name = declare(cx, &Found { name, value, foreign: true, origin });
-    if let Some((secret, _)) = cx.secrets.declared.iter_mut().find(|(secret, _)| secret.name == name)
-        && matches!(secret.source, SecretSource::External(None))
-        && !marks::has_marks(value)
-        && !value.is_empty()
-    {
-        secret.source = SecretSource::External(Some(value.to_owned()));
-    }
-    name
+fn is_secret_pair(place: Place, text: &Text, pair: &scan::Pair) -> bool {
+    let (key, value) = (&text.value[pair.key.clone()], &text.value[pair.value.clone()]);
+    let is_file =
+        |endings: &[&str]| place == Place::File && endings.iter().any(|ending| text.name.ends_with(ending));
+    let is_expression = !pair.quoted
+        && (is_file(&CODE_ENDINGS)
+            || value.contains(['(', '['])
+            || value.starts_with(['|', '>', '#', '*', '&', '$']));
+    // A bare `key` is more often the key of a mapping.
+    let is_vague = ["key", "keys", "pass", "cookie", "seed"].contains(&key.to_ascii_lowercase().as_str())
+        && value.len() < 16;
+    let is_setting = !(is_expression
+        || is_vague
+        || is_file(&[".html", ".css", ".md"])
+        || text.value[..pair.key.start].ends_with("${"));
+    vocabulary::is_secret(key)
+        && is_setting
+        && is_literal(value)
+        && !is_switch(value)
+        && !value.starts_with('/')
 }

@@ -225,8 +225,14 @@ fn directory(cx: &mut Context<'_>, origin: &Origin, local: Option<&PathBuf>, mou
             );
         }
     }
+    if local.is_none() && is_input {
+        cx.report.todo(
+            origin,
+            "the directory was not found in the project, so it becomes a volume; add its files under `files`",
+        );
+    }
     let has_content = content.is_some_and(|(_, files)| files.is_none_or(|files| !files.is_empty()));
-    match has_content || is_input {
+    match has_content {
         true => cx.report.todo(origin, "the directory becomes a volume, without its content; copy that in with `muster exec -i`, or put it into the image"),
         false => cx.report.changed(origin, "the directory becomes a volume; files on the host are not copied or visible"),
     }

@@ -131,7 +131,8 @@ pub fn is_secret(name: &str) -> bool {
         "SEED",
         "COOKIE",
     ];
-    const HARMLESS: [&str; 14] = [
+    const HARMLESS: [&str; 15] = [
+        "MAX",
         "PUBLIC",
         "PUB",
         "PUBLISHABLE",
@@ -147,15 +148,31 @@ pub fn is_secret(name: &str) -> bool {
         "AUTHORIZED",
         "FOREIGN",
     ];
-    let (words, squeezed) = (words(name), squeezed(name));
-    let last = words.last().map_or("", String::as_str);
-    let is_numbered = last.chars().all(|c| c.is_ascii_digit()) && words.len() > 1;
+    let mut words = words(name);
+    while words.pop_if(|last| last.chars().all(|c| c.is_ascii_digit())).is_some() {}
+    let (squeezed, last) = (words.concat(), words.last().map_or("", String::as_str));
     ENDINGS.iter().any(|ending| squeezed.ends_with(ending))
         || LAST.contains(&last)
-            && name != "PWD"
+            && !["PWD", "server_tokens"].contains(&name)
             && !words.iter().rev().nth(1).is_some_and(|word| HARMLESS.contains(&word.as_str()))
         || squeezed.contains("WEBHOOKURL") && has_word(name, &["SLACK", "DISCORD", "TEAMS"])
-        || is_numbered && is_secret(&words[..words.len() - 1].join("_"))
+        || ["PW", "PASS"].iter().any(|ending| last.len() > 5 && last.ends_with(ending))
+            && !["BYPASS", "COMPASS", "PROXYPASS"].contains(&last)
+}
+
+/// Whether a variable holds a secret: by its name, or by a word in its name and a value that looks random.
+pub fn holds_secret(name: &str, value: &str) -> bool {
+    let has = |test: fn(&char) -> bool| value.chars().any(|c| test(&c));
+    let is_random = value.len() >= 12
+        && has(char::is_ascii_digit)
+        && has(char::is_ascii_alphabetic)
+        && !value.contains([' ', ':', '\0'])
+        && !value.starts_with(['/', '.']);
+    let is_about = has_word(name, &["FILE", "PATH", "ID", "NAME", "PUBLIC", "URL", "HOST"]);
+    is_secret(name)
+        || is_random
+            && !is_about
+            && has_word(name, &["PASSWORD", "PASS", "SECRET", "TOKEN", "KEY", "AUTH", "SALT"])
 }
 
 pub fn is_boolean(value: &str) -> bool {

@@ -122,7 +122,7 @@ impl Front {
         for service in self.replaced.iter().filter_map(|name| cx.project.definition("services", name)) {
             account_for(cx, service, &name);
         }
-        let replicas = Field::new("replicas", Setting::bare(if cx.options.ha { 2 } else { 1 }));
+        let replicas = Field::new("replicas", Setting::bare(if cx.options.ha { 3 } else { 1 }));
         let mut fields =
             vec![replicas.comment("each takes ports 80 and 443 of a host; point DNS at those hosts")];
         let directory = cx.options.acme_directory.clone().or(self.directory);

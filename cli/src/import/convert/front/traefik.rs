@@ -206,6 +206,19 @@ pub fn routes(cx: &mut Context<'_>, front: &mut Front, apps: &[App]) -> Vec<(Str
         );
         routes.extend(found.into_iter().map(|route| (app.name.clone(), route)));
     }
+    for (_, entry) in entries.below("enable").into_iter().filter(|(_, entry)| entry.is_true()) {
+        let service = &entry.origin.service;
+        let has_router =
+            entries.0.iter().any(|other| other.origin.service == *service && other.key.ends_with(".rule"));
+        if !has_router
+            && !cx.options.hosts.iter().any(|host| host.service.as_ref().is_none_or(|name| name == service))
+        {
+            cx.report.todo(
+                &entry.origin,
+                format!("no route was made: there is no rule; import with `--host {service}=NAME`"),
+            );
+        }
+    }
     report_unused(cx, &entries);
     routes
 }
@@ -230,6 +243,11 @@ fn report_unused(cx: &mut Context<'_>, entries: &Entries) {
             report.todo(origin, "labels of Traefik 1 are not read; import with `--host SERVICE:PORT=NAME`");
         } else if starts(&["api", "ping", "metrics"]) || entry.text().ends_with("@internal") {
             report.left_out(origin, "the gateway has no dashboard; see `muster status`");
+        } else if key.ends_with(".rule") && !origin.key.contains("labels.") {
+            report.todo(
+                origin,
+                "no route was made: only routers in labels are imported; add `routes` to its service",
+            );
         } else if key.contains("trustedips") {
             report
                 .left_out(origin, "list the addresses of a load balancer in the gateway's `trusted_proxies`");

@@ -1,0 +1,172 @@
+//! Runs `muster import compose` on files in a temporary directory, and plans its output with the core.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::{Command as Process, Output};
+use std::sync::Arc;
+
+use muster_cli::output::Paint;
+use muster_cli::spec_file::SpecFile;
+use muster_core::apply::apply;
+use muster_core::kinds;
+use muster_core::placement::ports;
+use muster_core::query::{dry_run, spec_file};
+use muster_core::state::command::{Command, CommandKind, HostRegistration, LogMeta};
+use muster_core::state::format::STATE_FORMAT;
+use muster_core::state::{Liveness, State};
+use muster_model::ids::{BootId, HostId, Name};
+use muster_model::observed::HostFacts;
+use muster_model::time::Timestamp;
+use serde_json::Value;
+
+const NOW: Timestamp = Timestamp(1_000_000);
+
+/// Runs the program without a context. Arguments with `=` and no `-` before them, as in `TAG=1`, set variables.
+pub fn run(files: &[(&str, &str)], arguments: &str) -> Output {
+    let home = tempfile::tempdir().unwrap();
+    let directory = home.path().join("Shop_1");
+    for (name, content) in files {
+        let path = directory.join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
+    }
+    let words: Vec<&str> = arguments.split(' ').collect();
+    let (variables, arguments) = words.split_at(words.iter().take_while(|word| word.contains('=')).count());
+    let mut process = Process::new(env!("CARGO_BIN_EXE_muster"));
+    process.env_clear().env("MUSTER_CONTEXT", home.path().join("none.json"));
+    process.envs(variables.iter().filter_map(|word| word.split_once('=')));
+    process.current_dir(directory).args(["import", "compose"]).args(arguments).output().unwrap()
+}
+
+/// The message of an import that must fail.
+pub fn error(files: &[(&str, &str)], arguments: &str) -> String {
+    let output = run(files, arguments);
+    assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+pub struct Import {
+    /// Everything that was printed.
+    pub printed: String,
+    /// The spec as the coordinator reads it.
+    pub spec: Value,
+    json: Value,
+}
+
+/// Imports a project whose spec `plan` must accept.
+pub fn import(files: &[(&str, &str)], arguments: &str) -> Import {
+    let output = run(files, &format!("{arguments} -o json"));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let json: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let text = json["spec"].as_str().unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    let (spec, _) = plan(file.path()).unwrap_or_else(|problems| panic!("{problems}\n{text}"));
+    Import { printed: json.to_string(), spec, json }
+}
+
+impl Import {
+    /// A value below `services`, by a path such as `web/env/PORT`.
+    pub fn at(&self, path: &str) -> &Value {
+        self.spec["services"].pointer(&format!("/{path}")).unwrap_or(&Value::Null)
+    }
+
+    /// The notes of a level, each as `FILE:LINE SERVICE.KEY`.
+    pub fn notes(&self, level: &str) -> Vec<String> {
+        let notes = self.json["report"].as_array().unwrap().iter().filter(|note| note["level"] == level);
+        let text = |note: &Value, key: &str| note[key].as_str().unwrap().to_owned();
+        notes
+            .map(|note| {
+                format!(
+                    "{}:{} {}.{}",
+                    text(note, "file"),
+                    note["line"],
+                    text(note, "service"),
+                    text(note, "key")
+                )
+            })
+            .collect()
+    }
+
+    #[track_caller]
+    pub fn hides(&self, values: &[&str]) {
+        for value in values {
+            assert!(!self.printed.contains(value), "{value} in {}", self.json["spec"].as_str().unwrap());
+        }
+    }
+}
+
+/// What `muster plan` does with a file on three empty hosts: the spec and the warnings, or why it is not accepted.
+pub fn plan(path: &Path) -> Result<(Value, Vec<String>), String> {
+    let file =
+        SpecFile::read(path.to_str().unwrap(), Paint::new(false)).map_err(|error| error.to_string())?;
+    let parsed = spec_file::parse(&file.filled).map_err(|found| format!("{found:?}"))?;
+    let (spec, places) = (Arc::new(parsed.spec), parsed.places);
+    let mut problems = Vec::new();
+    for (name, service) in &spec.services {
+        let found = kinds::kind(service.kind.as_str()).unwrap().validate(name, service, &spec);
+        problems.extend(found.iter().map(|problem| format!("{name}: {problem:?}")));
+    }
+    if !problems.is_empty() {
+        return Err(problems.join("\n"));
+    }
+    let view = dry_run::plan(&three_hosts(&spec.platform), &spec, &places, NOW, &[]);
+    let refusals =
+        [ports::clashes(&spec, &places), kinds::gateway::validate::all(&spec, &places), view.refusals]
+            .concat();
+    if refusals.is_empty() {
+        Ok((serde_json::to_value(&*spec).unwrap(), view.warnings))
+    } else {
+        Err(format!("{refusals:?}"))
+    }
+}
+
+fn three_hosts(platform: &Name) -> State {
+    let mut commands = vec![
+        CommandKind::Init { id: "f00d".to_owned(), name: platform.clone() },
+        CommandKind::RaiseFormat { to: STATE_FORMAT },
+    ];
+    for number in 1..=3 {
+        let (host, boot) = (HostId::new(format!("{number:016x}")).unwrap(), BootId("boot".to_owned()));
+        let features = [
+            muster_model::image::pin::PINS_FEATURE,
+            muster_model::plan::OPTIONS_FEATURE,
+            muster_model::plan::LINKS_FEATURE,
+        ];
+        let facts = HostFacts {
+            cpu_millis: 4_000,
+            memory_bytes: 8 << 30,
+            mesh_key: format!("key-{number}"),
+            features: features.map(str::to_owned).to_vec(),
+            ..HostFacts::default()
+        };
+        commands.extend([
+            CommandKind::RegisterHost(HostRegistration {
+                id: host.clone(),
+                name: Name::new(format!("h{number}")).unwrap(),
+                address: format!("203.0.113.{number}").parse().unwrap(),
+                zone: format!("zone-{number}"),
+                labels: BTreeMap::new(),
+                key_digest: String::new(),
+            }),
+            CommandKind::HostLiveness {
+                host: host.clone(),
+                liveness: Liveness::Up,
+                boot: Some(boot.clone()),
+            },
+            CommandKind::HostFacts {
+                host,
+                boot,
+                facts: Arc::new(facts),
+                engine: (true, NOW),
+                conditions: Vec::new(),
+            },
+        ]);
+    }
+    let mut state = State::default();
+    for command in commands {
+        let meta = LogMeta { index: state.index.next(), at: NOW };
+        apply(&mut state, &Command::internal(command), meta).unwrap();
+    }
+    state
+}
