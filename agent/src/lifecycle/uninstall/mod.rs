@@ -179,6 +179,10 @@ async fn inventory(engine: &Leftovers, args: &UninstallArgs, state: &Path) -> an
         things.push(Thing::Device);
     }
     things.extend(sockets(Path::new(SOCKETS)).into_iter().map(Thing::Path));
+    let launcher = args.files_dir.join(crate::container::launcher::NAME);
+    if is_mounted(&launcher) {
+        things.push(Thing::Mount(launcher));
+    }
     if is_mounted(&args.files_dir) {
         things.push(Thing::Mount(args.files_dir.clone()));
     }

@@ -61,7 +61,7 @@ pub struct Results(Vec<(SocketAddrV4, Option<Answer>)>);
 pub async fn check(clients: &Clients) -> Results {
     let links = clients.values().flat_map(|client| &client.links);
     let targets: BTreeSet<SocketAddrV4> = links.flat_map(checked).collect();
-    let probes = targets.into_iter().map(async |target| (target, probe::probe(target).await));
+    let probes = targets.into_iter().map(|target| async move { (target, probe::probe(target).await) });
     Results(futures::future::join_all(probes).await)
 }
 

@@ -14,8 +14,8 @@ use crate::state::format::PINS_FORMAT;
 fn services(uses: &[&str]) -> Value {
     let uses: Vec<Value> = uses.iter().map(|service| json!({ "service": service })).collect();
     json!({
-        "orders": { "kind": "postgres" },
-        "orders-read": { "kind": "app", "image": "demo/reports:1" },
+        "pg-main": { "kind": "postgres" },
+        "pg-main-read": { "kind": "app", "image": "demo/reports:1" },
         "api": { "kind": "app", "image": "demo/api:1" },
         "web": { "kind": "app", "image": "demo/web:1", "networks": ["proxy", "dbnet"], "uses": uses },
     })
@@ -61,7 +61,7 @@ fn addresses_of(world: &World, service: &str) -> Vec<Ipv4Addr> {
 #[test]
 fn links_need_the_format_and_the_agent_and_change_no_rendering() {
     for agents_first in [false, true] {
-        let mut world = world_of(3, services(&["orders"]));
+        let mut world = world_of(3, services(&["pg-main"]));
         let raise = |world: &mut World| drop(world.must(CommandKind::RaiseFormat { to: PINS_FORMAT }));
         let mut steps: [fn(&mut World); 2] = [raise, upgrade_agents];
         steps.rotate_left(usize::from(agents_first));
@@ -78,39 +78,39 @@ fn links_need_the_format_and_the_agent_and_change_no_rendering() {
 
 #[test]
 fn a_used_database_has_one_address_for_each_name_and_its_parts_as_files() {
-    let mut world = upgraded(&["orders", "api"]);
+    let mut world = upgraded(&["pg-main", "api"]);
     let (plan, member) = web(&mut world);
     let [write, read]: [VirtualAddress; 2] = member.links.addresses.clone().try_into().unwrap();
-    assert_eq!(resolved(&member, "orders"), [write.address]);
-    assert_eq!(resolved(&member, "orders-read"), [read.address]);
+    assert_eq!(resolved(&member, "pg-main"), [write.address]);
+    assert_eq!(resolved(&member, "pg-main-read"), [read.address]);
     assert_eq!(resolved(&member, "api"), addresses_of(&world, "api"));
     assert_eq!(write.ports, [(5432, 5000), (5000, 5000), (5001, 5001)], "and not the proxies' health port");
     assert_eq!(read.ports[0], (5432, 5001));
-    assert_eq!((write.targets, write.unready), (addresses_of(&world, "orders-proxy"), Vec::new()));
-    assert_eq!(file(&member, "/muster/orders/host"), Some("orders"));
-    assert_eq!(file(&member, "/muster/orders/password"), Some("${secret:orders/user-app}"));
-    let ca = file(&member, "/muster/orders/ca").unwrap();
-    assert!(file(&member, ca).is_some() && file(&member, "/muster/orders/write").is_some());
+    assert_eq!((write.targets, write.unready), (addresses_of(&world, "pg-main-proxy"), Vec::new()));
+    assert_eq!(file(&member, "/muster/pg-main/host"), Some("pg-main"));
+    assert_eq!(file(&member, "/muster/pg-main/password"), Some("${secret:pg-main/user-app}"));
+    let ca = file(&member, "/muster/pg-main/ca").unwrap();
+    assert!(file(&member, ca).is_some() && file(&member, "/muster/pg-main/write").is_some());
     let only_links = MemberPlan { rendered: Rendered { files: Vec::new(), ..member.rendered.clone() }, ..member };
     let secrets = plan::secret_names(&HostPlan { members: vec![only_links], ..plan });
-    assert!(secrets.contains("orders/user-app"), "{secrets:?}");
+    assert!(secrets.contains("pg-main/user-app"), "{secrets:?}");
     let certificate = needed_certificates(&world.state, world.now).pop().unwrap();
-    assert!(certificate.names.contains("orders-read"));
+    assert!(certificate.names.contains("pg-main-read"));
 }
 
 #[test]
 fn a_used_service_keeps_its_name_against_a_name_for_reads() {
-    let mut world = upgraded(&["orders", "orders-read"]);
+    let mut world = upgraded(&["pg-main", "pg-main-read"]);
     let (_, member) = web(&mut world);
-    assert_eq!(resolved(&member, "orders-read"), addresses_of(&world, "orders-read"));
-    assert!(file(&member, "/muster/orders/url").is_some() && file(&member, "/muster/orders/read-url").is_none());
+    assert_eq!(resolved(&member, "pg-main-read"), addresses_of(&world, "pg-main-read"));
+    assert!(file(&member, "/muster/pg-main/url").is_some() && file(&member, "/muster/pg-main/read-url").is_none());
 }
 
 #[test]
 fn a_proxy_on_a_host_that_is_down_is_marked_and_the_address_stays() {
-    let mut world = upgraded(&["orders"]);
+    let mut world = upgraded(&["pg-main"]);
     let (plan, before) = web(&mut world);
-    let proxies = world.state.members_of(&name("orders-proxy"));
+    let proxies = world.state.members_of(&name("pg-main-proxy"));
     let (_, proxy) = proxies.values().find(|(_, proxy)| proxy.host != plan.host).unwrap();
     let (lost, address) = (proxy.host.clone(), proxy.addresses[0].address);
     world.down((1..=3).find(|number| host_id(*number) == lost).unwrap());
@@ -118,16 +118,16 @@ fn a_proxy_on_a_host_that_is_down_is_marked_and_the_address_stays() {
     let link = &after.links.addresses[0];
     assert!(link.unready.contains(&address) || !link.targets.contains(&address), "{link:?}");
     assert!(link.targets.iter().any(|target| !link.unready.contains(target)));
-    assert_eq!(resolved(&after, "orders"), resolved(&before, "orders"));
+    assert_eq!(resolved(&after, "pg-main"), resolved(&before, "pg-main"));
 }
 
 #[test]
 fn a_missing_secret_is_not_named_by_links() {
-    let mut world = upgraded(&["orders"]);
-    world.state.secrets.remove("orders/user-app");
+    let mut world = upgraded(&["pg-main"]);
+    world.state.secrets.remove("pg-main/user-app");
     let (_, row) = world.state.members_of(&name("web"))[&1];
     let links = plan::links::AllLinks::of(&world.state).of_member(row);
-    assert!(links.files.iter().any(|file| file.path == "/muster/orders/host"));
+    assert!(links.files.iter().any(|file| file.path == "/muster/pg-main/host"));
     assert!(links.files.iter().all(|file| !file.content.contains("user-app")));
 }
 

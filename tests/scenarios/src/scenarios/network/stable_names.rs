@@ -17,7 +17,7 @@ use crate::scenarios::hosts::replacement::wait_whole;
 
 pub const STABLE_NAME: Scenario = Scenario {
     name: "stable-name",
-    what: "a client with one cached address keeps connecting: a proxy is killed, its own agent restarts, and a proxy's host loses power while all coordinators are down",
+    what: "a client with one cached address keeps connecting: a proxy is killed; then, with all coordinators down, its own agent restarts and a proxy's host loses power",
     runs: 3,
     in_ci: false,
     medians: &[("failed", 1.0)],
@@ -101,9 +101,6 @@ fn stable_name(platform: &Platform) -> Result<Value> {
         lost.docker(&["kill", &container(&lost, &proxy)?], DOCKER).map(drop)
     })?;
     wait_whole(platform, service, None, WHOLE)?;
-    let stopped = caller.survives("the agent is stopped", || host.unit_stop("muster-agent"));
-    let restarted = stopped? + caller.survives("the agent starts", || host.unit_start("muster-agent"))?;
-    wait_whole(platform, service, None, WHOLE)?;
     wait("both proxies are in use", DOCKER, || {
         ensure!(exec(&host, &["nft", "list", "table", "inet", "muster_links"])?.contains("numgen"), "one is");
         Ok(())
@@ -111,11 +108,18 @@ fn stable_name(platform: &Platform) -> Result<Value> {
 
     let coordinators: Vec<Host> = platform.hosts()?.into_iter().take(3).collect();
     coordinators.iter().try_for_each(|host| host.unit_stop("muster-coordinator"))?;
-    let idle = (0..IDLE).map(|n| Idle::open(&host, &client, &format!("{address}/{PORT}"), &format!("idle-{n}")));
-    let outcome = idle.collect::<Result<Vec<_>>>().and_then(|idle| power_off(&caller, &lost, &idle));
+    let without_coordinators = || {
+        let stopped = caller.survives("the agent is stopped", || host.unit_stop("muster-agent"));
+        let started = caller.survives("the agent starts", || host.unit_start("muster-agent"));
+        let restarted = stopped? + started?;
+        let open = |number| Idle::open(&host, &client, &format!("{address}/{PORT}"), &format!("idle-{number}"));
+        let idle = (0..IDLE).map(open).collect::<Result<Vec<_>>>()?;
+        anyhow::Ok((restarted, power_off(&caller, &lost, &idle)?))
+    };
+    let outcome = without_coordinators();
     lost.start()?;
     coordinators.iter().try_for_each(|host| host.unit_start("muster-coordinator"))?;
-    let (powered_off, closed_s) = outcome?;
+    let (restarted, (powered_off, closed_s)) = outcome?;
     wait_whole(platform, service, None, WHOLE)?;
     Ok(json!({
         "failed": killed + restarted + powered_off, "failed_at_kill": killed, "failed_at_agent_restart": restarted,
