@@ -286,8 +286,7 @@ async fn users_and_relaxations_apply_and_survive_a_reboot() {
     let root = app(2, |rendered| {
         (rendered.user, rendered.capabilities) = (ROOT, words(&["SETUID", "SETGID", "CHOWN"]));
         (rendered.files, rendered.volumes) = (files.clone(), vec![volume("data", "/data")]);
-        // Not in the image: old versions of runc give a tmpfs the mode of the directory that it covers.
-        rendered.tmpfs = vec![TmpfsSpec { path: "/scratch".to_owned(), bytes: 1 << 20 }];
+        rendered.tmpfs = vec![TmpfsSpec { path: "/srv".to_owned(), bytes: 1 << 20 }];
         (rendered.options.writable_root, rendered.options.entrypoint) = (true, Some(words(&["sleep", "999"])));
     });
     let unknown = app(3, |rendered| rendered.options.user = Some(ImageUser::Named("www".to_owned())));
@@ -306,7 +305,8 @@ async fn users_and_relaxations_apply_and_survive_a_reboot() {
         assert!(run_in(1, "touch /a").contains("Read-only"));
         agent.running(2).await;
         assert_eq!(run_in(2, "touch /a && cat /run/marker /proc/1/cmdline"), "image's /runsleep\x00999\0");
-        assert_eq!(run_in(2, &format!("su app -c '{uses_all} /scratch/a && id -u'")), "1000");
+        assert_eq!(run_in(2, &format!("su app -c '{uses_all} /srv/a && id -u'")), "1000");
+        assert_eq!(run_in(2, "echo /srv/*; stat -fc %T /srv; cp /bin/entry /srv; /srv/entry 2>&-; echo $?"), "/srv/a\ntmpfs\n126");
         assert!(run_in(2, "cat /proc/1/status").contains("NoNewPrivs:\t1"));
         if !rebooted {
             assert_eq!(run_in(2, "chown 1000:50 /data"), "");

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bollard::models::{
     ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount, MountBindOptions,
-    MountBindOptionsPropagationEnum, MountType, NetworkingConfig, PortBinding, PortMap, ResourcesUlimits,
+    MountBindOptionsPropagationEnum, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig, NetworkingConfig, PortBinding, PortMap, ResourcesUlimits,
     RestartPolicy, RestartPolicyNameEnum,
 };
 use muster_model::ids::Name;
@@ -48,13 +48,13 @@ pub(super) fn body(container: &NewContainer, image: String) -> ContainerCreateBo
 fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
     let limits = &container.limits;
     let bytes = |value: u64| Some(i64::try_from(value).unwrap_or(i64::MAX));
-    let (uid, gid) = (container.user.uid, container.user.gid);
     let switches = can_switch(container.user, &container.capabilities);
-    let tmpfs = container.tmpfs.iter().map(|(path, size)| {
-        // Init systems refuse a `/run` that everybody can write to.
-        let mode = if switches && path != "/run" { "1777" } else { "0755" };
-        (path.clone(), format!("rw,nosuid,nodev,noexec,size={size},uid={uid},gid={gid},mode={mode}"))
-    });
+    // Init systems refuse a `/run` that everybody can write to.
+    let (open, private): (Vec<_>, Vec<_>) = container.tmpfs.iter().partition(|(path, _)| switches && *path != "/run");
+    let (uid, gid) = (container.user.uid, container.user.gid);
+    let options = |size, mode| format!("rw,nosuid,nodev,noexec,size={size},uid={uid},gid={gid},mode={mode}");
+    let tmpfs = private.into_iter().map(|(path, size)| (path.clone(), options(size, "0755")));
+    let open = open.into_iter().map(|(path, size)| tmpfs_volume(path, options(size, "1777")));
     HostConfig {
         memory: bytes(limits.memory_bytes),
         // The same as memory: no swap on top.
@@ -70,7 +70,7 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
         readonly_rootfs: Some(!container.deviations.writable_root),
         privileged: Some(false),
         tmpfs: Some(tmpfs.collect()),
-        mounts: Some(container.mounts.iter().map(mount).collect()),
+        mounts: Some(container.mounts.iter().map(mount).chain(open).collect()),
         network_mode: Some(network.map_or_else(|| "none".to_owned(), engine_network)),
         dns: container.asks_agent.then(resolvers).flatten(),
         port_bindings: Some(published(container)),
@@ -107,6 +107,24 @@ fn mount(bind: &Bind) -> Mount {
         bind_options: Some(MountBindOptions {
             propagation: Some(MountBindOptionsPropagationEnum::RPRIVATE),
             ..MountBindOptions::default()
+        }),
+        ..Mount::default()
+    }
+}
+
+/// A tmpfs as an anonymous volume. For a plain one, runc 1.1.5 (Debian 12) replaces the mode with that of the mount point.
+fn tmpfs_volume(path: &str, options: String) -> Mount {
+    let driver = [("type", "tmpfs".to_owned()), ("device", "tmpfs".to_owned()), ("o", options)];
+    Mount {
+        typ: Some(MountType::VOLUME),
+        target: Some(path.to_owned()),
+        volume_options: Some(MountVolumeOptions {
+            no_copy: Some(true),
+            driver_config: Some(MountVolumeOptionsDriverConfig {
+                name: Some("local".to_owned()),
+                options: Some(driver.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()),
+            }),
+            ..MountVolumeOptions::default()
         }),
         ..Mount::default()
     }
