@@ -3,8 +3,10 @@
 //! Each side has two backends. They are Traefik's ping handler, which is fast enough to leave the proxy as the limit.
 
 use std::fs;
-use std::process::Command;
-use std::time::Duration;
+use std::io::{Read as _, Write as _};
+use std::net::SocketAddr;
+use std::thread::scope;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use muster_bench::rounds::{Measure, report};
@@ -12,7 +14,8 @@ use muster_testbed::Host;
 
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::scenarios::gateway::https::{Client, self_signed};
+use crate::scenarios::gateway::https::{Client, connect, self_signed};
+use crate::scenarios::gateway::prepare;
 use crate::specs;
 
 const IMAGE: &str = "traefik:v3.7";
@@ -22,7 +25,7 @@ const MUSTER_PORT: u16 = 443;
 const MANUAL_PORT: u16 = 9443;
 const MANUAL: &str = "manual";
 const MANUAL_DIR: &str = "/var/tmp/manual";
-const CONNECTIONS: &str = "32";
+const CONNECTIONS: usize = 32;
 const SOON: Duration = Duration::from_secs(90);
 
 /// The least that serves the route: no health checks, retries or memory limit.
@@ -44,7 +47,7 @@ pub struct Load {
     rounds: usize,
     /// Seconds of load on each side in a round.
     #[arg(long, default_value_t = 4)]
-    seconds: u32,
+    seconds: u64,
 }
 
 /// Prints the comparison, and returns the number of missed targets.
@@ -52,7 +55,7 @@ pub struct Load {
 /// # Errors
 /// A side does not start, or a request fails.
 pub fn beside_traefik(platform: &Platform, load: Load) -> Result<usize> {
-    platform.up()?;
+    prepare(platform)?;
     let measured = measure(platform, load);
     platform.testbed.down(false, false)?;
     report(&[measured?], "BY HAND")
@@ -70,17 +73,16 @@ fn measure(platform: &Platform, load: Load) -> Result<Measure> {
     let sides = [(MUSTER_PORT, Client::of_platform(platform)?), (MANUAL_PORT, start_by_hand(platform, host)?)];
     for (port, client) in &sides {
         wait("the route", SOON, || client.expect(200, host.address(), &format!("https://{NAME}:{port}/ping"), &[]))?;
-        requests_per_second(host, *port, 1)?;
+        requests_per_second(client, (host.address(), *port).into(), 1)?;
     }
     let mut measure = Measure::new("HTTPS requests per second, 32 connections", 0.95, true);
     for round in 0..load.rounds {
-        let rate = |port| requests_per_second(host, port, load.seconds);
-        measure.pairs.push(if round % 2 == 0 {
-            (rate(MUSTER_PORT)?, rate(MANUAL_PORT)?)
-        } else {
-            let manual = rate(MANUAL_PORT)?;
-            (rate(MUSTER_PORT)?, manual)
-        });
+        let mut rates = [0.0; 2];
+        for side in [round % 2, 1 - round % 2] {
+            let (port, client) = &sides[side];
+            rates[side] = requests_per_second(client, (host.address(), *port).into(), load.seconds)?;
+        }
+        measure.pairs.push((rates[0], rates[1]));
     }
     Ok(measure)
 }
@@ -101,15 +103,28 @@ fn start_by_hand(platform: &Platform, host: &Host) -> Result<Client> {
     Ok(Client::new(&certificate))
 }
 
-fn requests_per_second(host: &Host, port: u16, seconds: u32) -> Result<f64> {
-    let output = Command::new("ab")
-        .args(["-q", "-k", "-c", CONNECTIONS, "-t", &seconds.to_string(), "-n", "2000000", "-H", &format!("Host: {NAME}")])
-        .arg(format!("https://{}:{port}/ping", host.address()))
-        .output()
-        .context("starting ab (Debian package `apache2-utils`)")?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let value = |label: &str| text.lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next());
-    let all_succeeded = value("Failed requests:") == Some("0") && value("Non-2xx responses:").is_none();
-    ensure!(output.status.success() && all_succeeded, "ab: {text}{}", String::from_utf8_lossy(&output.stderr));
-    Ok(value("Requests per second:").context("ab printed no rate")?.parse()?)
+/// Each connection sends its next request as soon as it has a response. Any other response than the page is an error.
+fn requests_per_second(client: &Client, address: SocketAddr, seconds: u64) -> Result<f64> {
+    let (tls, request) = (client.tls()?, format!("GET /ping HTTP/1.1\r\nHost: {NAME}\r\n\r\n"));
+    let began = Instant::now();
+    let connection = || {
+        let (mut stream, mut count, mut buffer) = (connect(&tls, address, NAME)?, 0_u32, [0; 1024]);
+        while began.elapsed().as_secs() < seconds {
+            stream.write_all(request.as_bytes())?;
+            let mut length = 0;
+            while !buffer[..length].ends_with(b"\r\n\r\nOK") {
+                let read = stream.read(&mut buffer[length..])?;
+                length += read;
+                let is_ok = buffer[..length].starts_with(b"HTTP/1.1 200 ");
+                ensure!(read > 0 && is_ok, "unexpected response: {}", String::from_utf8_lossy(&buffer[..length]));
+            }
+            count += 1;
+        }
+        Ok(count)
+    };
+    let total: Result<u32> = scope(|threads| {
+        let running: Vec<_> = (0..CONNECTIONS).map(|_| threads.spawn(connection)).collect();
+        running.into_iter().map(|thread| thread.join().expect("a connection does not panic")).sum()
+    });
+    Ok(f64::from(total?) / began.elapsed().as_secs_f64())
 }

@@ -1,16 +1,22 @@
-//! An HTTPS client on the machine: curl, sent to one gateway host whatever the URL's name is.
+//! HTTPS clients on the machine, which connect to one gateway host whatever the name is: curl, and plain TLS for load.
 
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::platform::Platform;
 
 /// Separates the body from what curl reports about the transfer.
 const SEPARATOR: &str = "\n--transfer--\n";
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A client that trusts one CA file.
 pub struct Client {
@@ -43,9 +49,12 @@ impl Client {
         Ok(Self { roots })
     }
 
-    /// The file with the certificates that it trusts.
-    pub fn roots(&self) -> &Path {
-        &self.roots
+    /// The same trust, for [`connect`].
+    pub fn tls(&self) -> Result<Arc<ClientConfig>> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_file_iter(&self.roots)?.flatten());
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        Ok(Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth()))
     }
 
     /// Sends one request to `gateway`. `options` are curl's, such as `--data` or `--cookie-jar`.
@@ -75,6 +84,14 @@ impl Client {
         ensure!(response.status == status, "{url} at {gateway}: {} instead of {status}: {}", response.status, response.body);
         Ok(response)
     }
+}
+
+/// Opens a TLS connection to `address`, whose certificate must be valid for `name`.
+pub fn connect(tls: &Arc<ClientConfig>, address: SocketAddr, name: &'static str) -> Result<StreamOwned<ClientConnection, TcpStream>> {
+    let socket = TcpStream::connect_timeout(&address, SOCKET_TIMEOUT)?;
+    socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
+    socket.set_nodelay(true)?;
+    Ok(StreamOwned::new(ClientConnection::new(Arc::clone(tls), name.try_into()?)?, socket))
 }
 
 /// Writes a key and a self-signed server certificate for `name`, such as `DNS:a.test` or `IP:192.0.2.1`, to

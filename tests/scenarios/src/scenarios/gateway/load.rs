@@ -1,7 +1,7 @@
 //! Steady HTTPS load through the gateways during a rolling update and the loss of a host.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{scope, sleep};
@@ -9,12 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use muster_testbed::Host;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::ClientConfig;
 use serde_json::{Value, json};
 
-use super::https::Client;
+use super::https::{Client, connect};
 use super::{SOON, edge, remove_services};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
@@ -24,7 +22,6 @@ const NAME: &str = "shop.example.test";
 /// Requests begin at this interval, however long earlier ones take.
 const INTERVAL: Duration = Duration::from_millis(25);
 const REQUESTS_MAX: usize = 12_000;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Requests that began this long after the loss of a host must succeed.
 const RECOVERY: Duration = Duration::from_secs(3);
 /// Load continues until the coordinators have noticed the loss and changed the routes.
@@ -99,10 +96,7 @@ fn all_succeeded<'a>(requests: impl Iterator<Item = &'a Request> + Clone) -> Res
 
 /// Sends requests to the gateways in turn while `act` runs. The client never retries.
 fn under_load<T>(client: &Client, gateways: &[Ipv4Addr], act: impl FnOnce() -> Result<T>) -> Result<(T, Vec<Request>)> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_file_iter(client.roots())?.flatten());
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let tls = &Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth());
+    let tls = &client.tls()?;
     let done = &AtomicBool::new(false);
     scope(|threads| {
         let sender = threads.spawn(move || {
@@ -124,9 +118,7 @@ fn under_load<T>(client: &Client, gateways: &[Ipv4Addr], act: impl FnOnce() -> R
 
 /// One request on a connection of its own; returns the page.
 fn get(tls: &Arc<ClientConfig>, gateway: Ipv4Addr) -> Result<String> {
-    let socket = TcpStream::connect_timeout(&(gateway, 443).into(), REQUEST_TIMEOUT)?;
-    socket.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    let mut stream = StreamOwned::new(ClientConnection::new(Arc::clone(tls), NAME.try_into()?)?, socket);
+    let mut stream = connect(tls, (gateway, 443).into(), NAME)?;
     stream.write_all(format!("GET / HTTP/1.0\r\nHost: {NAME}\r\n\r\n").as_bytes())?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;

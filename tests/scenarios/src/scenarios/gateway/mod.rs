@@ -7,10 +7,12 @@ pub mod pebble;
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
+use crate::clock::wait;
 use crate::platform::Platform;
 use crate::run::Scenario;
+use crate::specs;
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -33,9 +35,18 @@ pub const SCENARIOS: &[Scenario] = &[
 
 const SOON: Duration = Duration::from_secs(90);
 
-/// Each scenario applies and removes its own services.
+/// A platform that accepts gateways, which a new one does a moment after its first host has joined. Each scenario
+/// applies and removes its own services.
 pub fn prepare(platform: &Platform) -> Result<()> {
-    platform.up()
+    platform.up()?;
+    let spec = specs::platform(&platform.settings, &[edge(&platform.hosts()?, ""), specs::app(&platform.settings, 1, "")]);
+    let path = platform.write_spec("gateway.yaml", &spec)?;
+    wait("a plan with a gateway", SOON, || {
+        let output = platform.cli.output(&["plan", &path.to_string_lossy()])?;
+        // 2 = the plan has changes.
+        ensure!(matches!(output.status.code(), Some(0 | 2)), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    })
 }
 
 /// A gateway named `edge` on these hosts. `more` is further fields, indented by four spaces.
