@@ -29,6 +29,8 @@ const PORT: u16 = 3000;
 const UPDATES: u64 = 120_000;
 const FAULTS: u64 = 120_000;
 const REPAIR: u64 = 400_000;
+/// Everything must stay right for this long, so that no older plan is on its way.
+const QUIET: u64 = 5_000;
 
 /// One seed.
 struct Run {
@@ -204,7 +206,7 @@ impl Run {
         let began = self.world.now;
         end_faults(&mut self.world, None);
         self.apply("good");
-        let mut missing = String::new();
+        let (mut missing, mut wrong_at) = (String::new(), began);
         while self.world.now < began + REPAIR {
             self.tick()?;
             if self.world.now.is_multiple_of(5_000) {
@@ -215,8 +217,9 @@ impl Run {
                 }
             }
             match unfinished(&self.world).or_else(|| self.outdated()) {
-                Some(what) => missing = what,
-                None => return Ok(self.world.now - began),
+                Some(what) => (missing, wrong_at) = (what, self.world.now),
+                None if self.world.now - wrong_at >= QUIET => return Ok(wrong_at - began),
+                None => {}
             }
         }
         Err(format!("after {REPAIR} ms of fair weather: {missing}"))

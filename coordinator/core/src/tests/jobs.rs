@@ -1,17 +1,20 @@
 //! Jobs: migrations before rollouts, schedules and manual runs.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use muster_model::image::pin::Content;
 use muster_model::image::query::Pin;
 use muster_model::time::Millis;
 use muster_model::view::{HealthWord, OperationState, Scheduling};
+use muster_property::committed;
 use serde_json::{Value, json};
 
 use super::runs::{images, is_at, members, with};
 use super::{World, host_id, name, spec};
 use crate::reconcile::{request_refusal, rests, rollback_of, run_refusal};
-use crate::state::command::{CommandKind, Verb};
+use crate::state::command::{Command, CommandKind, Verb};
+use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
 use crate::state::{JobState, OperationKind, RunEnd, State};
 
 const MINUTE: usize = 120;
@@ -291,4 +294,36 @@ fn jobs_are_removed_with_their_entry_and_with_their_app() {
     world.run_until("tidy is gone", |state| !state.services.contains_key("web-tidy") && is_at(state, "web", "web:2", 1));
     world.must(CommandKind::RemoveService { service: name("web"), destroy: false });
     world.run_until("all are gone", |state| state.services.is_empty());
+}
+
+#[test]
+fn stored_jobs_drains_and_stops_are_read_and_written_without_loss() {
+    let fixture = |file: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(file);
+    let more = json!({ "routes": [{ "host": "shop.example.com", "port": 80 }], "jobs": {
+        "migrate": { "command": ["migrate"], "run": "before-rollout" },
+        "tidy": { "command": ["tidy"], "schedule": "@daily" },
+    } });
+    let mut world = migrated(&more);
+    world.apply_services(migrating("web:2", &more));
+    let mut log = Vec::new();
+    while world.state.members.values().all(|row| row.drain.is_none_or(|drain| drain.withdrawn.is_none())) {
+        assert!(log.len() < 200, "no member is drained");
+        let found = crate::reconcile::run(&world.state, world.now).into_iter();
+        log.extend(found.filter(|command| world.command(command).is_ok()));
+        world.agents();
+        world.now = world.now.after(Millis(500));
+    }
+    let stop = CommandKind::StartOperation { service: name("web"), kind: OperationKind::Stop, seen: None };
+    for command in [CommandKind::RunJob { service: name("web-tidy") }, stop].map(Command::internal) {
+        world.command(&command).unwrap();
+        log.push(command);
+    }
+    let state = committed(&fixture("state-3-apps.json"), || encode_state(&world.state));
+    let read = decode_state(&state).unwrap();
+    assert!(read.services[&name("web")].stopped && job(&read, "web-migrate").passed.is_some());
+    assert!(encode_state(&read) == state);
+    let written = || log.iter().map(encode_command).collect::<Vec<_>>().join(&b'\n');
+    for line in committed(&fixture("commands-3-apps.jsonl"), written).split(|byte| *byte == b'\n') {
+        assert_eq!(encode_command(&decode_command(line).unwrap()), line);
+    }
 }
