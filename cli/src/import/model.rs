@@ -1,6 +1,6 @@
 //! The platform that the conversion builds and the printer writes out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -169,11 +169,19 @@ pub struct Database {
     pub origin: Origin,
     pub engine: Engine,
     pub declared: Declared,
-    /// Databases with their owners.
-    pub owners: BTreeMap<String, String>,
+    /// Databases with their owners. A user's connection string names the first of its databases.
+    pub owners: Vec<(String, String)>,
     pub buckets: BTreeSet<String>,
     pub extensions: BTreeSet<String>,
     pub fields: Vec<Field>,
+}
+
+impl Database {
+    /// Whether this is the database in its owner's connection string.
+    pub fn is_default(&self, database: &str) -> bool {
+        let owner = self.owners.iter().find(|(name, _)| name == database).map(|(_, owner)| owner);
+        self.owners.iter().find(|(_, other)| Some(other) == owner).is_some_and(|(name, _)| name == database)
+    }
 }
 
 /// Marked text in which hosts and secrets are looked for.

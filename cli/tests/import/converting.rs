@@ -116,7 +116,10 @@ fn calls_jobs_probes_volumes_and_privileges_are_carried_over() {
         done.at("web/jobs"),
         &json!({ "migrate": { "run": "before-rollout", "command": ["shop", "migrate"] } })
     );
-    assert_eq!((done.at("migrate"), done.at("worker/depends_on")), (&json!(null), &json!(["main-db", "web"])));
+    assert_eq!(
+        (done.at("migrate"), done.at("worker/depends_on")),
+        (&json!(null), &json!(["main-db", "web"]))
+    );
     assert_eq!(
         done.at("web/probe"),
         &json!({ "http": { "port": 8000, "path": "/up" }, "every": "90s", "timeout": "30s" })
@@ -267,4 +270,25 @@ fn secrets_are_found_without_a_telling_name() {
     done.hides(&["Zq81"]);
     assert_eq!(done.at("web/command/2"), "run --auth-token=''\"$SECRET_AUTH_TOKEN\"'' --x=\"$RCONPW\"");
     assert_eq!(done.at("web/env/ALLOW_EMPTY_PASSWORD"), "yes");
+}
+
+#[test]
+fn apps_that_shared_a_user_get_one_each() {
+    let file = "services:
+  db: { image: postgres, environment: { POSTGRES_USER: admin, POSTGRES_DB: spare } }
+  one: { image: web, environment: { MAIN: 'postgres://admin:x@db/one', CACHE: 'postgres://admin:x@db/cache' } }
+  two: { image: web, environment: { MAIN: 'postgres://admin:x@db/two' } }
+  three: { image: web, environment: { MAIN: 'postgres://admin:x@db/cache' } }
+";
+    let done = import(&[("compose.yaml", file)], "compose.yaml");
+    let owners = [("one", "admin"), ("cache", "admin"), ("two", "two"), ("spare", "admin")];
+    assert_eq!(
+        done.at("db/databases"),
+        &json!(owners.map(|(name, owner)| json!({ "name": name, "owner": owner })))
+    );
+    assert_eq!([done.at("one/env/MAIN"), done.at("two/env/MAIN")], ["${uses:db.url}"; 2]);
+    assert_eq!(
+        [done.at("one/env/CACHE"), done.at("three/env/MAIN")],
+        ["postgres://admin:${uses:db.password}@db/cache"; 2]
+    );
 }

@@ -1,6 +1,7 @@
 //! The settings of an application's container: image, command, variables, privileges and limits.
 
-use muster_model::image::is_image_name;
+use muster_model::image::reference::Reference;
+use muster_model::image::{is_digest, is_image_name};
 use muster_model::spec::{Size, Span};
 use muster_model::time::Millis;
 
@@ -85,17 +86,35 @@ pub fn words(service: &Node) -> Vec<String> {
     words
 }
 
+fn is_valid_image(image: &str) -> bool {
+    let Reference { path, tag, suffix, .. } = Reference::parse(image);
+    let is_edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_part = |part: &str| {
+        part.starts_with(is_edge) && part.ends_with(is_edge) && !part.contains(char::is_uppercase)
+    };
+    is_image_name(image)
+        && path.split('/').all(is_part)
+        && !tag.is_empty()
+        && !tag.starts_with(['.', '-'])
+        && !tag.contains([':', '/'])
+        && suffix.is_none_or(|digest| digest.strip_prefix("sha256:").is_some_and(is_digest))
+}
+
 fn image(cx: &mut Context<'_>, service: &Node, generated: &str) -> String {
     let written = service.take("image");
     let image = written
         .map_or_else(|| generated.to_owned(), |node| cx.text(node).trim().trim_end_matches(':').to_owned());
-    let image = match written.filter(|_| !is_image_name(&image)) {
+    let image = match written.filter(|_| !is_valid_image(&image)) {
         Some(node) if node.raw().is_some_and(marks::has_marks) => {
             cx.report.todo(&node.origin, "the image name is incomplete; correct `image`");
             generated.to_owned()
         }
         Some(node) => {
-            cx.report.fail(&node.origin, "invalid image name", "write [REGISTRY/]NAME[:TAG]");
+            cx.report.fail(
+                &node.origin,
+                "invalid image name",
+                "write [REGISTRY/]NAME[:TAG], with the name in lower case",
+            );
             image
         }
         None => image,
@@ -195,7 +214,9 @@ fn environment(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut Ap
 fn privileges(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
     let user = service.take("user").map(Node::text).map(|user| user.trim_matches(':').to_owned());
     let is_part = |part: &str| {
-        (1..=32).contains(&part.len()) && part.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        let is_name = part.len() <= 32 && part.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+        (is_name || part.parse::<i32>().is_ok_and(|id| id >= 0))
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
     };
     let user = user.filter(|user| user.splitn(2, ':').all(is_part));
     if let Some(node) =
@@ -208,7 +229,7 @@ fn privileges(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App
         Some(user) if ["0", "0:0", "root:root"].contains(&user.as_str()) => {
             Field::new("user", Setting::text("root"))
         }
-        Some(user) if user.parse::<u32>().is_ok() => {
+        Some(user) if user.parse::<u32>().is_ok_and(|id| id > 0) => {
             Field::new("user", Setting::bare(user.trim_start_matches('0')))
         }
         Some(user) => Field::new("user", Setting::text(user)),

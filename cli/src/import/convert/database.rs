@@ -2,7 +2,7 @@
 
 use muster_model::image::reference::Reference;
 
-use super::{Context, catalog, container, image_of, storage};
+use super::{Context, catalog, container, image_of, names, storage};
 use crate::import::compose::input;
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax::{self, MountKind};
@@ -395,7 +395,8 @@ pub fn finish(cx: &mut Context<'_>, platform: &mut Platform) {
         database.buckets.extend(buckets.iter().cloned());
         let is_named = database.declared.database != "postgres" && database.declared.database != "root";
         if database.engine.is_sql() && (is_named || database.owners.is_empty()) {
-            grant(database, None, None, None);
+            let first = database.owners.first().map(|(_, owner)| owner.clone());
+            grant(database, None, None, first.as_deref());
         }
         if !platform.apps.is_empty() && platform.apps.iter().all(|app| app.used(&database.name).is_none()) {
             let message = "no service refers to it. If an app has this host name built in, give it `uses`, the network and the login";
@@ -438,8 +439,18 @@ pub fn grant(
     let name = identifier(database.unwrap_or(&declared.database), &DATABASES);
     let name =
         name.or_else(|| identifier(&declared.database, &DATABASES)).unwrap_or_else(|| "app".to_owned());
-    let candidates = [current, user, Some(&declared.user), Some(&name)];
-    let user = candidates.into_iter().flatten().find_map(|user| identifier(user, &USERS));
-    let owner = server.owners.entry(name.clone()).or_insert_with(|| user.unwrap_or_else(|| "app".to_owned()));
-    (owner.clone(), name)
+    if let Some((_, owner)) = server.owners.iter().find(|(known, _)| *known == name) {
+        return (owner.clone(), name);
+    }
+    // Each application gets a user of its own, since a user has one connection string.
+    let is_taken = |user: &str| server.owners.iter().any(|(_, owner)| *owner == user.replace('-', "_"));
+    let free = [user, Some(&declared.user), Some(&name)]
+        .into_iter()
+        .flatten()
+        .filter_map(|user| identifier(user, &USERS))
+        .find(|user| !is_taken(user))
+        .unwrap_or_else(|| names::unique("app", is_taken).replace('-', "_"));
+    let owner = current.map_or(free, str::to_owned);
+    server.owners.push((name.clone(), owner.clone()));
+    (owner, name)
 }

@@ -145,7 +145,8 @@ fn adopt(cx: &mut Context<'_>, owner: &mut App, mut job: App) {
 /// A job sees what its application mounts, so the application mounts what the job needs.
 fn merge_mounts(cx: &mut Context<'_>, owner: &mut App, job: &mut App) {
     let conflict = "a job has the mounts of its app, which differ here; adjust the job's command";
-    for volume in std::mem::take(&mut job.volumes) {
+    // A volume that only the image declares holds nothing that a job must keep.
+    for volume in std::mem::take(&mut job.volumes).into_iter().filter(|volume| volume.origin.key != "image") {
         let is_free = !owner.mounts(&volume.path);
         match owner.volumes.iter_mut().find(|known| known.identity == volume.identity) {
             Some(known) if known.path == volume.path => known.read_only &= volume.read_only,

@@ -79,7 +79,8 @@ impl Link<'_, '_> {
         self.complete(app, &stems, &user, database.as_deref());
         self.rewrite_the_rest(app, &user);
         self.report(app, &origin, &user);
-        app.uses.extend(self.login);
+        let is_default = |name: &String| self.server.is_default(name);
+        app.uses.extend(self.login.map(|login| Use { database: login.database.filter(is_default), ..login }));
         // A managed database takes longer to start than a container did.
         if !app.depends_on.contains(&self.server.name) {
             app.depends_on.push(self.server.name.clone());
@@ -191,7 +192,7 @@ impl Link<'_, '_> {
             );
             if current.is_none() && was != (owner.as_str(), name.as_str()) {
                 let message = format!(
-                    "logs in to `{}` as `{owner}`, the owner of the database `{name}`: Muster has no superuser for apps, and only lower-case names",
+                    "logs in to `{}` as `{owner}`, the owner of the database `{name}`. Names are in lower case, and there is no superuser",
                     self.server.name
                 );
                 self.cx.report.changed(origin, message);
@@ -274,6 +275,7 @@ impl Link<'_, '_> {
             && is_standard
             && takes_login
             && self.login.as_ref().is_some_and(|login| login.database == database)
+            && database.as_ref().is_none_or(|name| self.server.is_default(name))
         {
             self.has_password = true;
             return vec![(url.whole.clone(), self.part("url"))];

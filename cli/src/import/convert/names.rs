@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::import::compose::node::Node;
 
 /// Leaves room for the suffixes of child services.
-const LEN_MAX: usize = 40;
+const LEN_MAX: usize = 44;
 /// Suffixes of the names that a database takes for itself.
 const CHILD_ROLES: [&str; 6] = ["proxy", "etcd", "read", "arbitrator", "metrics", "relay"];
 

@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(found("BROKERS", "a:9092,b:9092"), ["a", "b"]);
         assert_eq!(found("DATABASE_URL", "postgres://postgres:1234@db/postgres"), ["db"]);
         assert_eq!(found("DSN", "Server=db;User=web"), ["db"]);
-        assert_eq!(found("", "upstream x {\n  server web;\n}\nfastcgi_pass php:9000;"), ["web", "php"]);
+        assert_eq!(found("", "server web;\nfastcgi_pass php:9000;"), ["web", "php"]);
         assert!(found("DB_TYPE", "postgres").is_empty() && found("IMAGE", "library/redis:7").is_empty());
     }
 

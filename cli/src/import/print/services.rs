@@ -47,11 +47,11 @@ fn some<const N: usize>(entries: [(&str, Option<Setting>); N]) -> Setting {
 
 fn accounts(database: &Database) -> Vec<Field> {
     let named = |name: &String| Setting::map([("name", Setting::text(name))]);
-    let users: BTreeSet<&String> = database.owners.values().collect();
-    let owned = |(name, owner): (&String, &String)| {
+    let users: BTreeSet<&String> = database.owners.iter().map(|(_, owner)| owner).collect();
+    let owned = |(name, owner): &(String, String)| {
         Setting::map([("name", Setting::text(name)), ("owner", Setting::text(owner))])
     };
-    let extensions = database.owners.keys().flat_map(|within| {
+    let extensions = database.owners.iter().flat_map(|(within, _)| {
         let extension = move |name: &String| {
             Setting::map([("name", Setting::text(name)), ("database", Setting::text(within))])
         };
