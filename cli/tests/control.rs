@@ -567,6 +567,16 @@ async fn a_drill_calls_for_its_fault_says_so_and_undoes_it() {
 }
 
 #[tokio::test]
+async fn a_coordinator_of_0_1_is_named_as_the_cause_when_a_tunnel_or_a_format_is_missing() {
+    let world = World::new(1, 1).await;
+    for command in [&["tunnel", "pg-main"][..], &["conn", "pg-main", "--format", "url"]] {
+        let (exit, out, err) = world.run(command).await;
+        assert_eq!((exit, out.as_str()), (Exit::Error, ""), "{err}");
+        assert!(err.contains("the coordinator is too old"), "{err}");
+    }
+}
+
+#[tokio::test]
 async fn a_program_inside_a_member_prints_and_its_failure_is_ours() {
     let world = World::new(1, 1).await;
     let (exit, out, err) = world.run(&["exec", "web/2", "--", "ls", "-l"]).await;

@@ -114,7 +114,7 @@ pub fn require_set(services: &[ServiceView]) -> Result<()> {
 }
 
 /// Stores a value, or has one generated. `None` if the secret already had this value.
-async fn store(client: &Client, name: &Name, value: Option<Vec<u8>>) -> Result<Option<LogIndex>> {
+pub async fn store(client: &Client, name: &Name, value: Option<Vec<u8>>) -> Result<Option<LogIndex>> {
     let request = SetSecretRequest {
         caller: client.caller(),
         name: name.to_string(),

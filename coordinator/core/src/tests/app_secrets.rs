@@ -184,6 +184,7 @@ fn what_0_1_would_misread_waits_for_the_upgrade() {
     for (service, key) in [
         (json!({ "kind": "gateway" }), "kind"),
         (app(json!({ "routes": [{ "host": "a.example", "port": 80 }] })), "routes"),
+        (app(json!({ "update": { "drain": "1s" } })), "update.drain"),
         (json!({ "kind": "postgres", "publish": {} }), "publish"),
         (json!({ "kind": "postgres", "users": ["app"] }), "users"),
         (json!({ "kind": "redis", "maxmemory": "64m" }), "maxmemory"),

@@ -111,6 +111,15 @@ fn a_new_owner_goes_to_the_data_of_its_borrower() {
 }
 
 #[test]
+fn a_cordon_does_not_keep_a_borrower_from_its_volume() {
+    let mut world = running(&pair(json!({})));
+    let at = host(&world.state, "web");
+    world.must(CommandKind::SetScheduling { host: at, scheduling: Scheduling::Cordoned, outage: false });
+    world.apply_spec(&pair(json!({ "volumes": [media()] })));
+    world.run_until("it moves", |state| shares(state, "cron"));
+}
+
+#[test]
 fn neither_a_drain_nor_a_removal_separates_them() {
     let mut world = running(&pair(json!({ "volumes": [media()] })));
     let (at, member) = (host(&world.state, "web"), world.state.members_of(&name("cron"))[&1].0);

@@ -160,7 +160,7 @@ impl Configurable for App {
         if old.user == new.user || old.own_volumes().next().is_none() {
             return Ok(());
         }
-        let message = format!("the volumes of `{name}` are owned by user `{}`", old.user);
+        let message = format!("the volumes of `{name}` are owned by user {}", old.user);
         Err(Problem::new(
             "user",
             message,

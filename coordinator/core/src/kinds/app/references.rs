@@ -106,7 +106,13 @@ impl Scope {
     pub fn new(uses: &[Use], platform: &PlatformSpec) -> Self {
         let connection = |using: &Use| {
             let spec = platform.services.get(&using.service);
-            (using.service.clone(), spec.and_then(|spec| connection(using, spec)).unwrap_or_default())
+            let mut found = spec.and_then(|spec| connection(using, spec)).unwrap_or_default();
+            // A used service keeps its name, even if that is this one's name for reads.
+            let taken = |host: &str| uses.iter().any(|other| other.service != using.service && other.service.as_str() == host);
+            if found.part("read-host").is_some_and(taken) {
+                found.parts.retain(|(part, _)| !part.starts_with("read-"));
+            }
+            (using.service.clone(), found)
         };
         Self { connections: uses.iter().map(connection).collect() }
     }

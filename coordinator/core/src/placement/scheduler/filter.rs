@@ -41,9 +41,11 @@ fn up(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
     pass_if(host.is_up(), || Exclusion::Down)
 }
 
-fn open(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+fn open(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
     match host.scheduling {
         Scheduling::Open => Ok(()),
+        // It can run only where its volumes are, and they stay: a scheduled job must not stop because of a cordon.
+        Scheduling::Cordoned | Scheduling::Draining if !owners(request.row).is_empty() => Ok(()),
         Scheduling::Cordoned => Err(Exclusion::Cordoned),
         Scheduling::Draining => Err(Exclusion::Draining),
         Scheduling::Maintenance => Err(Exclusion::Maintenance),

@@ -19,14 +19,14 @@ pub fn read_env(fields: &mut Fields<'_>) -> BTreeMap<String, String> {
     }
     for (name, value) in &env {
         let path = path_of(name);
-        let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        let word = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
         if name.is_empty()
             || name.len() > 128
             || !name.chars().all(word)
             || name.starts_with(|c: char| c.is_ascii_digit())
         {
-            fields.problem(&path, "invalid variable name", "use A-Z, 0-9 and `_`");
-        } else if holds_secret(name) && !value.is_empty() && !has_reference(value) {
+            fields.problem(&path, "invalid variable name", "use letters, digits, `_` and `.`");
+        } else if holds_secret(name) && !value.is_empty() && !is_boolean(value) && !has_reference(value) {
             fields.problem(
                 &path,
                 "a literal secret is not allowed in the environment, which `docker inspect` shows",
@@ -48,6 +48,11 @@ pub fn path_of(name: &str) -> String {
 /// The setting `env` as a mapping; empty if it is none.
 pub fn normalized(env: &Value) -> Map<String, Value> {
     env.as_object().cloned().unwrap_or_default()
+}
+
+/// A switch such as `ALLOW_EMPTY_PASSWORD=yes` holds no secret.
+fn is_boolean(value: &str) -> bool {
+    ["true", "false", "yes", "no"].contains(&value.to_ascii_lowercase().as_str())
 }
 
 /// Whether a variable of this name is there to hold a secret itself (`..._FILE` names a file with it).
