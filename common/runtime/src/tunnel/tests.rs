@@ -104,7 +104,9 @@ async fn a_stalled_connection_stops_its_sender_and_no_other_connection() {
 #[tokio::test]
 async fn a_reset_and_a_lost_stream_do_not_look_like_the_end_of_the_data() {
     let tunnel = Tunnel::new(false).await;
-    let (mut client, server) = tunnel.connect().await;
+    let (mut client, mut server) = tunnel.connect().await;
+    server.write_all(b"!").await.unwrap();
+    client.read_u8().await.unwrap();
     set_socket_linger(&server, Some(Duration::ZERO)).unwrap();
     drop(server);
     assert_eq!(read_all(&mut client).await, Err(ErrorKind::ConnectionReset));

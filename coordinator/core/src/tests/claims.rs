@@ -127,3 +127,25 @@ fn claims_survive_the_rollback_of_either_service() {
     assert_eq!(*stored, *world.state.services[&name("db")].spec);
     assert_eq!(claims::stored(stored).unwrap().len(), 2, "{:?}", stored.settings.get(KEY));
 }
+
+#[test]
+fn an_adopted_app_brings_its_claim_and_an_adopted_provider_keeps_its_claims() {
+    let mut before = world();
+    apply_file(&mut before, &file("kind: postgres", &["database: shop"]));
+    for (adopted, provider_exists) in [("app0", true), ("db", false)] {
+        let mut world = world();
+        if provider_exists {
+            apply_file(&mut world, &file("kind: postgres", &[]));
+        }
+        world.must(CommandKind::AdoptService(Box::new(crate::state::command::Adoption {
+            declared: Default::default(),
+            service: name(adopted),
+            services: BTreeMap::from([(name(adopted), before.state.services[&name(adopted)].clone())]),
+            networks: BTreeMap::new(),
+            blocks: Vec::new(),
+            secrets: BTreeMap::new(),
+            members: BTreeMap::new(),
+        })));
+        assert_eq!(part(&world, Some("shop"), "database").as_deref(), Some("shop"), "{adopted}");
+    }
+}

@@ -10,6 +10,7 @@ mod certificates;
 mod claims;
 mod compat;
 mod connections;
+mod dependencies;
 mod drill_steps;
 mod drills;
 mod dry;
@@ -23,6 +24,7 @@ mod going_back;
 mod guards;
 mod history;
 mod host_entries;
+mod jobs;
 mod leaving;
 mod links;
 mod liveness;
@@ -48,6 +50,7 @@ mod replace_steps;
 mod resumed;
 mod rotation;
 mod routes;
+mod runs;
 mod scale;
 mod secret_entries;
 mod service_entries;
@@ -57,7 +60,9 @@ mod spares;
 mod spec_entries;
 mod starting;
 mod steps;
+mod stopped;
 mod stops;
+mod surge;
 mod what_if;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,6 +126,8 @@ pub struct World {
     pub locks: locks::Locks,
     /// If present, commands are proposed as for a group with coordinators of 0.1, and are collected here.
     pub downgraded: Option<Vec<Command>>,
+    /// What gateways load, and how jobs end.
+    pub programs: runs::Programs,
 }
 
 muster_model::reasons! {
@@ -175,6 +182,7 @@ impl World {
             running: BTreeMap::new(),
             locks: locks::Locks::default(),
             downgraded: None,
+            programs: runs::Programs::default(),
         };
         world.must(CommandKind::Init { id: "f00d".to_owned(), name: name("demo") });
         for number in 1..=hosts {
@@ -282,7 +290,7 @@ impl World {
         let mut members = Vec::new();
         for member in &plan.members {
             let seen = match member.run {
-                Run::Running => Some(self.see(member)),
+                Run::Running => Some(self.see(member)).map(|seen| self.programs.see(member, seen)),
                 Run::Stopped if self.refuses_stop(member) => {
                     self.running.get(&member.member).cloned().map(|ran| self.refuses(member, ran))
                 }

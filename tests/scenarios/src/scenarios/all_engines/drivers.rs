@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::run::Scenario;
-use crate::scenarios::network::audiences::container;
 use crate::specs;
 
 const fn scenario(name: &'static str, act: fn(&Platform) -> Result<Value>) -> Scenario {
@@ -53,14 +52,13 @@ fn run(platform: &Platform, kind: &str, settings: &str, parts: &str) -> Result<V
     })?;
     let victim = step("move the primary to a proxy's host", || victim(platform, kind))?;
     let home = platform.hosts()?.into_iter().find(|host| host.name() != victim.name()).context("one host")?;
-    let id = step("start the drivers", || {
+    step("start the drivers", || {
         platform.apply(&specs::platform(&platform.settings, &[service, app(kind, parts, &home)]))?;
-        let member = platform.wait_healthy(APP, WHOLE)?.members.into_iter().next().context("no member")?;
-        container(&home, &member)
+        platform.wait_healthy(APP, WHOLE)
     })?;
     let report = || -> Result<Report> {
-        let command = ["exec", &id, "python3", "/drivers/drivers.py", "report", kind];
-        Ok(serde_json::from_str(&home.docker(&command, Duration::from_secs(60))?)?)
+        let command = ["exec", &format!("{APP}/1"), "--", "python3", "/drivers/drivers.py", "report", kind];
+        Ok(serde_json::from_str(&platform.cli.run(&command)?)?)
     };
     let progress = |since: &Report| {
         wait("writes of every driver", WHOLE, || {
@@ -120,11 +118,12 @@ fn victim(platform: &Platform, kind: &str) -> Result<Host> {
         return platform.testbed.host(proxies.first().context("no proxy")?.host.as_str());
     }
     let has_proxy = |host: &str| proxies.iter().any(|proxy| proxy.host.as_str() == host);
-    let (_, host) = platform.leader(SERVICE)?;
-    if has_proxy(host.name()) {
-        return Ok(host);
-    }
     let members = platform.service(SERVICE)?.members;
+    let primary = members.iter().find(|member| matches!(member.role.as_deref(), Some("leader" | "master")));
+    let host = primary.context("no primary")?.host.as_str();
+    if has_proxy(host) {
+        return platform.testbed.host(host);
+    }
     let next = members.iter().find(|member| has_proxy(member.host.as_str())).context("no member beside a proxy")?;
     platform.cli.run(&["--yes", "service", "switchover", SERVICE, "--to", &next.slot.to_string()])?;
     platform.wait_healthy(SERVICE, WHOLE)?;
