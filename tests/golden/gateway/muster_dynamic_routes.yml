@@ -5,6 +5,7 @@
     "api_1_response-headers": {"headers": {"customResponseHeaders": {"X-Frame-Options": "DENY"}}}
     "api_1_strip": {"stripPrefix": {"prefixes": ["/api"]}}
     "api_4_auth": {"forwardAuth": {"address": "http://127.1.0.5:8082/auth?for=shop", "authResponseHeaders": ["X-User"], "maxResponseBodySize": 1048576, "preserveLocationHeader": true, "trustForwardHeader": false}}
+    "api_4_auth-service_headers": {"headers": {"customRequestHeaders": {"X-Real-Ip": ""}}}
     "api_4_forged-headers": {"headers": {"customRequestHeaders": {"X-User": "", "X_User": ""}}}
     "api_4_proxied_auth": {"forwardAuth": {"address": "http://127.1.0.5:8082/auth?for=shop", "authResponseHeaders": ["X-User"], "maxResponseBodySize": 1048576, "preserveLocationHeader": true, "trustForwardHeader": true}}
     "api_4_proxied_forged-headers": {"headers": {"customRequestHeaders": {"X-Forwarded-Host": "", "X-Forwarded-Method": "", "X-Forwarded-Prefix": "", "X-Forwarded-Uri": "", "X-User": "", "X_User": ""}}}
@@ -23,7 +24,7 @@
   "routers":
     "api_1_http": {"entryPoints": ["http"], "middlewares": ["redirect", "api_1_response-headers", "api_1_strip", "api_1_request-headers", "retry"], "priority": 10008, "rule": "Host(`shop.example.com`) && (Path(`/api`) || PathPrefix(`/api/`))", "service": "api_8000_http"}
     "api_1_https": {"entryPoints": ["https"], "middlewares": ["api_1_response-headers", "api_1_strip", "api_1_request-headers", "retry"], "priority": 10008, "rule": "Host(`shop.example.com`) && (Path(`/api`) || PathPrefix(`/api/`))", "service": "api_8000_http", "tls": {}}
-    "api_4_auth-service_internal": {"entryPoints": ["internal"], "middlewares": ["retry"], "priority": 2, "rule": "Host(`127.1.0.5`) && ClientIP(`127.0.0.0/8`)", "service": "gate_4180_http_auth"}
+    "api_4_auth-service_internal": {"entryPoints": ["internal"], "middlewares": ["api_4_auth-service_headers", "retry"], "priority": 2, "rule": "Host(`127.1.0.5`) && ClientIP(`127.0.0.0/8`)", "service": "gate_4180_http_auth"}
     "api_4_http": {"entryPoints": ["http"], "middlewares": ["redirect", "api_4_forged-headers", "api_4_auth", "retry"], "priority": 10000, "rule": "Host(`sso.example.com`)", "service": "api_8000_http"}
     "api_4_https": {"entryPoints": ["https"], "middlewares": ["api_4_forged-headers", "api_4_auth", "retry"], "priority": 10000, "rule": "Host(`sso.example.com`)", "service": "api_8000_http", "tls": {}}
     "api_4_proxied_http": {"entryPoints": ["http"], "middlewares": ["redirect", "api_4_proxied_forged-headers", "api_4_proxied_auth", "retry"], "priority": 10001, "rule": "Host(`sso.example.com`) && (ClientIP(`10.0.0.0/24`))", "service": "api_8000_http"}
