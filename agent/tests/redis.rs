@@ -198,7 +198,12 @@ impl World {
     }
 
     fn target(&self, node: &Node) -> Target {
-        Target { address: Some(node.address()), container: None, launcher: false, secrets: Arc::clone(&self.secrets) }
+        Target {
+            address: Some(node.address()),
+            container: None,
+            launcher: false,
+            secrets: Arc::clone(&self.secrets),
+        }
     }
 
     /// What the coordinator would store of one member.

@@ -2,13 +2,16 @@
 
 mod audit;
 mod ca;
+mod conn;
 mod drill;
 mod host;
 mod image;
+mod import;
 mod net;
 mod platform;
 #[cfg(test)]
 mod reference;
+mod secret;
 mod service;
 
 use std::path::PathBuf;
@@ -22,11 +25,14 @@ use crate::console::Format;
 
 pub use audit::{AuditArgs, AuditCommand, ExposureArgs};
 pub use ca::CaCommand;
+pub use conn::{ConnArgs, ConnFormat, LoginArgs, TunnelArgs};
 pub use drill::{DrillArgs, DrillCommand};
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
 pub use image::{BuildArgs, ImageCommand, PushArgs, RegistryCommand};
+pub use import::{ComposeArgs, ImportCommand};
 pub use net::NetCommand;
 pub use platform::{AddArgs, CreateArgs, PlatformCommand, SetupArgs, SshArgs, UpgradeArgs};
+pub use secret::{SecretCommand, SetSecretArgs};
 pub use service::{DataArgs, ServiceCommand};
 
 /// The version and the commit of this binary.
@@ -41,6 +47,7 @@ Usage: muster [OPTIONS] COMMAND
 Define
   platform     Create a platform from empty servers, over SSH
   init         Print a commented spec to start from
+  import       Print a spec for a Docker Compose project
   plan         Show what a spec would change, without changing anything
   apply        Apply a spec and wait until all services are healthy
 
@@ -52,6 +59,7 @@ Inspect
   events       Show recent events
   op           List, watch, continue or cancel operations
   conn         Print a service's connection strings
+  tunnel       Forward a port on this machine to a service
   metrics      List Prometheus scrape targets
   ca           Print or rotate the platform's CA certificate
   explain      Explain the state of a service or host
@@ -60,7 +68,7 @@ Inspect
 
 Operate
   service      Switch over, restart, replace, scale, update, roll back or remove a service
-  secret       List or rotate passwords
+  secret       List, set or rotate secrets and passwords
   drill        Inject a fault and measure downtime and lost writes
   host         Add, list, cordon, drain, reboot or remove hosts
   net          Check the mesh between hosts
@@ -143,6 +151,9 @@ pub enum Command {
     Platform(PlatformCommand),
     /// Print a commented spec to start from
     Init(InitArgs),
+    /// Print a spec for a Docker Compose project
+    #[command(subcommand)]
+    Import(ImportCommand),
     /// Show what a spec would change, without changing anything
     ///
     /// Exit code 0: nothing would change. 2: something would. 3: it would be refused. 1: the spec is invalid.
@@ -199,16 +210,9 @@ The command is recorded in the audit log: keep secrets out of arguments.")]
     #[command(subcommand)]
     Op(OpCommand),
     /// Print a service's connection strings
-    Conn {
-        /// The service
-        service: Name,
-        /// Connect as this user of the service
-        #[arg(long)]
-        user: Option<String>,
-        /// Where the client keeps the platform's CA certificate (see `muster ca`) [default: beside the context]
-        #[arg(long, value_name = "FILE")]
-        ca: Option<String>,
-    },
+    Conn(ConnArgs),
+    /// Forward a port on this machine to a service
+    Tunnel(TunnelArgs),
     /// List Prometheus scrape targets; `-o json` prints a file for `file_sd_configs`
     Metrics {
         /// Only this service
@@ -220,7 +224,7 @@ The command is recorded in the audit log: keep secrets out of arguments.")]
         #[command(subcommand)]
         command: Option<CaCommand>,
     },
-    /// List or rotate passwords
+    /// List, set or rotate secrets and passwords
     #[command(subcommand)]
     Secret(SecretCommand),
     /// Explain the state of a service or host: placement, what it waits for, recent events
@@ -383,34 +387,6 @@ pub enum OpCommand {
         #[arg(value_parser = operation)]
         id: OperationId,
     },
-}
-
-/// Verbs of `secret`.
-#[derive(Debug, Subcommand)]
-pub enum SecretCommand {
-    /// List secrets with their versions and ages, and the effect of rotating each
-    Ls {
-        /// Only this service
-        service: Option<Name>,
-    },
-    /// Rotate a service's passwords while it is running
-    #[command(after_help = "\
-Examples:
-  muster secret rotate pg-main            every password of the service that can be changed without an interruption
-  muster secret rotate pg-main/app        that of the user `app`; `muster conn pg-main --user app` prints the new one
-  muster secret rotate files/root         interrupts: says for how long, and asks")]
-    Rotate {
-        /// The service, or one of its users, or one of the passwords that `secret ls` lists
-        #[arg(value_name = "SERVICE[/USER]", value_parser = secret)]
-        what: (Name, String),
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
-}
-
-fn secret(text: &str) -> Result<(Name, String), String> {
-    let (service, what) = text.split_once('/').unwrap_or((text, ""));
-    Ok((Name::new(service).map_err(|error| error.to_string())?, what.to_owned()))
 }
 
 /// Whether a command waits.

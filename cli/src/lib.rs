@@ -13,6 +13,7 @@ pub mod diagnostics;
 pub mod drills;
 pub mod exit;
 pub mod images;
+pub mod import;
 pub mod installed;
 pub mod output;
 pub mod pages;

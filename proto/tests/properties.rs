@@ -34,15 +34,15 @@ readers! {
     agents: FromAgent ToAgent AgentHello Welcome Beat Ack DownHost PlanUpdate Keepsake NotLeader LogRequest LogChunk ImageOffer
         ProgramRequest TerminalSize ProgramInput ProgramOutput ProgramEnd
         ImagePartRequest ImagePartReply ImageStateRequest ImageStateReply
-        ImageBuild ImageRequest UploadImageRequest UploadImageReply;
+        TunnelRequest TunnelFrame ImageBuild ImageRequest UploadImageRequest UploadImageReply;
     control: StatusRequest View Caller SpecRequest PlanReply EventsRequest LogsRequest ExecInput ExecBegin TerminalSize ExecOutput ExecEnd LogData
         SetSchedulingRequest RemoveHostRequest Changed StartOperationRequest Started SteerOperationRequest
         OperationRequest OperationsRequest RemoveServiceRequest ConnRequest SecretsRequest CreateTokenRequest Token
         IssueOperatorRequest OperatorsRequest RevokeRequest Revoked Issued ExplainRequest WhatIfRequest
         CoordinatorsRequest CaRequest RotateCaRequest RemoveCoordinatorRequest SaveSnapshotRequest SnapshotData SettleHostRequest
         AdoptServiceRequest Adopted ReleaseBrakeRequest BeginImageRequest SendImageRequest ImagePushRequest ImageUpload
-        ImagesRequest NetRequest ImageBuild PlanImagesRequest ApplyPinnedRequest UpdateImageRequest
-        RegistryLoginRequest RegistryLogoutRequest RegistriesRequest;
+        TunnelInput TunnelBegin TunnelOutput ImagesRequest NetRequest ImageBuild PlanImagesRequest ApplyPinnedRequest UpdateImageRequest
+        SetSecretRequest SecretRequest SecretValue RegistryLoginRequest RegistryLogoutRequest RegistriesRequest;
     identity: HelloRequest Checks HelloReply Findings JoinRequest JoinReply Endpoint RenewRequest RenewReply;
     raft: HelloRequest HelloReply Message SnapshotChunk ProposeRequest ProposeReply Applied NotLeader ReadIndexRequest
         ReadIndexReply;

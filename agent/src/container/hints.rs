@@ -34,8 +34,19 @@ const OPERATIONS: [(&[&str], CrashCause, &[&str]); 4] = [
     (&["chown", "chgrp", "ownership"], CrashCause::Chown, &["CHOWN"]),
     (
         &[
-            "setuid", "setgid", "seteuid", "setegid", "setresuid", "setresgid", "setgroups", "initgroups",
-            "set groups", "group id", "group list", "failed switching to", "change to uid",
+            "setuid",
+            "setgid",
+            "seteuid",
+            "setegid",
+            "setresuid",
+            "setresgid",
+            "setgroups",
+            "initgroups",
+            "set groups",
+            "group id",
+            "group list",
+            "failed switching to",
+            "change to uid",
         ],
         CrashCause::SwitchUser,
         &["SETUID", "SETGID"],
@@ -122,7 +133,8 @@ impl Crash<'_> {
 
     fn read_only(&self, path: Option<&str>) -> Option<CrashCause> {
         let shared = self.rendered.options.shared_volumes.iter().filter(|shared| shared.read_only);
-        let mut mounts = shared.map(|shared| &shared.path).chain(self.rendered.files.iter().map(|file| &file.path));
+        let mut mounts =
+            shared.map(|shared| &shared.path).chain(self.rendered.files.iter().map(|file| &file.path));
         if path.is_some_and(|path| mounts.any(|mount| Path::new(path).starts_with(mount))) {
             return Some(CrashCause::ReadOnlyMount);
         }
@@ -139,8 +151,11 @@ impl Crash<'_> {
             return (line.ends_with(EACCES) && !self.has("DAC_OVERRIDE")).then_some(CrashCause::AccessDenied);
         };
         let executes = self.code == i64::from(protocol::EXIT_NOT_EXECUTABLE) || line.contains(EXEC);
-        let mut unseeded =
-            self.rendered.volumes.iter().filter(|volume| !self.rendered.options.seeded_volumes.contains(&volume.name));
+        let mut unseeded = self
+            .rendered
+            .volumes
+            .iter()
+            .filter(|volume| !self.rendered.options.seeded_volumes.contains(&volume.name));
         if executes && self.on_tmpfs(path) {
             Some(CrashCause::NoExec)
         } else if self.rendered.files.iter().any(|file| file.path == path) {

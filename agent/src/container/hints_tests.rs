@@ -19,15 +19,31 @@ fn hint(rendered: &Rendered, root: bool, log: &str) -> Option<(CrashCause, Strin
 #[test]
 fn common_errors_give_their_cause_and_path() {
     for (line, cause, path) in [
-        (r#"nginx: [emerg] mkdir() "/var/cache/nginx/a" failed (30: Read-only file system)"#, ReadOnlyRoot, "/var/cache/nginx/a"),
-        ("/entrypoint.sh: 88: cannot create /etc/php/a.ini: Read-only file system", ReadOnlyRoot, "/etc/php/a.ini"),
+        (
+            r#"nginx: [emerg] mkdir() "/var/cache/nginx/a" failed (30: Read-only file system)"#,
+            ReadOnlyRoot,
+            "/var/cache/nginx/a",
+        ),
+        (
+            "/entrypoint.sh: 88: cannot create /etc/php/a.ini: Read-only file system",
+            ReadOnlyRoot,
+            "/etc/php/a.ini",
+        ),
         ("/entrypoint.sh: line 3: a.ini: Read-only file system", ReadOnlyRoot, ""),
         ("Error: EROFS: read-only file system, mkdir '/home/node/.cache'", ReadOnlyRoot, "/home/node/.cache"),
         ("OSError: [Errno 30] Read-only file system: '/app/db'", ReadOnlyRoot, "/app/db"),
         ("mkdir: cannot create directory ‘/srv/a’: Permission denied", AccessDenied, "/srv/a"),
-        ("fopen(/srv/a): Failed to open stream: Permission denied in /app/index.php on line 3", AccessDenied, "/srv/a"),
+        (
+            "fopen(/srv/a): Failed to open stream: Permission denied in /app/index.php on line 3",
+            AccessDenied,
+            "/srv/a",
+        ),
         ("tar: index.php: Cannot open: Permission denied", AccessDenied, ""),
-        (r#"nginx: [emerg] chown("/var/cache/a", 101) failed (1: Operation not permitted)"#, Chown, "/var/cache/a"),
+        (
+            r#"nginx: [emerg] chown("/var/cache/a", 101) failed (1: Operation not permitted)"#,
+            Chown,
+            "/var/cache/a",
+        ),
         ("chmod: changing permissions of '/srv': Operation not permitted", Chmod, "/srv"),
         ("2026/01/02 03:04:05 [emerg] 8#8: setgid(33) failed (1: Operation not permitted)", SwitchUser, ""),
         ("su-exec: setgroups: Operation not permitted", SwitchUser, ""),
@@ -37,9 +53,17 @@ fn common_errors_give_their_cause_and_path() {
         ("exec /usr/bin/caddy: operation not permitted", BindPort, "/usr/bin/caddy"),
         ("/libexec/stage0: 80: exec: /run/s6/bin/init: Permission denied", NoExec, "/run/s6/bin/init"),
         ("Error: /tmp/lib.so: failed to map segment from shared object", NoExec, "/tmp/lib.so"),
-        ("muster-launcher: cannot execute /app: No such file or directory (os error 2)", ProgramNotFound, "/app"),
+        (
+            "muster-launcher: cannot execute /app: No such file or directory (os error 2)",
+            ProgramNotFound,
+            "/app",
+        ),
         ("[FATAL tini (7)] exec /app failed: Permission denied", ProgramNotExecutable, "/app"),
-        ("muster-launcher: cannot read /.muster/env: Permission denied (os error 13)", Launcher, "/.muster/env"),
+        (
+            "muster-launcher: cannot read /.muster/env: Permission denied (os error 13)",
+            Launcher,
+            "/.muster/env",
+        ),
     ] {
         let log = format!("cp: /earlier: Permission denied\n{line}\nexiting\n");
         assert_eq!(hint(&fixtures::rendered(), false, &log), Some((cause, path.to_owned())), "{line}");
@@ -48,7 +72,9 @@ fn common_errors_give_their_cause_and_path() {
 
 #[test]
 fn unrelated_errors_give_no_hint() {
-    for line in ["ERROR: permission denied for table orders", "ping: Operation not permitted", "panic: /a", ""] {
+    for line in
+        ["ERROR: permission denied for table orders", "ping: Operation not permitted", "panic: /a", ""]
+    {
         assert_eq!(hint(&fixtures::rendered(), false, line), None, "{line}");
     }
 }
@@ -83,9 +109,15 @@ fn mounts_have_causes_of_their_own() {
 
 #[test]
 fn no_secret_is_reported_as_a_path() {
-    for subject in ["/srv/hunter2/a", "/k3Yb64", "postgres://app:pw@db/shop", "//app:pw@db", "/a?token=b", "/a\x1b[2J"] {
+    for subject in
+        ["/srv/hunter2/a", "/k3Yb64", "postgres://app:pw@db/shop", "//app:pw@db", "/a?token=b", "/a\x1b[2J"]
+    {
         let line = format!("open {subject}: read-only file system");
-        assert_eq!(hint(&fixtures::rendered(), false, &line), Some((ReadOnlyRoot, String::new())), "{subject}");
+        assert_eq!(
+            hint(&fixtures::rendered(), false, &line),
+            Some((ReadOnlyRoot, String::new())),
+            "{subject}"
+        );
     }
 }
 

@@ -53,10 +53,13 @@ impl<'a> ImageReader<'a> {
             if !self.runtime.archive(&self.id, &current.to_string_lossy(), &mut archive).await? {
                 return Ok(String::new());
             }
-            let unreadable = |error| EngineError::Refused(format!("cannot read {path} in the image: {error}"));
+            let unreadable =
+                |error| EngineError::Refused(format!("cannot read {path} in the image: {error}"));
             match first_entry(&archive.0).map_err(unreadable)? {
                 Entry::Text(text) => return Ok(text),
-                Entry::Link(target) => current = current.parent().unwrap_or_else(|| Path::new("/")).join(target),
+                Entry::Link(target) => {
+                    current = current.parent().unwrap_or_else(|| Path::new("/")).join(target)
+                }
             }
         }
         Err(EngineError::Refused(format!("too many symbolic links at {path} in the image")))

@@ -68,7 +68,10 @@ pub fn wrap(argv: &[String]) -> Vec<String> {
 ///
 /// # Errors
 /// A secret is missing, or a variable cannot be passed to a program.
-pub fn encode(variables: &BTreeMap<String, String>, secrets: &SecretMap) -> Result<Secret<Vec<u8>>, FilesError> {
+pub fn encode(
+    variables: &BTreeMap<String, String>,
+    secrets: &SecretMap,
+) -> Result<Secret<Vec<u8>>, FilesError> {
     let mut entries = Vec::new();
     for (name, template) in variables {
         let invalid = |problem| FilesError::Variable { name: name.escape_debug().to_string(), problem };
@@ -109,7 +112,10 @@ mod tests {
     #[test]
     fn unusable_variables_are_named_without_their_value() {
         let error = encoded("KEY", b"hunter2\0B=injected").unwrap_err();
-        assert!(error.starts_with("variable KEY contains a NUL byte") && !error.contains("hunter2"), "{error}");
+        assert!(
+            error.starts_with("variable KEY contains a NUL byte") && !error.contains("hunter2"),
+            "{error}"
+        );
         assert!(encoded("KEY", &vec![b'x'; ENTRY_MAX]).unwrap_err().contains("128 KiB"));
         assert!(encoded("A=B", b"x").unwrap_err().contains("invalid name"));
     }

@@ -134,8 +134,11 @@ mod tests {
     fn containers(member: &MemberPlan) -> (NewContainer, NewContainer) {
         let places = Places { files: "/files/1".into(), data: "/members/1".into() };
         let default = profile::container(&fixtures::plan(1, Vec::new()), member, &places, false);
-        let sources =
-            Sources { launcher: "/launcher".into(), variables: "/files/1/env".into(), members: "/members".into() };
+        let sources = Sources {
+            launcher: "/launcher".into(),
+            variables: "/files/1/env".into(),
+            members: "/members".into(),
+        };
         let mut wanted = default.clone();
         apply(&mut wanted, member, &image(), member.rendered.user, &sources).unwrap();
         (default, wanted)

@@ -47,7 +47,8 @@ fn missing(what: &str, name: &str, file: &str) -> String {
 mod tests {
     use super::*;
 
-    const PASSWD: &str = "root:x:0:0::/root:/bin/sh\n# comment\n\nbroken\nnode:x:1000:1001::/home/node:/bin/sh\n";
+    const PASSWD: &str =
+        "root:x:0:0::/root:/bin/sh\n# comment\n\nbroken\nnode:x:1000:1001::/home/node:/bin/sh\n";
     const GROUP: &str = "root:x:0:\nstaff:x:50:node\n";
 
     #[test]

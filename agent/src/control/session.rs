@@ -30,9 +30,9 @@ use tonic::{Code, Streaming};
 
 use crate::control::enroll::hello;
 use crate::control::exec::ExecSessions;
-use crate::control::tunnel::Tunnels;
 use crate::control::identity_dir::{Coordinator, Link};
 use crate::control::logs::Readers;
+use crate::control::tunnel::Tunnels;
 use crate::images::queries::Queries;
 use crate::network::reset::tracker::DownHost;
 use crate::state::persistent::Accepted;

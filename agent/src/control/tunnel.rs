@@ -46,7 +46,8 @@ impl Tunnels {
         let (places, stop) = (Arc::clone(&self.places), self.group.token());
         let run = async move {
             let (to, frames) = mpsc::channel(QUEUE);
-            let first = tokio_stream::once(TunnelFrame { request: request.request, ..TunnelFrame::default() });
+            let first =
+                tokio_stream::once(TunnelFrame { request: request.request, ..TunnelFrame::default() });
             let frames = ReceiverStream::new(frames).map(|frame| TunnelFrame { request: 0, frame });
             let mut client = side_channel::open(&link).await?;
             let from = rpc::within(rpc::CALL, client.tunnel(first.chain(frames))).await?.into_inner();
@@ -56,13 +57,20 @@ impl Tunnels {
             tracing::debug!(%reason, "tunnel ended");
             Ok::<(), Status>(())
         };
-        self.group.spawn("tunnel", OnError::Log, async move { stop.run_until_cancelled(run).await.unwrap_or(Ok(())) });
+        self.group.spawn("tunnel", OnError::Log, async move {
+            stop.run_until_cancelled(run).await.unwrap_or(Ok(()))
+        });
     }
 }
 
 /// The plan is consulted for every connection, because the member may have left and its address been reused.
-async fn connect(shared: Arc<Shared>, places: Arc<Semaphore>, request: TunnelRequest) -> Result<Socket, String> {
-    let address = shared.state().host.member(MemberId(request.member)).map(|member| address(member, request.port));
+async fn connect(
+    shared: Arc<Shared>,
+    places: Arc<Semaphore>,
+    request: TunnelRequest,
+) -> Result<Socket, String> {
+    let address =
+        shared.state().host.member(MemberId(request.member)).map(|member| address(member, request.port));
     let address = address.ok_or("the member is no longer on this host")?;
     let address = address.ok_or_else(|| format!("the member has no client port {}", request.port))?;
     let full = |_| format!("too many tunnel connections on this host (the limit is {HOST_CONNECTIONS_MAX})");
@@ -77,7 +85,9 @@ async fn connect(shared: Arc<Shared>, places: Arc<Semaphore>, request: TunnelReq
 /// Where a member serves this port, if it declares it for clients.
 fn address(member: &MemberPlan, port: u32) -> Option<SocketAddr> {
     let declared = member.rendered.ports.iter().find(|declared| {
-        u32::from(declared.port) == port && declared.protocol == Protocol::Tcp && declared.audience != Audience::Members
+        u32::from(declared.port) == port
+            && declared.protocol == Protocol::Tcp
+            && declared.audience != Audience::Members
     })?;
     let serves = |network| declared.only.as_ref().is_none_or(|only| only == network);
     let place = member.addresses.iter().find(|place| serves(&place.network))?;
@@ -94,7 +104,14 @@ mod tests {
     #[test]
     fn only_declared_client_ports_have_an_address() {
         let mut member = fixtures::member(1);
-        let port = |port, protocol, audience| PortSpec { port, protocol, audience, publish: None, only: None, allow: Vec::new() };
+        let port = |port, protocol, audience| PortSpec {
+            port,
+            protocol,
+            audience,
+            publish: None,
+            only: None,
+            allow: Vec::new(),
+        };
         member.rendered.ports = vec![
             port(5432, Protocol::Tcp, Audience::Network),
             port(8008, Protocol::Tcp, Audience::Members),

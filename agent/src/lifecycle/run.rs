@@ -127,7 +127,13 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
         memory_bytes: info.totalram * u64::from(info.mem_unit),
         mesh_key: mesh_key(state)?,
         architecture: native_architecture().to_owned(),
-        features: vec![PINS_FEATURE.to_owned(), muster_model::connection::TUNNEL_FEATURE.to_owned(), OPTIONS_FEATURE.to_owned(), LINKS_FEATURE.to_owned(), ALLOW_LISTS_FEATURE.to_owned()],
+        features: vec![
+            PINS_FEATURE.to_owned(),
+            muster_model::connection::TUNNEL_FEATURE.to_owned(),
+            OPTIONS_FEATURE.to_owned(),
+            LINKS_FEATURE.to_owned(),
+            ALLOW_LISTS_FEATURE.to_owned(),
+        ],
         ..HostFacts::default()
     })
 }

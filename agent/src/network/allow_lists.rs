@@ -17,23 +17,32 @@ pub fn chains(rules: &[PortRule]) -> String {
     for rule in rules {
         let Some(allow) = &rule.allow else { continue };
         let (address, protocol, port) = port(rule);
-        let sources: Vec<String> = Ipv4Net::aggregate(&allow.sources).iter().map(Ipv4Net::to_string).collect();
-        let others =
-            if sources.is_empty() { String::new() } else { format!("ip saddr != {{ {} }} ", sources.join(", ")) };
+        let sources: Vec<String> =
+            Ipv4Net::aggregate(&allow.sources).iter().map(Ipv4Net::to_string).collect();
+        let others = if sources.is_empty() {
+            String::new()
+        } else {
+            format!("ip saddr != {{ {} }} ", sources.join(", "))
+        };
         let published = allow.published.port();
         forward.insert(format!(
             "ip daddr {address} {protocol} dport {port} ct status & dnat == dnat ct original proto-dst {published} {others}"
         ));
         let on_host = format!("iifname != \"lo\" ct direction original {protocol} dport {published}");
         match allow.published.ip() {
-            IpAddr::V4(own) if own.is_unspecified() => input.extend([format!("{on_host} meta nfproto ipv4 {others}")]),
+            IpAddr::V4(own) if own.is_unspecified() => {
+                input.extend([format!("{on_host} meta nfproto ipv4 {others}")])
+            }
             IpAddr::V4(own) => input.extend([format!("{on_host} ip daddr {own} {others}")]),
-            IpAddr::V6(_) => input
-                .extend([format!("{on_host} meta nfproto ipv4 {others}"), format!("{on_host} meta nfproto ipv6 ")]),
+            IpAddr::V6(_) => input.extend([
+                format!("{on_host} meta nfproto ipv4 {others}"),
+                format!("{on_host} meta nfproto ipv6 "),
+            ]),
         }
     }
     let chain = |name: &str, matches: BTreeSet<String>| {
-        let rules = matches.iter().fold(String::new(), |text, matches| text + "\t\t" + matches + "counter drop\n");
+        let rules =
+            matches.iter().fold(String::new(), |text, matches| text + "\t\t" + matches + "counter drop\n");
         format!("\tchain {name} {{\n{rules}\t}}\n")
     };
     chain("allow_forward", forward) + &chain("allow_input", input)

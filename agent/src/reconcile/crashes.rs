@@ -39,7 +39,11 @@ fn due(state: &mut State, now: Timestamp) -> Vec<(ContainerStatus, i64)> {
     let mut failed = Vec::new();
     for container in &state.seen {
         let id = container.member;
-        let root = state.host.member(id).and_then(|member| state.host.user(member)).is_some_and(|user| user.uid == 0);
+        let root = state
+            .host
+            .member(id)
+            .and_then(|member| state.host.user(member))
+            .is_some_and(|user| user.uid == 0);
         let Some(memory) = state.host.memory.get_mut(&id) else { continue };
         let crashed = std::mem::take(&mut memory.unexamined);
         match (&container.state, &memory.phase) {

@@ -346,5 +346,7 @@ fn data_is_not_moved_under_a_borrower_that_runs_or_is_starting() {
     world.busy.insert(borrower.member);
     assert_eq!(world.steps(&plan, &[]), []);
     world.busy.clear();
-    assert!(world.steps(&plan, &[ContainerStatus { state: EXITED, ..borrower }]).contains(&StepKind::Quarantine));
+    assert!(
+        world.steps(&plan, &[ContainerStatus { state: EXITED, ..borrower }]).contains(&StepKind::Quarantine)
+    );
 }

@@ -35,7 +35,11 @@ pub(super) async fn for_create(
 }
 
 /// Puts everything in place for the start of the member's existing container.
-pub(super) async fn for_start(shared: &Shared, plan: &Arc<HostPlan>, member: &MemberPlan) -> Result<(), Stopped> {
+pub(super) async fn for_start(
+    shared: &Shared,
+    plan: &Arc<HostPlan>,
+    member: &MemberPlan,
+) -> Result<(), Stopped> {
     let user = shared.state().host.user(member).unwrap_or(member.rendered.user);
     provide(shared, plan, member, user).await
 }
@@ -47,7 +51,12 @@ async fn look_up(shared: &Shared, container: &NewContainer, spec: &str) -> Resul
     user::resolve(spec, &passwd?, &group?).map_err(setup)
 }
 
-async fn provide(shared: &Shared, plan: &Arc<HostPlan>, member: &MemberPlan, user: UserIds) -> Result<(), Stopped> {
+async fn provide(
+    shared: &Shared,
+    plan: &Arc<HostPlan>,
+    member: &MemberPlan,
+    user: UserIds,
+) -> Result<(), Stopped> {
     let (known, lent) = {
         let state = shared.state();
         let lent = state.host.memory.values().any(|memory| memory.setup.lenders.contains(&member.member));

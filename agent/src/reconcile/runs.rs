@@ -40,7 +40,8 @@ impl RunRecord {
     /// The record after a look at the member's container.
     #[must_use]
     pub fn observed(known: Option<&Self>, container: Option<&ContainerStatus>) -> Option<Self> {
-        let same = |c: &&ContainerStatus| known.is_some_and(|run| run.number == c.restarts && run.hash == c.hash);
+        let same =
+            |c: &&ContainerStatus| known.is_some_and(|run| run.number == c.restarts && run.hash == c.hash);
         let ended = known.filter(|run| run.state != RunState::Started);
         let of = |c: &ContainerStatus, state| Some(Self { number: c.restarts, hash: c.hash.clone(), state });
         match container.map(|container| (container, &container.state)) {

@@ -217,7 +217,9 @@ impl Host {
 
     /// Records the start of a member that runs once. True = the ledger changed.
     fn begin_run(&mut self, id: MemberId) -> bool {
-        let Some(member) = self.member(id).filter(|member| member.rendered.options.run_once) else { return false };
+        let Some(member) = self.member(id).filter(|member| member.rendered.options.run_once) else {
+            return false;
+        };
         self.ledger.runs.insert(id, RunRecord::started(member));
         self.memory.entry(id).or_default().hint = None;
         true

@@ -175,7 +175,12 @@ impl Files {
     ///
     /// # Errors
     /// A secret is missing, a variable is invalid, or the system refuses.
-    pub fn write_variables(&self, member: &MemberPlan, user: UserIds, secrets: &SecretMap) -> Result<(), FilesError> {
+    pub fn write_variables(
+        &self,
+        member: &MemberPlan,
+        user: UserIds,
+        secrets: &SecretMap,
+    ) -> Result<(), FilesError> {
         let content = launcher::encode(&member.rendered.options.secret_env, secrets)?;
         let path = self.variables(member.member);
         write(&path, content.expose(), 0o400, user, true).map_err(at(&path))

@@ -22,9 +22,12 @@ const ROOT: UserIds = UserIds { uid: 0, gid: 0 };
 
 fn import(root: &Path, name: &str, changes: &[&str]) {
     let tar = root.with_extension("tar");
-    assert!(Command::new("tar").arg("-C").arg(root).arg("-cf").arg(&tar).arg(".").status().unwrap().success());
+    assert!(
+        Command::new("tar").arg("-C").arg(root).arg("-cf").arg(&tar).arg(".").status().unwrap().success()
+    );
     let changes = changes.iter().flat_map(|change| ["-c", change]);
-    let arguments: Vec<&str> = ["import"].into_iter().chain(changes).chain([tar.to_str().unwrap(), name]).collect();
+    let arguments: Vec<&str> =
+        ["import"].into_iter().chain(changes).chain([tar.to_str().unwrap(), name]).collect();
     docker(&arguments).unwrap();
 }
 
@@ -74,7 +77,8 @@ fn app(number: u32, change: impl FnOnce(&mut Rendered)) -> MemberPlan {
     app.member = MemberId(number.into());
     app.slot = Slot { service: Name::new("options").unwrap(), index: number };
     let (files, volumes, probes) = Default::default();
-    app.rendered = Rendered { image: APP.to_owned(), command: Vec::new(), files, volumes, probes, ..app.rendered };
+    app.rendered =
+        Rendered { image: APP.to_owned(), command: Vec::new(), files, volumes, probes, ..app.rendered };
     change(&mut app.rendered);
     app
 }
@@ -88,7 +92,8 @@ fn container(number: u64) -> String {
 }
 
 fn run_in(number: u64, script: &str) -> String {
-    docker(&["exec", &container(number), "sh", "-c", script]).unwrap_or_else(|error| format!("failed: {error}"))
+    docker(&["exec", &container(number), "sh", "-c", script])
+        .unwrap_or_else(|error| format!("failed: {error}"))
 }
 
 fn logs(number: u64) -> String {
@@ -143,7 +148,8 @@ impl Agent {
     }
 
     fn start(dir: &Path, plan: &HostPlan) -> (Arc<Shared>, TaskGroup) {
-        let ours = Ours { host: plan.host.clone(), platform: plan.platform.clone(), boot: BootId("b".to_owned()) };
+        let ours =
+            Ours { host: plan.host.clone(), platform: plan.platform.clone(), boot: BootId("b".to_owned()) };
         let (files, engine) = (Files::open(&dir.join("run")).unwrap(), DockerEngine::new(&socket()));
         let shared = Shared::open(ours, &dir.join("state"), files, engine, SystemClock::shared()).unwrap();
         let group = TaskGroup::new();
@@ -184,7 +190,8 @@ impl Agent {
     }
 
     async fn running(&self, number: u64) {
-        self.until(number, |status| matches!(status.state, ContainerState::Running { .. }).then_some(())).await;
+        self.until(number, |status| matches!(status.state, ContainerState::Running { .. }).then_some(()))
+            .await;
     }
 
     async fn refusal(&self, number: u64) -> Refusal {
@@ -243,11 +250,15 @@ async fn the_launcher_passes_secrets_that_docker_does_not_see() {
     let job = |number, command: &[&str]| {
         app(number, |rendered| {
             with_variable(rendered, "key");
-            (rendered.image, rendered.command, rendered.options.run_once) = (BARE.to_owned(), words(command), true);
+            (rendered.image, rendered.command, rendered.options.run_once) =
+                (BARE.to_owned(), words(command), true);
         })
     };
     agent.apply(&[&service, &job(2, &[]), &job(3, &["missing"]), &job(4, &["/etc/hosts"])]).await;
-    assert_eq!(agent.until(1, |status| status.probes.into_iter().find(|p| p.answer.ok)).await.answer.body, VALUE);
+    assert_eq!(
+        agent.until(1, |status| status.probes.into_iter().find(|p| p.answer.ok)).await.answer.body,
+        VALUE
+    );
     assert_eq!(logs(1), "entry");
     assert_eq!(run_in(1, "cat /proc/1/cmdline"), "sleep\x001000\0", "the program is PID 1");
     assert!(run_in(1, "cat /proc/1/environ").contains(&format!("KEY={VALUE}\0")));
@@ -265,9 +276,14 @@ async fn the_launcher_passes_secrets_that_docker_does_not_see() {
     agent.key = "changed";
     with_variable(&mut service.rendered, "binary");
     agent.apply(&[&service]).await;
-    assert!(matches!(agent.refusal(1).await, Refusal::Setup { problem } if problem.contains("KEY contains a NUL")));
+    assert!(
+        matches!(agent.refusal(1).await, Refusal::Setup { problem } if problem.contains("KEY contains a NUL"))
+    );
     let argv = agent.shared.target(MemberId(1)).command(&words(&["sh", "-c", "printf %s \"$KEY\""]));
-    assert_eq!(agent.shared.runtime.exec(&container(1), &argv, PATIENCE).await.unwrap().output, VALUE.as_bytes());
+    assert_eq!(
+        agent.shared.runtime.exec(&container(1), &argv, PATIENCE).await.unwrap().output,
+        VALUE.as_bytes()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -279,7 +295,8 @@ async fn users_and_relaxations_apply_and_survive_a_reboot() {
         with_variable(rendered, "key");
         (rendered.files, rendered.volumes) = (files.clone(), vec![volume("data", "/data")]);
         let options = &mut rendered.options;
-        (options.user, options.init, options.working_dir) = (Some(ImageUser::Default), true, Some("/srv".to_owned()));
+        (options.user, options.init, options.working_dir) =
+            (Some(ImageUser::Default), true, Some("/srv".to_owned()));
         let limit = Ulimit { soft: 100, hard: 200 };
         options.ulimits = [("nofile".to_owned(), limit), ("core".to_owned(), limit)].into();
     });
@@ -287,7 +304,8 @@ async fn users_and_relaxations_apply_and_survive_a_reboot() {
         (rendered.user, rendered.capabilities) = (ROOT, words(&["SETUID", "SETGID", "CHOWN"]));
         (rendered.files, rendered.volumes) = (files.clone(), vec![volume("data", "/data")]);
         rendered.tmpfs = vec![TmpfsSpec { path: "/srv".to_owned(), bytes: 1 << 20 }];
-        (rendered.options.writable_root, rendered.options.entrypoint) = (true, Some(words(&["sleep", "999"])));
+        (rendered.options.writable_root, rendered.options.entrypoint) =
+            (true, Some(words(&["sleep", "999"])));
     });
     let unknown = app(3, |rendered| rendered.options.user = Some(ImageUser::Named("www".to_owned())));
     let forbidden = app(4, |rendered| rendered.capabilities = words(&["SYS_ADMIN"]));
@@ -299,14 +317,18 @@ async fn users_and_relaxations_apply_and_survive_a_reboot() {
     let uses_all = "cat /muster/db/url /run/secrets/key >/dev/null && touch /data/a";
     for rebooted in [false, true] {
         agent.running(1).await;
-        let script = format!("{uses_all} /tmp/a && echo $(id -u) $(id -G) $HOME $PWD $(ulimit -n) $(ulimit -Hc)");
+        let script =
+            format!("{uses_all} /tmp/a && echo $(id -u) $(id -G) $HOME $PWD $(ulimit -n) $(ulimit -Hc)");
         assert_eq!(run_in(1, &script), "1000 1001 50 /home/app /srv 100 0");
         assert!(run_in(1, "cat /proc/1/cmdline").contains("init\0--\0/.muster/launcher\0entry\0sleep"));
         assert!(run_in(1, "touch /a").contains("Read-only"));
         agent.running(2).await;
         assert_eq!(run_in(2, "touch /a && cat /run/marker /proc/1/cmdline"), "image's /runsleep\x00999\0");
         assert_eq!(run_in(2, &format!("su app -c '{uses_all} /srv/a && id -u'")), "1000");
-        assert_eq!(run_in(2, "echo /srv/*; stat -fc %T /srv; cp /bin/entry /srv; /srv/entry 2>&-; echo $?"), "/srv/a\ntmpfs\n126");
+        assert_eq!(
+            run_in(2, "echo /srv/*; stat -fc %T /srv; cp /bin/entry /srv; /srv/entry 2>&-; echo $?"),
+            "/srv/a\ntmpfs\n126"
+        );
         assert!(run_in(2, "cat /proc/1/status").contains("NoNewPrivs:\t1"));
         if !rebooted {
             assert_eq!(run_in(2, "chown 1000:50 /data"), "");
@@ -332,7 +354,8 @@ async fn a_volume_is_filled_once_and_outlives_its_owner_while_it_is_shared() {
     });
     let borrower = app(2, |rendered| {
         let (owner, volume) = (MemberId(1), Name::new("html").unwrap());
-        rendered.options.shared_volumes = vec![SharedVolume { owner, volume, path: "/mnt".to_owned(), read_only: true }];
+        rendered.options.shared_volumes =
+            vec![SharedVolume { owner, volume, path: "/mnt".to_owned(), read_only: true }];
     });
     agent.apply(&[&borrower]).await;
     assert!(matches!(agent.refusal(2).await, Refusal::SharedVolumeMissing { .. }));

@@ -20,7 +20,8 @@ pub async fn check(network: &mut Network<Bridges>, plan: &HostNetwork) {
         let mut plan = plan.clone();
         let sources = sources.iter().map(|source| source.parse().unwrap()).collect();
         plan.rules[0].public = true;
-        plan.rules[0].allow = Some(AllowList { published: (Ipv4Addr::UNSPECIFIED, PUBLISHED).into(), sources });
+        plan.rules[0].allow =
+            Some(AllowList { published: (Ipv4Addr::UNSPECIFIED, PUBLISHED).into(), sources });
         assert!(!codes(&network.ensure(&plan, &[]).await).contains(&"net-filter"));
     };
     let (with, without) = (["198.51.100.0/24", "192.0.2.2/32", "192.0.2.2/31"], ["198.51.100.0/24"]);

@@ -115,8 +115,10 @@ fn accept_all(listener: &TcpListener) -> Vec<(TcpStream, SocketAddr)> {
 }
 
 fn client(attachments: &[(&str, Ipv4Addr)]) -> Client {
-    let attachment =
-        |(network, address): &(&str, Ipv4Addr)| Attachment { network: Name::new(*network).unwrap(), address: *address };
+    let attachment = |(network, address): &(&str, Ipv4Addr)| Attachment {
+        network: Name::new(*network).unwrap(),
+        address: *address,
+    };
     let link = VirtualAddress {
         name: "orders".to_owned(),
         address: VIRTUAL,

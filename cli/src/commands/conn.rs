@@ -87,7 +87,10 @@ pub async fn run(app: &App, args: &ConnArgs) -> Result<Exit> {
             Failure::new(Exit::Error, format!("{service} has no published port"))
                 .hint(format!("set `publish` in its spec, or use `muster tunnel {service}`"))
         }),
-        false => details.by_name.as_ref().ok_or_else(|| Failure::new(Exit::Error, format!("{service} has no single-host connection"))),
+        false => details
+            .by_name
+            .as_ref()
+            .ok_or_else(|| Failure::new(Exit::Error, format!("{service} has no single-host connection"))),
     };
     let connection = ca.decoded_in(connection?.clone());
     match (&args.part, login.format) {

@@ -191,7 +191,11 @@ fn declared(spec: &PlatformSpec, status: &PlatformView, host: &str, address: IpA
 }
 
 /// The port that these members publish for a database, and its name: they are its proxies, or it has none.
-fn database_port<'a>(spec: &PlatformSpec, status: &PlatformView, service: &'a ServiceView) -> Option<(u16, &'a Name)> {
+fn database_port<'a>(
+    spec: &PlatformSpec,
+    status: &PlatformView,
+    service: &'a ServiceView,
+) -> Option<(u16, &'a Name)> {
     let owner = service.owner.as_ref().unwrap_or(&service.name);
     let port = number(&spec.services.get(owner)?.settings.get("publish")?["port"])?;
     let is_proxy = |one: &&ServiceView| one.owner.as_ref() == Some(owner) && one.kind.as_str() == "haproxy";

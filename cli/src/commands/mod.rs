@@ -15,6 +15,7 @@ mod host;
 mod host_add;
 mod image;
 mod image_build;
+mod import;
 mod init;
 mod logs;
 mod maintenance;
@@ -31,6 +32,7 @@ mod service;
 mod snapshot;
 mod status;
 mod token;
+mod tunnel;
 mod upgrade;
 mod upgrade_ssh;
 
@@ -48,6 +50,7 @@ use crate::exit::Exit;
 pub async fn run(app: &App, command: Command) -> Result<Exit> {
     match command {
         Command::Init(args) => init::run(app, &args),
+        Command::Import(command) => import::run(app, command).await,
         Command::Context(command) => context::run(app, &command),
         Command::Completion { shell } => completion(app, shell),
         Command::Schema => schema(app),
@@ -73,7 +76,8 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Events(tail) => events::run(app, &tail).await,
         Command::Op(command) => op::run(app, command).await,
         Command::Service(command) => service::run(app, command).await,
-        Command::Conn { service, user, ca } => conn::run(app, &service, user, ca).await,
+        Command::Conn(args) => conn::run(app, &args).await,
+        Command::Tunnel(args) => tunnel::run(app, &args).await,
         Command::Metrics { service } => metrics::run(app, service.as_ref()).await,
         Command::Ca { command } => ca::run(app, command).await,
         Command::Secret(command) => secret::run(app, command).await,

@@ -31,7 +31,8 @@ pub async fn run(app: &App, command: SecretCommand) -> Result<Exit> {
 }
 
 pub(super) async fn fetch(client: &Client, service: Option<&Name>) -> Result<Vec<SecretView>> {
-    let request = SecretsRequest { service: service.map(Name::to_string).unwrap_or_default(), declared: true };
+    let request =
+        SecretsRequest { service: service.map(Name::to_string).unwrap_or_default(), declared: true };
     let view = client.call(PATIENCE, async |mut control| control.secrets(request.clone()).await).await?;
     decode(&view)
 }

@@ -43,7 +43,8 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
         ServiceCommand::Run { job, wait } => return job::run(app, &job, wait.detach).await,
         ServiceCommand::Start { service, wait } => return start::start(app, &service, wait.detach).await,
         ServiceCommand::Stop { service, wait } => {
-            let question = format!("Stop {service}? It stays stopped until `muster service start {service}`.");
+            let question =
+                format!("Stop {service}? It stays stopped until `muster service start {service}`.");
             (question, op::request("stop", service.as_str(), String::new(), None), wait)
         }
         ServiceCommand::Switchover { service, to, wait } => {

@@ -45,14 +45,23 @@ pub async fn run(app: &App, args: &TunnelArgs) -> Result<Exit> {
     };
     let (mut session, view) = open(&client, console, &begin).await?;
     let connection = view.connection.map(|connection| ca.decoded_in(connection));
-    console.note(format!("Forwarding {local} to {}:{} through {}. Press Ctrl-C to stop.", login.service, view.port, view.through));
+    console.note(format!(
+        "Forwarding {local} to {}:{} through {}. Press Ctrl-C to stop.",
+        login.service, view.port, view.through
+    ));
     match (&connection, login.format) {
         (_, None) if console.is_json() => {
             let parts = connection.as_ref().map(|connection| &connection.parts);
-            console.json_line(&json!({ "listen": local, "port": view.port, "through": view.through, "parts": parts }))?;
+            console.json_line(
+                &json!({ "listen": local, "port": view.port, "through": view.through, "parts": parts }),
+            )?;
         }
         (Some(connection), format) => {
-            console.say(formats::render(view.kind.as_str(), connection, format.unwrap_or(ConnFormat::Url))?)?;
+            console.say(formats::render(
+                view.kind.as_str(),
+                connection,
+                format.unwrap_or(ConnFormat::Url),
+            )?)?;
             conn::notes(console, connection);
         }
         (None, _) => console.say(local.to_string())?,
@@ -107,13 +116,20 @@ fn is_final(error: &anyhow::Error) -> bool {
 }
 
 /// Opens a stream to an agent. It carries the sockets that are sent to it, and closes the channel when it takes no more.
-async fn open(client: &Client, console: &Console, begin: &TunnelBegin) -> Result<(mpsc::Sender<Socket>, TunnelView)> {
+async fn open(
+    client: &Client,
+    console: &Console,
+    begin: &TunnelBegin,
+) -> Result<(mpsc::Sender<Socket>, TunnelView)> {
     let call = async |mut control: Control| {
         let (to, frames) = mpsc::channel(QUEUE);
         let first = tokio_stream::once(TunnelInput { begin: Some(begin.clone()), ..TunnelInput::default() });
         let frames = ReceiverStream::new(frames).map(|frame| TunnelInput { begin: None, frame });
         let mut from = control.tunnel(first.chain(frames)).await?.into_inner();
-        let first = from.message().await?.ok_or_else(|| Status::unavailable("the tunnel ended before it was open"))?;
+        let first = from
+            .message()
+            .await?
+            .ok_or_else(|| Status::unavailable("the tunnel ended before it was open"))?;
         Ok(tonic::Response::new((first.opened, from, to)))
     };
     let (opened, from, to) = match client.call(PATIENCE, call).await {
@@ -130,7 +146,9 @@ async fn open(client: &Client, console: &Console, begin: &TunnelBegin) -> Result
         let from = from.map_while(|message| Some(message.ok()?.frame));
         let refused = |why: &str| console.note(format!("warning: {}", clean(why)));
         if let Err(broken) = tunnel::forward(accepted, from, to, refused).await {
-            console.note(format!("warning: {broken}; open connections were reset, and the next one reopens the tunnel"));
+            console.note(format!(
+                "warning: {broken}; open connections were reset, and the next one reopens the tunnel"
+            ));
         }
     });
     Ok((session, view))

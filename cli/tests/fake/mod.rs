@@ -327,6 +327,7 @@ impl Control for Fake {
     type LogsStream = Many<LogData>;
     type AuditStream = Many<View>;
     type ExecStream = Many<ExecOutput>;
+    type TunnelStream = Many<TunnelOutput>;
 
     async fn status(&self, request: Request<StatusRequest>) -> Answer<View> {
         assert!(reads_typed_reasons(request.metadata()));
@@ -429,6 +430,11 @@ impl Control for Fake {
 
     async fn remove_service(&self, _: Request<RemoveServiceRequest>) -> Answer<Changed> {
         Ok(Response::new(Changed { index: 9 }))
+    }
+
+    /// Like a coordinator of 0.1, the access table denies this call.
+    async fn tunnel(&self, _: Request<Streaming<TunnelInput>>) -> Answer<Self::TunnelStream> {
+        Err(Status::internal("the access table has no row for this call"))
     }
 
     async fn conn(&self, _: Request<ConnRequest>) -> Answer<View> {
@@ -542,6 +548,21 @@ impl Control for Fake {
     }
 
     async fn update_image(&self, _: Request<muster_proto::control::UpdateImageRequest>) -> Answer<Started> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn set_secret(&self, _: Request<muster_proto::control::SetSecretRequest>) -> Answer<Changed> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn remove_secret(&self, _: Request<muster_proto::control::SecretRequest>) -> Answer<Changed> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn read_secret(
+        &self,
+        _: Request<muster_proto::control::SecretRequest>,
+    ) -> Answer<muster_proto::control::SecretValue> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 

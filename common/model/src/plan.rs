@@ -65,7 +65,9 @@ impl HostPlan {
         let pins = self.members.iter().any(|member| member.rendered.content.is_some());
         let options = self.members.iter().any(|member| !member.rendered.options.is_default());
         let needed = [pins.then_some(crate::image::pin::PINS_FEATURE), options.then_some(OPTIONS_FEATURE)];
-        let mut needed = needed.into_iter().flatten();
+        let allow_lists = self.network.rules.iter().any(|rule| rule.allow.is_some());
+        let allow_lists = allow_lists.then_some(crate::network::ALLOW_LISTS_FEATURE);
+        let mut needed = needed.into_iter().flatten().chain(allow_lists);
         needed.find(|needed| !features.iter().any(|feature| feature == needed))
     }
 }

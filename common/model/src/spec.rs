@@ -250,11 +250,27 @@ pub struct UpdateSpec {
     pub deadline: Span,
     /// How long a member must stay ready before the next one.
     pub soak: Span,
+    /// Time for requests in flight after a member of a routed app has left the gateways. The default is 5s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Span>,
+}
+
+impl UpdateSpec {
+    /// [`Self::drain`], or its default.
+    #[must_use]
+    pub fn drain_period(&self) -> Millis {
+        self.drain.map_or(Millis::seconds(5), |span| span.0)
+    }
 }
 
 impl Default for UpdateSpec {
     fn default() -> Self {
-        Self { on_failure: OnFailure::Pause, deadline: Span(Millis(300_000)), soak: Span(Millis(2_000)) }
+        Self {
+            on_failure: OnFailure::Pause,
+            deadline: Span(Millis(300_000)),
+            soak: Span(Millis(2_000)),
+            drain: None,
+        }
     }
 }
 

@@ -1,5 +1,15 @@
 //! What operators are shown; also the stable keys of `-o json`. Made by the coordinator, printed by the CLI.
 
+mod job;
+
+pub use job::*;
+
+mod plan_section;
+mod secret;
+
+pub use plan_section::*;
+pub use secret::*;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -221,6 +231,12 @@ pub struct ServiceView {
     /// It has never been available yet. People are shown `creating` in place of its health.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub creating: bool,
+    /// An operator stopped it. Its health is `healthy`, and people are shown `stopped`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
+    /// Its runs, if it is a job. Its health is `healthy` whatever their results.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobView>,
     /// Its members by slot.
     pub members: Vec<MemberView>,
     /// What it promises: what survives what, and what may be lost.
@@ -347,6 +363,9 @@ pub struct PlanView {
     pub warnings: Vec<String>,
     /// What must be decided first, each at its field; an apply is refused (exit 3) while there are any.
     pub refusals: Vec<Diagnostic>,
+    /// Further lines by topic, such as the settings that relax a container's protection.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sections: Vec<PlanSection>,
 }
 
 /// One line of a plan.
@@ -481,11 +500,15 @@ pub struct ConnView {
 /// One secret. Never its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretView {
-    /// Full name, `<service>/<what>`.
+    /// `<service>/<what>`, or the name under `secrets:` in the spec.
     pub name: String,
-    /// The service that it belongs to.
-    pub service: Name,
-    /// Grows with each change.
+    /// The service that it belongs to; absent for a secret of applications and routes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<Name>,
+    /// Present for a secret of applications and routes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared: Option<Declaration>,
+    /// Grows with each change; 0 = it has no value.
     pub version: u64,
     /// When it got its value; 0 = not known.
     pub changed: Timestamp,

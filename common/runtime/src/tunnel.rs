@@ -166,7 +166,9 @@ impl Table {
                 connection.send(first).await;
             }
             let last = match socket.await {
-                Ok((socket, _place)) => connection.carry(socket, inbox).await.is_none().then_some(Frame::Reset),
+                Ok((socket, _place)) => {
+                    connection.carry(socket, inbox).await.is_none().then_some(Frame::Reset)
+                }
                 Err(why) => Some(Frame::Refused(why)),
             };
             if let Some(last) = last {
@@ -218,7 +220,11 @@ impl Connection {
     }
 
     /// Copies both directions to their ends; `None` if the connection broke.
-    async fn carry(&self, mut socket: TcpStream, mut inbox: mpsc::UnboundedReceiver<Option<Bytes>>) -> Option<()> {
+    async fn carry(
+        &self,
+        mut socket: TcpStream,
+        mut inbox: mpsc::UnboundedReceiver<Option<Bytes>>,
+    ) -> Option<()> {
         socket.set_nodelay(true).ok();
         // Unless both directions end in order, closing sends a reset: a truncated transfer must not look complete.
         set_socket_linger(&socket, Some(Duration::ZERO)).ok();

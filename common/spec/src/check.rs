@@ -172,7 +172,11 @@ fn check_service(name: &Name, service: &ServiceSpec, places: &Places, found: &mu
         && !(cpus.is_finite() && (0.01..=1024.0).contains(&cpus))
     {
         let message = format!("a CPU limit of {cpus} is out of range");
-        found.push(places.diagnostic(&path("resources.cpus"), message, "use 0.01 to 1024, for example 0.5 or 500m"));
+        found.push(places.diagnostic(
+            &path("resources.cpus"),
+            message,
+            "use 0.01 to 1024, for example 0.5 or 500m",
+        ));
     }
     if let Some(memory) = service.resources.memory
         && memory.0 < 8 << 20

@@ -43,28 +43,48 @@ const EXPLAINED: &[(&str, &str, &str)] = &[
     ("include", "muster", "a spec is one file; `muster import compose` merges several Compose files"),
     ("internal", "egress", "use `egress: deny`, which is the default"),
     ("ipam driver driver_opts external", "egress", "a network has only `subnet` and `egress`"),
-    ("file environment value", "generate", "use `external: true`, and supply the value with `muster secret set`"),
+    (
+        "file environment value",
+        "generate",
+        "use `external: true`, and supply the value with `muster secret set`",
+    ),
     // Any service.
     ("mem_limit memory", "kind", "use `resources: { memory: SIZE }`"),
     ("cpus cpu cpu_quota cpu_shares", "kind", "use `resources: { cpus: CORES }`"),
     ("pids_limit", "kind", "use `resources: { pids: NUMBER }`"),
     ("mem_reservation", "kind", RESERVED),
     ("requests reservations", "memory", RESERVED),
-    ("deploy", "kind", "use `replicas` (or `members`), `resources`, `place` and `update` directly in the service"),
+    (
+        "deploy",
+        "kind",
+        "use `replicas` (or `members`), `resources`, `place` and `update` directly in the service",
+    ),
     ("restart restartPolicy", "kind", "remove it; a container that exits is always restarted"),
     ("container_name hostname", "kind", "remove it; a service is reached by its own name"),
     ("nodeSelector affinity placement", "kind", "use `place: { labels: ... }` or `place: { hosts: ... }`"),
     ("constraints", "spread", "use `labels` or `hosts`"),
     ("failure_action", "on_failure", "use `on_failure: pause` or `on_failure: rollback`"),
-    ("labels ingress route", "kind", "use `routes` to receive HTTP requests, and `place.labels` to select hosts"),
+    (
+        "labels ingress route",
+        "kind",
+        "use `routes` to receive HTTP requests, and `place.labels` to select hosts",
+    ),
     ("build", "kind", "build the image first, and name it in `image`; see `muster image push`"),
-    ("pull_policy imagePullPolicy", "kind", "remove it; `muster apply` pins each image and pulls it if needed"),
+    (
+        "pull_policy imagePullPolicy",
+        "kind",
+        "remove it; `muster apply` pins each image and pulls it if needed",
+    ),
     ("logging profiles tty stdin_open", "kind", "remove it; Muster has no such setting"),
     ("extends", "kind", "share fields with an `x-` block and a merge key: `<<: *name`"),
     // Applications.
     ("healthcheck readinessProbe livenessProbe startupProbe", "probe", PROBE),
     ("test", "exec", "use `exec: { argv: [PROGRAM, ...] }`, without `CMD`"),
-    ("retries start_period initialDelaySeconds failureThreshold", "every", "remove it; `update.deadline` is the time allowed for starting"),
+    (
+        "retries start_period initialDelaySeconds failureThreshold",
+        "every",
+        "remove it; `update.deadline` is the time allowed for starting",
+    ),
     ("env_file envFrom", "env", "list the variables under `env`; `muster import compose` does that for you"),
     ("stop_signal", "stop", "use `stop: { signal: SIGNAL }`"),
     ("stop_grace_period terminationGracePeriodSeconds", "stop", "use `stop: { timeout: DURATION }`"),
@@ -72,11 +92,19 @@ const EXPLAINED: &[(&str, &str, &str)] = &[
     ("configs", "files", "use `files: [{ path: PATH, content: TEXT }]`"),
     ("volumeMounts", "volumes", "use `volumes: [{ name: NAME, path: PATH }]`"),
     ("volumes_from", "volumes", "use `volumes: [{ name: NAME, path: PATH, from: SERVICE }]`"),
-    ("cap_drop security_opt", "probe", "remove it; containers have no capabilities except those in `cap_add`"),
+    (
+        "cap_drop security_opt",
+        "probe",
+        "remove it; containers have no capabilities except those in `cap_add`",
+    ),
     ("securityContext", "probe", "use `user`, `read_only` and `cap_add` directly in the service"),
     // Databases.
     ("version", "image", "select the version with `image`"),
-    ("environment env", "users", "use this kind's own fields, such as `users`; Muster generates the passwords"),
+    (
+        "environment env",
+        "users",
+        "use this kind's own fields, such as `users`; Muster generates the passwords",
+    ),
     ("volumes volumeMounts", "users", "remove it; this kind manages its own volumes"),
     ("ports expose", "users", "remove it; services connect through `uses`, and people with `muster tunnel`"),
     ("healthcheck", "users", "remove it; this kind has its own health checks"),
@@ -123,9 +151,12 @@ pub(crate) fn file(root: &Tree) -> Option<Diagnostic> {
         return None;
     }
     let services = root.get("services");
-    let any = |field: &str| services.iter().flat_map(|all| all.entries()).any(|(_, one)| one.get(field).is_some());
+    let any =
+        |field: &str| services.iter().flat_map(|all| all.entries()).any(|(_, one)| one.get(field).is_some());
     let (at, message, help) = match root.get("apiVersion") {
-        Some(at) => (at, "this is a Kubernetes manifest, not a Muster spec", "start from the output of `muster init`"),
+        Some(at) => {
+            (at, "this is a Kubernetes manifest, not a Muster spec", "start from the output of `muster init`")
+        }
         None if !any("kind") && ["image", "build", "extends"].into_iter().any(any) => (
             services?,
             "this is a Compose file, not a Muster spec",

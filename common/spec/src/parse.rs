@@ -124,7 +124,8 @@ fn mistyped(value: &Value, places: &Places, path: &str, message: &str) -> Option
     let around = around?.as_object()?;
     let meant = around.keys().find_map(|key| Some((key, foreign::meant_for(key, missing)?)));
     if meant.is_none() && missing == "kind" && around.contains_key("image") {
-        let help = "add `kind: app` to run this image, or convert a Compose file with `muster import compose`";
+        let help =
+            "add `kind: app` to run this image, or convert a Compose file with `muster import compose`";
         return Some(places.diagnostic(path, plain(message), help));
     }
     let (written, help) = meant?;
@@ -137,7 +138,8 @@ fn type_error(places: &Places, path: &str, message: &str) -> Diagnostic {
         let word = unknown.word;
         let hint = match unknown.is_field {
             true => foreign::field_hint(word, &unknown.candidates),
-            false => nearest(word, unknown.candidates.iter().copied()).map(|known| format!("did you mean `{known}`?")),
+            false => nearest(word, unknown.candidates.iter().copied())
+                .map(|known| format!("did you mean `{known}`?")),
         };
         let help = hint.unwrap_or_else(|| format!("use one of: {}", unknown.candidates.join(", ")));
         let path = match path {

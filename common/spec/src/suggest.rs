@@ -9,7 +9,8 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         return None;
     }
     let distance = |candidate: &str| strsim::damerau_levenshtein(word, candidate);
-    let best = candidates.into_iter().min_by_key(|candidate| (distance(candidate), !word.starts_with(candidate)))?;
+    let best =
+        candidates.into_iter().min_by_key(|candidate| (distance(candidate), !word.starts_with(candidate)))?;
     (distance(best) <= 1 + word.len() / 4).then_some(best)
 }
 

@@ -23,11 +23,17 @@ pub(crate) enum Node {
     Null,
     Text(String),
     /// A number or boolean, and how it was typed. A number that is not finite has no value.
-    Plain { value: Option<Value>, typed: String },
+    Plain {
+        value: Option<Value>,
+        typed: String,
+    },
     List(Vec<Tree>),
     Entries(Vec<(String, Tree)>),
     /// An error, which [`Tree::into_value`] reports with its path.
-    Wrong { message: String, help: String },
+    Wrong {
+        message: String,
+        help: String,
+    },
 }
 
 impl Node {

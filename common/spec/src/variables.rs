@@ -50,7 +50,9 @@ fn search(value: &Value, path: &mut Vec<String>, warnings: &mut Vec<String>) {
             }));
             return;
         }
-        Value::Array(items) => items.iter().enumerate().map(|(index, item)| (index.to_string(), item)).collect(),
+        Value::Array(items) => {
+            items.iter().enumerate().map(|(index, item)| (index.to_string(), item)).collect()
+        }
         Value::Object(map) => map.iter().map(|(key, item)| (key.clone(), item)).collect(),
         _ => return,
     };

@@ -55,7 +55,8 @@ pub(crate) fn read(yaml: &str) -> Result<Tree, Diagnostic> {
 }
 
 fn syntax_error(yaml: &str, error: &Error) -> Diagnostic {
-    let (line, column) = error.location().map_or((1, 1), |place| (place.line().max(1), place.column().max(1)));
+    let (line, column) =
+        error.location().map_or((1, 1), |place| (place.line().max(1), place.column().max(1)));
     if let Some(pasted) = paste_damage(yaml, line) {
         return pasted;
     }
@@ -73,7 +74,11 @@ fn paste_damage(yaml: &str, error_line: u64) -> Option<Diagnostic> {
             (0, "a Markdown code fence is not YAML", "remove the lines that start with three backticks")
         } else {
             let column = text.chars().position(|c| c == '\u{a0}').filter(|_| in_syntax)?;
-            (column as u64, "a non-breaking space (U+00A0) is not a space in YAML", "replace each one by a space")
+            (
+                column as u64,
+                "a non-breaking space (U+00A0) is not a space in YAML",
+                "replace each one by a space",
+            )
         };
         let (message, help) = (message.to_owned(), help.to_owned());
         Some(Diagnostic { line, column: column + 1, path: String::new(), message, help })
@@ -98,9 +103,8 @@ fn tree(place: Location, raw: Spanned<Raw>, yaml: &str) -> Tree {
             Node::Plain { value: None, typed: source(&raw.defined, yaml).unwrap_or(".nan").to_owned() }
         }
         Raw::List(items) => {
-            let item = |item: Spanned<Raw>| {
-                tree(if in_alias { item.defined } else { item.referenced }, item, yaml)
-            };
+            let item =
+                |item: Spanned<Raw>| tree(if in_alias { item.defined } else { item.referenced }, item, yaml);
             Node::List(items.into_iter().map(item).collect())
         }
         Raw::Entries(entries) => {

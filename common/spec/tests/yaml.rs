@@ -113,7 +113,10 @@ fn errors_point_at_the_text_that_is_wrong() {
         (format!("x-a: &a {{replace_after: 1m}}\n{a}    <<: *a\n    replace_after: 30 # <-\n"), "no unit"),
         (format!("x-a: &a [b]\n{a}    <<: 7 # <-\n"), "only mappings"),
         (format!("x-a: &a {{}}\n{a}    <<: *a\n    <<: *a # <-\n"), "[*a, *b]"),
-        (format!("{a}    resources:\n      limits:\n        cpus: 1\n        memory: much # <-\n"), "not a size"),
+        (
+            format!("{a}    resources:\n      limits:\n        cpus: 1\n        memory: much # <-\n"),
+            "not a size",
+        ),
         (format!("{a}    env:\n      - A=1\n      - A=2 # <-\n"), "listed twice"),
         (format!("{a}    env:\n      - A=1\n      - B # <-\n"), "from the environment"),
         (format!("{a}    env:\n      A: 1\n      B: # <-\n"), "from the environment"),

@@ -96,7 +96,9 @@ impl Leader {
         let made: Vec<_> = certificates
             .iter()
             .map(|need| (need.secret.clone(), authority.make_certificate(need)))
-            .chain(passwords.map(|name| (name.clone(), authority.make_password(&name))))
+            .chain(
+                passwords.map(|name| (name.clone(), crate::secrets::first_value(authority, &state, &name))),
+            )
             .collect();
         drop(state);
         let (tried, mut busy) = (!made.is_empty(), false);

@@ -32,11 +32,16 @@ impl Leader {
             let (state, now) = (self.parts.replica.state(), self.parts.authority.now());
             let mut requests = needs::acme_jobs(&state, now);
             incomplete.retain(|gateway, _| requests.iter().any(|job| job.gateway == *gateway));
-            requests.retain(|job| !matches!(job.work, Work::Order { .. }) || can_respond(&state, &job.gateway, &mut incomplete));
+            requests.retain(|job| {
+                !matches!(job.work, Work::Order { .. }) || can_respond(&state, &job.gateway, &mut incomplete)
+            });
             requests.retain(|job| !busy.contains(&job.secret));
             requests.truncate(CONCURRENT_JOBS_MAX.saturating_sub(busy.len()));
-            let jobs = needs::copies(&state).into_iter().chain(requests).map(|job| (job.secret.clone(), Some(job)));
-            for (secret, job) in jobs.chain(needs::unused(&state, now).into_iter().map(|secret| (secret, None))) {
+            let jobs =
+                needs::copies(&state).into_iter().chain(requests).map(|job| (job.secret.clone(), Some(job)));
+            for (secret, job) in
+                jobs.chain(needs::unused(&state, now).into_iter().map(|secret| (secret, None)))
+            {
                 if busy.insert(secret.clone()) {
                     running.push(Box::pin(self.update_route_secret(secret, job)));
                 }
@@ -88,7 +93,12 @@ impl Leader {
         let open = |name: &str| authority.open(&self.parts.replica.state(), name);
         let store = |plain: &[u8], certificate, label| {
             let sealed = authority.sealed(&job.secret, plain)?;
-            Ok::<_, Failure>(RouteSecretChange::Store { sealed, certificate, source: job.source.clone(), label })
+            Ok::<_, Failure>(RouteSecretChange::Store {
+                sealed,
+                certificate,
+                source: job.source.clone(),
+                label,
+            })
         };
         let store_certificate = |found: ServerCertificate, host: &str, renew| {
             let names = BTreeSet::from([host.to_owned()]);
@@ -96,7 +106,9 @@ impl Leader {
             store(found.pem.expose().as_bytes(), Some(note), found.issuer.clone())
         };
         match &job.work {
-            Work::CopyUsers(from) => store(supplied::users(open(from)?.expose())?.expose().as_bytes(), None, String::new()),
+            Work::CopyUsers(from) => {
+                store(supplied::users(open(from)?.expose())?.expose().as_bytes(), None, String::new())
+            }
             Work::CopyCertificate { from, host } => {
                 let found = supplied::certificate(open(from)?.expose(), host, authority.now())?;
                 let never = found.expires;

@@ -42,22 +42,30 @@ pub fn certificate(pem: &[u8], host: &str, now: Timestamp) -> Result<ServerCerti
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let mut chain = chain.map_err(|_| anyhow!("it is not valid PEM"))?;
     ensure!(!chain.is_empty(), "it contains no certificate in PEM format");
-    ensure!(chain.iter().all(|der| X509Certificate::from_der(der).is_ok()), "it contains a malformed certificate");
-    let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| anyhow!("it contains no unencrypted private key"))?;
+    ensure!(
+        chain.iter().all(|der| X509Certificate::from_der(der).is_ok()),
+        "it contains a malformed certificate"
+    );
+    let key =
+        PrivateKeyDer::from_pem_slice(pem).map_err(|_| anyhow!("it contains no unencrypted private key"))?;
     let signer = ring::sign::any_supported_type(&key)
         .map_err(|_| anyhow!("the key is not RSA (2048 to 4096 bits), ECDSA (P-256 or P-384) or Ed25519"))?;
-    let matches = |der: &CertificateDer<'static>| CertifiedKey::new(vec![der.clone()], signer.clone()).keys_match().is_ok();
+    let matches = |der: &CertificateDer<'static>| {
+        CertifiedKey::new(vec![der.clone()], signer.clone()).keys_match().is_ok()
+    };
     let leaf = chain.iter().position(matches).context("the private key matches none of the certificates")?;
     chain[..=leaf].rotate_right(1);
 
-    let (_, leaf) = X509Certificate::from_der(&chain[0]).map_err(|_| anyhow!("the certificate is malformed"))?;
+    let (_, leaf) =
+        X509Certificate::from_der(&chain[0]).map_err(|_| anyhow!("the certificate is malformed"))?;
     let names = dns_names(&leaf);
     if !names.iter().any(|name| covers(name, host)) {
         let names: Vec<&str> = names.iter().take(5).map(String::as_str).collect();
         bail!("the certificate is not valid for {host}; its DNS names are [{}]", names.join(", "));
     }
     let at = |seconds: i64| Timestamp(u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000));
-    let (starts, expires) = (at(leaf.validity().not_before.timestamp()), at(leaf.validity().not_after.timestamp()));
+    let (starts, expires) =
+        (at(leaf.validity().not_before.timestamp()), at(leaf.validity().not_after.timestamp()));
     ensure!(expires > now, "the certificate has expired");
     ensure!(starts.0 <= now.0 + CLOCK_SKEW_MS, "the certificate is not valid yet");
 
@@ -105,7 +113,8 @@ fn block(label: &str, der: &[u8]) -> String {
 /// What is wrong, for the operator.
 pub fn users(content: &[u8]) -> Result<Secret<String>> {
     let text = std::str::from_utf8(content).map_err(|_| anyhow!("it is not UTF-8 text"))?;
-    let lines = text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
+    let lines =
+        text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
     let mut users = String::new();
     for (line, number) in lines {
         let is_entry = line.split_once(':').is_some_and(|(user, hash)| {
@@ -165,7 +174,10 @@ mod tests {
     #[test]
     fn a_user_list_needs_hashes_and_its_errors_show_no_content() {
         let line = "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=";
-        assert_eq!(*users(format!("# staff\r\n{line}\r\n\r\n").as_bytes()).unwrap().expose(), format!("{line}\n"));
+        assert_eq!(
+            *users(format!("# staff\r\n{line}\r\n\r\n").as_bytes()).unwrap().expose(),
+            format!("{line}\n")
+        );
         for bad in ["ann:hunter2", "hunter2", ":{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=", "ann:$2y$hunter2"] {
             let error = users(format!("{line}\n{bad}").as_bytes()).err().unwrap().to_string();
             assert!(error.contains("line 2") && !error.contains("hunter2"), "{error}");

@@ -13,8 +13,8 @@ use muster_model::image::PushState;
 use muster_proto::agents::agents_server::Agents;
 use muster_proto::agents::{
     AgentHello, Beat, FromAgent, ImagePartReply, ImagePartRequest, ImageStateReply, ImageStateRequest,
-    NotLeader, ProgramInput, ProgramOutput, ToAgent, TunnelFrame, UploadImageReply, UploadImageRequest, Welcome,
-    from_agent, to_agent,
+    NotLeader, ProgramInput, ProgramOutput, ToAgent, TunnelFrame, UploadImageReply, UploadImageRequest,
+    Welcome, from_agent, to_agent,
 };
 use muster_runtime::access;
 use muster_runtime::clock::SharedClock;
@@ -170,7 +170,11 @@ impl Agents for AgentSessions {
         let first =
             first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
         let (to, out) = mpsc::channel(muster_runtime::tunnel::QUEUE);
-        if !self.tunnels.arrived(&host, first.map_or(0, |message| message.request), TunnelStreams { from, to }) {
+        if !self.tunnels.arrived(
+            &host,
+            first.map_or(0, |message| message.request),
+            TunnelStreams { from, to },
+        ) {
             return Err(Status::not_found("no client is waiting for this tunnel any more"));
         }
         Ok(Response::new(Box::pin(ReceiverStream::new(out).map(Ok))))

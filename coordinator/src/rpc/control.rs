@@ -4,14 +4,18 @@ mod adopt;
 mod ca;
 mod changes;
 mod client;
+mod conn;
 mod coordinators;
 mod exec;
 mod images;
+mod jobs;
 mod net;
 mod pins;
 mod registries;
 mod requested;
+mod secrets;
 mod streams;
+mod tunnel;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use muster_core::apply::CLIENT_LEN_MAX;
-use muster_core::plan::secrets;
+use muster_core::plan::secrets::{list as list_passwords, list_declared};
 use muster_core::query::view::{self, Local};
 use muster_core::query::{dry_run, explain, view as views, what_if};
 use muster_core::state::command::Caller;
@@ -182,6 +186,7 @@ impl Control for Controls {
     type EventsStream = Views;
     type LogsStream = Lines;
     type ExecStream = Outputs;
+    type TunnelStream = tunnel::Frames;
     type AuditStream = Views;
     type SaveSnapshotStream = Snapshot;
 
@@ -280,6 +285,14 @@ impl Control for Controls {
         self.run_inside(actor, request.into_inner()).await
     }
 
+    async fn tunnel(
+        &self,
+        request: Request<Streaming<pb::TunnelInput>>,
+    ) -> Result<Response<tunnel::Frames>, Status> {
+        let actor = actor(&request)?;
+        self.open_tunnel(actor, request.into_inner()).await
+    }
+
     async fn set_scheduling(
         &self,
         request: Request<pb::SetSchedulingRequest>,
@@ -346,13 +359,41 @@ impl Control for Controls {
     }
 
     async fn secrets(&self, request: Request<pb::SecretsRequest>) -> Result<Response<pb::View>, Status> {
-        let only = request.into_inner().service;
+        let pb::SecretsRequest { service: only, declared } = request.into_inner();
         let only = if only.is_empty() { None } else { Some(name("service", &only)?) };
         let state = self.read().await?;
         if let Some(only) = only.as_ref().filter(|only| !state.services.contains_key(*only)) {
             return Err(Status::not_found(format!("there is no service `{only}`")));
         }
-        Ok(view(&secrets::list(&state, only.as_ref())))
+        let mut found = list_passwords(&state, only.as_ref());
+        if declared {
+            found.extend(list_declared(&state, only.as_ref()));
+        }
+        Ok(view(&found))
+    }
+
+    async fn set_secret(
+        &self,
+        request: Request<pb::SetSecretRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        let actor = actor(&request)?;
+        self.store_secret(actor, request.into_inner()).await
+    }
+
+    async fn remove_secret(
+        &self,
+        request: Request<pb::SecretRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        let actor = actor(&request)?;
+        self.delete_secret(actor, request.into_inner()).await
+    }
+
+    async fn read_secret(
+        &self,
+        request: Request<pb::SecretRequest>,
+    ) -> Result<Response<pb::SecretValue>, Status> {
+        let actor = actor(&request)?;
+        self.reveal_secret(actor, request.into_inner()).await
     }
 
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> Result<Response<pb::View>, Status> {

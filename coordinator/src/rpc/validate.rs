@@ -23,13 +23,12 @@ pub fn judge(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
         if found.len() >= MISTAKES_MAX {
             break;
         }
-        let path = |below: &str| format!("services.{name}.{below}");
         let Some(kind) = kinds::kind(service.kind.as_str()) else {
             found.push(unknown_kind(name, service.kind.as_str(), &places));
             continue;
         };
         for problem in kind.validate(name, service, &spec) {
-            found.push(places.diagnostic(&path(&problem.path), problem.message, problem.help));
+            found.push(muster_core::query::claims::diagnostic(&spec, &places, name, problem));
         }
     }
     if found.is_empty() {
@@ -57,6 +56,7 @@ fn unknown_kind(name: &Name, kind: &str, places: &Places) -> Diagnostic {
 /// used but do not exist.
 fn clashes(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnostic>) {
     found.extend(ports::clashes(spec, places));
+    found.extend(kinds::gateway::validate::all(spec, places));
     let mut renamed: BTreeMap<&Name, &Name> = BTreeMap::new();
     for (name, service) in &spec.services {
         let Some(kind) = kinds::kind(service.kind.as_str()) else { continue };
@@ -115,6 +115,6 @@ mod tests {
         let listed = found[0].help.strip_prefix("known kinds: ").unwrap_or_else(|| panic!("{found:?}"));
         let mut listed: Vec<&str> = listed.split(", ").collect();
         listed.sort_unstable();
-        assert_eq!(listed, ["app", "mariadb", "nats", "postgres", "redis", "s3"]);
+        assert_eq!(listed, ["app", "gateway", "mariadb", "nats", "postgres", "redis", "s3"]);
     }
 }

@@ -102,7 +102,12 @@ pub const RULES: &[Rule] = &[
         "a port stands for the mapping with that port",
     ),
     valid("wrong type", "services.*.probe.exec", "word|number|fraction|list", "a command stands for `argv`"),
-    valid("wrong type", "services.*.env services.*.place.labels", "list of mappings", "a list of `NAME: value`"),
+    valid(
+        "wrong type",
+        "services.*.env services.*.place.labels",
+        "list of mappings",
+        "a list of `NAME: value`",
+    ),
     valid("path as key", "services.*.env.*", "..|a.b", "the name of a variable may have dots"),
     valid("wrong type", "services.*.files.*.mode", "number", "a mode is octal"),
     valid("wrong type|out of range", "services.*.user", "word|truth|0", "a user of the image, or root"),

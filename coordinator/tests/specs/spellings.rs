@@ -29,44 +29,92 @@ const SAME: &[(&str, &str, &str)] = &[
     ("", "detection: LAN\nx-note: [1]", "detection: lan"),
     ("", "networks: {a: 10.1.0.0/24}", "networks: {a: {subnet: 10.1.0.0/24}}"),
     ("", "networks:\nservices:\nmesh: ~", ""),
-    ("", "secrets: {k: {generate: '32'}, l: {external: 'yes'}}", "secrets: {k: {generate: 32}, l: {external: true}}"),
+    (
+        "",
+        "secrets: {k: {generate: '32'}, l: {external: 'yes'}}",
+        "secrets: {k: {generate: 32}, l: {external: true}}",
+    ),
     ("", "images: {build_args: [A=1.10]}", "images: {build_args: {A: '1.10'}}"),
     ("", "images: {mirrors: {docker.io: m.example}}", "images: {mirrors: {docker.io: [m.example]}}"),
     ("redis", "resources: {memory: 512m, cpus: '0.5'}", "resources: {memory: 512MiB, cpus: 0.5}"),
     ("redis", "resources: {limits: {memory: 1.5Gi, cpu: 500m}}", "resources: {memory: 1536MiB, cpus: 0.5}"),
-    ("redis", "resources: {limits: {cpus: '2', pids: 1_000}, memory: 2gb}", "resources: {memory: 2GiB, cpus: 2, pids: 1000}"),
+    (
+        "redis",
+        "resources: {limits: {cpus: '2', pids: 1_000}, memory: 2gb}",
+        "resources: {memory: 2GiB, cpus: 2, pids: 1000}",
+    ),
     ("redis", "update: {deadline: 1m30s, soak: 0}", "update: {deadline: 90s, soak: 0s}"),
-    ("redis", "place: {labels: [disk=ssd, rack=07], hosts: h1}", "place: {labels: {disk: ssd, rack: '07'}, hosts: [h1]}"),
-    ("redis", "place: {labels: {ssd: yes}, hosts: [1, 2]}", "place: {labels: {ssd: 'yes'}, hosts: ['1', '2']}"),
+    (
+        "redis",
+        "place: {labels: [disk=ssd, rack=07], hosts: h1}",
+        "place: {labels: {disk: ssd, rack: '07'}, hosts: [h1]}",
+    ),
+    (
+        "redis",
+        "place: {labels: {ssd: yes}, hosts: [1, 2]}",
+        "place: {labels: {ssd: 'yes'}, hosts: ['1', '2']}",
+    ),
     ("redis", "maxmemory: 100mb\nnode_timeout: 7.5s", "maxmemory: 100MiB\nnode_timeout: 7500ms"),
-    ("redis", "shards: '4'\neviction: ALLKEYS_LRU\nmetrics: 'true'", "shards: 4\neviction: allkeys-lru\nmetrics: true"),
+    (
+        "redis",
+        "shards: '4'\neviction: ALLKEYS_LRU\nmetrics: 'true'",
+        "shards: 4\neviction: allkeys-lru\nmetrics: true",
+    ),
     ("redis", "users: [app, {name: web}]\nshards: null", "users: [{name: app}, {name: web}]"),
-    ("postgres", "users: [app, web]\ndatabases: [shop]", "users: [{name: app}, {name: web}]\ndatabases: [{name: shop}]"),
+    (
+        "postgres",
+        "users: [app, web]\ndatabases: [shop]",
+        "users: [{name: app}, {name: web}]\ndatabases: [{name: shop}]",
+    ),
     ("postgres", "users: app\nextensions: pg_trgm", "users: [{name: app}]\nextensions: [{name: pg_trgm}]"),
     ("postgres", "databases: {name: shop, owner: app}", "databases: [{name: shop, owner: app}]"),
     ("postgres", "mode: HA\nsynchronous: 'off'", "mode: ha\nsynchronous: false"),
     ("postgres", "parameters: [work_mem=8MB]\nusers:", "parameters: {work_mem: 8MB}\nusers: []"),
-    ("mariadb", "users: [web]\ndatabases: shop\ngcache: 1G", "users: [{name: web}]\ndatabases: [{name: shop}]\ngcache: 1GiB"),
+    (
+        "mariadb",
+        "users: [web]\ndatabases: shop\ngcache: 1G",
+        "users: [{name: web}]\ndatabases: [{name: shop}]\ngcache: 1GiB",
+    ),
     ("nats", "users: [web]\nstorage: 2.5GB", "users: [{name: web}]\nstorage: 2500MB"),
     ("s3", "buckets: [media, 2024]", "buckets: [{name: media}, {name: '2024'}]"),
-    ("s3", "buckets: media\nusers: [{name: web, buckets: media}]", "buckets: [{name: media}]\nusers: [{name: web, buckets: [media]}]"),
+    (
+        "s3",
+        "buckets: media\nusers: [{name: web, buckets: media}]",
+        "buckets: [{name: media}]\nusers: [{name: web, buckets: [media]}]",
+    ),
     ("app", "env: {PORT: 8080, DEBUG: true}", "env: {PORT: '8080', DEBUG: 'true'}"),
     ("app", "env: [PORT=8080, A=b=c, E=]", "env: {PORT: '8080', A: b=c, E: ''}"),
     ("app", "env: [{name: PORT, value: 8080}, {A: 1}]", "env: {PORT: '8080', A: '1'}"),
     ("app", "command: sh -c 'echo a b'", "command: [sh, -c, echo a b]"),
-    ("app", "command: [sleep, 1.50]\nentrypoint: /init -v", "command: [sleep, '1.50']\nentrypoint: [/init, -v]"),
+    (
+        "app",
+        "command: [sleep, 1.50]\nentrypoint: /init -v",
+        "command: [sleep, '1.50']\nentrypoint: [/init, -v]",
+    ),
     ("app", "ports: [8080, '9090']", "ports: [{port: 8080}, {port: 9090}]"),
     ("app", "ports: 8080", "ports: [{port: 8080}]"),
-    ("app", "ports: [53/udp, {port: '54', protocol: UDP}]", "ports: [{port: 53, protocol: udp}, {port: 54, protocol: udp}]"),
+    (
+        "app",
+        "ports: [53/udp, {port: '54', protocol: UDP}]",
+        "ports: [{port: 53, protocol: udp}, {port: 54, protocol: udp}]",
+    ),
     ("app", "ports: [22:22]", "ports: [{port: 22, audience: public, publish: '0.0.0.0:22'}]"),
     ("app", "tmpfs: /a:size=32m\ncap_add: cap_chown", "tmpfs: [{path: /a, size: 32MiB}]\ncap_add: [CHOWN]"),
     ("app", "volumes: [data:/data]", "volumes: [{name: data, path: /data}]"),
     ("app", "files: {path: /a, content: 42, mode: 0640}", "files: [{path: /a, content: '42', mode: '0640'}]"),
     ("app", "secrets: key\ntmpfs: /cache", "secrets: [{source: key}]\ntmpfs: [{path: /cache}]"),
     ("app", "uses: db\nnetworks: proxy", "uses: [{service: db}]\nnetworks: [proxy]"),
-    ("app", "networks: {proxy: {}}\ndepends_on: {db: {condition: service_healthy}}", "networks: [proxy]\ndepends_on: [db]"),
+    (
+        "app",
+        "networks: {proxy: {}}\ndepends_on: {db: {condition: service_healthy}}",
+        "networks: [proxy]\ndepends_on: [db]",
+    ),
     ("app", "depends_on: db", "depends_on: [db]"),
-    ("postgres", "tls: required\npublish: {port: '5432', allow: 192.0.2.7}", "tls: required\npublish: {port: 5432, allow: [192.0.2.7]}"),
+    (
+        "postgres",
+        "tls: required\npublish: {port: '5432', allow: 192.0.2.7}",
+        "tls: required\npublish: {port: 5432, allow: [192.0.2.7]}",
+    ),
     ("gateway", "ports: {http: '8080'}\ndrain: {delay: 0.5s}", "ports: {http: 8080}\ndrain: {delay: 500ms}"),
     ("app", "replicas: '2'\nuser: '1000'\nread_only: 'false'", "replicas: 2\nuser: 1000\nread_only: false"),
     ("app", "shm_size: 256m\nulimits: {nproc: '512'}", "shm_size: 256MiB\nulimits: {nproc: 512}"),
@@ -110,8 +158,10 @@ fn another_spelling_is_stored_like_the_canonical_one_and_fits_the_schema() {
 
 #[test]
 fn the_schema_allows_empty_fields_and_extensions() {
-    let service = json!({ "kind": "redis", "users": null, "shards": null, "mode": null, "place": null, "x-a": 1 });
-    let document = json!({ "muster": 1, "platform": "p", "x-a": null, "mesh": null, "services": { "a": service } });
+    let service =
+        json!({ "kind": "redis", "users": null, "shards": null, "mode": null, "place": null, "x-a": 1 });
+    let document =
+        json!({ "muster": 1, "platform": "p", "x-a": null, "mesh": null, "services": { "a": service } });
     stored(&document.to_string());
     assert_eq!(Editor::new().complaint_about(&document), None);
 }
@@ -123,7 +173,11 @@ fn values_of_earlier_releases_are_stored_as_written() {
         ("nats", "storage", json!("2048 MiB")),
         ("nats", "storage", json!(2_147_483_648_u64)),
         ("redis", "node_timeout", json!("6000ms")),
-        ("postgres", "parameters", json!({ "jit": false, "max_connections": "200", "random_page_cost": 1.1 })),
+        (
+            "postgres",
+            "parameters",
+            json!({ "jit": false, "max_connections": "200", "random_page_cost": 1.1 }),
+        ),
         ("app", "files", json!([{ "path": "/a", "content": "${A:-b}", "mode": "644" }])),
         ("app", "env", json!({ "A": "${A:-b}" })),
     ] {
@@ -179,7 +233,8 @@ fn what_is_ambiguous_or_foreign_is_refused_with_its_cause() {
         let yaml = file(kind, fields);
         let found = judge(&yaml).err().unwrap_or_default();
         let last = yaml.lines().count() as u64;
-        if !matches!(&found[..], [one] if one.line == last && format!("{} {}", one.message, one.help).contains(told)) {
+        if !matches!(&found[..], [one] if one.line == last && format!("{} {}", one.message, one.help).contains(told))
+        {
             failures.push(format!("{yaml}{found:?}"));
         }
     }
@@ -204,7 +259,11 @@ fn drills_have_the_same_spellings() {
         muster_spec::parse_document::<DrillSpec>(&format!("name: d\nservice: s\n{fields}")).unwrap().0
     };
     assert_eq!(
-        drill("x-a: &a {hold: 1m30s}\n<<: *a\ndrill: '1'\nfault: kill_host\ntarget: sync-standby\nthresholds: {rto: 1.5s, lost: '2'}"),
-        drill("hold: 90s\ndrill: 1\nfault: kill-host\ntarget: sync_standby\nthresholds: {rto: 1500ms, lost: 2}"),
+        drill(
+            "x-a: &a {hold: 1m30s}\n<<: *a\ndrill: '1'\nfault: kill_host\ntarget: sync-standby\nthresholds: {rto: 1.5s, lost: '2'}"
+        ),
+        drill(
+            "hold: 90s\ndrill: 1\nfault: kill-host\ntarget: sync_standby\nthresholds: {rto: 1500ms, lost: 2}"
+        ),
     );
 }

@@ -124,5 +124,9 @@ pub fn second() -> Vec<Example> {
         Example::of(ToAgent { message: Some(to_agent::Message::ImageRequest(request)) }),
         Example::of(UploadImageRequest { sha256: "89ab".into(), offset: 256 << 10, data: "part".into() }),
         Example::of(UploadImageReply { have: 512 << 10 }),
+        Example::of(ToAgent {
+            message: Some(to_agent::Message::Tunnel(TunnelRequest { request: 3, member: 7, port: 5000 })),
+        }),
+        Example::of(TunnelFrame { request: 3, frame: "frame".into() }),
     ]
 }

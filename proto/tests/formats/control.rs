@@ -78,8 +78,13 @@ fn services() -> Vec<Example> {
         Example::of(RemoveServiceRequest { caller: caller(), service: "pg-main".into(), destroy_data: true }),
         Example::of(AdoptServiceRequest { caller: caller(), service: "pg-main".into() }),
         Example::of(Adopted { index: 1_234, made_anew: vec!["pg-main/app".into()] }),
-        Example::of(ConnRequest { service: "pg-main".into(), user: "app".into(), ca: "ca.pem".into() }),
-        Example::of(SecretsRequest { service: "pg-main".into() }),
+        Example::of(ConnRequest {
+            service: "pg-main".into(),
+            user: "app".into(),
+            ca: "ca.pem".into(),
+            ..Default::default()
+        }),
+        Example::of(SecretsRequest { service: "pg-main".into(), declared: false }),
     ]
 }
 
@@ -187,5 +192,30 @@ pub fn third() -> Vec<Example> {
         Parameter::ConfirmLost(true),
     ];
     let request = |parameter| StartOperationRequest { parameter: Some(parameter), ..Default::default() };
-    parameters.into_iter().map(request).map(Example::of).collect()
+    parameters.into_iter().map(request).map(Example::of).chain(secrets()).chain(connections()).collect()
+}
+
+fn secrets() -> Vec<Example> {
+    let name = || "smtp".to_owned();
+    vec![
+        Example::of(SecretsRequest { service: "web".into(), declared: true }),
+        Example::of(SetSecretRequest {
+            caller: caller(),
+            name: name(),
+            value: "value".into(),
+            generate: true,
+        }),
+        Example::of(SecretRequest { caller: caller(), name: name() }),
+        Example::of(SecretValue { value: "value".into() }),
+    ]
+}
+
+fn connections() -> Vec<Example> {
+    let (service, user, ca) = ("pg-main".into(), "app".into(), "ca.pem".into());
+    let begin = TunnelBegin { service, port: 5432, read: true, user, ca, local_port: 15_432 };
+    vec![
+        Example::of(ConnRequest { details: true, read: true, ..Default::default() }),
+        Example::of(TunnelInput { begin: Some(begin), frame: "frame".into() }),
+        Example::of(TunnelOutput { opened: "{}".into(), frame: "frame".into() }),
+    ]
 }

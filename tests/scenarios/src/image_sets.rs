@@ -24,8 +24,10 @@ const OTHERS: &[&str] = &[
     "redis-next",
     "valkey",
 ];
+/// Large images that only the scenarios in `USES` get.
+const ON_REQUEST: &[&str] = &["drivers", "miniflux", "nginx", "traefik", "wordpress"];
 
-/// What the scenarios of the test run use besides `COMMON`, by the start of their names. All matching lines apply.
+/// What scenarios use besides `COMMON`, by the start of their names. All matching lines apply.
 const USES: &[(&str, &[&str])] = &[
     ("rolling-update", &["postgres-before"]),
     ("broken-image", &["postgres-broken"]),
@@ -36,15 +38,19 @@ const USES: &[(&str, &[&str])] = &[
     ("s3-", &["minio", "minio-next"]),
     ("s3-broken-image", &["minio-broken"]),
     ("nats", &["nats"]),
+    ("gateway", &["traefik"]),
+    ("drivers", &["drivers"]),
+    ("compose-apps", &["mariadb", "miniflux", "nginx", "traefik", "wordpress"]),
     ("singles", &["mariadb", "mariadb-before", "redis", "redis-next", "minio", "minio-next"]),
 ];
 
 static SELECTED: Mutex<Option<BTreeSet<&'static str>>> = Mutex::new(None);
 
-/// Limits the images to those of these scenarios. A scenario that the test run never selects may use any image.
+/// Limits the images to those of these scenarios. A scenario that the test run never selects also gets all of `OTHERS`.
 pub fn select<'a>(scenarios: impl Iterator<Item = &'a Scenario>, turns: &[&str]) {
     let of = |one: &Scenario| {
-        if one.in_ci || turns.contains(&one.name) { used_by(one.name) } else { OTHERS.to_vec() }
+        let in_test_run = one.in_ci || turns.contains(&one.name);
+        [used_by(one.name).as_slice(), if in_test_run { &[] } else { OTHERS }].concat()
     };
     let images = scenarios.flat_map(of).chain(COMMON.iter().copied()).collect();
     *SELECTED.lock().unwrap_or_else(PoisonError::into_inner) = Some(images);
@@ -79,9 +85,10 @@ mod tests {
             entries.into_iter().flatten().flatten().filter(|entry| entry.path().join("Dockerfile").exists());
         let recipes: BTreeSet<String> =
             recipes.map(|entry| entry.file_name().into_string().unwrap()).collect();
-        assert_eq!(recipes, COMMON.iter().chain(OTHERS).map(|name| (*name).to_owned()).collect());
+        let listed = [COMMON, OTHERS, ON_REQUEST].concat();
+        assert_eq!(recipes, listed.iter().map(|name| (*name).to_owned()).collect());
         for (start, images) in USES {
-            assert!(images.iter().all(|image| OTHERS.contains(image)), "{start}");
+            assert!(images.iter().all(|image| listed.contains(image)), "{start}");
             let mut scenarios = crate::run::TABLES.iter().flat_map(|table| table.scenarios);
             assert!(scenarios.any(|scenario| scenario.name.starts_with(start)), "{start}");
         }

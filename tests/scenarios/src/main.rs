@@ -80,6 +80,8 @@ enum Command {
     BesideSwarm(peers::Rounds),
     /// The death of a PostgreSQL leader beside plain Patroni, on three hosts each.
     BesidePatroni(peers::Rounds),
+    /// Throughput through the gateway beside the same Traefik configured by hand, on one host.
+    BesideTraefik(peers::traefik::Load),
     /// What the tally holds, as a table for the docs.
     Summary {
         /// Where runs are recorded.
@@ -138,6 +140,11 @@ fn execute(command: Command) -> Result<bool> {
         }
         Command::BesidePatroni(rounds) => {
             let missed = peers::beside_patroni(&Platform::from_env()?, rounds)?;
+            println!("{missed} bars missed");
+            Ok(missed == 0)
+        }
+        Command::BesideTraefik(load) => {
+            let missed = peers::traefik::beside_traefik(&Platform::from_env()?, load)?;
             println!("{missed} bars missed");
             Ok(missed == 0)
         }

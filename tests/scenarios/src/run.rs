@@ -79,6 +79,11 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::hosts::replacement::SCENARIOS, prepare: s::postgres::bootstrap::prepare },
     Table { scenarios: s::apps::platform::SCENARIOS, prepare: s::apps::platform::prepare },
     Table { scenarios: s::apps::images::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::apps::jobs::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::apps::secrets::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::apps::real::SCENARIOS, prepare: s::gateway::prepare },
+    Table { scenarios: s::gateway::SCENARIOS, prepare: s::gateway::prepare },
+    Table { scenarios: s::all_engines::drivers::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::hosts::memory::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::hosts::disk::SCENARIOS, prepare: s::hosts::disk::prepare },
 ];
@@ -282,6 +287,7 @@ const POSTGRES: &[Scenario] = &[
     s::security::audit_exposure::AUDIT,
     s::network::service_names::FOLLOWS,
     s::network::dns::DNS,
+    s::network::stable_names::STABLE_NAME,
     s::security::container_isolation::INSIDE,
     // After all that expect the usual image: it leaves another one.
     Scenario {

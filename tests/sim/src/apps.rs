@@ -84,7 +84,8 @@ impl Run {
 
     fn bad_weather(&mut self) {
         let rng = &mut self.world.rng;
-        self.world.weather = Weather { lost: rng.below(200), doubled: rng.below(200), delay: rng.between(50, 1_000) };
+        self.world.weather =
+            Weather { lost: rng.below(200), doubled: rng.below(200), delay: rng.between(50, 1_000) };
     }
 
     /// Lets time pass, with `act` once a second.
@@ -198,7 +199,8 @@ impl Run {
             services[POSTGRES] = json!({ "kind": "postgres" });
             services[APP]["depends_on"] = json!([POSTGRES]);
         }
-        serde_json::from_value(json!({ "muster": 1, "platform": "demo", "services": services })).expect("a literal spec")
+        serde_json::from_value(json!({ "muster": 1, "platform": "demo", "services": services }))
+            .expect("a literal spec")
     }
 
     /// All faults end, and the operator wants a good image to run. Returns the time until everything was right.
@@ -228,7 +230,9 @@ impl Run {
     /// A replacement with an image that never serves holds up the update to a good one until an operator cancels it.
     fn cancel_replacement(&mut self) {
         let holder = self.world.state.holder(&name(APP));
-        if let Some((operation, _)) = holder.filter(|(_, row)| matches!(row.kind, OperationKind::Replace { .. })) {
+        if let Some((operation, _)) =
+            holder.filter(|(_, row)| matches!(row.kind, OperationKind::Replace { .. }))
+        {
             self.world.enter(CommandKind::SteerOperation { operation, verb: Verb::Cancel });
         }
     }
@@ -237,7 +241,9 @@ impl Run {
         let service = &self.world.state.services[APP];
         let members = self.world.state.members_of(&name(APP));
         let is_old = |revision| revision != service.revision;
-        let old = members.values().any(|(_, row)| row.rendering.as_ref().is_none_or(|it| is_old(it.revision)));
-        old.then(|| format!("{APP} is not at its newest revision")).or_else(|| checks::routing_error(&self.world, self.replicas as usize))
+        let old =
+            members.values().any(|(_, row)| row.rendering.as_ref().is_none_or(|it| is_old(it.revision)));
+        old.then(|| format!("{APP} is not at its newest revision"))
+            .or_else(|| checks::routing_error(&self.world, self.replicas as usize))
     }
 }

@@ -87,7 +87,10 @@ fn main() -> ExitCode {
         if arguments.seed.is_some() {
             failure.history.iter().for_each(|line| println!("  {line}"));
         }
-        println!("repeat: cargo run -q --release -p muster-sim -- --seed {seed}{}", if apps { " --apps" } else { "" });
+        println!(
+            "repeat: cargo run -q --release -p muster-sim -- --seed {seed}{}",
+            if apps { " --apps" } else { "" }
+        );
     }
     println!(
         "seeds {} failures {} entries {} refused {} operations {} words {} hosts removed {} slowest repair {} ms wall {:.1} s",
@@ -163,7 +166,11 @@ fn each_entry((which, of): (u64, u64)) -> ExitCode {
 }
 
 /// Runs the seeds on all cores. Unless `all` of them are wanted, no new one is begun after a failure.
-fn run_all(seeds: &[u64], run: impl Fn(u64) -> Result<Tally, Failure> + Sync, all: bool) -> (Tally, Vec<(u64, Failure)>) {
+fn run_all(
+    seeds: &[u64],
+    run: impl Fn(u64) -> Result<Tally, Failure> + Sync,
+    all: bool,
+) -> (Tally, Vec<(u64, Failure)>) {
     let over = AtomicBool::new(false);
     let results = on_all_cores(seeds, |seed| {
         let result = (!over.load(Ordering::Relaxed)).then(|| run(seed))?;

@@ -241,7 +241,8 @@ impl ContainerRuntime for DockerEngine {
     fn image_config<'a>(&'a self, image: &'a str) -> Call<'a, ImageConfig> {
         Box::pin(async move {
             let image = self.resolve(image).await?;
-            let config = within(READ, self.client().await?.inspect_image(&image)).await?.config.unwrap_or_default();
+            let config =
+                within(READ, self.client().await?.inspect_image(&image)).await?.config.unwrap_or_default();
             Ok(ImageConfig {
                 user: config.user.unwrap_or_default(),
                 entrypoint: config.entrypoint.unwrap_or_default(),

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use bollard::models::{
     ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount, MountBindOptions,
-    MountBindOptionsPropagationEnum, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig, NetworkingConfig, PortBinding, PortMap, ResourcesUlimits,
-    RestartPolicy, RestartPolicyNameEnum,
+    MountBindOptionsPropagationEnum, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig,
+    NetworkingConfig, PortBinding, PortMap, ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
 };
 use muster_model::ids::Name;
 use muster_model::network::Protocol;
@@ -50,7 +50,8 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
     let bytes = |value: u64| Some(i64::try_from(value).unwrap_or(i64::MAX));
     let switches = can_switch(container.user, &container.capabilities);
     // Init systems refuse a `/run` that everybody can write to.
-    let (open, private): (Vec<_>, Vec<_>) = container.tmpfs.iter().partition(|(path, _)| switches && *path != "/run");
+    let (open, private): (Vec<_>, Vec<_>) =
+        container.tmpfs.iter().partition(|(path, _)| switches && *path != "/run");
     let (uid, gid) = (container.user.uid, container.user.gid);
     let options = |size, mode| format!("rw,nosuid,nodev,noexec,size={size},uid={uid},gid={gid},mode={mode}");
     let tmpfs = private.into_iter().map(|(path, size)| (path.clone(), options(size, "0755")));
@@ -94,7 +95,11 @@ fn ulimits(container: &NewContainer) -> Vec<ResourcesUlimits> {
     let mut limits = container.deviations.ulimits.clone();
     // A core dump is a member's memory, passwords included, in its data directory.
     limits.insert("core".to_owned(), Ulimit { soft: 0, hard: 0 });
-    let limit = |(name, Ulimit { soft, hard })| ResourcesUlimits { name: Some(name), soft: Some(soft), hard: Some(hard) };
+    let limit = |(name, Ulimit { soft, hard })| ResourcesUlimits {
+        name: Some(name),
+        soft: Some(soft),
+        hard: Some(hard),
+    };
     limits.into_iter().map(limit).collect()
 }
 

@@ -31,7 +31,10 @@ pub async fn close_in_members(shared: &Shared, targets: &BTreeSet<Ipv4Addr>) {
         let state = shared.state();
         let running = state.seen.iter().filter(|seen| seen.running());
         let linked = |member| state.host.member(member).is_some_and(|plan| !plan.links.addresses.is_empty());
-        running.filter(|seen| linked(seen.member)).map(|seen| (seen.id.clone(), seen.addresses.clone())).collect()
+        running
+            .filter(|seen| linked(seen.member))
+            .map(|seen| (seen.id.clone(), seen.addresses.clone()))
+            .collect()
     };
     if containers.is_empty() {
         return;

@@ -76,8 +76,15 @@ fn socket() -> io::Result<OwnedFd> {
 fn request(kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(MESSAGE_HEADER + FAMILY_HEADER + attributes.len()).unwrap_or(u32::MAX);
     let (sequence_and_port, ipv4) = ([0; 8], [2, 0, 0, 0]);
-    [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &sequence_and_port, &ipv4, attributes]
-        .concat()
+    [
+        &length.to_ne_bytes()[..],
+        &kind.to_ne_bytes(),
+        &flags.to_ne_bytes(),
+        &sequence_and_port,
+        &ipv4,
+        attributes,
+    ]
+    .concat()
 }
 
 /// Sends a request, and passes the attributes of each record of the response to `each`.
@@ -109,7 +116,13 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
     let (client, server) = ends(original)?;
     let (target, _) = ends(attribute(attributes, TUPLE_REPLY)?)?;
     let status = u32::from_be_bytes(*attribute(attributes, STATUS)?.first_chunk()?);
-    Some(Flow { client, server, target: *target.ip(), answered: status & SEEN_REPLY != 0, key: original.to_vec() })
+    Some(Flow {
+        client,
+        server,
+        target: *target.ip(),
+        answered: status & SEEN_REPLY != 0,
+        key: original.to_vec(),
+    })
 }
 
 /// Source and destination of a tuple. Its attribute 1 holds the addresses as 1 and 2, its attribute 2 the ports as 2 and 3.

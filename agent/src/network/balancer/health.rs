@@ -69,7 +69,8 @@ impl Health {
         links: impl Iterator<Item = &'a VirtualAddress>,
         now: Instant,
     ) -> BTreeSet<Ipv4Addr> {
-        let replaceable: Vec<_> = links.filter(|link| !self.open(link).is_empty()).flat_map(checked).collect();
+        let replaceable: Vec<_> =
+            links.filter(|link| !self.open(link).is_empty()).flat_map(checked).collect();
         let mut lost = BTreeSet::new();
         for target in replaceable {
             let Some(last) = self.0.get_mut(&target) else { continue };
@@ -106,7 +107,11 @@ mod tests {
             ([Some(Silent), Some(Refused)], vec![FIRST, SECOND], vec![SECOND]),
         ] {
             round(&mut health, answers, Instant::now());
-            assert_eq!((health.select(&link()), health.select(&unready)), (of_ready, of_unready), "{answers:?}");
+            assert_eq!(
+                (health.select(&link()), health.select(&unready)),
+                (of_ready, of_unready),
+                "{answers:?}"
+            );
         }
     }
 

@@ -29,7 +29,9 @@ pub async fn probe(target: SocketAddrV4) -> Option<Answer> {
         Ok(Ok(_)) => Some(Answer::Open),
         Ok(Err(error)) => match Errno::from_io_error(&error)? {
             Errno::CONNREFUSED | Errno::CONNRESET => Some(Answer::Refused),
-            Errno::HOSTUNREACH | Errno::NETUNREACH | Errno::NOKEY | Errno::DESTADDRREQ => Some(Answer::Silent),
+            Errno::HOSTUNREACH | Errno::NETUNREACH | Errno::NOKEY | Errno::DESTADDRREQ => {
+                Some(Answer::Silent)
+            }
             _ => None,
         },
         Err(_) => Some(Answer::Silent),

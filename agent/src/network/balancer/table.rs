@@ -88,7 +88,9 @@ pub fn text(clients: &Clients, health: &Health) -> String {
     chain(&mut text, "untranslated", Some("filter hook forward priority -20"), new_only.chain(refuse));
     // Without the error the client repeats its SYN, and by then that goes to another target.
     let hide = redundant.iter().map(|address| {
-        format!("icmp type destination-unreachable icmp code host-unreachable ct original ip daddr {address} drop")
+        format!(
+            "icmp type destination-unreachable icmp code host-unreachable ct original ip daddr {address} drop"
+        )
     });
     chain(&mut text, "errors", Some("filter hook postrouting priority 0"), hide);
     text + "}\n"
@@ -142,7 +144,8 @@ mod tests {
     #[test]
     fn targets_get_equal_shares() {
         let rules = translations(&link(), &[FIRST, SECOND, [172, 31, 10, 66].into()]);
-        let rules: Vec<_> = rules.iter().map(|r| r.strip_prefix("ip daddr 169.254.64.1 tcp dport 5432 ")).collect();
+        let rules: Vec<_> =
+            rules.iter().map(|r| r.strip_prefix("ip daddr 169.254.64.1 tcp dport 5432 ")).collect();
         let expected = [
             "numgen random mod 3 0 dnat ip to 172.31.10.34:5000",
             "numgen random mod 2 0 dnat ip to 172.31.10.50:5000",

@@ -97,7 +97,14 @@ mod tests {
         assert_eq!(file_of_names(&with_files(1, &[("/etc/hosts", "10.0.0.1 db\n")])), None);
         let mut server = named(1, "10.0.0.1 db\n");
         let (protocol, audience) = (Protocol::Udp, Audience::Network);
-        server.rendered.ports.push(PortSpec { port: 53, protocol, audience, publish: None, only: None, allow: Vec::new() });
+        server.rendered.ports.push(PortSpec {
+            port: 53,
+            protocol,
+            audience,
+            publish: None,
+            only: None,
+            allow: Vec::new(),
+        });
         assert_eq!(file_of_names(&server), None);
     }
 

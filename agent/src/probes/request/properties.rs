@@ -57,8 +57,12 @@ impl Engine {
         let listener = runtime.block_on(Listener::bind(([127, 0, 0, 1], 0).into())).unwrap();
         let port = listener.local_addr().unwrap().port();
         let secrets = BTreeMap::from([("s".to_owned(), Secret::new(b"hunter2".to_vec()))]);
-        let target =
-            Target { address: Some(Ipv4Addr::LOCALHOST), container: None, launcher: false, secrets: Arc::new(secrets) };
+        let target = Target {
+            address: Some(Ipv4Addr::LOCALHOST),
+            container: None,
+            launcher: false,
+            secrets: Arc::new(secrets),
+        };
         Self { runtime, listener, target, port }
     }
 

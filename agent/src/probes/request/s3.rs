@@ -175,8 +175,12 @@ mod tests {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let secrets = BTreeMap::from([("s3/root".to_owned(), Secret::new(b"hunter2".to_vec()))]);
-        let target =
-            Target { address: Some(Ipv4Addr::LOCALHOST), container: None, launcher: false, secrets: Arc::new(secrets) };
+        let target = Target {
+            address: Some(Ipv4Addr::LOCALHOST),
+            container: None,
+            launcher: false,
+            secrets: Arc::new(secrets),
+        };
         let what = S3What::Canary { bucket: "canary".to_owned() };
         let ask = S3Ask { port, user: "muster".to_owned(), secret: Some("s3/root".to_owned()), what };
         tokio::join!(super::ask(&target, &ask, Duration::from_secs(5)), serve(listener, lies, requests))

@@ -39,7 +39,12 @@ async fn serve_codes(listener: Listener, answers: Vec<(u16, String)>) -> Vec<Str
 
 fn target() -> Target {
     let secrets = BTreeMap::from([("pg/rest".to_owned(), Secret::new(b"hunter2".to_vec()))]);
-    Target { address: Some(Ipv4Addr::LOCALHOST), container: None, launcher: false, secrets: Arc::new(secrets) }
+    Target {
+        address: Some(Ipv4Addr::LOCALHOST),
+        container: None,
+        launcher: false,
+        secrets: Arc::new(secrets),
+    }
 }
 
 #[tokio::test]

@@ -32,7 +32,8 @@ impl Volumes {
         lent: bool,
     ) -> Vec<VolumeSpec> {
         let is_due = |volume: &&VolumeSpec| {
-            let (expected, found) = (expected(plan, member, volume, known), self.look(member.member, &volume.name));
+            let (expected, found) =
+                (expected(plan, member, volume, known), self.look(member.member, &volume.name));
             let unused = matches!(found, Found::Marked { empty: true, .. }) && !expected.had_data && !lent;
             match judge(&expected, &found) {
                 Verdict::Make => true,
@@ -41,7 +42,14 @@ impl Volumes {
             }
         };
         let seeded = &member.rendered.options.seeded_volumes;
-        member.rendered.volumes.iter().filter(|volume| seeded.contains(&volume.name)).filter(is_due).cloned().collect()
+        member
+            .rendered
+            .volumes
+            .iter()
+            .filter(|volume| seeded.contains(&volume.name))
+            .filter(is_due)
+            .cloned()
+            .collect()
     }
 
     /// An unnamed file on the volumes' disk, for the archive of an image's directory.
@@ -111,7 +119,8 @@ mod tests {
 
     fn seed(volumes: &Volumes, plan: &HostPlan, path: &str) -> Result<(), String> {
         let (member, mut file) = (&plan.members[0], volumes.spool().unwrap());
-        file.write_all(&archive(&[(EntryType::Regular, "./first", "1"), (EntryType::Regular, path, "2")])).unwrap();
+        file.write_all(&archive(&[(EntryType::Regular, "./first", "1"), (EntryType::Regular, path, "2")]))
+            .unwrap();
         volumes.seed(plan, member, &member.rendered.volumes[0], member.rendered.user, Some(file))
     }
 

@@ -39,7 +39,9 @@ pub async fn set(app: &App, args: &SetSecretArgs) -> Result<Exit> {
     let text = match (changed, users) {
         (false, _) => format!("Secret {name} already has this value."),
         _ if undeclared => {
-            format!("Stored secret {name}. To use it, add `{name}: {{ external: true }}` under `secrets:` in the spec.")
+            format!(
+                "Stored secret {name}. To use it, add `{name}: {{ external: true }}` under `secrets:` in the spec."
+            )
         }
         (true, []) => format!("Stored secret {name}."),
         (true, users) => format!("Stored secret {name} for {}. {FOLLOW}", names(users)),
@@ -91,7 +93,10 @@ pub async fn remove(app: &App, name: &Name) -> Result<Exit> {
     let client = app.client()?;
     // Otherwise the coordinator refuses, and says why.
     if declaration(&client, name).await?.is_some_and(|it| it.source == SecretSource::Undeclared) {
-        app.agree(Care::Destructive(name.as_str()), &format!("Delete secret {name}? Its value cannot be restored."))?;
+        app.agree(
+            Care::Destructive(name.as_str()),
+            &format!("Delete secret {name}? Its value cannot be restored."),
+        )?;
     }
     let request = SecretRequest { caller: client.caller(), name: name.to_string() };
     client.call(PATIENCE, async |mut control| control.remove_secret(request.clone()).await).await?;
@@ -135,17 +140,23 @@ fn names(services: &[Name]) -> String {
 }
 
 fn done(app: &App, result: &serde_json::Value, text: &str) -> Result<Exit> {
-    if app.console.is_json() { app.console.json(result)? } else { app.console.say(text)? }
+    if app.console.is_json() {
+        app.console.json(result)?
+    } else {
+        app.console.say(text)?
+    }
     Ok(Exit::Ok)
 }
 
 fn read(console: &Console, args: &SetSecretArgs) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if let Some(path) = &args.from_file {
-        let read = std::fs::File::open(path).and_then(|file| file.take(INPUT_MAX as u64).read_to_end(&mut bytes));
+        let read =
+            std::fs::File::open(path).and_then(|file| file.take(INPUT_MAX as u64).read_to_end(&mut bytes));
         read.with_context(|| format!("cannot read {}", path.display()))?;
     } else if std::io::stdin().is_terminal() {
-        console.raw_note(format!("Value of {} (one line; for more, use --from-file): ", args.name).as_bytes())?;
+        console
+            .raw_note(format!("Value of {} (one line; for more, use --from-file): ", args.name).as_bytes())?;
         bytes = without_echo(|| console.read())??;
     } else {
         while bytes.len() < INPUT_MAX {
@@ -170,7 +181,10 @@ fn value_of(mut bytes: Vec<u8>, keep_newline: bool) -> Result<Vec<u8>, Failure> 
         return Err(Failure::new(Exit::Usage, "the value is empty").hint(hint));
     }
     if bytes.len() > SECRET_LEN_MAX {
-        return Err(Failure::new(Exit::Usage, format!("the value is longer than {} KiB", SECRET_LEN_MAX / 1024)));
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("the value is longer than {} KiB", SECRET_LEN_MAX / 1024),
+        ));
     }
     Ok(bytes)
 }

@@ -39,7 +39,9 @@ pub async fn run(app: &App, job: &Name, detach: bool) -> Result<Exit> {
             let failure = Failure::new(Exit::Paused, format!("job {job} {}", clean(&result.text)));
             Err(failure.code(&result.code).hint(format!("read its log with `muster logs {job}/1`")).into())
         }
-        Some(_) if !app.console.is_json() => app.console.say(format!("job {job} succeeded")).map(|()| Exit::Ok),
+        Some(_) if !app.console.is_json() => {
+            app.console.say(format!("job {job} succeeded")).map(|()| Exit::Ok)
+        }
         _ => Ok(Exit::Ok),
     }
 }

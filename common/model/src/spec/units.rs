@@ -43,7 +43,8 @@ const COMMA: &str = "a comma is ambiguous; use a point for decimals and no thous
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
-const BINARY_UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+const BINARY_UNITS: [(&str, u64); 4] =
+    [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 const DECIMAL_UNITS: [(&str, u64); 4] =
     [("TB", 1_000_000_000_000), ("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1_000)];
 
@@ -135,7 +136,9 @@ impl Span {
     fn unit(word: &str) -> Result<u64, &'static str> {
         let millis = match word.to_ascii_lowercase().as_str() {
             "" => return Err("a number has no unit; add ms, s, m, h or d, for example 30s"),
-            "m" if word == "M" => return Err("`M` may mean minutes or months; use m for minutes, or d for days"),
+            "m" if word == "M" => {
+                return Err("`M` may mean minutes or months; use m for minutes, or d for days");
+            }
             "ns" => return Ok(1),
             "us" | "µs" => return Ok(1_000),
             "ms" | "msec" | "millisecond" | "milliseconds" => 1,
@@ -162,7 +165,8 @@ impl Span {
         loop {
             let (whole, fraction, after) = leading_number(rest).ok_or(SPAN_FORMS)?;
             let after = after.trim_start_matches(' ');
-            let (word, after) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
+            let (word, after) =
+                after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
             if word.is_empty() && !after.is_empty() {
                 return Err(SPAN_FORMS);
             }

@@ -6,7 +6,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use ipnet::Ipv4Net;
 use muster_model::ids::{Generation, HostId, MemberId, Revision, Slot, TaskId};
 use muster_model::image::pin::{Content, ImageProblem, PlannedImage, ProblemCode, PullSource};
-use muster_model::network::{AllowList, Audience, HostNetwork, Mesh, MeshPeer, NetworkPlan, PortRule, Protocol};
+use muster_model::network::{
+    AllowList, Audience, HostNetwork, Mesh, MeshPeer, NetworkPlan, PortRule, Protocol,
+};
 use muster_model::plan::{
     Act, ActionSpec, Ask, Attachment, FileSpec, Guard, HostPlan, HttpAsk, Limits, MemberPlan, OnChange, Once,
     PortSpec, Predicate, Probe, ProbeSpec, ReleaseSpec, Rendered, RespAsk, RespCall, RespKeep, Run, S3Ask,
@@ -176,7 +178,14 @@ fn guard() -> Guard {
 
 fn ports() -> Vec<PortSpec> {
     let published = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 53));
-    let port = |port, protocol, audience, publish| PortSpec { port, protocol, audience, publish, only: None, allow: Vec::new() };
+    let port = |port, protocol, audience, publish| PortSpec {
+        port,
+        protocol,
+        audience,
+        publish,
+        only: None,
+        allow: Vec::new(),
+    };
     vec![
         port(8008, Protocol::Tcp, Audience::Members, None),
         port(5432, Protocol::Tcp, Audience::Network, None),

@@ -6,8 +6,8 @@ use muster_model::ids::{BootId, Generation, HostId, MemberId, Revision, Slot, Ta
 use muster_model::image::HeldImage;
 use muster_model::link::{Link, Links};
 use muster_model::observed::{
-    Answer, Condition, ContainerState, CrashCause, CrashHint, EngineStatus, FinishedRun, HostFacts, MemberStatus, ProbeResult, Refusal, Report,
-    TaskAnswer, TaskOutcome,
+    Answer, Condition, ContainerState, CrashCause, CrashHint, EngineStatus, FinishedRun, HostFacts,
+    MemberStatus, ProbeResult, Refusal, Report, TaskAnswer, TaskOutcome,
 };
 use muster_model::time::Timestamp;
 
@@ -125,7 +125,11 @@ pub fn with_pins() -> Report {
     ];
     report.members = refusals.map(|why| member(ContainerState::Refused { why })).to_vec();
     report.members.push(MemberStatus {
-        finished: Some(FinishedRun { number: 2, container_hash: "0123456789abcdef".to_owned(), code: Some(1) }),
+        finished: Some(FinishedRun {
+            number: 2,
+            container_hash: "0123456789abcdef".to_owned(),
+            code: Some(1),
+        }),
         hint: Some(CrashHint { cause: CrashCause::Chown, path: Some("/data".to_owned()), root: true }),
         ..member(ContainerState::Stopped { code: Some(1) })
     });

@@ -24,7 +24,9 @@ pub enum Frame {
 
 impl Frame {
     pub fn encode(&self, connection: u32) -> Bytes {
-        let with = |kind: u8, payload: &[u8]| Bytes::from([&[kind], &connection.to_be_bytes()[..], payload].concat());
+        let with = |kind: u8, payload: &[u8]| {
+            Bytes::from([&[kind], &connection.to_be_bytes()[..], payload].concat())
+        };
         match self {
             Self::Open => with(1, &[]),
             Self::Data(data) => with(2, data),

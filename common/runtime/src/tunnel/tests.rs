@@ -36,7 +36,11 @@ impl Tunnel {
         let ((up, from_operator), (down, from_agent)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
         let (accepted, sockets) = mpsc::channel(1);
         let connect = move || async move {
-            if refuses { Err("no".to_owned()) } else { Ok((TcpStream::connect(target).await.unwrap(), place())) }
+            if refuses {
+                Err("no".to_owned())
+            } else {
+                Ok((TcpStream::connect(target).await.unwrap(), place()))
+            }
         };
         let agent = tokio::spawn(serve(ReceiverStream::new(from_operator), down, connect));
         let refused = |why: &str| assert_eq!(why, "no");

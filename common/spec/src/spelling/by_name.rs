@@ -12,7 +12,8 @@ use crate::tree::{Node, Tree};
 pub(super) const SIGNALS: [&str; 5] = ["TERM", "INT", "QUIT", "USR1", "HUP"];
 
 /// Common modes in decimal, as JSON and Kubernetes write them: 420 is 0644.
-const DECIMAL_MODES: [u32; 16] = [256, 288, 292, 320, 360, 365, 384, 416, 420, 432, 436, 438, 448, 488, 493, 511];
+const DECIMAL_MODES: [u32; 16] =
+    [256, 288, 292, 320, 360, 365, 384, 416, 420, 432, 436, 438, 448, 488, 493, 511];
 
 /// `env`: a mapping of names to text.
 pub(super) static ENV: LazyLock<Value> =
@@ -75,7 +76,8 @@ fn flatten_resources(resources: &mut Tree) {
         } else if key == "limits" {
             value.node = Node::wrong("expected a mapping", "write `limits: { memory: 512MiB, cpus: 0.5 }`");
         } else if key == "cpus"
-            && let Some(millicores) = value.node.typed().and_then(|text| decimal(text.strip_suffix('m')?)?.as_f64())
+            && let Some(millicores) =
+                value.node.typed().and_then(|text| decimal(text.strip_suffix('m')?)?.as_f64())
         {
             value.node = Node::plain(millicores / 1000.0);
         }
@@ -91,7 +93,8 @@ fn network_names(field: &mut Tree) {
         if is_mapping && options.entries().is_empty() {
             return options.with(Node::Text(name.clone()));
         }
-        let help = "write a list of names; Muster assigns addresses, and a service is reached by its own name";
+        let help =
+            "write a list of names; Muster assigns addresses, and a service is reached by its own name";
         options.with(Node::wrong("a service's network has no options", help))
     };
     field.node = Node::List(entries.iter().map(item).collect());

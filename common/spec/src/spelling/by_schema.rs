@@ -34,7 +34,8 @@ pub(crate) fn respell(tree: &mut Tree, schema: &Value) {
         }
         Node::Entries(entries) => {
             let mappings = || forms.iter().copied().filter(|form| form.is("object"));
-            let complete = |form: &Form<'_>| form.required().all(|key| entries.iter().any(|(name, _)| name == key));
+            let complete =
+                |form: &Form<'_>| form.required().all(|key| entries.iter().any(|(name, _)| name == key));
             if let Some(mapping) = mappings().find(complete).or_else(|| mappings().next()) {
                 respell_entries(entries, mapping);
             }
@@ -162,10 +163,12 @@ fn is_single_item(tree: &Tree, items: &Value) -> bool {
     let forms = forms(items);
     match &tree.node {
         Node::Text(_) => true,
-        Node::Plain { value: Some(Value::Number(_)), .. } => forms.iter().any(|form| match form.main_field() {
-            Some((_, field)) => allows(field, "integer"),
-            None => form.is("integer"),
-        }),
+        Node::Plain { value: Some(Value::Number(_)), .. } => {
+            forms.iter().any(|form| match form.main_field() {
+                Some((_, field)) => allows(field, "integer"),
+                None => form.is("integer"),
+            })
+        }
         Node::Entries(entries) => {
             entries.iter().any(|(key, _)| forms.iter().any(|form| form.field(key).is_some()))
         }

@@ -96,7 +96,8 @@ impl<'a> Form<'a> {
 
     /// The schema of the values in a mapping with the operator's own keys.
     pub(super) fn values(self) -> Option<&'a Value> {
-        let by_pattern = self.0["patternProperties"].as_object().and_then(|patterns| patterns.values().next());
+        let by_pattern =
+            self.0["patternProperties"].as_object().and_then(|patterns| patterns.values().next());
         by_pattern.or_else(|| self.0.get("additionalProperties")).filter(|_| !self.has_fields())
     }
 

@@ -31,7 +31,8 @@ fn program(fields: &mut Value) {
         resources["cpus"]["type"] = json!(["number", "string"]);
         resources["cpus"]["pattern"] = json!("^[0-9.]+m?$");
         resources["cpu"] = resources["cpus"].clone();
-        resources["limits"] = json!({ "type": "object", "properties": resources, "additionalProperties": false });
+        resources["limits"] =
+            json!({ "type": "object", "properties": resources, "additionalProperties": false });
     }
     for (key, schema) in [("env", &ENV), ("command", &WORDS), ("entrypoint", &WORDS)] {
         let Some(field) = fields.get_mut(key) else { continue };
@@ -67,7 +68,9 @@ fn widen_forms(schema: &mut Value) {
     let short = if form.is("array") {
         schema.get("items").filter(|_| !form.is("string")).cloned()
     } else if form.takes_pairs() {
-        Some(json!({ "type": ["array", "string"], "items": { "type": ["string", "object"] }, "pattern": "=" }))
+        Some(
+            json!({ "type": ["array", "string"], "items": { "type": ["string", "object"] }, "pattern": "=" }),
+        )
     } else {
         form.main_field().map(|(_, field)| field.clone())
     };
@@ -100,7 +103,9 @@ fn value_schemas(mapping: &mut Value) -> Vec<&mut Value> {
     for (keyword, value) in mapping.as_object_mut().into_iter().flatten() {
         match keyword.as_str() {
             "additionalProperties" => found.push(value),
-            "patternProperties" => found.extend(value.as_object_mut().into_iter().flat_map(|all| all.values_mut())),
+            "patternProperties" => {
+                found.extend(value.as_object_mut().into_iter().flat_map(|all| all.values_mut()))
+            }
             _ => {}
         }
     }

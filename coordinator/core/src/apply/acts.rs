@@ -209,7 +209,13 @@ fn placed(service: &Name, index: u32, host: &HostId, addresses: &[Attachment], m
     Member { addresses: addresses.to_vec(), ..Member::placed(slot, host.clone(), false, meta.at) }
 }
 
-fn place(state: &mut State, id: MemberId, member: Member, blocks: &[NewBlock], meta: LogMeta) -> Result<(), Refusal> {
+fn place(
+    state: &mut State,
+    id: MemberId,
+    member: Member,
+    blocks: &[NewBlock],
+    meta: LogMeta,
+) -> Result<(), Refusal> {
     let (slot, host) = (&member.slot, &member.host);
     take_blocks(state, host, blocks)?;
     if id != state.next_member {

@@ -15,7 +15,9 @@ pub fn refresh(state: &mut State, meta: LogMeta) {
     if whole == *platform.spec {
         return;
     }
-    for (name, spec) in whole.services.iter().filter(|(name, spec)| platform.spec.services.get(*name) != Some(spec)) {
+    for (name, spec) in
+        whole.services.iter().filter(|(name, spec)| platform.spec.services.get(*name) != Some(spec))
+    {
         if let Some(service) = state.services.get_mut(name) {
             platform::set_spec(service, spec, meta.index);
         }

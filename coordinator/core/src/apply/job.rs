@@ -18,7 +18,9 @@ pub fn change(state: &mut State, name: &Name, change: &JobChange, meta: LogMeta)
     let (job, no_run) = (&mut service.job, || unfit(&refusals::job_not_running(name)));
     let mut stopped = None;
     let text = match change {
-        JobChange::Request(_) if job.run.is_some() => return Err(unfit(&refusals::job_already_running(name))),
+        JobChange::Request(_) if job.run.is_some() => {
+            return Err(unfit(&refusals::job_already_running(name)));
+        }
         JobChange::Request(trigger) => {
             job.runs += 1;
             let (trigger, requested) = (*trigger, meta.at);

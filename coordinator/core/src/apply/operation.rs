@@ -45,10 +45,14 @@ pub fn start(
             }
             OperationKind::Rollback | OperationKind::RollbackTo { .. } => replaces_lost(state, service, kind),
             OperationKind::Stop => matches!(kind, OperationKind::Start | OperationKind::Remove),
-            OperationKind::Replace { .. } | OperationKind::Start | OperationKind::Remove | OperationKind::Drill(_) => false,
+            OperationKind::Replace { .. }
+            | OperationKind::Start
+            | OperationKind::Remove
+            | OperationKind::Drill(_) => false,
         };
         let stuck = may_yield && holder.needs_operator.is_some();
-        let stops = *kind == OperationKind::Stop && !matches!(holder.kind, OperationKind::Remove | OperationKind::Drill(_));
+        let stops = *kind == OperationKind::Stop
+            && !matches!(holder.kind, OperationKind::Remove | OperationKind::Drill(_));
         if !(stuck || stops || holder.is_housekeeping() && actor != PLATFORM) {
             let (operation, kind) = (id, holder.kind.name().to_owned());
             return Err(Rejected::Held { service: service.clone(), operation, kind }.into());

@@ -9,7 +9,12 @@ muster_model::reasons! {
     "route-secret-in-use" fn in_use(name: &str) => "secret {name} is still used by a gateway";
 }
 
-pub fn change(state: &mut State, name: &str, change: &RouteSecretChange, meta: LogMeta) -> Result<(), Refusal> {
+pub fn change(
+    state: &mut State,
+    name: &str,
+    change: &RouteSecretChange,
+    meta: LogMeta,
+) -> Result<(), Refusal> {
     match change {
         RouteSecretChange::Store { sealed, certificate, source, label } => {
             let present = state.secrets.get(name).map_or(0, |row| row.version);
@@ -30,7 +35,8 @@ pub fn change(state: &mut State, name: &str, change: &RouteSecretChange, meta: L
             state.secrets.remove(name);
             state.route_secrets.remove(name);
             // A rendering that was computed while the secret existed must not be stored afterwards.
-            if let Some((_, gateway)) = state.services.iter_mut().find(|(owner, _)| secret_is_of(name, owner)) {
+            if let Some((_, gateway)) = state.services.iter_mut().find(|(owner, _)| secret_is_of(name, owner))
+            {
                 gateway.version = meta.index;
             }
         }

@@ -14,10 +14,12 @@ use crate::state::{Host, Member, Phase, Service, State};
 pub fn backends(state: &State, service: &Name) -> Vec<Peer> {
     let takes_part = |member: &Member| matches!(member.phase, Phase::Active | Phase::Outgoing);
     let members = state.members.of(service);
-    let mut candidates: Vec<(MemberId, &Member)> =
-        members.filter(|(_, member)| member.started && member.drain.is_none() && takes_part(member)).collect();
+    let mut candidates: Vec<(MemberId, &Member)> = members
+        .filter(|(_, member)| member.started && member.drain.is_none() && takes_part(member))
+        .collect();
     let preferred: [fn(&State, &Member) -> bool; 2] = [may_receive, host_works];
-    if let Some(fits) = preferred.iter().find(|fits| candidates.iter().any(|(_, member)| fits(state, member))) {
+    if let Some(fits) = preferred.iter().find(|fits| candidates.iter().any(|(_, member)| fits(state, member)))
+    {
         candidates.retain(|(_, member)| fits(state, member));
     }
     candidates.sort_by_key(|(id, member)| (member.slot.index, *id));

@@ -83,7 +83,8 @@ pub fn refusal(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Reason
 fn neighbours(state: &State, host: &HostId, drill: &DrillSpec, now: Timestamp) -> Option<Reason> {
     let root = state.root(&drill.service);
     let mut others: Vec<&Name> = state.members_on(host).map(|(_, member)| &member.slot.service).collect();
-    others.retain(|name| state.root(name) != root && state.services.get(*name).is_none_or(|row| !row.stopped));
+    others
+        .retain(|name| state.root(name) != root && state.services.get(*name).is_none_or(|row| !row.stopped));
     others.sort_unstable();
     others.dedup();
     others.into_iter().find_map(|name| {

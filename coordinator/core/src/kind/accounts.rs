@@ -122,14 +122,28 @@ pub fn add_claims(
         if !is_identifier(database) {
             entry.problem("database", "invalid database name", syntax);
         } else if reserved.databases.contains(&database) {
-            entry.problem("database", format!("`{database}` is reserved by the server"), "choose another name");
+            entry.problem(
+                "database",
+                format!("`{database}` is reserved by the server"),
+                "choose another name",
+            );
         } else if !is_identifier(user) {
             entry.problem("user", "invalid user name", syntax);
-        } else if reserved.users.contains(&user) || reserved.prefixes.iter().any(|prefix| user.starts_with(prefix)) {
-            entry.problem("user", format!("`{user}` is reserved by the server or by Muster"), "choose another name");
+        } else if reserved.users.contains(&user)
+            || reserved.prefixes.iter().any(|prefix| user.starts_with(prefix))
+        {
+            entry.problem(
+                "user",
+                format!("`{user}` is reserved by the server or by Muster"),
+                "choose another name",
+            );
         } else if let Some(owner) = owner.filter(|owner| *owner != user) {
             let message = format!("database `{database}` is already owned by user `{owner}`");
-            entry.problem("database", message, format!("use another database, or `user: {owner}` to share it"));
+            entry.problem(
+                "database",
+                message,
+                format!("use another database, or `user: {owner}` to share it"),
+            );
         } else if let Some(other) = owned.filter(|other| *other != database) {
             claims::leads_elsewhere(entry, &claim, other);
         } else if owner.is_none() {

@@ -11,7 +11,8 @@ pub fn read(fields: &mut Fields<'_>, most: usize, mut grant: impl FnMut(&mut Fie
     }
     let help = "remove it, and write `database` in the `uses` of the app";
     fields.list(KEY, most, help, |entry| {
-        let claim = Claim { user: entry.required("user", help)?, database: entry.required("database", help)? };
+        let claim =
+            Claim { user: entry.required("user", help)?, database: entry.required("database", help)? };
         grant(entry, claim);
         Some(())
     });

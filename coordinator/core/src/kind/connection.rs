@@ -123,7 +123,13 @@ pub struct Login<'a> {
 impl<'a> Login<'a> {
     /// The login at `entrance`, or else at the service's names and `port`.
     #[must_use]
-    pub fn new(service: &'a Name, port: u16, entrance: Option<Entrance<'a>>, user: &'a str, tls: Tls) -> Self {
+    pub fn new(
+        service: &'a Name,
+        port: u16,
+        entrance: Option<Entrance<'a>>,
+        user: &'a str,
+        tls: Tls,
+    ) -> Self {
         let read_host = || read_name(service).unwrap_or_else(|| service.clone()).to_string();
         Self {
             host: entrance.map_or(service.as_str(), |entrance| entrance.host),

@@ -30,7 +30,9 @@ pub fn advice(hint: &CrashHint) -> Option<String> {
              directory to `tmpfs` or `volumes`"
         ),
         CrashCause::ReadOnlyMount => {
-            format!("cannot write {file}: `files`, `secrets` and volumes with `read_only: true` are read-only")
+            format!(
+                "cannot write {file}: `files`, `secrets` and volumes with `read_only: true` are read-only"
+            )
         }
         CrashCause::AccessDenied if hint.root => format!("no access to {file}: {}", grant("DAC_OVERRIDE")),
         CrashCause::AccessDenied => format!(
@@ -39,7 +41,9 @@ pub fn advice(hint: &CrashHint) -> Option<String> {
         CrashCause::VolumeAccessDenied => format!(
             "no access to {file} in a volume: set `user` to its owner, or use a new volume with `nocopy: false`"
         ),
-        CrashCause::FileAccessDenied => format!("no access to {file}: set its `mode` to \"0444\" or \"0555\""),
+        CrashCause::FileAccessDenied => {
+            format!("no access to {file}: set its `mode` to \"0444\" or \"0555\"")
+        }
         CrashCause::Chown => format!("cannot change the owner of {file}: {}", grant("CHOWN")),
         CrashCause::Chmod => format!("cannot change the mode or times of {file}: {}", grant("FOWNER")),
         CrashCause::SwitchUser => format!("cannot switch to another user: {}", grant("SETUID, SETGID")),
@@ -48,7 +52,9 @@ pub fn advice(hint: &CrashHint) -> Option<String> {
         }
         CrashCause::Chroot => format!("cannot change the root directory: {}", grant("SYS_CHROOT")),
         CrashCause::NoExec => {
-            format!("cannot execute {file} on a tmpfs: set `read_only: false`, without a `tmpfs` entry for it")
+            format!(
+                "cannot execute {file} on a tmpfs: set `read_only: false`, without a `tmpfs` entry for it"
+            )
         }
         CrashCause::NotPid1 => "the image's init system must be PID 1: remove `init: true`".to_owned(),
         CrashCause::ProgramNotFound => {

@@ -271,6 +271,10 @@ fn waits_for(why: &Refusal) -> String {
         Refusal::Guard { name, .. } => format!("not stopped: guard failed: {name}"),
         Refusal::NetworkNotReady { problem } => format!("network not ready: {problem}"),
         Refusal::DiskFull => "disk full".to_owned(),
+        Refusal::SharedVolumeMissing { volume, detail } => {
+            format!("waiting for shared volume {volume}: {detail}")
+        }
+        Refusal::Setup { problem } => format!("cannot set up the container: {problem}"),
         Refusal::Engine { message } => format!("Docker error: {message}"),
     }
 }

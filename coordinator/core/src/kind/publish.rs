@@ -44,7 +44,11 @@ pub fn setting(fields: &mut Fields<'_>, tls: Tls, target_port: u16) -> Option<Pu
         Some(Publish { port: port? as u16, target_port, allow: allow?, names })
     })?;
     if tls != Tls::Required {
-        fields.problem(KEY, "a published port needs `tls: required`", "set `tls: required`, or use `muster tunnel`");
+        fields.problem(
+            KEY,
+            "a published port needs `tls: required`",
+            "set `tls: required`, or use `muster tunnel`",
+        );
         return None;
     }
     Some(publish)
@@ -71,7 +75,9 @@ fn read_allow(fields: &mut Fields<'_>) -> Option<Vec<Ipv4Net>> {
         let (message, help) = match text.parse().or_else(|_| text.parse::<Ipv4Addr>().map(Ipv4Net::from)) {
             Err(_) => ("not an IPv4 address or network", help.to_owned()),
             Ok(net) if net.prefix_len() == 0 => ("allows every address", help.to_owned()),
-            Ok(net) if net != net.trunc() => ("has host bits set", format!("write {} or {}", net.trunc(), net.addr())),
+            Ok(net) if net != net.trunc() => {
+                ("has host bits set", format!("write {} or {}", net.trunc(), net.addr()))
+            }
             Ok(net) => return Some(net),
         };
         fields.problem(&format!("allow.{index}"), message, help);
@@ -89,7 +95,11 @@ fn read_names(fields: &mut Fields<'_>) -> Vec<String> {
         return Vec::new();
     }
     for index in (0..names.len()).filter(|index| !is_public_name(&names[*index])) {
-        fields.problem(&format!("names.{index}"), "not a fully qualified lowercase name or an IPv4 address", help);
+        fields.problem(
+            &format!("names.{index}"),
+            "not a fully qualified lowercase name or an IPv4 address",
+            help,
+        );
     }
     names
 }
@@ -102,7 +112,8 @@ fn is_public_name(name: &str) -> bool {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
-    let named = name.rsplit_once('.').is_some_and(|(_, last)| last.starts_with(|c: char| c.is_ascii_lowercase()));
+    let named =
+        name.rsplit_once('.').is_some_and(|(_, last)| last.starts_with(|c: char| c.is_ascii_lowercase()));
     name.parse::<Ipv4Addr>().is_ok() || (named && name.len() <= 253 && name.split('.').all(is_label))
 }
 
@@ -139,9 +150,19 @@ pub fn remark(name: &Name, publish: Option<&Publish>, has_proxies: bool) -> Opti
 }
 
 /// Where clients reach the port: the names in the spec, then the addresses of the hosts that publish it.
-pub fn hosts(state: &State, publish: &Publish, peers: &[Peer], children: &BTreeMap<Name, Vec<Peer>>) -> Vec<String> {
+pub fn hosts(
+    state: &State,
+    publish: &Publish,
+    peers: &[Peer],
+    children: &BTreeMap<Name, Vec<Peer>>,
+) -> Vec<String> {
     let servers = children.get(&parts::known_name("proxy")).map_or(peers, Vec::as_slice);
     let addresses = servers.iter().filter_map(|peer| Some(state.host_named(&peer.host)?.1.address));
     let addresses = addresses.filter(std::net::IpAddr::is_ipv4).map(|address| address.to_string());
-    publish.names.iter().cloned().chain(addresses.filter(|address| !publish.names.contains(address))).collect()
+    publish
+        .names
+        .iter()
+        .cloned()
+        .chain(addresses.filter(|address| !publish.names.contains(address)))
+        .collect()
 }

@@ -267,7 +267,8 @@ impl<'a> Fields<'a> {
     pub fn finish(mut self) -> Vec<Problem> {
         let unknown = self.map.keys().filter(|key| !self.known.contains(&key.as_str()));
         // `kind` selects the hints for the fields that every service has.
-        let fields: Vec<&str> = self.known.iter().copied().chain(self.at.is_empty().then_some("kind")).collect();
+        let fields: Vec<&str> =
+            self.known.iter().copied().chain(self.at.is_empty().then_some("kind")).collect();
         for key in unknown.take(muster_spec::MISTAKES_MAX) {
             let help = muster_spec::field_hint(key, &fields)
                 .unwrap_or_else(|| format!("known fields: {}", self.known.join(", ")));

@@ -32,7 +32,10 @@ pub fn declared(spec: &PlatformSpec, provider: &Name) -> Vec<(Claim, String)> {
         for (index, entry) in entries.enumerate().filter(|(_, entry)| entry["service"] == provider.as_str()) {
             let Some(database) = entry["database"].as_str() else { continue };
             let user = entry["user"].as_str().unwrap_or(database).to_owned();
-            found.push((Claim { user, database: database.to_owned() }, format!("services.{name}.uses.{index}")));
+            found.push((
+                Claim { user, database: database.to_owned() },
+                format!("services.{name}.uses.{index}"),
+            ));
         }
     }
     found
@@ -54,7 +57,8 @@ pub fn merge(spec: &mut PlatformSpec) {
         let declared: Vec<Claim> = declared(spec, &name).into_iter().map(|(claim, _)| claim).collect();
         let Some(provider) = spec.services.get_mut(&name).filter(|_| !declared.is_empty()) else { continue };
         let Some(stored) = stored(provider) else { continue };
-        let replaced = |old: &Claim| declared.iter().any(|new| new.user == old.user || new.database == old.database);
+        let replaced =
+            |old: &Claim| declared.iter().any(|new| new.user == old.user || new.database == old.database);
         let all: BTreeSet<&Claim> = stored.iter().filter(|old| !replaced(old)).chain(&declared).collect();
         provider.settings.insert(KEY.to_owned(), json!(all));
     }

@@ -64,5 +64,7 @@ pub fn separated<'a>(state: &'a State, service: &Name) -> Vec<(&'a Member, Name)
         return Vec::new();
     }
     let members = state.members_of(service).into_values();
-    members.filter_map(|(_, member)| Some((member, absent_owner(state, &owners, &member.host)?.clone()))).collect()
+    members
+        .filter_map(|(_, member)| Some((member, absent_owner(state, &owners, &member.host)?.clone())))
+        .collect()
 }

@@ -30,7 +30,10 @@ pub struct CertificateNeed {
 #[must_use]
 pub fn needed_certificates(state: &State, now: Timestamp) -> Vec<CertificateNeed> {
     let wanted = state.services.iter().filter(|(_, service)| service.removing.is_none());
-    wanted.filter_map(|(name, service)| needed(state, name, service, now)).chain(gateway::needed(state, now)).collect()
+    wanted
+        .filter_map(|(name, service)| needed(state, name, service, now))
+        .chain(gateway::needed(state, now))
+        .collect()
 }
 
 /// Whether a secret, or its next value, is a certificate with its key.
@@ -54,7 +57,10 @@ pub fn of_another_ca(state: &State) -> Vec<Name> {
     let shown = |name: &Name| !state.members_of(name).is_empty();
     let has_old = |name: &&Name| {
         let signed = gateway::platform_signed(state, name);
-        signed.iter().filter_map(|(secret, _)| gateway::note(state, secret)).any(|note| !is_present(state, note))
+        signed
+            .iter()
+            .filter_map(|(secret, _)| gateway::note(state, secret))
+            .any(|note| !is_present(state, note))
     };
     let gateways = gateway::gateways(state).map(|(name, _)| name).filter(has_old);
     wanted.map(|(name, _)| name).filter(|name| old(name) && shown(name)).chain(gateways).cloned().collect()
@@ -112,8 +118,11 @@ fn names(state: &State, service: &Name, peers: &[Peer]) -> BTreeSet<String> {
     // For `muster tunnel`.
     names.extend(["localhost", "127.0.0.1"].map(str::to_owned).into_iter().filter(|_| state.pins_images()));
     let children = child_peers(state, service);
-    let published = state.services.get(service).and_then(|row| kind_of(row)?.provider()?.published(&row.spec));
-    names.extend(published.into_iter().flat_map(|port| crate::kind::publish::hosts(state, port, peers, &children)));
+    let published =
+        state.services.get(service).and_then(|row| kind_of(row)?.provider()?.published(&row.spec));
+    names.extend(
+        published.into_iter().flat_map(|port| crate::kind::publish::hosts(state, port, peers, &children)),
+    );
     let mut add = |owner: &str, peers: &[Peer]| {
         for peer in peers {
             names.insert(format!("{owner}-{}", peer.slot));

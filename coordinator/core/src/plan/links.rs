@@ -6,7 +6,9 @@ use std::net::Ipv4Addr;
 
 use muster_model::ids::{Name, Revision};
 use muster_model::network::{Audience, Protocol};
-use muster_model::plan::{FileSpec, LINKS_FEATURE, Links, OnChange, VIRTUAL_ADDRESSES, VirtualAddress, mark_of};
+use muster_model::plan::{
+    FileSpec, LINKS_FEATURE, Links, OnChange, VIRTUAL_ADDRESSES, VirtualAddress, mark_of,
+};
 
 use super::placeholders;
 use crate::facts::{child_peers, kind_of, peers_of};
@@ -29,7 +31,9 @@ impl<'a> AllLinks<'a> {
     pub fn of(state: &'a State) -> Self {
         let mut shared = BTreeMap::new();
         for member in state.members.values().filter(|member| state.pins_images() && member.is_planned()) {
-            let Some(revision) = member.rendering.as_ref().map(|rendering| rendering.revision) else { continue };
+            let Some(revision) = member.rendering.as_ref().map(|rendering| rendering.revision) else {
+                continue;
+            };
             let service = &member.slot.service;
             shared.entry((service, revision)).or_insert_with(|| of_service(state, service, revision));
         }
@@ -51,7 +55,9 @@ impl<'a> AllLinks<'a> {
         links.files.retain(|file| rendered(&file.path).is_none());
         links.addresses.retain(|link| member.addresses.iter().any(|own| own.network == link.network));
         if let Some(hosts) = rendered(NAMES).and(rendered(HOSTS)) {
-            links.files.push(FileSpec { content: renamed(&hosts.content, &links.addresses), ..hosts.clone() });
+            links
+                .files
+                .push(FileSpec { content: renamed(&hosts.content, &links.addresses), ..hosts.clone() });
         }
         links
     }
@@ -69,11 +75,14 @@ fn of_service(state: &State, service: &Name, revision: Revision) -> Links {
         let Some(provider) = kind_of(used).and_then(|kind| kind.provider()) else { continue };
         let (peers, children) = (peers_of(state, name), child_peers(state, name));
         // A used service keeps its name, even if that is another one's name for reads.
-        let taken = |host: &str| host != name.as_str() && logins.iter().any(|(other, _)| other.as_str() == host);
+        let taken =
+            |host: &str| host != name.as_str() && logins.iter().any(|(other, _)| other.as_str() == host);
         let offered = provider.addresses(name, &used.spec, &peers, &children);
         let offered = offered.into_iter().filter(|address| !taken(&address.name));
         addresses.extend(offered.map(|address| with_targets(state, name, address)));
-        if let Some(mut connection) = provider.connection(name, &used.spec, &peers, &children, user.as_deref()) {
+        if let Some(mut connection) =
+            provider.connection(name, &used.spec, &peers, &children, user.as_deref())
+        {
             if connection.part("read-host").is_some_and(taken) {
                 connection.parts.retain(|(part, _)| !part.starts_with("read-"));
             }
@@ -91,7 +100,12 @@ fn files(state: &State, service: &Name, connection: &Connection) -> Vec<FileSpec
     let complete = connection.parts.iter().filter(|(_, value)| placeholders(value).iter().all(exists));
     let file = |(part, value): &(&str, String)| {
         let mode = if placeholders(value).is_empty() { 0o444 } else { 0o400 };
-        parts::file(&format!("/muster/{service}/{part}"), value.replace(tls::CA, tls::CA_FILE), mode, OnChange::None)
+        parts::file(
+            &format!("/muster/{service}/{part}"),
+            value.replace(tls::CA, tls::CA_FILE),
+            mode,
+            OnChange::None,
+        )
     };
     complete.map(file).collect()
 }
@@ -101,10 +115,13 @@ fn with_targets(state: &State, service: &Name, offered: ServiceAddress) -> Virtu
     let ServiceAddress { name, network, mut ports, targets } = offered;
     let family = state.family(service).flat_map(|(name, _)| state.members.of(name)).map(|(_, member)| member);
     let members: Vec<(Ipv4Addr, &Member)> = family
-        .filter_map(|member| Some((member.addresses.iter().find(|own| targets.contains(&own.address))?.address, member)))
+        .filter_map(|member| {
+            Some((member.addresses.iter().find(|own| targets.contains(&own.address))?.address, member))
+        })
         .collect();
     let is_ready = |member: &Member| {
-        state.hosts.get(&member.host).is_some_and(|host| host.works()) && member.seen().is_some_and(|seen| seen.ready)
+        state.hosts.get(&member.host).is_some_and(|host| host.works())
+            && member.seen().is_some_and(|seen| seen.ready)
     };
     let mut unready: Vec<_> = members.iter().filter(|(_, row)| !is_ready(row)).map(|(at, _)| *at).collect();
     if unready.len() == targets.len() {
@@ -123,7 +140,11 @@ fn with_targets(state: &State, service: &Name, offered: ServiceAddress) -> Virtu
 fn open_ports(member: &Member, network: &Name) -> Option<BTreeSet<u16>> {
     let ports = member.rendering.as_ref()?.rendered.ports.iter();
     let open = ports.filter(|port| port.protocol == Protocol::Tcp && port.audience != Audience::Members);
-    Some(open.filter(|port| port.only.as_ref().is_none_or(|only| only == network)).map(|port| port.port).collect())
+    Some(
+        open.filter(|port| port.only.as_ref().is_none_or(|only| only == network))
+            .map(|port| port.port)
+            .collect(),
+    )
 }
 
 /// Derives each address from its name, so that an edit of `uses` moves no address that a driver has cached. Never change
@@ -135,7 +156,8 @@ fn numbered(mut links: Vec<VirtualAddress>) -> Vec<VirtualAddress> {
     for link in &mut links {
         let start = u32::try_from(mark_of(&link.name) & u64::from(mask)).unwrap_or_default();
         let mut candidates = (0..=mask).map(|step| Ipv4Addr::from_bits(first | ((start + step) & mask)));
-        let free = candidates.find(|address| !matches!(address.octets()[3], 0 | 255) && taken.insert(*address));
+        let free =
+            candidates.find(|address| !matches!(address.octets()[3], 0 | 255) && taken.insert(*address));
         link.address = free.unwrap_or(link.address);
     }
     links
@@ -143,9 +165,11 @@ fn numbered(mut links: Vec<VirtualAddress>) -> Vec<VirtualAddress> {
 
 /// The rendered hosts file, with each linked name at its virtual address only.
 fn renamed(hosts: &str, links: &[VirtualAddress]) -> String {
-    let linked = |line: &str| line.split(' ').nth(1).is_some_and(|name| links.iter().any(|link| link.name == name));
+    let linked =
+        |line: &str| line.split(' ').nth(1).is_some_and(|name| links.iter().any(|link| link.name == name));
     let kept = hosts.lines().filter(|line| !linked(line)).map(str::to_owned);
-    let lines: Vec<String> = kept.chain(links.iter().map(|link| format!("{} {}", link.address, link.name))).collect();
+    let lines: Vec<String> =
+        kept.chain(links.iter().map(|link| format!("{} {}", link.address, link.name))).collect();
     lines.join("\n") + "\n"
 }
 
@@ -172,7 +196,8 @@ mod tests {
 
     #[test]
     fn names_that_collide_get_different_addresses() {
-        let found: BTreeSet<_> = addresses((0..2_000).map(|number| format!("db{number}"))).into_iter().collect();
+        let found: BTreeSet<_> =
+            addresses((0..2_000).map(|number| format!("db{number}"))).into_iter().collect();
         assert_eq!(found.len(), 2_000);
         assert!(found.iter().all(|address| VIRTUAL_ADDRESSES.contains(address)));
     }

@@ -19,8 +19,8 @@ use muster_model::ids::{Generation, HostId, MemberId, Name, Revision, Slot};
 use muster_model::image::pin::MemberImages;
 use muster_model::network::{HostNetwork, Mesh, MeshPeer, NetworkPlan};
 use muster_model::plan::{
-    Act, Ask, Attachment, Guard, HostPlan, HttpAsk, Links, MemberPlan, Once, Probe, Rendered, RespAsk, Run, S3Ask,
-    S3What, Task, TaskKind, hash_of, mark_of,
+    Act, Ask, Attachment, Guard, HostPlan, HttpAsk, Links, MemberPlan, Once, Probe, Rendered, RespAsk, Run,
+    S3Ask, S3What, Task, TaskKind, hash_of, mark_of,
 };
 use serde::Serialize;
 

@@ -45,10 +45,11 @@ fn route(
         stored(state, &name).filter(|_| is_valid)
     });
     let no_users = spec.basic_auth.as_ref().filter(|_| users.is_none()).map(|auth| &auth.secret);
-    let no_certificate = hosts.iter().find(|host| host.name == spec.host).and_then(|host| match &host.source {
-        RouteCertificate::Own { secret } if !host.is_obtained(state) => Some(secret),
-        _ => None,
-    });
+    let no_certificate =
+        hosts.iter().find(|host| host.name == spec.host).and_then(|host| match &host.source {
+            RouteCertificate::Own { secret } if !host.is_obtained(state) => Some(secret),
+            _ => None,
+        });
     // During an update that changes the port, each member is reached on the port of its own revision.
     let port_in = |revision: &ServiceSpec| {
         let same = |old: &&RouteSpec| old.host == spec.host && routes::prefix(old) == routes::prefix(spec);
@@ -71,20 +72,24 @@ fn upstream(
     service: &Name,
     port_in: impl Fn(&ServiceSpec) -> Option<u16>,
 ) -> Upstream {
-    let mut upstream = Upstream { service: service.clone(), port: 0, servers: Vec::new(), tls: false, check: None };
+    let mut upstream =
+        Upstream { service: service.clone(), port: 0, servers: Vec::new(), tls: false, check: None };
     let Some(row) = state.services.get(service) else { return upstream };
     let Ok(newest) = routes::target(&row.spec, port_in(&row.spec)) else { return upstream };
     (upstream.port, upstream.tls, upstream.check) = (newest.port, newest.tls, newest.check.clone());
     let child = newest.child.as_ref().and_then(|role| Name::new(format!("{service}-{role}")).ok());
     for peer in backends(state, child.as_ref().unwrap_or(service)) {
         let rendering = state.members.get(&peer.member).and_then(|member| member.rendering.as_ref());
-        let revision = rendering.filter(|_| child.is_none()).and_then(|rendering| row.spec_at(rendering.revision));
+        let revision =
+            rendering.filter(|_| child.is_none()).and_then(|rendering| row.spec_at(rendering.revision));
         let own = revision.and_then(|spec| routes::target(spec, port_in(spec)).ok());
         let own = own.as_ref().unwrap_or(&newest);
         let Some(server) = server(state, gateway, &peer, own) else { continue };
         upstream.servers.push(server);
         // One check applies to all backends, so it must hold for each of them.
-        if own.check != newest.check || newest.check.as_ref().is_some_and(|check| !is_open(state, &peer, check.port)) {
+        if own.check != newest.check
+            || newest.check.as_ref().is_some_and(|check| !is_open(state, &peer, check.port))
+        {
             upstream.check = None;
         }
     }
@@ -101,5 +106,6 @@ fn server(state: &State, gateway: &Settings, peer: &Peer, port: &HttpPort) -> Op
 fn is_open(state: &State, peer: &Peer, port: u16) -> bool {
     let rendering = state.members.get(&peer.member).and_then(|member| member.rendering.as_ref());
     let mut ports = rendering.into_iter().flat_map(|rendering| &rendering.rendered.ports);
-    ports.any(|open| open.port == port && open.protocol == Protocol::Tcp && open.audience != Audience::Members)
+    ports
+        .any(|open| open.port == port && open.protocol == Protocol::Tcp && open.audience != Audience::Members)
 }

@@ -34,7 +34,10 @@ pub fn list_declared(state: &State, only: Option<&Name>) -> Vec<SecretView> {
             return None;
         }
         let (source, rotation) = match spec.secrets.get(&name) {
-            None => (SecretSource::Undeclared, format!("not in the spec; delete it with `muster secret rm {name}`")),
+            None => (
+                SecretSource::Undeclared,
+                format!("not in the spec; delete it with `muster secret rm {name}`"),
+            ),
             Some(secret) if secret.external => {
                 (SecretSource::External, format!("supply a value with `muster secret set {name}`"))
             }
@@ -59,7 +62,9 @@ pub fn list_declared(state: &State, only: Option<&Name>) -> Vec<SecretView> {
 #[must_use]
 pub fn removal_refusal(state: &State, name: &Name) -> Option<String> {
     if state.spec().is_some_and(|spec| spec.secrets.contains_key(name)) {
-        return Some(format!("secret `{name}` is declared in the spec; remove it from `secrets:` and apply first"));
+        return Some(format!(
+            "secret `{name}` is declared in the spec; remove it from `secrets:` and apply first"
+        ));
     }
     let stored = declared_secret(name);
     let needs = |it: &Rendering| super::of_member(&it.rendered, it.guard.as_deref()).contains(&stored);

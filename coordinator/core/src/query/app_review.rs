@@ -8,8 +8,8 @@ use muster_model::spec::{PlatformSpec, SecretSpec, ServiceSpec, declared_secret}
 use muster_model::view::{PlanSection, PlanView};
 use muster_spec::Places;
 
-use crate::facts::secrets::users_of;
 use crate::facts::kind_of;
+use crate::facts::secrets::users_of;
 use crate::kind::Configurable;
 use crate::kinds::kind;
 use crate::placement::shared_volumes::separated;
@@ -65,7 +65,8 @@ fn secrets(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
         }
     }
     for name in present.secrets.keys().filter(|name| has_value(name) && !spec.secrets.contains_key(*name)) {
-        view.warnings.push(format!("the value of secret `{name}` is kept; delete it with `muster secret rm {name}`"));
+        view.warnings
+            .push(format!("the value of secret `{name}` is kept; delete it with `muster secret rm {name}`"));
     }
 }
 
@@ -73,9 +74,11 @@ fn secrets(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
 fn shared_volumes(state: &State, after: &State, name: &Name, places: &Places, view: &mut PlanView) {
     for (member, owner) in separated(after, name) {
         let host = after.host_name(&member.host);
-        let message = format!("{} has its own volumes on host {host}, but {owner} runs on another host", member.slot);
+        let message =
+            format!("{} has its own volumes on host {host}, but {owner} runs on another host", member.slot);
         if separated(state, name).is_empty() {
-            let help = format!("move its volumes to services.{owner}.volumes and copy the data, or remove `from`");
+            let help =
+                format!("move its volumes to services.{owner}.volumes and copy the data, or remove `from`");
             view.refusals.push(places.diagnostic(&format!("services.{name}.volumes"), message, help));
         } else {
             view.warnings.push(message);
@@ -89,10 +92,13 @@ fn old_agents(after: &State, name: &Name, places: &Places, view: &mut PlanView) 
         member.rendering.iter().chain(&member.pending).any(|it| !it.rendered.options.is_default())
     };
     let members = after.family(name).flat_map(|(name, _)| after.members_of(name).into_values());
-    let hosts = members.map(|(_, member)| member).filter(has_options).filter_map(|it| after.hosts.get(&it.host));
-    let old = hosts.filter(|host| !host.facts.agent_version.is_empty() && !host.facts.supports(OPTIONS_FEATURE));
+    let hosts =
+        members.map(|(_, member)| member).filter(has_options).filter_map(|it| after.hosts.get(&it.host));
+    let old =
+        hosts.filter(|host| !host.facts.agent_version.is_empty() && !host.facts.supports(OPTIONS_FEATURE));
     for host in old.map(|host| &host.name).collect::<BTreeSet<_>>() {
-        let message = format!("the settings of `{name}` need an agent of Muster 0.2.0 or later on host {host}");
+        let message =
+            format!("the settings of `{name}` need an agent of Muster 0.2.0 or later on host {host}");
         let help = "upgrade that host first; `muster upgrade` lists the steps";
         view.refusals.push(places.diagnostic(&format!("services.{name}"), message, help));
     }
@@ -103,7 +109,9 @@ fn old_agents(after: &State, name: &Name, places: &Places, view: &mut PlanView) 
 pub fn removal_refusal(state: &State, service: &Name) -> Option<String> {
     let mut others = state.services.iter().filter(|(name, row)| *name != service && row.removing.is_none());
     let (other, _) = others.find(|(_, row)| {
-        kind_of(row).and_then(|kind| kind.configurable()).is_some_and(|kind| kind.requires(&row.spec).contains(service))
+        kind_of(row)
+            .and_then(|kind| kind.configurable())
+            .is_some_and(|kind| kind.requires(&row.spec).contains(service))
     })?;
     Some(format!(
         "`{other}` mounts volumes of `{service}` or refers to it with `${{uses:...}}`; change or remove `{other}` first"

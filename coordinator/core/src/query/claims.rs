@@ -14,7 +14,9 @@ use crate::model::claims::{self, KEY};
 pub fn diagnostic(spec: &PlatformSpec, places: &Places, name: &Name, problem: Problem) -> Diagnostic {
     match at_claim(spec, name, &problem) {
         Some(Problem { path, message, help }) => places.diagnostic(&path, message, help),
-        None => places.diagnostic(&format!("services.{name}.{}", problem.path), problem.message, problem.help),
+        None => {
+            places.diagnostic(&format!("services.{name}.{}", problem.path), problem.message, problem.help)
+        }
     }
 }
 

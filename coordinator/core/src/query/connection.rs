@@ -27,7 +27,8 @@ pub fn by_name(state: &State, name: &Name, user: Option<&str>, read: bool) -> Op
 #[must_use]
 pub fn at(state: &State, name: &Name, user: Option<&str>, entrance: Entrance<'_>) -> Option<ConnectionView> {
     let service = state.services.get(name)?;
-    let connection = kind_of(service)?.provider()?.connection_at(name, &service.spec, user, Some(entrance))?;
+    let connection =
+        kind_of(service)?.provider()?.connection_at(name, &service.spec, user, Some(entrance))?;
     Some(view(&connection))
 }
 
@@ -65,7 +66,8 @@ fn view(connection: &Connection) -> ConnectionView {
 /// Warns of new or changed services that are given a URL without TLS, although its service offers TLS.
 #[must_use]
 pub fn plan_warnings(state: &State, spec: &PlatformSpec) -> Vec<String> {
-    let changed = |name: &Name| state.spec().is_none_or(|old| old.services.get(name) != spec.services.get(name));
+    let changed =
+        |name: &Name| state.spec().is_none_or(|old| old.services.get(name) != spec.services.get(name));
     let mut warnings = Vec::new();
     for (name, service) in &spec.services {
         let Some(kind) = kinds::kind(service.kind.as_str()) else { continue };
@@ -75,13 +77,18 @@ pub fn plan_warnings(state: &State, spec: &PlatformSpec) -> Vec<String> {
                 kinds::kind(provider.kind.as_str())?.provider()?.connection_at(&used, provider, None, None)
             });
             let Some(connection) = connection.filter(Connection::url_omits_tls) else { continue };
-            let mut references = ["url", "read-url", "endpoint"].into_iter().map(|part| format!("${{uses:{used}.{part}}}"));
+            let mut references =
+                ["url", "read-url", "endpoint"].into_iter().map(|part| format!("${{uses:{used}.{part}}}"));
             let Some(reference) = references.find(|reference| text.contains(reference)) else { continue };
             let effect = match connection.part("tls") {
-                Some("required") => format!("`{used}` refuses the connection unless the app enables TLS itself"),
+                Some("required") => {
+                    format!("`{used}` refuses the connection unless the app enables TLS itself")
+                }
                 _ => "only the mesh encrypts the connection, between hosts".to_owned(),
             };
-            warnings.push(format!("{name}: `{reference}` does not select TLS, so {effect}; see docs/guides/connect.md"));
+            warnings.push(format!(
+                "{name}: `{reference}` does not select TLS, so {effect}; see docs/guides/connect.md"
+            ));
         }
     }
     warnings

@@ -426,7 +426,8 @@ fn taken_back(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
             (settings(&file.spec, name), settings(spec, name), settings(&platform.spec, name));
         for (key, value) in present.iter().filter(|(key, value)| file.get(*key) != Some(*value)) {
             if new.get(key) != Some(value) {
-                let both = [spec, platform.spec.as_ref()].into_iter().filter_map(|spec| spec.services.get(name));
+                let both =
+                    [spec, platform.spec.as_ref()].into_iter().filter_map(|spec| spec.services.get(name));
                 let secrets: Vec<String> = both.flat_map(app_review::hidden_values).collect();
                 let words = |value: &Value| words(&without(value, &secrets));
                 let says = new.get(key).map_or_else(|| "no value".to_owned(), words);

@@ -11,7 +11,9 @@ use crate::state::{Host, JobResult, Member, Phase, RunEnd, Service, State, Trigg
 
 /// Completes the view of a service.
 pub fn complete(state: &State, mut view: ServiceView, now: Timestamp) -> ServiceView {
-    let Some(service) = state.services.get(&view.name).filter(|row| row.removing.is_none()) else { return view };
+    let Some(service) = state.services.get(&view.name).filter(|row| row.removing.is_none()) else {
+        return view;
+    };
     if jobs::policy(service).is_some() {
         (view.job, view.creating) = (Some(job(service)), false);
     } else if service.stopped {
@@ -55,10 +57,14 @@ fn detail(state: &State, name: &Name, service: &Service, now: Timestamp) -> Opti
     let (policy, job) = (jobs::policy(service)?, &service.job);
     let running = job.run.as_ref().map(|run| {
         let blocker = run.member.is_none().then(|| launch_blocker(state, name, now)).flatten();
-        let doing = blocker.map_or_else(|| "is in progress".to_owned(), |why| format!("has not started: {why}"));
+        let doing =
+            blocker.map_or_else(|| "is in progress".to_owned(), |why| format!("has not started: {why}"));
         format!("run {} {doing}", job.runs)
     });
-    let last = job.last.as_ref().map(|last| format!("run {} {} {} ago", last.run, run_end(&last.end), now.since(last.at)));
+    let last = job
+        .last
+        .as_ref()
+        .map(|last| format!("run {} {} {} ago", last.run, run_end(&last.end), now.since(last.at)));
     let next = match (&job.next, &policy.schedule) {
         (Some(next), _) => format!("next run in {} ({})", next.at.since(now), next.schedule),
         (None, Some(_)) => "its schedule is suspended".to_owned(),

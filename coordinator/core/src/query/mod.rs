@@ -1,14 +1,21 @@
 //! Read-only results for operators: views, plans, explanations and predictions.
 
+pub mod app_review;
+pub mod claims;
+pub mod connection;
 mod creating;
 pub mod detail;
 pub mod dry_run;
 pub mod explain;
 pub mod host_removal;
 pub mod image_review;
+mod jobs;
 mod reason;
 pub mod refusals;
+pub mod routes;
 pub mod schema;
 pub mod spec_file;
+pub mod tunnel;
+mod upgrade_gate;
 pub mod view;
 pub mod what_if;

@@ -31,17 +31,28 @@ fn exposure(platform: &PlatformSpec) -> Vec<String> {
     let mut lines = Vec::new();
     for (gateway, spec) in routes::gateways(platform) {
         let settings = Settings::of(spec);
-        lines.push(format!("{gateway}: TCP ports {} and {} of its hosts", settings.http_port, settings.https_port));
+        lines.push(format!(
+            "{gateway}: TCP ports {} and {} of its hosts",
+            settings.http_port, settings.https_port
+        ));
         let all: Vec<_> = routes::served_by(platform, gateway).collect();
         for (service, route) in &all {
-            let port = routes::target(&platform.services[*service], route.port).map_or(0, |target| target.port);
-            let certificate = match routes::certificate(settings, &route.host, all.iter().map(|(_, route)| *route)) {
-                RouteCertificate::Managed(CertificateIssuer::Acme) => "ACME certificate".to_owned(),
-                RouteCertificate::Managed(CertificateIssuer::Platform) => "certificate from the platform's CA".to_owned(),
-                RouteCertificate::Own { secret } => format!("certificate from secret `{secret}`"),
-            };
+            let port =
+                routes::target(&platform.services[*service], route.port).map_or(0, |target| target.port);
+            let certificate =
+                match routes::certificate(settings, &route.host, all.iter().map(|(_, route)| *route)) {
+                    RouteCertificate::Managed(CertificateIssuer::Acme) => "ACME certificate".to_owned(),
+                    RouteCertificate::Managed(CertificateIssuer::Platform) => {
+                        "certificate from the platform's CA".to_owned()
+                    }
+                    RouteCertificate::Own { secret } => format!("certificate from secret `{secret}`"),
+                };
             let notes: Vec<String> = std::iter::once(certificate).chain(restrictions(route)).collect();
-            lines.push(format!("{} -> {service}:{port} ({})", routes::url(settings, route), notes.join("; ")));
+            lines.push(format!(
+                "{} -> {service}:{port} ({})",
+                routes::url(settings, route),
+                notes.join("; ")
+            ));
         }
     }
     lines
@@ -67,7 +78,9 @@ fn warnings(state: &State, platform: &PlatformSpec) -> Vec<String> {
         allowed.count() > Settings::of(spec).members(spec) as usize
     });
     let line = |(name, _)| {
-        format!("{name}: its members can move to other hosts; set `place.hosts` to those that DNS or the load balancer names")
+        format!(
+            "{name}: its members can move to other hosts; set `place.hosts` to those that DNS or the load balancer names"
+        )
     };
     movable.map(line).collect()
 }
@@ -115,8 +128,15 @@ pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
         for (_, member) in state.members_of(gateway).into_values() {
             let Some((rendering, seen)) = member.rendering.as_ref().zip(member.seen()) else { continue };
             let host_works = state.hosts.get(&member.host).is_some_and(|host| host.works());
-            if host_works && seen.ready && !has_loaded(&rendering.rendered, seen) && now.since(state.at) > LOAD_TIME_MAX {
-                notices.push(format!("{0} still serves its previous routes; see `muster logs {0}`", member.slot));
+            if host_works
+                && seen.ready
+                && !has_loaded(&rendering.rendered, seen)
+                && now.since(state.at) > LOAD_TIME_MAX
+            {
+                notices.push(format!(
+                    "{0} still serves its previous routes; see `muster logs {0}`",
+                    member.slot
+                ));
             }
         }
     }
@@ -150,7 +170,8 @@ fn last_failure<'a>(state: &'a State, host: &Host<'_>) -> Option<&'a RouteSecret
     match host.source {
         RouteCertificate::Managed(CertificateIssuer::Platform) => None,
         RouteCertificate::Managed(CertificateIssuer::Acme) => {
-            let account = secrets::thumbprint(state, host.gateway).is_none().then(|| secrets::account(host.gateway));
+            let account =
+                secrets::thumbprint(state, host.gateway).is_none().then(|| secrets::account(host.gateway));
             // Only failed ACME requests are retried; any other failure is from a previous `certificate` setting.
             let order = || failure(state, &host.obtained()).filter(|failure| failure.retry.is_some());
             account.and_then(|account| failure(state, &account)).or_else(order)
@@ -162,7 +183,8 @@ fn last_failure<'a>(state: &'a State, host: &Host<'_>) -> Option<&'a RouteSecret
 fn expires_soon(state: &State, host: &Host<'_>, now: Timestamp) -> bool {
     secrets::note(state, &host.served(state)).is_some_and(|note| {
         let renewal_period = note.expires.since(note.renew).0;
-        let notice = if renewal_period == 0 { EXPIRY_NOTICE.0 } else { EXPIRY_NOTICE.0.min(renewal_period / 2) };
+        let notice =
+            if renewal_period == 0 { EXPIRY_NOTICE.0 } else { EXPIRY_NOTICE.0.min(renewal_period / 2) };
         note.expires.since(now).0 <= notice
     })
 }
@@ -174,7 +196,9 @@ fn certificate(state: &State, host: &Host<'_>, now: Timestamp) -> String {
     line += &match state.route_secrets.get(&served) {
         Some(row) => format!("issued by {}", row.label),
         None if host.is_obtained(state) => "issuer unknown".to_owned(),
-        None if host.source == RouteCertificate::Managed(CertificateIssuer::Platform) => "issued by the platform's CA".to_owned(),
+        None if host.source == RouteCertificate::Managed(CertificateIssuer::Platform) => {
+            "issued by the platform's CA".to_owned()
+        }
         None => "temporary, issued by the platform's CA".to_owned(),
     };
     match secrets::note(state, &served).map(|note| note.expires) {

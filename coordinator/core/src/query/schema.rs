@@ -62,8 +62,7 @@ fn service(kind: &str, common: &Value, mut settings: Value) -> Value {
     properties["kind"] = json!({ "const": kind });
     let required = settings["required"].as_array().cloned().unwrap_or_default();
     let required: Vec<Value> = std::iter::once(json!("kind")).chain(required).collect();
-    let mut schema =
-        json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false });
+    let mut schema = json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false });
     widen_service(&mut schema);
     schema
 }

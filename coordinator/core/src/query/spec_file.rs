@@ -22,5 +22,6 @@ pub fn parse(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
             kind.canonicalize(service);
         }
     }
+    crate::model::claims::merge(&mut parsed.spec);
     Ok(parsed)
 }

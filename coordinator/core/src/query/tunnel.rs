@@ -36,19 +36,22 @@ pub fn route(state: &State, name: &Name, port: Option<u16>, read: bool) -> Resul
     let addresses = state.services.get(name).and_then(|service| {
         Some(kind_of(service)?.provider()?.addresses(name, &service.spec, &peers, &children))
     });
-    let (ports, members): (Vec<(u16, u16)>, Vec<_>) = match addresses.unwrap_or_default().get(usize::from(read)) {
-        Some(address) => {
-            let family = state.family(name).flat_map(|(part, _)| state.members_of(part).into_values());
-            let is_target = |member: &Member| member.addresses.iter().any(|a| address.targets.contains(&a.address));
-            (address.ports.clone(), family.filter(|(_, member)| is_target(member)).collect())
-        }
-        None if read => return Err(reason::no_read_name(name.as_str())),
-        None => {
-            let members: Vec<_> = state.members_of(name).into_values().collect();
-            let ports = members.iter().map(|(_, member)| client_ports(member)).find(|ports| !ports.is_empty());
-            (ports.unwrap_or_default().into_iter().map(|port| (port, port)).collect(), members)
-        }
-    };
+    let (ports, members): (Vec<(u16, u16)>, Vec<_>) =
+        match addresses.unwrap_or_default().get(usize::from(read)) {
+            Some(address) => {
+                let family = state.family(name).flat_map(|(part, _)| state.members_of(part).into_values());
+                let is_target =
+                    |member: &Member| member.addresses.iter().any(|a| address.targets.contains(&a.address));
+                (address.ports.clone(), family.filter(|(_, member)| is_target(member)).collect())
+            }
+            None if read => return Err(reason::no_read_name(name.as_str())),
+            None => {
+                let members: Vec<_> = state.members_of(name).into_values().collect();
+                let ports =
+                    members.iter().map(|(_, member)| client_ports(member)).find(|ports| !ports.is_empty());
+                (ports.unwrap_or_default().into_iter().map(|port| (port, port)).collect(), members)
+            }
+        };
     let found = ports.iter().find(|(known, _)| port.is_none_or(|port| port == *known));
     let &(port, target_port) = found.ok_or_else(|| match port.filter(|_| !ports.is_empty()) {
         Some(port) => {
@@ -69,5 +72,8 @@ pub fn route(state: &State, name: &Name, port: Option<u16>, read: bool) -> Resul
 
 fn client_ports(member: &Member) -> Vec<u16> {
     let ports = member.rendering.iter().flat_map(|rendering| &rendering.rendered.ports);
-    ports.filter(|port| port.protocol == Protocol::Tcp && port.audience != Audience::Members).map(|port| port.port).collect()
+    ports
+        .filter(|port| port.protocol == Protocol::Tcp && port.audience != Audience::Members)
+        .map(|port| port.port)
+        .collect()
 }

@@ -36,16 +36,19 @@ pub fn refusals(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diag
         return Vec::new();
     }
     let top = [("images", !spec.images.is_empty()), ("secrets", !spec.secrets.is_empty())];
-    let top = top.into_iter().filter(|(_, written)| *written).map(|(key, _)| (key.to_owned(), format!("`{key}`")));
-    let services = spec.services.iter().filter(|(name, written)| {
-        state.services.get(*name).is_none_or(|present| *present.spec != **written)
-    });
+    let top =
+        top.into_iter().filter(|(_, written)| *written).map(|(key, _)| (key.to_owned(), format!("`{key}`")));
+    let services = spec
+        .services
+        .iter()
+        .filter(|(name, written)| state.services.get(*name).is_none_or(|present| *present.spec != **written));
     let services = services.filter_map(|(name, service)| {
         let path = first_new(service)?;
         Some((format!("services.{name}.{path}"), format!("`{path}`, as written here,")))
     });
     let refuse = |(path, what): (String, String)| {
-        let message = format!("{what} needs Muster 0.2.0 or later on every coordinator and on at least one host");
+        let message =
+            format!("{what} needs Muster 0.2.0 or later on every coordinator and on at least one host");
         places.diagnostic(&path, message, "`muster upgrade` lists those that still need an upgrade")
     };
     top.chain(services).map(refuse).collect()
@@ -94,7 +97,9 @@ fn fits(value: &Value, shape: &Value) -> bool {
         (Value::String(form), _) => match form.as_str() {
             "UID" => value.as_u64().is_some_and(|id| (1..=65_535).contains(&id)),
             "DURATION" => has_unit(&["ms", "s", "m", "h", "d"]),
-            "SIZE" => value.is_u64() || has_unit(&["", "B", "kB", "MB", "GB", "TB", "KiB", "MiB", "GiB", "TiB"]),
+            "SIZE" => {
+                value.is_u64() || has_unit(&["", "B", "kB", "MB", "GB", "TB", "KiB", "MiB", "GiB", "TiB"])
+            }
             _ => value.is_string(),
         },
         (Value::Array(_), Value::Array(items)) => items.iter().all(|item| fits(item, &shape[0])),

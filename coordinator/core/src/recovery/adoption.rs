@@ -42,7 +42,8 @@ pub fn of(state: &State, before: &State, name: &Name) -> Result<Adoption, String
         declared_name(secret).is_some_and(|name| declared.contains_key(&name))
             && version(before, secret) > version(state, secret)
     };
-    let ours = |secret: &str| is_newer(secret) || services.keys().any(|service| secret_is_of(secret, service));
+    let ours =
+        |secret: &str| is_newer(secret) || services.keys().any(|service| secret_is_of(secret, service));
     let secrets = before.secrets.iter().filter(|(secret, _)| ours(secret));
     Ok(Adoption {
         service: name.clone(),

@@ -20,8 +20,8 @@ use crate::model::drill::DrillProgress;
 use crate::model::observed::Observed;
 use crate::model::procedure::ProcedureProgress;
 use crate::state::{
-    CaFollower, CertificateNote, DrainChange, JobChange, Liveness, Member, NeedsOperator, OperationKind, Outcome, Rendering,
-    SecretRow, Service, ServiceParent, Step, TokenRole,
+    CaFollower, CertificateNote, DrainChange, JobChange, Liveness, Member, NeedsOperator, OperationKind,
+    Outcome, Rendering, SecretRow, Service, ServiceParent, Step, TokenRole,
 };
 
 /// Where and when an entry was agreed on. Time and ids come in with the entry; `apply` has no clock.

@@ -59,7 +59,8 @@ impl super::State {
     #[must_use]
     pub fn renders_secret(&self, secret: &str) -> bool {
         let placeholder = format!("${{secret:{secret}}}");
-        let members = self.members.values().filter(|member| super::secret_is_of(secret, &member.slot.service));
+        let members =
+            self.members.values().filter(|member| super::secret_is_of(secret, &member.slot.service));
         let renderings = members.flat_map(|member| member.rendering.iter().chain(&member.pending));
         renderings.flat_map(|one| &one.rendered.files).any(|file| file.content.contains(&placeholder))
     }

@@ -35,7 +35,8 @@ pub fn plan_of(world: &World, spec: &Arc<PlatformSpec>) -> PlanView {
 
 pub fn serves(state: &State, service: &str) -> bool {
     let members = state.members_of(&name(service));
-    let is_ready = |row: &crate::state::Member| row.pending.is_none() && row.seen().is_some_and(|seen| seen.ready);
+    let is_ready =
+        |row: &crate::state::Member| row.pending.is_none() && row.seen().is_some_and(|seen| seen.ready);
     !members.is_empty() && members.values().all(|(_, row)| is_ready(row))
 }
 
@@ -78,7 +79,9 @@ fn an_unset_secret_holds_only_the_service_that_needs_it() {
     assert!(mail.members[0].detail.contains("muster secret set smtp"), "{:?}", mail.members);
 
     assert_eq!(recreated(&mut world, |world| set(world, "smtp")), ["mail"]);
-    assert!(plan::secret_names(&plan::published(&world.state, &host_id(1)).unwrap()).contains("_secret/smtp"));
+    assert!(
+        plan::secret_names(&plan::published(&world.state, &host_id(1)).unwrap()).contains("_secret/smtp")
+    );
     assert_eq!(plan_of(&world, &spec).sections, []);
 }
 
@@ -104,8 +107,14 @@ fn a_new_value_rolls_its_users_and_no_other_service() {
     assert_eq!(recreated(&mut world, |world| set(world, "unused")), [""; 0]);
 
     let listed = list_declared(&world.state, None);
-    let listed: Vec<_> = listed.iter().map(|it| (it.name.as_str(), it.version, it.declared.clone().unwrap().used_by)).collect();
-    assert_eq!(listed, [("key", 2, vec![name("web")]), ("smtp", 1, vec![name("mail")]), ("unused", 1, Vec::new())]);
+    let listed: Vec<_> = listed
+        .iter()
+        .map(|it| (it.name.as_str(), it.version, it.declared.clone().unwrap().used_by))
+        .collect();
+    assert_eq!(
+        listed,
+        [("key", 2, vec![name("web")]), ("smtp", 1, vec![name("mail")]), ("unused", 1, Vec::new())]
+    );
 }
 
 #[test]
@@ -123,7 +132,10 @@ fn a_rotated_password_rolls_an_app_only_after_the_database_accepts_it() {
         let kind = rotation_of(&world.state, &name("pg-main"), "app").unwrap();
         world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
         world.run_until("the update begins", |state| !serves(state, "web"));
-        assert!(world.state.secrets.keys().all(|secret| !secret.contains('@')), "the old password is still in use");
+        assert!(
+            world.state.secrets.keys().all(|secret| !secret.contains('@')),
+            "the old password is still in use"
+        );
     });
     assert_eq!(rolled, ["web"]);
     assert!(app_review::removal_refusal(&world.state, &name("pg-main")).is_some());
@@ -151,10 +163,15 @@ fn a_plan_warns_of_a_literal_password_and_never_shows_it() {
     let mut world = upgraded(1);
     let with = |settings: Value| spec(json!({ "web": app(settings) }));
     let env = |password: &str| json!({ "env": { "DB_PASS": password, "DATABASE_URL": format!("postgres://a:{password}@db") } });
-    for (before, now) in [(json!({}), env("hunter2")), (env("hunter1"), env("hunter2")), (env("hunter1"), json!({}))] {
+    for (before, now) in
+        [(json!({}), env("hunter2")), (env("hunter1"), env("hunter2")), (env("hunter1"), json!({}))]
+    {
         world.apply_spec(&with(before));
         let plan = plan_of(&world, &with(now.clone()));
-        assert!(!plan.changes.is_empty() && !serde_json::to_string(&plan).unwrap().contains("hunter"), "{plan:?}");
+        assert!(
+            !plan.changes.is_empty() && !serde_json::to_string(&plan).unwrap().contains("hunter"),
+            "{plan:?}"
+        );
         let warned = plan.warnings.iter().filter(|line| line.contains("appears to contain a secret"));
         assert_eq!(warned.count(), now["env"].as_object().map_or(0, serde_json::Map::len));
     }
@@ -189,7 +206,10 @@ fn what_0_1_would_misread_waits_for_the_upgrade() {
         (json!({ "kind": "postgres", "users": ["app"] }), "users"),
         (json!({ "kind": "redis", "maxmemory": "64m" }), "maxmemory"),
     ] {
-        assert!(refused_at(&old, &spec(json!({ "it": service }))).contains(&format!("services.it.{key}")), "{key}");
+        assert!(
+            refused_at(&old, &spec(json!({ "it": service }))).contains(&format!("services.it.{key}")),
+            "{key}"
+        );
     }
     let of_0_1 = app(json!({
         "command": ["a"], "env": { "A": "b" }, "user": 33, "ports": [{ "port": 80 }], "stop": { "timeout": "90s" },
@@ -206,7 +226,8 @@ fn a_rebuilt_or_adopted_app_keeps_its_secrets_and_its_containers() {
     set(&mut world, "smtp");
     world.apply_spec(&with_secrets(&services()));
     world.run_for(Millis::seconds(30));
-    let plans = world.state.hosts.keys().map(|host| (host.clone(), plan::published(&world.state, host).unwrap()));
+    let plans =
+        world.state.hosts.keys().map(|host| (host.clone(), plan::published(&world.state, host).unwrap()));
     let rebuilt = StateCopy::of(&world.state).unwrap().rebuild(&plans.collect()).state;
     let render = reconcile::ALL.iter().find(|(name, _)| *name == "render").unwrap().1;
     assert_eq!(render.look(&rebuilt, world.now), []);

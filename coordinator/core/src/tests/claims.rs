@@ -10,7 +10,9 @@ use crate::query::{connection, dry_run, spec_file};
 /// The provider `db` on line 4, and one app on each following line.
 pub fn file(provider: &str, uses: &[&str]) -> String {
     let app = |(index, uses): (usize, &&str)| {
-        format!("  app{index}: {{kind: app, image: 'a:1', networks: [dbnet, cachenet, stornet], uses: [{{service: db, {uses}}}]}}\n")
+        format!(
+            "  app{index}: {{kind: app, image: 'a:1', networks: [dbnet, cachenet, stornet], uses: [{{service: db, {uses}}}]}}\n"
+        )
     };
     let apps: String = uses.iter().enumerate().map(app).collect();
     format!("muster: 1\nplatform: demo\nservices:\n  db: {{{provider}}}\n{apps}")
@@ -25,7 +27,9 @@ pub fn errors(yaml: &str) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for (name, service) in &spec.services {
         let problems = crate::kinds::kind(service.kind.as_str()).unwrap().validate(name, service, &spec);
-        found.extend(problems.into_iter().map(|one| crate::query::claims::diagnostic(&spec, &places, name, one)));
+        found.extend(
+            problems.into_iter().map(|one| crate::query::claims::diagnostic(&spec, &places, name, one)),
+        );
     }
     found
 }
@@ -120,7 +124,10 @@ fn claims_survive_the_rollback_of_either_service() {
     apply_file(&mut world, &file("kind: postgres, synchronous: false", &["database: new"]));
     roll_back(&mut world, "db");
     assert!(!world.state.services[&name("db")].spec.settings.contains_key("synchronous"));
-    assert_eq!((part(&world, Some("old"), "user"), part(&world, Some("new"), "user")), (None, Some("new".into())));
+    assert_eq!(
+        (part(&world, Some("old"), "user"), part(&world, Some("new"), "user")),
+        (None, Some("new".into()))
+    );
     roll_back(&mut world, "app0");
     assert_eq!(part(&world, Some("old"), "database").as_deref(), Some("old"));
     let stored = &world.state.spec().unwrap().services[&name("db")];

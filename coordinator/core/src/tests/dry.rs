@@ -127,7 +127,8 @@ fn a_default_network_that_is_written_as_it_is_changes_nothing() {
 #[test]
 fn respelling_is_no_change_and_a_shell_default_is_a_warning() {
     let file = |fields: &str| {
-        let yaml = format!("muster: 1\nplatform: demo\nservices:\n  web: {{kind: app, image: a:1, {fields}}}\n");
+        let yaml =
+            format!("muster: 1\nplatform: demo\nservices:\n  web: {{kind: app, image: a:1, {fields}}}\n");
         Arc::new(crate::query::spec_file::parse(&yaml).unwrap().spec)
     };
     let mut world = World::new(1);
@@ -136,7 +137,10 @@ fn respelling_is_no_change_and_a_shell_default_is_a_warning() {
     let view = plan(&world, &file("command: a b, env: [A=1], ports: 80, stop: {timeout: 1m30s}"));
     assert_eq!((view.changes, view.warnings), (Vec::new(), Vec::new()));
     let warnings = plan(&world, &file("command: [sh, -c, 'a ${B:-2}'], env: {A: '${A:-1}'}")).warnings;
-    assert!(warnings.len() == 1 && warnings[0].starts_with("services.web.env.A: `${A:-...}`"), "{warnings:?}");
+    assert!(
+        warnings.len() == 1 && warnings[0].starts_with("services.web.env.A: `${A:-...}`"),
+        "{warnings:?}"
+    );
 }
 
 #[test]

@@ -27,7 +27,9 @@ fn migrating(image: &str, more: &Value) -> Value {
 fn scheduled(timeout: &str) -> World {
     let tidy = json!({ "command": ["tidy"], "schedule": "* * * * *", "timeout": timeout });
     let mut world = World::for_apps(3);
-    world.apply_services(json!({ "web": { "kind": "app", "image": "web:1", "replicas": 2, "jobs": { "tidy": tidy } } }));
+    world.apply_services(
+        json!({ "web": { "kind": "app", "image": "web:1", "replicas": 2, "jobs": { "tidy": tidy } } }),
+    );
     world.run_until("it has run", |state| state.services.len() == 2 && job(state, "web-tidy").last.is_some());
     world
 }
@@ -88,12 +90,16 @@ fn new_content_under_the_same_tag_is_migrated_with_that_content() {
     let mut world = World::for_apps(2);
     for (count, fingerprint) in [(1, "sha256:aa"), (2, "sha256:bb")] {
         let content = Content::Local { fingerprint: fingerprint.to_owned(), architecture: String::new() };
-        let pins = BTreeMap::from([(name("web"), Pin { image: "web:1".to_owned(), content: content.clone() })]);
+        let pins =
+            BTreeMap::from([(name("web"), Pin { image: "web:1".to_owned(), content: content.clone() })]);
         let spec = spec(migrating("web:1", &json!({})));
         world.must(CommandKind::ApplyPinnedSpec { spec, yaml: "".into(), at: None, pins });
         world.rounds(40);
         let migrate = &world.state.services[&name("web-migrate")];
-        assert_eq!((runs(&world).len(), migrate.pins.get("web:1", migrate.revision)), (count, Some(&content)));
+        assert_eq!(
+            (runs(&world).len(), migrate.pins.get("web:1", migrate.revision)),
+            (count, Some(&content))
+        );
         assert!(is_at(&world.state, "web", "web:1", 1));
     }
 }
@@ -161,7 +167,10 @@ fn a_migration_that_cannot_start_or_loses_its_host_pauses_the_rollout() {
     let mut world = migrated(&json!({}));
     (world.lacks_bad_image, world.programs.exit) = (true, None);
     world.apply_services(migrating("never:2", &json!({})));
-    assert_eq!(world.await_pause("web").reason.text(), "job web-migrate did not start in time (image missing)");
+    assert_eq!(
+        world.await_pause("web").reason.text(),
+        "job web-migrate did not start in time (image missing)"
+    );
     world.apply_services(migrating("web:3", &json!({})));
     world.rounds(20);
     world.down(world.host_of_first("web-migrate"));
@@ -186,13 +195,16 @@ fn a_newer_revision_during_a_failed_update_is_migrated_first() {
 #[test]
 fn a_job_mounts_the_volumes_that_its_app_has() {
     let volume = |name: &str| json!({ "name": name, "path": format!("/{name}") });
-    let mut world = migrated(&json!({ "volumes": [volume("data")], "place": { "hosts": ["vps-2", "vps-3"] } }));
+    let mut world =
+        migrated(&json!({ "volumes": [volume("data")], "place": { "hosts": ["vps-2", "vps-3"] } }));
     world.programs.exit = None;
     world.apply_services(migrating("web:2", &json!({ "volumes": [volume("data"), volume("added")] })));
     world.rounds(20);
-    let (migrate, (owner, web)) = (members(&world.state, "web-migrate")[0], world.state.members_of(&name("web"))[&1]);
+    let (migrate, (owner, web)) =
+        (members(&world.state, "web-migrate")[0], world.state.members_of(&name("web"))[&1]);
     let rendered = &migrate.rendering.as_ref().unwrap().rendered;
-    let mounts: Vec<_> = rendered.options.shared_volumes.iter().map(|it| (it.owner, it.path.as_str())).collect();
+    let mounts: Vec<_> =
+        rendered.options.shared_volumes.iter().map(|it| (it.owner, it.path.as_str())).collect();
     assert_eq!((&migrate.host, mounts, rendered.volumes.len()), (&web.host, vec![(owner, "/data")], 0));
 }
 
@@ -220,7 +232,9 @@ fn a_failed_scheduled_run_is_a_notice_until_one_succeeds() {
     assert!(notices.contains("job web-tidy failed") && notices.contains("exited with code 7"), "{notices}");
     let (web, tidy) = (world.shown("web"), world.shown("web-tidy"));
     assert_eq!((web.health.word, tidy.health.word), (HealthWord::Healthy, HealthWord::Healthy));
-    assert!(web.details.iter().any(|line| line.contains("exited with code 7") && line.contains("next run in")));
+    assert!(
+        web.details.iter().any(|line| line.contains("exited with code 7") && line.contains("next run in"))
+    );
     assert_eq!(tidy.job.unwrap().last.unwrap().exit_code, Some(7));
     world.programs.exit = Some(0);
     world.rounds(MINUTE);
@@ -246,7 +260,8 @@ fn scheduled_runs_keep_the_old_image_until_the_migration_has_succeeded() {
         "tidy": { "command": ["tidy"], "schedule": "* * * * *" },
     } });
     let mut world = migrated(&jobs);
-    let last_tidy = |world: &World| world.programs.runs.iter().rfind(|run| run.1 == "web-tidy").unwrap().2.clone();
+    let last_tidy =
+        |world: &World| world.programs.runs.iter().rfind(|run| run.1 == "web-tidy").unwrap().2.clone();
     world.programs.exit = Some(1);
     world.apply_services(migrating("web:2", &jobs));
     world.rounds(2 * MINUTE);
@@ -279,19 +294,27 @@ fn drains_and_maintenance_wait_for_a_run_but_not_for_a_finished_job() {
 fn requests_that_do_not_fit_a_job_are_refused() {
     let mut world = migrated(&json!({}));
     let (web, migrate) = (name("web"), name("web-migrate"));
-    assert_eq!(run_refusal(&world.state, &web).unwrap().text(), "`web` is not a job; its jobs are web-migrate");
+    assert_eq!(
+        run_refusal(&world.state, &web).unwrap().text(),
+        "`web` is not a job; its jobs are web-migrate"
+    );
     assert_eq!(run_refusal(&world.state, &migrate), None);
     let restart = request_refusal(&world.state, &migrate, &OperationKind::Restart { slot: None });
     assert_eq!(restart.unwrap().code(), "operation-not-for-jobs");
     world.must(CommandKind::RunJob { service: migrate.clone() });
-    assert_eq!(world.propose(CommandKind::RunJob { service: migrate }).unwrap_err().code(), "job-already-running");
+    assert_eq!(
+        world.propose(CommandKind::RunJob { service: migrate }).unwrap_err().code(),
+        "job-already-running"
+    );
 }
 
 #[test]
 fn jobs_are_removed_with_their_entry_and_with_their_app() {
     let mut world = scheduled("1h");
     world.apply_services(migrating("web:2", &json!({})));
-    world.run_until("tidy is gone", |state| !state.services.contains_key("web-tidy") && is_at(state, "web", "web:2", 1));
+    world.run_until("tidy is gone", |state| {
+        !state.services.contains_key("web-tidy") && is_at(state, "web", "web:2", 1)
+    });
     world.must(CommandKind::RemoveService { service: name("web"), destroy: false });
     world.run_until("all are gone", |state| state.services.is_empty());
 }

@@ -91,7 +91,8 @@ fn a_used_database_has_one_address_for_each_name_and_its_parts_as_files() {
     assert_eq!(file(&member, "/muster/pg-main/password"), Some("${secret:pg-main/user-app}"));
     let ca = file(&member, "/muster/pg-main/ca").unwrap();
     assert!(file(&member, ca).is_some() && file(&member, "/muster/pg-main/write").is_some());
-    let only_links = MemberPlan { rendered: Rendered { files: Vec::new(), ..member.rendered.clone() }, ..member };
+    let only_links =
+        MemberPlan { rendered: Rendered { files: Vec::new(), ..member.rendered.clone() }, ..member };
     let secrets = plan::secret_names(&HostPlan { members: vec![only_links], ..plan });
     assert!(secrets.contains("pg-main/user-app"), "{secrets:?}");
     let certificate = needed_certificates(&world.state, world.now).pop().unwrap();
@@ -103,7 +104,9 @@ fn a_used_service_keeps_its_name_against_a_name_for_reads() {
     let mut world = upgraded(&["pg-main", "pg-main-read"]);
     let (_, member) = web(&mut world);
     assert_eq!(resolved(&member, "pg-main-read"), addresses_of(&world, "pg-main-read"));
-    assert!(file(&member, "/muster/pg-main/url").is_some() && file(&member, "/muster/pg-main/read-url").is_none());
+    assert!(
+        file(&member, "/muster/pg-main/url").is_some() && file(&member, "/muster/pg-main/read-url").is_none()
+    );
 }
 
 #[test]

@@ -127,6 +127,8 @@ fn status(probes: Vec<ProbeResult>, slot: Slot, restarts: u32) -> MemberStatus {
         system_id: None,
         refused: None,
         successor: None,
+        finished: None,
+        hint: None,
         probes,
     }
 }

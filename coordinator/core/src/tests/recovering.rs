@@ -23,6 +23,8 @@ pub fn status(member: u64, slot: &str) -> MemberStatus {
         system_id: None,
         refused: None,
         successor: None,
+        finished: None,
+        hint: None,
         probes: Vec::new(),
     }
 }

@@ -42,14 +42,19 @@ fn platform(routes: &Value) -> World {
 }
 
 fn change(world: &mut World, secret: &str, change: RouteSecretChange) -> bool {
-    let done = world.propose(CommandKind::RouteSecret { name: secret.to_owned(), change: Box::new(change) }).is_ok();
+    let done =
+        world.propose(CommandKind::RouteSecret { name: secret.to_owned(), change: Box::new(change) }).is_ok();
     settle(world);
     done
 }
 
 fn succeed(world: &mut World, job: &Job, certificate: Option<CertificateNote>) {
     let (source, label) = (job.source.clone(), "Test CA".to_owned());
-    assert!(change(world, &job.secret, RouteSecretChange::Store { sealed: "x".to_owned(), certificate, source, label }));
+    assert!(change(
+        world,
+        &job.secret,
+        RouteSecretChange::Store { sealed: "x".to_owned(), certificate, source, label }
+    ));
 }
 
 fn fail(world: &mut World, job: &Job, retry_after: Option<Millis>) -> Option<Timestamp> {
@@ -66,7 +71,10 @@ fn status(world: &World) -> String {
 fn changing_routes_restarts_nothing_and_a_lost_host_is_no_backend() {
     let mut world = platform(&json!([{ "host": "a.test", "port": 80 }]));
     let restarts = world.restarts.len();
-    apply(&mut world, &json!([{ "host": "b.test", "port": 81 }, { "host": "a.test", "port": 80, "path": "/x" }]));
+    apply(
+        &mut world,
+        &json!([{ "host": "b.test", "port": 81 }, { "host": "a.test", "port": 80, "path": "/x" }]),
+    );
     assert_eq!(world.restarts.len(), restarts);
     assert!(status(&world).contains("route https://b.test -> web:81: 2 backends"), "{}", status(&world));
 
@@ -80,7 +88,8 @@ fn changing_routes_restarts_nothing_and_a_lost_host_is_no_backend() {
 
 #[test]
 fn an_unset_or_invalid_secret_disables_only_its_route() {
-    let admin = json!({ "host": "a.test", "port": 80, "path": "/admin", "basic_auth": { "secret": "staff" } });
+    let admin =
+        json!({ "host": "a.test", "port": 80, "path": "/admin", "basic_auth": { "secret": "staff" } });
     let mut world = platform(&json!([{ "host": "a.test", "port": 80 }, admin]));
     assert!(status(&world).contains("a.test -> web:80: 2 backends"), "{}", status(&world));
     assert!(notices(&world.state, world.now)[0].contains("run `muster secret set staff`"));
@@ -127,11 +136,16 @@ fn acme_backs_off_renews_and_keeps_an_unused_certificate() {
     assert_eq!(fail(&mut world, &order, Some(day)), Some(before.after(day)));
 
     let (renew, expires) = (world.now.after(Millis(60 * day.0)), world.now.after(Millis(90 * day.0)));
-    succeed(&mut world, &order, Some(CertificateNote { names: Default::default(), renew, expires, ca: String::new() }));
+    succeed(
+        &mut world,
+        &order,
+        Some(CertificateNote { names: Default::default(), renew, expires, ca: String::new() }),
+    );
     assert!(status(&world).contains("certificate for a.test: issued by Test CA, expires in "));
     assert_eq!(needs::acme_jobs(&world.state, world.now), []);
     assert_eq!(needs::acme_jobs(&world.state, renew), std::slice::from_ref(&order));
-    let expiry_notices = |now| notices(&world.state, now).iter().filter(|line| line.contains("expires in")).count();
+    let expiry_notices =
+        |now| notices(&world.state, now).iter().filter(|line| line.contains("expires in")).count();
     assert_eq!((expiry_notices(renew), expiry_notices(Timestamp(expires.0 - day.0))), (0, 1));
 
     apply(&mut world, &json!([]));

@@ -34,7 +34,9 @@ impl Programs {
     /// Completes what an agent sees of a member that is to run.
     pub fn see(&mut self, member: &MemberPlan, mut seen: Observed) -> Observed {
         let files = &member.rendered.files;
-        if let Some(id) = files.iter().find(|file| self.gateways_report && file.path == "/muster/configuration-id") {
+        if let Some(id) =
+            files.iter().find(|file| self.gateways_report && file.path == "/muster/configuration-id")
+        {
             if !self.frozen.contains(&member.member) {
                 let text = files.iter().map(|file| file.content.as_str()).collect();
                 self.loaded.insert(member.member, (id.content.clone(), text));
@@ -68,13 +70,15 @@ pub fn members<'a>(state: &'a State, service: &str) -> Vec<&'a Member> {
 
 /// The images of the members of a service that are planned to run.
 pub fn images(state: &State, service: &str) -> Vec<String> {
-    let running = state.members.values().filter(|row| row.is_of(&name(service)) && row.is_planned() && row.started);
+    let running =
+        state.members.values().filter(|row| row.is_of(&name(service)) && row.is_planned() && row.started);
     running.map(|row| row.rendering.as_ref().unwrap().rendered.image.clone()).collect()
 }
 
 /// Whether a service has exactly `count` members, all ready with this image, and no operation.
 pub fn is_at(state: &State, service: &str, image: &str, count: usize) -> bool {
-    let is_ready = |member: &&Member| member.pending.is_none() && member.seen().is_some_and(|seen| seen.ready);
+    let is_ready =
+        |member: &&Member| member.pending.is_none() && member.seen().is_some_and(|seen| seen.ready);
     state.holder(&name(service)).is_none()
         && images(state, service) == vec![image; count]
         && members(state, service).iter().filter(|member| is_ready(member)).count() == count

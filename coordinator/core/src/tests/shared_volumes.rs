@@ -44,7 +44,8 @@ fn replace_lost_owner(world: &mut World) -> usize {
     world.run_for(Millis::seconds(120));
     assert_eq!(host(&world.state, "cron"), host_id(lost), "it stays with the volume");
     let kind = OperationKind::Replace { slot: 1, confirm_lost: true };
-    let id = world.must(CommandKind::StartOperation { service: name("web"), kind, seen: None }).operation.unwrap();
+    let id =
+        world.must(CommandKind::StartOperation { service: name("web"), kind, seen: None }).operation.unwrap();
     assert_eq!(world.await_end(id.0), OperationState::Done);
     lost
 }
@@ -60,7 +61,9 @@ fn the_owner_is_placed_where_its_borrower_can_run_too() {
         settings["resources"] = json!({ "memory": "5GiB" });
         settings
     };
-    let too_big = spec(json!({ "cron": big(json!({ "volumes": [media()] })), "web": big(json!({ "volumes": ["media:/m"] })) }));
+    let too_big = spec(
+        json!({ "cron": big(json!({ "volumes": [media()] })), "web": big(json!({ "volumes": ["media:/m"] })) }),
+    );
     let refusals = plan_of(&upgraded(3), &too_big).refusals;
     assert!(refusals.iter().any(|refusal| refusal.path == "services.web.resources.memory"), "{refusals:?}");
 }
@@ -98,7 +101,10 @@ fn a_running_service_moves_to_a_volume_unless_it_has_data() {
 
     let world = running(&pair(json!({ "volumes": ["own:/own"] })));
     let refusals = plan_of(&world, &pair(json!({ "volumes": ["own:/own", media()] }))).refusals;
-    assert_eq!(refusals.iter().map(|refusal| refusal.path.as_str()).collect::<Vec<_>>(), ["services.cron.volumes"]);
+    assert_eq!(
+        refusals.iter().map(|refusal| refusal.path.as_str()).collect::<Vec<_>>(),
+        ["services.cron.volumes"]
+    );
 }
 
 #[test]
@@ -123,7 +129,11 @@ fn a_cordon_does_not_keep_a_borrower_from_its_volume() {
 fn neither_a_drain_nor_a_removal_separates_them() {
     let mut world = running(&pair(json!({ "volumes": [media()] })));
     let (at, member) = (host(&world.state, "web"), world.state.members_of(&name("cron"))[&1].0);
-    world.must(CommandKind::SetScheduling { host: at.clone(), scheduling: Scheduling::Draining, outage: false });
+    world.must(CommandKind::SetScheduling {
+        host: at.clone(),
+        scheduling: Scheduling::Draining,
+        outage: false,
+    });
     world.run_for(Millis::seconds(120));
     assert!(shares(&world.state, "cron") && world.state.members_of(&name("cron"))[&1].0 == member);
     assert!(reconcile::stays(&world.state, &name("cron"), 1, &at, world.now).is_some());

@@ -78,7 +78,10 @@ fn jobs_are_suspended_and_a_new_revision_is_migrated_at_the_start() {
     assert_eq!(world.programs.runs.len(), 2, "one migration and the cancelled run");
     world.request("web", OperationKind::Start);
     world.rounds(10);
-    assert_eq!((images(&world.state, "web-migrate"), images(&world.state, "web")), (vec!["web:2".to_owned()], vec![]));
+    assert_eq!(
+        (images(&world.state, "web-migrate"), images(&world.state, "web")),
+        (vec!["web:2".to_owned()], vec![])
+    );
     world.programs.exit = Some(0);
     world.run_until("ready", |state| is_at(state, "web", "web:2", 2));
 }

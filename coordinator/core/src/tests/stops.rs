@@ -66,6 +66,8 @@ fn report_with(world: &mut World, counter: u64, state: ContainerState, change: i
             system_id: None,
             refused: None,
             successor: None,
+            finished: None,
+            hint: None,
             probes: Vec::new(),
         }],
         answers: Vec::new(),

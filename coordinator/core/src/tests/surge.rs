@@ -35,8 +35,11 @@ fn running(hosts: usize, more: &Value) -> World {
 /// The members of `web` that a gateway's loaded configuration names, for each gateway on a working host.
 fn routed(world: &World, addresses: &BTreeMap<MemberId, String>) -> Vec<Vec<MemberId>> {
     let gateways = world.state.members_of(&name("edge")).into_values();
-    let gateways = gateways.filter(|(_, row)| serves(&world.state, row)).filter_map(|(id, _)| world.programs.loaded.get(&id));
-    let named = |text: &str| addresses.iter().filter(|(_, at)| text.contains(*at)).map(|(id, _)| *id).collect();
+    let gateways = gateways
+        .filter(|(_, row)| serves(&world.state, row))
+        .filter_map(|(id, _)| world.programs.loaded.get(&id));
+    let named =
+        |text: &str| addresses.iter().filter(|(_, at)| text.contains(*at)).map(|(id, _)| *id).collect();
     gateways.map(|(_, text)| named(text)).collect()
 }
 
@@ -104,8 +107,15 @@ fn a_new_secret_value_is_an_update_like_any_other() {
     world.run_until("ready", |state| is_at(state, "web", "web:1", 1));
     world.rounds(6);
     let (old, secret) = (ids(&world), muster_model::spec::declared_secret(&name("key")));
-    world.must(CommandKind::PutSecret { name: secret, sealed: "new".to_owned(), replaces: 1, certificate: None });
-    under_load(&mut world, 1, |state| !state.members.contains_key(&old[0]) && is_at(state, "web", "web:1", 1));
+    world.must(CommandKind::PutSecret {
+        name: secret,
+        sealed: "new".to_owned(),
+        replaces: 1,
+        certificate: None,
+    });
+    under_load(&mut world, 1, |state| {
+        !state.members.contains_key(&old[0]) && is_at(state, "web", "web:1", 1)
+    });
 }
 
 #[test]
@@ -141,7 +151,11 @@ fn a_successor_that_never_becomes_ready_leaves_the_old_members_untouched() {
             }
         }
         under_load(&mut world, 2, |state| state.holder(&name("web")).is_none() && state.members.len() == 4);
-        assert_eq!((ids(&world), images(&world.state, "web")), (old, vec!["web:1".to_owned(); 2]), "{way_out}");
+        assert_eq!(
+            (ids(&world), images(&world.state, "web")),
+            (old, vec!["web:1".to_owned(); 2]),
+            "{way_out}"
+        );
     }
 }
 
@@ -182,7 +196,8 @@ fn without_room_for_an_extra_member_each_is_drained_and_updated_in_place() {
 #[test]
 fn apps_with_volumes_or_published_ports_stop_first_after_a_drain() {
     let volumes = json!({ "replicas": 2, "volumes": [{ "name": "data", "path": "/data" }] });
-    let ports = json!({ "replicas": 2, "ports": [{ "port": 22, "audience": "public", "publish": "0.0.0.0:2222" }] });
+    let ports =
+        json!({ "replicas": 2, "ports": [{ "port": 22, "audience": "public", "publish": "0.0.0.0:2222" }] });
     for more in [volumes, ports] {
         let mut world = running(3, &more);
         let old = ids(&world);
@@ -217,7 +232,9 @@ fn restarts_and_scale_downs_leave_the_gateways_first() {
 
 #[test]
 fn host_drains_and_maintenance_leave_the_gateways_first() {
-    for (replicas, scheduling) in [(1, Scheduling::Draining), (1, Scheduling::Maintenance), (2, Scheduling::Maintenance)] {
+    for (replicas, scheduling) in
+        [(1, Scheduling::Draining), (1, Scheduling::Maintenance), (2, Scheduling::Maintenance)]
+    {
         let mut world = running(4, &json!({ "replicas": replicas }));
         let host = host_id(world.host_of_first("web"));
         world.must(CommandKind::SetScheduling { host: host.clone(), scheduling, outage: false });
@@ -244,7 +261,8 @@ fn a_drain_ends_when_no_other_member_serves() {
 #[test]
 fn backends_follow_health_but_are_not_emptied_by_a_lack_of_reports() {
     let mut world = running(3, &json!({ "replicas": 3 }));
-    let slots = |state: &State| backends(state, &name("web")).iter().map(|peer| peer.slot).collect::<Vec<_>>();
+    let slots =
+        |state: &State| backends(state, &name("web")).iter().map(|peer| peer.slot).collect::<Vec<_>>();
     let number = world.host_of_first("web");
     world.up(number, "boot-2");
     assert_eq!(slots(&world.state), [1, 2, 3], "its agent restarted");

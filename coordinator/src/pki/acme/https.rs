@@ -1,8 +1,8 @@
 //! The HTTPS client for ACME servers: one connection for each request, with limits on time and size.
 
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -44,7 +44,10 @@ impl Https {
             }
             None => {
                 roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-                ensure!(!roots.is_empty(), "the leader's host has no CA certificates; install ca-certificates");
+                ensure!(
+                    !roots.is_empty(),
+                    "the leader's host has no CA certificates; install ca-certificates"
+                );
             }
         }
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
@@ -56,7 +59,9 @@ impl Https {
 
     /// The wait that the server demanded, if it refused a request for its rate.
     pub fn retry_after(&self) -> Option<Millis> {
-        Some(self.retry_after_s.load(Ordering::Relaxed)).filter(|seconds| *seconds > 0).map(|seconds| Millis(seconds * 1_000))
+        Some(self.retry_after_s.load(Ordering::Relaxed))
+            .filter(|seconds| *seconds > 0)
+            .map(|seconds| Millis(seconds * 1_000))
     }
 
     async fn send(&self, mut request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse> {
@@ -72,7 +77,8 @@ impl Https {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let exchange = async move {
             let (parts, body) = sender.send_request(request).await?.into_parts();
-            let body = Limited::new(body, RESPONSE_LEN_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
+            let body =
+                Limited::new(body, RESPONSE_LEN_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
             anyhow::Ok(Response::from_parts(parts, body.to_bytes()))
         };
         // The connection ends when the exchange drops the sender. Its errors reach the exchange too.

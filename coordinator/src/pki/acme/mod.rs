@@ -36,10 +36,15 @@ impl From<anyhow::Error> for Failure {
 
 fn failure(error: &Error, client: &Https) -> Failure {
     let Error::Api(problem) = error else {
-        return Failure { error: error.to_string(), retry_after: client.retry_after(), account_unknown: false };
+        return Failure {
+            error: error.to_string(),
+            retry_after: client.retry_after(),
+            account_unknown: false,
+        };
     };
     let kind = problem.r#type.as_deref().map_or("error", |kind| kind.trim_start_matches(ERROR_PREFIX));
-    let detail = problem.subproblems.first().and_then(|first| first.detail.as_ref()).or(problem.detail.as_ref());
+    let detail =
+        problem.subproblems.first().and_then(|first| first.detail.as_ref()).or(problem.detail.as_ref());
     Failure {
         error: format!("{kind}: {}", detail.map_or("no details", String::as_str)),
         retry_after: client.retry_after(),
@@ -63,7 +68,8 @@ pub async fn register(acme: &Acme) -> Result<Registered, Failure> {
     let client = Https::new(acme.ca.as_deref())?;
     let contact = acme.email.as_ref().map(|email| format!("mailto:{email}"));
     let contact: Vec<&str> = contact.as_deref().into_iter().collect();
-    let request = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+    let request =
+        NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
     let builder = Account::builder_with_http(Box::new(client.clone()));
     let created = builder.create(&request, acme.directory.clone(), None).await;
     let (account, credentials) = created.map_err(|error| failure(&error, &client))?;
@@ -77,11 +83,16 @@ pub async fn register(acme: &Acme) -> Result<Registered, Failure> {
 /// The server cannot be reached, refuses, or cannot validate the name.
 pub async fn order(acme: &Acme, credentials: &[u8], host: &str) -> Result<Secret<String>, Failure> {
     let client = Https::new(acme.ca.as_deref())?;
-    let unreadable = |_| Failure { error: "the stored account is unreadable".to_owned(), retry_after: None, account_unknown: true };
+    let unreadable = |_| Failure {
+        error: "the stored account is unreadable".to_owned(),
+        retry_after: None,
+        account_unknown: true,
+    };
     let credentials: AccountCredentials = serde_json::from_slice(credentials).map_err(unreadable)?;
     let (key, request) = signing_request(host).map_err(anyhow::Error::from)?;
     let issue = async {
-        let account = Account::builder_with_http(Box::new(client.clone())).from_credentials(credentials).await?;
+        let account =
+            Account::builder_with_http(Box::new(client.clone())).from_credentials(credentials).await?;
         let mut order = account.new_order(&NewOrder::new(&[Identifier::Dns(host.to_owned())])).await?;
         validate(&mut order).await?;
         order.finalize_csr(&request).await?;

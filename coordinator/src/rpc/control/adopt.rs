@@ -101,7 +101,8 @@ impl Controls {
     ) -> anyhow::Result<Vec<String>> {
         let mut known = std::mem::take(&mut found.secrets);
         for (name, value) in told_secrets(found, bundles) {
-            let ours = known.contains_key(name) || found.services.keys().any(|service| secret_is_of(name, service));
+            let ours =
+                known.contains_key(name) || found.services.keys().any(|service| secret_is_of(name, service));
             if !ours || found.secrets.contains_key(name) {
                 continue;
             }

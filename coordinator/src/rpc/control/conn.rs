@@ -39,12 +39,20 @@ impl Controls {
             kind: row.spec.kind.clone(),
             endpoints: found,
             by_name: connection::by_name(state, &service, user, request.read).map(fill).transpose()?,
-            published: connection::published(state, &service, user).into_iter().map(fill).collect::<Result<_, _>>()?,
+            published: connection::published(state, &service, user)
+                .into_iter()
+                .map(fill)
+                .collect::<Result<_, _>>()?,
         }))
     }
 
     /// Replaces the placeholders in all parts.
-    pub(super) fn filled(&self, state: &State, mut view: ConnectionView, ca: &str) -> Result<ConnectionView, Status> {
+    pub(super) fn filled(
+        &self,
+        state: &State,
+        mut view: ConnectionView,
+        ca: &str,
+    ) -> Result<ConnectionView, Status> {
         for value in view.parts.values_mut() {
             *value = self.with_passwords(state, &value.replace(CA, ca))?;
         }

@@ -30,7 +30,8 @@ impl Controls {
             Some(Secret::new(request.value.to_vec()))
         };
         let value = value.filter(|value| (1..=SECRET_LEN_MAX).contains(&value.expose().len()));
-        let value = value.ok_or_else(|| Status::invalid_argument(format!("value: 1 to {SECRET_LEN_MAX} bytes")))?;
+        let value =
+            value.ok_or_else(|| Status::invalid_argument(format!("value: 1 to {SECRET_LEN_MAX} bytes")))?;
         let (name, authority) = (declared_secret(&secret), &self.parts.authority);
         // A script that sets the same value on every deployment must not restart anything.
         if authority.open(&state, &name).is_ok_and(|present| present.expose() == value.expose()) {
@@ -90,10 +91,14 @@ impl Controls {
 /// The declaration of a secret that Muster generates.
 fn generated<'a>(state: &'a State, name: &Name) -> Result<&'a SecretSpec, Status> {
     match state.spec().and_then(|spec| spec.secrets.get(name)) {
-        None => Err(Status::not_found(format!("the spec declares no secret `{name}`; see `muster secret ls`"))),
+        None => {
+            Err(Status::not_found(format!("the spec declares no secret `{name}`; see `muster secret ls`")))
+        }
         Some(secret) if secret.generate.is_none() => Err(errors::refused_as(
             "secret-is-external",
-            format!("secret `{name}` is external, so it cannot be read or generated; replace it with `muster secret set {name}`"),
+            format!(
+                "secret `{name}` is external, so it cannot be read or generated; replace it with `muster secret set {name}`"
+            ),
         )),
         Some(secret) => Ok(secret),
     }

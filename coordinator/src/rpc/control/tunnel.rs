@@ -42,9 +42,11 @@ impl Controls {
     ) -> Result<Response<Frames>, Status> {
         self.must_lead()?;
         let first = tokio::time::timeout(FIRST, from.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
+        let first =
+            first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
         let begin = first.and_then(|message| message.begin);
-        let begin = begin.ok_or_else(|| Status::invalid_argument("the first message must name the service"))?;
+        let begin =
+            begin.ok_or_else(|| Status::invalid_argument("the first message must name the service"))?;
         let service = name("service", &begin.service)?;
         let state = self.read().await?;
         let row = state.services.get(&service);
@@ -66,13 +68,22 @@ impl Controls {
         let action = format!("tunnel to {service}:{}{reads} through {slot}", route.port);
         self.propose(actor, None, CommandKind::Audit { action }).await?;
         let mut expected = self.parts.tunnels.expect(host);
-        let request = TunnelRequest { request: expected.number, member: member.0, port: route.target_port.into() };
-        let silent = || Status::unavailable(format!("the agent on {} did not respond", state.host_name(host)));
+        let request =
+            TunnelRequest { request: expected.number, member: member.0, port: route.target_port.into() };
+        let silent =
+            || Status::unavailable(format!("the agent on {} did not respond", state.host_name(host)));
         if !self.parts.sessions.send(host, to_agent::Message::Tunnel(request)) {
             return Err(silent());
         }
-        let Ok(Ok(agent)) = tokio::time::timeout(FIRST, &mut expected.line).await else { return Err(silent()) };
-        let view = TunnelView { kind: row.spec.kind.clone(), port: route.port, through: slot.to_string(), connection };
+        let Ok(Ok(agent)) = tokio::time::timeout(FIRST, &mut expected.line).await else {
+            return Err(silent());
+        };
+        let view = TunnelView {
+            kind: row.spec.kind.clone(),
+            port: route.port,
+            through: slot.to_string(),
+            connection,
+        };
         let opened = pb::TunnelOutput { opened: json(&view), ..pb::TunnelOutput::default() };
         let (to, out) = mpsc::channel(QUEUE);
         let stop = self.parts.tasks.token();
@@ -91,8 +102,10 @@ impl Controls {
         route: &'a Route,
     ) -> Result<&'a (MemberId, Slot, HostId), Status> {
         let sessions = self.parts.sessions.views();
-        let connected: Vec<_> = route.targets.iter().filter_map(|one| Some((one, sessions.get(&one.2)?))).collect();
-        let able = connected.iter().find(|(_, session)| session.features.iter().any(|has| has == TUNNEL_FEATURE));
+        let connected: Vec<_> =
+            route.targets.iter().filter_map(|one| Some((one, sessions.get(&one.2)?))).collect();
+        let able =
+            connected.iter().find(|(_, session)| session.features.iter().any(|has| has == TUNNEL_FEATURE));
         match (able, connected.first(), route.targets.first()) {
             (Some((target, _)), ..) => Ok(*target),
             (None, Some(((.., host), _)), _) => {
@@ -105,7 +118,8 @@ impl Controls {
                 Err(Status::unavailable(format!("the agent on {} is not connected", state.host_name(host))))
             }
             (None, None, None) => {
-                let text = format!("no member or proxy of `{service}` is ready; see `muster status {service}`");
+                let text =
+                    format!("no member or proxy of `{service}` is ready; see `muster status {service}`");
                 Err(errors::refused_as("tunnel-no-ready-member", text))
             }
         }
@@ -117,7 +131,11 @@ fn port(field: &str, number: u32) -> Result<u16, Status> {
 }
 
 /// Passes frames both ways until one side is gone. The other one then sees the end of its stream.
-async fn relay(mut operator: Streaming<pb::TunnelInput>, agent: TunnelStreams, out: mpsc::Sender<pb::TunnelOutput>) {
+async fn relay(
+    mut operator: Streaming<pb::TunnelInput>,
+    agent: TunnelStreams,
+    out: mpsc::Sender<pb::TunnelOutput>,
+) {
     let TunnelStreams { mut from, to } = agent;
     let up = async {
         while let Some(Ok(pb::TunnelInput { frame, .. })) = operator.next().await {

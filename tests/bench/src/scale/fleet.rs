@@ -53,6 +53,8 @@ fn status(planned: &MemberPlan) -> MemberStatus {
         system_id: None,
         refused: None,
         successor: None,
+        finished: None,
+        hint: None,
         probes: probes.collect(),
     }
 }

@@ -126,6 +126,8 @@ fn running(member: &MemberPlan) -> MemberStatus {
         system_id: None,
         refused: None,
         successor: None,
+        finished: None,
+        hint: None,
         probes: Vec::new(),
     }
 }

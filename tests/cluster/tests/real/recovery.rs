@@ -276,6 +276,8 @@ fn running(plan: &HostPlan) -> Vec<MemberStatus> {
         system_id: None,
         refused: None,
         successor: None,
+        finished: None,
+        hint: None,
         probes: Vec::new(),
     };
     plan.members.iter().map(status).collect()

@@ -6,6 +6,7 @@ mod engines;
 mod muster;
 mod patroni;
 mod swarm;
+pub mod traefik;
 
 use std::time::{Duration, Instant};
 

@@ -70,9 +70,12 @@ fn measure(platform: &Platform, load: Load) -> Result<Measure> {
          probe: {{ http: {{ port: 8080, path: /ping }} }}, routes: [{{ host: {NAME}, port: 8080 }}] }}\n"
     );
     platform.apply(&specs::platform(&platform.settings, &[services]))?;
-    let sides = [(MUSTER_PORT, Client::of_platform(platform)?), (MANUAL_PORT, start_by_hand(platform, host)?)];
+    let sides =
+        [(MUSTER_PORT, Client::of_platform(platform)?), (MANUAL_PORT, start_by_hand(platform, host)?)];
     for (port, client) in &sides {
-        wait("the route", SOON, || client.expect(200, host.address(), &format!("https://{NAME}:{port}/ping"), &[]))?;
+        wait("the route", SOON, || {
+            client.expect(200, host.address(), &format!("https://{NAME}:{port}/ping"), &[])
+        })?;
         requests_per_second(client, (host.address(), *port).into(), 1)?;
     }
     let mut measure = Measure::new("HTTPS requests per second, 32 connections", 0.95, true);
@@ -88,7 +91,8 @@ fn measure(platform: &Platform, load: Load) -> Result<Measure> {
 }
 
 fn start_by_hand(platform: &Platform, host: &Host) -> Result<Client> {
-    let (key, certificate) = self_signed(&platform.testbed.config().dir.join(MANUAL), &format!("DNS:{NAME}"))?;
+    let (key, certificate) =
+        self_signed(&platform.testbed.config().dir.join(MANUAL), &format!("DNS:{NAME}"))?;
     let pem = fs::read_to_string(key)? + &fs::read_to_string(&certificate)?;
     let write = r#"mkdir -p "$0" && printf %s "$1" >"$0/tls.pem" && printf %s "$2" >"$0/routes.yml""#;
     exec(host, &["sh", "-c", write, MANUAL_DIR, &pem, MANUAL_ROUTES])?;
@@ -97,7 +101,8 @@ fn start_by_hand(platform: &Platform, host: &Host) -> Result<Client> {
     for name in ["manual-1", "manual-2"] {
         host.docker(&[&run[..], &["--name", name, IMAGE], &BACKEND].concat(), SOON)?;
     }
-    let (publish, mount) = (format!("--publish={MANUAL_PORT}:443"), format!("--volume={MANUAL_DIR}:/config:ro"));
+    let (publish, mount) =
+        (format!("--publish={MANUAL_PORT}:443"), format!("--volume={MANUAL_DIR}:/config:ro"));
     let options = ["--entryPoints.https.address=:443", "--providers.file.directory=/config", BACKEND[2]];
     host.docker(&[&run[..], &[publish.as_str(), &mount, IMAGE, "traefik"], &options].concat(), SOON)?;
     Ok(Client::new(&certificate))
@@ -116,7 +121,11 @@ fn requests_per_second(client: &Client, address: SocketAddr, seconds: u64) -> Re
                 let read = stream.read(&mut buffer[length..])?;
                 length += read;
                 let is_ok = buffer[..length].starts_with(b"HTTP/1.1 200 ");
-                ensure!(read > 0 && is_ok, "unexpected response: {}", String::from_utf8_lossy(&buffer[..length]));
+                ensure!(
+                    read > 0 && is_ok,
+                    "unexpected response: {}",
+                    String::from_utf8_lossy(&buffer[..length])
+                );
             }
             count += 1;
         }

@@ -3,6 +3,7 @@
 pub mod all_engines;
 pub mod apps;
 pub mod control_plane;
+pub mod gateway;
 pub mod hosts;
 pub mod install;
 pub mod mariadb;

@@ -67,21 +67,30 @@ impl Checks {
 pub fn routing_error(world: &World, least: usize) -> Option<String> {
     let suffix = format!(":{PORT}");
     let serving = running(world, APP).filter(|(_, container)| serves(container, world.now));
-    let serving: BTreeSet<String> =
-        serving.flat_map(|(_, container)| container.seen.addresses.values()).map(ToString::to_string).collect();
+    let serving: BTreeSet<String> = serving
+        .flat_map(|(_, container)| container.seen.addresses.values())
+        .map(ToString::to_string)
+        .collect();
     running(world, GATEWAY).find_map(|(host, gateway)| {
         let files = &host.agent.member(gateway.seen.member)?.rendered.files;
-        let words = files.iter().flat_map(|file| file.content.split(|c: char| !c.is_ascii_digit() && !".:".contains(c)));
+        let words = files
+            .iter()
+            .flat_map(|file| file.content.split(|c: char| !c.is_ascii_digit() && !".:".contains(c)));
         let backends: BTreeSet<&str> = words.filter_map(|word| word.strip_suffix(suffix.as_str())).collect();
         let slot = &gateway.seen.slot;
         match backends.iter().find(|address| !serving.contains(**address)) {
             Some(address) => Some(format!("{slot} sends requests to {address}, which does not serve")),
-            None => (backends.len() < least).then(|| format!("{slot} has {} of {least} backends", backends.len())),
+            None => {
+                (backends.len() < least).then(|| format!("{slot} has {} of {least} backends", backends.len()))
+            }
         }
     })
 }
 
 fn running<'a>(world: &'a World, service: &'a str) -> impl Iterator<Item = (&'a FakeHost, &'a Container)> {
-    let all = world.hosts.iter().flat_map(|host| host.containers.values().map(move |container| (host, container)));
-    all.filter(move |(_, container)| container.seen.running() && container.seen.slot.service.as_str() == service)
+    let all =
+        world.hosts.iter().flat_map(|host| host.containers.values().map(move |container| (host, container)));
+    all.filter(move |(_, container)| {
+        container.seen.running() && container.seen.slot.service.as_str() == service
+    })
 }

@@ -61,10 +61,22 @@ fn every_relaxation_is_rendered_and_is_a_line_of_the_plan() {
 fn a_short_form_renders_as_its_long_form() {
     let public = |address: &str| json!([{ "port": 8080, "audience": "public", "publish": address }]);
     for (key, short, long) in [
-        ("command", json!("sh -c 'a && echo $HOME' x\\ y a#b"), json!(["sh", "-c", "a && echo $HOME", "x y", "a#b"])),
+        (
+            "command",
+            json!("sh -c 'a && echo $HOME' x\\ y a#b"),
+            json!(["sh", "-c", "a && echo $HOME", "x y", "a#b"]),
+        ),
         ("entrypoint", json!(""), json!([])),
-        ("probe", json!({ "exec": { "argv": "test -f /up" } }), json!({ "exec": { "argv": ["test", "-f", "/up"] } })),
-        ("ports", json!([80, "81", "80/udp"]), json!([{ "port": 80 }, { "port": 81 }, { "port": 80, "protocol": "udp" }])),
+        (
+            "probe",
+            json!({ "exec": { "argv": "test -f /up" } }),
+            json!({ "exec": { "argv": ["test", "-f", "/up"] } }),
+        ),
+        (
+            "ports",
+            json!([80, "81", "80/udp"]),
+            json!([{ "port": 80 }, { "port": 81 }, { "port": 80, "protocol": "udp" }]),
+        ),
         ("ports", json!(["80:8080"]), public("0.0.0.0:80")),
         ("ports", json!(["127.0.0.1:80:8080/tcp"]), public("127.0.0.1:80")),
         ("ports", json!(["[::1]:80:8080"]), public("[::1]:80")),
@@ -79,7 +91,9 @@ fn a_short_form_renders_as_its_long_form() {
 
 #[test]
 fn a_user_is_given_by_ids_or_is_looked_up_in_the_image() {
-    for (user, uid, gid) in [(json!("root"), 0, 0), (json!(0), 0, 0), (json!("33"), 33, 33), (json!("1000:root"), 1000, 0)] {
+    for (user, uid, gid) in
+        [(json!("root"), 0, 0), (json!(0), 0, 0), (json!("33"), 33, 33), (json!("1000:root"), 1000, 0)]
+    {
         let rendered = rendered(json!({ "user": user }));
         assert_eq!((rendered.user, rendered.options.user), (UserIds { uid, gid }, None), "{user}");
     }
@@ -97,7 +111,10 @@ fn a_port_that_is_published_beyond_loopback_is_a_line_of_the_plan() {
 #[test]
 fn a_port_that_a_route_names_is_open_once() {
     let routes = json!([{ "host": "a.example", "port": 80 }, { "host": "b.example", "port": 81 }, { "host": "c.example", "port": 81 }]);
-    assert_eq!(rendered(json!({ "ports": [80], "routes": routes })).ports, rendered(json!({ "ports": [80, 81] })).ports);
+    assert_eq!(
+        rendered(json!({ "ports": [80], "routes": routes })).ports,
+        rendered(json!({ "ports": [80, 81] })).ports
+    );
 }
 
 #[test]
@@ -169,7 +186,11 @@ fn a_shared_volume_has_one_owner_with_one_replica() {
         (json!({ "volumes": [from("media", "owner")], "replicas": 2 }), "replicas"),
     ] {
         let found = problems(&app(settings.clone()), &others);
-        assert_eq!(found.iter().map(|problem| problem.path.as_str()).collect::<Vec<_>>(), [path], "{settings}");
+        assert_eq!(
+            found.iter().map(|problem| problem.path.as_str()).collect::<Vec<_>>(),
+            [path],
+            "{settings}"
+        );
     }
 }
 
@@ -181,6 +202,8 @@ fn only_own_volumes_keep_the_user_from_changing() {
     };
     let own = json!("data:/data");
     assert!(change(&own, "root", "0:0"));
-    assert!(!change(&own, "10001", "image") && !change(&own, "git", "www-data") && !change(&own, "1:1", "1:2"));
+    assert!(
+        !change(&own, "10001", "image") && !change(&own, "git", "www-data") && !change(&own, "1:1", "1:2")
+    );
     assert!(change(&json!({ "name": "media", "path": "/media", "from": "owner" }), "10001", "root"));
 }

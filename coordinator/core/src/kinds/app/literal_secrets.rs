@@ -6,8 +6,7 @@ use serde_json::Value;
 use super::references::has_reference;
 
 /// Words of a variable's name that indicate a secret.
-const SECRET_WORDS: &str =
-    "PASS PASSWD PASSWORD PASSPHRASE PW PWD DBPASS PGPASS SECRET SECRETS SALT PEPPER TOKEN KEY APIKEY CREDENTIALS";
+const SECRET_WORDS: &str = "PASS PASSWD PASSWORD PASSPHRASE PW PWD DBPASS PGPASS SECRET SECRETS SALT PEPPER TOKEN KEY APIKEY CREDENTIALS";
 /// Words that show that the variable only describes one.
 const OTHER_WORDS: &str = "FILE PATH DIR URL URI ENDPOINT ID NAME PUBLIC PREFIX HEADER TYPE ALGORITHM METHOD LENGTH SIZE \
     TTL TIMEOUT LIFETIME EXPIRY EXPIRATION POLICY ENABLE ENABLED DISABLE DISABLED PROXY SORT PRIMARY";
@@ -28,7 +27,8 @@ pub fn of(spec: &ServiceSpec) -> Vec<(String, String)> {
 
 fn is_secret(name: &str, value: &str) -> bool {
     let name = name.to_ascii_uppercase();
-    let has_any = |words: &str| name.split('_').any(|word| words.split_whitespace().any(|listed| listed == word));
+    let has_any =
+        |words: &str| name.split('_').any(|word| words.split_whitespace().any(|listed| listed == word));
     let is_switch = ["", "0", "1", "true", "false", "yes", "no", "on", "off", "none"]
         .iter()
         .any(|word| word.eq_ignore_ascii_case(value));

@@ -10,8 +10,8 @@ mod reference_tests;
 mod references;
 mod relaxations;
 pub(super) mod render;
-pub(super) mod settings;
 mod routable;
+pub(super) mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -210,8 +210,7 @@ impl Configurable for App {
             || format!("{name}: {leave} members will be removed, and their data quarantined on their hosts");
         let aside = (leave > 0 && present.own_volumes().next().is_some()).then(line);
         // A volume is known by its name: under another one it begins empty.
-        let left =
-            present.own_volumes().filter(|old| written.own_volumes().all(|new| new.name != old.name));
+        let left = present.own_volumes().filter(|old| written.own_volumes().all(|new| new.name != old.name));
         let unused = left.map(|old| {
             format!(
                 "{name}: volume `{}` will no longer be mounted; its data stays on the host, unused",

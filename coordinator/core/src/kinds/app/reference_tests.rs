@@ -11,21 +11,34 @@ use crate::kinds::golden::{Scene, compare, name, peer, platform, spec};
 
 /// An app that uses `db` as the user `secret`, and another app; the secrets `key` and `smtp` are declared.
 fn scene(mut settings: Value) -> Scene {
-    (settings["kind"], settings["image"], settings["networks"]) = ("app".into(), "a:1".into(), json!(["dbnet"]));
+    (settings["kind"], settings["image"], settings["networks"]) =
+        ("app".into(), "a:1".into(), json!(["dbnet"]));
     settings["uses"] = json!([{ "service": "db", "user": "secret" }, "api"]);
     let json = settings.to_string();
-    let db = r#"{"kind":"postgres","users":[{"name":"secret"}],"databases":[{"name":"shop","owner":"secret"}]}"#;
+    let db =
+        r#"{"kind":"postgres","users":[{"name":"secret"}],"databases":[{"name":"shop","owner":"secret"}]}"#;
     let api = r#"{"kind":"app","image":"a:1","networks":["dbnet"]}"#;
     let mut platform = platform(&[("it", &json), ("db", db), ("api", api), ("other", db)]);
     for secret in ["key", "smtp"] {
         platform.secrets.insert(name(secret), SecretSpec { external: true, ..SecretSpec::default() });
     }
     let (peers, children) = (vec![peer(1, 30, 22)], BTreeMap::new());
-    Scene { platform, service: name("it"), spec: spec(&json), peers, children, owner: None, joins_existing: false }
+    Scene {
+        platform,
+        service: name("it"),
+        spec: spec(&json),
+        peers,
+        children,
+        owner: None,
+        joins_existing: false,
+    }
 }
 
 fn wrong_at(scene: &Scene) -> Vec<String> {
-    App.validate(&scene.service, &scene.spec, &scene.platform).into_iter().map(|problem| problem.path).collect()
+    App.validate(&scene.service, &scene.spec, &scene.platform)
+        .into_iter()
+        .map(|problem| problem.path)
+        .collect()
 }
 
 #[test]
@@ -40,7 +53,10 @@ fn only_values_with_a_secret_bypass_docker() {
     }));
     assert_eq!(wrong_at(&scene), [""; 0]);
     let rendered = scene.render(0);
-    assert_eq!(Vec::from_iter(rendered.options.secret_env.keys()), ["APP_KEY", "DATABASE_URL", "DB_PASSWORD"]);
+    assert_eq!(
+        Vec::from_iter(rendered.options.secret_env.keys()),
+        ["APP_KEY", "DATABASE_URL", "DB_PASSWORD"]
+    );
     assert_eq!(Vec::from_iter(rendered.env.values()), ["http://api", "db:5432", "${X:-y} $${"]);
     let needed = BTreeSet::from(["_secret/key", "_secret/smtp", "db/user-secret"].map(String::from));
     assert_eq!(App.startup_secrets(&scene.spec, &scene.platform), needed);
@@ -79,7 +95,10 @@ fn no_text_reaches_a_secret_of_a_service() {
         assert_eq!(wrong_at(&scene), ["env.A", "files.0.content"], "{text}");
         // A rollback renders a spec that was validated against another platform.
         let rendered = scene.render(0);
-        assert!(!rendered.files[0].content.contains("${secret:") && rendered.options.secret_env.is_empty(), "{text}");
+        assert!(
+            !rendered.files[0].content.contains("${secret:") && rendered.options.secret_env.is_empty(),
+            "{text}"
+        );
     }
 }
 

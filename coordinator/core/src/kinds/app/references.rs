@@ -72,7 +72,10 @@ impl Resolved {
     fn end_literal(&mut self) {
         let literal = std::mem::take(&mut self.literal);
         if literal.contains(SECRET) {
-            self.refuse("a reference cannot be built from other references", "write `${secret:NAME}` directly");
+            self.refuse(
+                "a reference cannot be built from other references",
+                "write `${secret:NAME}` directly",
+            );
         } else {
             self.text.push_str(&literal);
         }
@@ -90,7 +93,9 @@ impl Resolved {
                     self.push_secret(name.to_owned());
                     self.literal.push_str(rest);
                 }
-                None => self.refuse(format!("`{service}` has an invalid connection string"), "check its settings"),
+                None => {
+                    self.refuse(format!("`{service}` has an invalid connection string"), "check its settings")
+                }
             }
         }
     }
@@ -108,7 +113,9 @@ impl Scope {
             let spec = platform.services.get(&using.service);
             let mut found = spec.and_then(|spec| connection(using, spec)).unwrap_or_default();
             // A used service keeps its name, even if that is this one's name for reads.
-            let taken = |host: &str| uses.iter().any(|other| other.service != using.service && other.service.as_str() == host);
+            let taken = |host: &str| {
+                uses.iter().any(|other| other.service != using.service && other.service.as_str() == host)
+            };
             if found.part("read-host").is_some_and(taken) {
                 found.parts.retain(|(part, _)| !part.starts_with("read-"));
             }
@@ -154,7 +161,10 @@ impl Scope {
             return resolved.refuse(format!("invalid reference `{USES}{}}}`", shown(inner)), help);
         };
         let Some(connection) = self.connections.get(&service) else {
-            return resolved.refuse(format!("`{service}` is not listed in `uses`"), format!("add `{service}` to `uses`"));
+            return resolved.refuse(
+                format!("`{service}` is not listed in `uses`"),
+                format!("add `{service}` to `uses`"),
+            );
         };
         match connection.part(part) {
             Some(value) => resolved.push_part(&service, value),
@@ -182,7 +192,9 @@ fn resolve_secret(inner: &str, resolved: &mut Resolved) {
 /// Connections do not depend on placement, so no members are passed. A service without users has only a host name.
 fn connection(using: &Use, spec: &ServiceSpec) -> Option<Connection> {
     match kind(spec.kind.as_str())?.provider() {
-        Some(provider) => provider.connection(&using.service, spec, &[], &BTreeMap::new(), using.user.as_deref()),
+        Some(provider) => {
+            provider.connection(&using.service, spec, &[], &BTreeMap::new(), using.user.as_deref())
+        }
         None => Some(Connection::default().with("host", &using.service)),
     }
 }
@@ -194,7 +206,9 @@ pub fn undeclared(name: &Name, platform: &PlatformSpec) -> Option<Mistake> {
     }
     let help = match muster_spec::nearest(name.as_str(), platform.secrets.keys().map(Name::as_str)) {
         Some(near) => format!("did you mean `{near}`?"),
-        None => format!("add `{name}: {{ generate: 32 }}` or `{name}: {{ external: true }}` to the top-level `secrets`"),
+        None => format!(
+            "add `{name}: {{ generate: 32 }}` or `{name}: {{ external: true }}` to the top-level `secrets`"
+        ),
     };
     Some(Mistake { message: format!("secret `{name}` is not declared"), help })
 }

@@ -36,7 +36,9 @@ pub fn of(settings: &Settings) -> Vec<String> {
             lines.push(format!("`nocopy: false` gives volume `{name}` the image's content, owner and mode"));
         }
         let access = if volume.read_only { "read" } else { "read and write" };
-        lines.extend(volume.from.iter().map(|owner| format!("`from` lets it {access} volume `{name}` of {owner}")));
+        lines.extend(
+            volume.from.iter().map(|owner| format!("`from` lets it {access} volume `{name}` of {owner}")),
+        );
     }
     lines
 }

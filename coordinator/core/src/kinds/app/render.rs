@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use muster_model::network::{Audience, Protocol};
-use muster_model::plan::{Ask, ContainerOptions, FileSpec, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec};
+use muster_model::plan::{
+    Ask, ContainerOptions, FileSpec, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec,
+};
 
 use super::references::Scope;
 use super::settings::{AppProbe, AppVolume, Settings, Use};
@@ -82,7 +84,12 @@ impl Templates {
         let scope = Scope::new(&settings.uses, context.platform);
         let mut all = Self::default();
         for file in &settings.files {
-            all.files.push(parts::file(&file.path, scope.resolve(&file.content).text, file.mode, OnChange::Restart));
+            all.files.push(parts::file(
+                &file.path,
+                scope.resolve(&file.content).text,
+                file.mode,
+                OnChange::Restart,
+            ));
         }
         for (name, value) in &settings.env {
             let resolved = scope.resolve(value);

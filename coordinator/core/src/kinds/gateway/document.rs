@@ -33,7 +33,9 @@ fn inline(value: &Value) -> String {
         Value::String(_) => value.to_string().replace('{', "\\u007b"),
         Value::Array(items) => format!("[{}]", items.iter().map(inline).collect::<Vec<_>>().join(", ")),
         Value::Object(map) => {
-            let pair = |(key, value): (&String, &Value)| format!("{}: {}", inline(&key.as_str().into()), inline(value));
+            let pair = |(key, value): (&String, &Value)| {
+                format!("{}: {}", inline(&key.as_str().into()), inline(value))
+            };
             format!("{{{}}}", map.iter().map(pair).collect::<Vec<_>>().join(", "))
         }
         other => other.to_string(),

@@ -124,7 +124,11 @@ impl Configurable for Gateway {
         let settings = Settings::of(spec);
         let port = settings.http_port;
         let moved = settings.acme.is_some() && port != 80;
-        let line = || format!("{name}: ACME servers validate on port 80; forward it to port {port} of the gateway hosts");
+        let line = || {
+            format!(
+                "{name}: ACME servers validate on port 80; forward it to port {port} of the gateway hosts"
+            )
+        };
         moved.then(line).into_iter().collect()
     }
 }

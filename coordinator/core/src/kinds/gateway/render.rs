@@ -67,7 +67,12 @@ pub fn render(spec: &ServiceSpec, routing: &Routing) -> Rendered {
             public(HTTPS_PORT, settings.https_port),
             parts::port(INTERNAL_PORT, Audience::Members),
         ],
-        probes: vec![parts::probe(PROBE, 500, 2_000, Ask::Http(parts::http("GET", INTERNAL_PORT, LOADED_PATH)))],
+        probes: vec![parts::probe(
+            PROBE,
+            500,
+            2_000,
+            Ask::Http(parts::http("GET", INTERNAL_PORT, LOADED_PATH)),
+        )],
         actions: BTreeMap::new(),
         release: None,
         system_id: None,
@@ -150,7 +155,9 @@ fn dynamic_files(settings: &Settings, routing: &Routing) -> Vec<FileSpec> {
     if upstreams.any(|upstream| upstream.tls) {
         secrets.insert(CA_FILE.to_owned(), CA_SECRET);
     }
-    let secret_file = |(path, name): (&String, &&str)| parts::file(path, format!("${{secret:{name}}}"), 0o400, OnChange::None);
+    let secret_file = |(path, name): (&String, &&str)| {
+        parts::file(path, format!("${{secret:{name}}}"), 0o400, OnChange::None)
+    };
     let mut files: Vec<FileSpec> = secrets.iter().map(secret_file).collect();
     let id = hash_of(&(routing, settings.https_port, settings.header_proxies()));
     let routes = document::write(&routers::configuration(settings, routing, &id), 3);

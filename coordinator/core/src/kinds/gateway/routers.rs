@@ -48,8 +48,13 @@ struct Router<'a> {
 
 /// The whole configuration. `id` is returned to the readiness probe.
 pub fn configuration(settings: &Settings, routing: &Routing, id: &str) -> Value {
-    let mut builder =
-        Builder { settings, routers: Map::new(), middlewares: Map::new(), services: Map::new(), transports: Map::new() };
+    let mut builder = Builder {
+        settings,
+        routers: Map::new(),
+        middlewares: Map::new(),
+        services: Map::new(),
+        transports: Map::new(),
+    };
     builder.own_paths(routing, id);
     for (index, route) in routing.routes.iter().enumerate() {
         let name = format!("{}_{index}", route.upstream.service);
@@ -73,7 +78,8 @@ pub fn configuration(settings: &Settings, routing: &Routing, id: &str) -> Value 
 }
 
 fn tls(routing: &Routing) -> Value {
-    let files = |secret: &SecretVersion| json!({ "certFile": secret_path(secret), "keyFile": secret_path(secret) });
+    let files =
+        |secret: &SecretVersion| json!({ "certFile": secret_path(secret), "keyFile": secret_path(secret) });
     let mut tls = json!({ "options": { "default": { "minVersion": "VersionTLS12" } } });
     if !routing.certificates.is_empty() {
         tls["certificates"] = routing.certificates.iter().map(files).collect();
@@ -102,7 +108,9 @@ fn rule(route: &RouteSpec) -> String {
 fn can_be_bypassed(route: &RouteSpec, routing: &Routing) -> bool {
     let restricted = route.allow.is_some() || route.basic_auth.is_some() || route.forward_auth.is_some();
     let mut others = routing.routes.iter().map(|other| &other.spec).filter(|other| *other != route);
-    restricted && !routes::prefix(route).is_empty() && others.any(|other| routes::covers(&other.host, &route.host))
+    restricted
+        && !routes::prefix(route).is_empty()
+        && others.any(|other| routes::covers(&other.host, &route.host))
 }
 
 impl Builder<'_> {
@@ -110,7 +118,8 @@ impl Builder<'_> {
         self.fixed("loaded", &[INTERNAL], &format!("Path(`{LOADED_PATH}`)"), 1, respond(200, id));
         let rule = format!("Path(`{HEALTH_PATH}`)");
         for entry_point in [HTTP, HTTPS] {
-            let router = Router { rule: &rule, priority: OWN_PRIORITY, middlewares: &[], service: "ping@internal" };
+            let router =
+                Router { rule: &rule, priority: OWN_PRIORITY, middlewares: &[], service: "ping@internal" };
             self.router("health", entry_point, &router);
         }
         if let Some(thumbprint) = &routing.acme_thumbprint {
@@ -123,7 +132,8 @@ impl Builder<'_> {
     fn route(&mut self, name: &str, index: usize, route: &Route) {
         let spec = &route.spec;
         let rule = rule(spec);
-        let base = if routes::wildcard_domain(&spec.host).is_some() { WILDCARD_PRIORITY } else { EXACT_PRIORITY };
+        let base =
+            if routes::wildcard_domain(&spec.host).is_some() { WILDCARD_PRIORITY } else { EXACT_PRIORITY };
         let priority = base + 2 * routes::prefix(spec).len();
         let mut upstreams = route.auth.iter().chain([&route.upstream]);
         let no_auth_service = spec.forward_auth.is_some() && route.auth.is_none();
@@ -131,7 +141,8 @@ impl Builder<'_> {
             // The route stays, so that its requests do not reach a less specific one.
             return self.fixed(name, &[HTTP, HTTPS], &rule, priority, respond(503, "Service Unavailable\n"));
         }
-        let auth_origin = route.auth.as_ref().map(|auth| self.auth_router(name, index, auth)).unwrap_or_default();
+        let auth_origin =
+            route.auth.as_ref().map(|auth| self.auth_router(name, index, auth)).unwrap_or_default();
         let service = self.service(&route.upstream, spec.protocol, true);
         let chain = |proxies: &[_]| {
             let mut chain = middleware::admission(spec, proxies);
@@ -148,7 +159,8 @@ impl Builder<'_> {
             let sources: Vec<String> = proxies.iter().map(|range| format!("ClientIP(`{range}`)")).collect();
             let rule = format!("{rule} && ({})", sources.join(" || "));
             let proxied = self.chain(&name, chain(proxies));
-            let router = Router { rule: &rule, priority: priority + 1, middlewares: &proxied, service: &service };
+            let router =
+                Router { rule: &rule, priority: priority + 1, middlewares: &proxied, service: &service };
             self.public(&name, spec, &router);
         }
     }
@@ -160,7 +172,8 @@ impl Builder<'_> {
         let mut middlewares = router.middlewares.to_vec();
         if route.redirect_https {
             let port = self.settings.https_port.to_string();
-            let redirect = json!({ "redirectScheme": { "scheme": "https", "port": port, "permanent": true } });
+            let redirect =
+                json!({ "redirectScheme": { "scheme": "https", "port": port, "permanent": true } });
             self.middlewares.insert("redirect".to_owned(), redirect);
             middlewares.insert(0, "redirect".to_owned());
         }
@@ -177,7 +190,11 @@ impl Builder<'_> {
         let hide = json!({ "headers": { "customRequestHeaders": { "X-Real-Ip": "" } } });
         let middlewares = self.chain(&name, vec![("headers".to_owned(), hide)]);
         let service = self.service(auth, RouteProtocol::Http, false);
-        self.router(&name, INTERNAL, &Router { rule: &rule, priority: 2, middlewares: &middlewares, service: &service });
+        self.router(
+            &name,
+            INTERNAL,
+            &Router { rule: &rule, priority: 2, middlewares: &middlewares, service: &service },
+        );
         format!("http://{address}:{INTERNAL_PORT}")
     }
 
@@ -219,8 +236,14 @@ impl Builder<'_> {
             RouteProtocol::Http => "http",
             RouteProtocol::Grpc => "h2c",
         };
-        let name = format!("{}_{}_{scheme}{}", upstream.service, upstream.port, if pass_host { "" } else { "_auth" });
-        let servers: Vec<Value> = upstream.servers.iter().map(|server| json!({ "url": format!("{scheme}://{server}") })).collect();
+        let name = format!(
+            "{}_{}_{scheme}{}",
+            upstream.service,
+            upstream.port,
+            if pass_host { "" } else { "_auth" }
+        );
+        let servers: Vec<Value> =
+            upstream.servers.iter().map(|server| json!({ "url": format!("{scheme}://{server}") })).collect();
         let balancer = json!({ "servers": servers, "passHostHeader": pass_host, "serversTransport": self.transport(upstream) });
         let Some(check) = upstream.check.as_ref().filter(|_| upstream.servers.len() > 1) else {
             self.services.insert(name.clone(), json!({ "loadBalancer": balancer }));
@@ -241,7 +264,8 @@ impl Builder<'_> {
     }
 
     fn transport(&mut self, upstream: &Upstream) -> String {
-        let timeouts = json!({ "dialTimeout": duration(DIAL_TIMEOUT_MS), "idleConnTimeout": duration(IDLE_TIMEOUT_MS) });
+        let timeouts =
+            json!({ "dialTimeout": duration(DIAL_TIMEOUT_MS), "idleConnTimeout": duration(IDLE_TIMEOUT_MS) });
         let mut transport = json!({ "forwardingTimeouts": timeouts, "maxIdleConnsPerHost": 200 });
         let mut name = "plain".to_owned();
         if upstream.tls {

@@ -24,14 +24,19 @@ pub fn gateways(platform: &PlatformSpec) -> impl Iterator<Item = (&Name, &Servic
 /// The gateway that serves a route: the one that it names, or the platform's only one.
 #[must_use]
 pub fn gateway_of<'a>(platform: &'a PlatformSpec, route: &RouteSpec) -> Option<(&'a Name, &'a ServiceSpec)> {
-    let mut found = gateways(platform).filter(|(name, _)| route.gateway.as_ref().is_none_or(|own| own == *name));
+    let mut found =
+        gateways(platform).filter(|(name, _)| route.gateway.as_ref().is_none_or(|own| own == *name));
     found.next().filter(|_| found.next().is_none())
 }
 
 /// The routes of one gateway, each with its service.
-pub fn served_by<'a>(platform: &'a PlatformSpec, gateway: &'a Name) -> impl Iterator<Item = (&'a Name, &'a RouteSpec)> {
+pub fn served_by<'a>(
+    platform: &'a PlatformSpec,
+    gateway: &'a Name,
+) -> impl Iterator<Item = (&'a Name, &'a RouteSpec)> {
     let is_default = gateways(platform).map(|(name, _)| name).eq([gateway]);
-    let all = platform.services.iter().flat_map(|(name, spec)| spec.routes.iter().map(move |route| (name, route)));
+    let all =
+        platform.services.iter().flat_map(|(name, spec)| spec.routes.iter().map(move |route| (name, route)));
     all.filter(move |(_, route)| route.gateway.as_ref().map_or(is_default, |own| own == gateway))
 }
 
@@ -75,7 +80,8 @@ pub fn certificate<'a>(
     host: &str,
     routes: impl IntoIterator<Item = &'a RouteSpec>,
 ) -> RouteCertificate {
-    let written = routes.into_iter().filter(|route| route.host == host).find_map(|route| route.certificate.clone());
+    let written =
+        routes.into_iter().filter(|route| route.host == host).find_map(|route| route.certificate.clone());
     let issuer = if settings.acme.is_some() { CertificateIssuer::Acme } else { CertificateIssuer::Platform };
     written.unwrap_or(RouteCertificate::Managed(issuer))
 }

@@ -144,7 +144,8 @@ fn drain_span(fields: &mut Fields<'_>, key: &'static str) -> Option<u64> {
 
 fn read_networks(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Vec<Name> {
     let help = "write a list of networks, for example [proxy, stornet]";
-    let networks: Vec<Name> = fields.get("networks", help).unwrap_or_else(|| vec![parts::known_name("proxy")]);
+    let networks: Vec<Name> =
+        fields.get("networks", help).unwrap_or_else(|| vec![parts::known_name("proxy")]);
     if !(1..=NETWORKS_MAX).contains(&networks.len()) {
         fields.problem("networks", format!("expected 1 to {NETWORKS_MAX} networks"), help);
         return networks;
@@ -172,7 +173,8 @@ fn read_acme(fields: &mut Fields<'_>) -> Option<Acme> {
     if directory.as_deref().is_some_and(|url| !is_https_url(url)) {
         fields.problem("directory", "invalid directory URL", help);
     }
-    let help = "paste the CA certificate of the ACME server, from -----BEGIN CERTIFICATE----- to its END line";
+    let help =
+        "paste the CA certificate of the ACME server, from -----BEGIN CERTIFICATE----- to its END line";
     let ca: Option<String> = fields.get("ca", help);
     if ca.as_deref().is_some_and(|pem| !is_certificate_pem(pem)) {
         fields.problem("ca", "not a certificate in PEM format", help);
@@ -181,7 +183,9 @@ fn read_acme(fields: &mut Fields<'_>) -> Option<Acme> {
 }
 
 fn is_email(text: &str) -> bool {
-    let plain = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "._+-".contains(c));
+    let plain = |part: &str| {
+        !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "._+-".contains(c))
+    };
     text.len() <= 254 && text.split_once('@').is_some_and(|(user, domain)| plain(user) && plain(domain))
 }
 
@@ -195,7 +199,9 @@ fn is_https_url(text: &str) -> bool {
 fn is_certificate_pem(text: &str) -> bool {
     let blocks: Vec<&str> = text.split("-----BEGIN ").skip(1).collect();
     let is_certificate = |block: &&str| {
-        let body = block.strip_prefix("CERTIFICATE-----").and_then(|rest| rest.split_once("-----END CERTIFICATE-----"));
+        let body = block
+            .strip_prefix("CERTIFICATE-----")
+            .and_then(|rest| rest.split_once("-----END CERTIFICATE-----"));
         body.is_some_and(|(body, _)| STANDARD.decode(body.split_whitespace().collect::<String>()).is_ok())
     };
     !blocks.is_empty() && blocks.iter().all(is_certificate)

@@ -13,7 +13,8 @@ const EDGE: &str = "  edge: { kind: gateway, acme: {} }\n";
 /// The diagnostics of a spec, as `LINE PATH: MESSAGE`.
 fn diagnostics(services: &str) -> Vec<String> {
     let secrets = "secrets: { staff: { external: true }, key: { generate: 32 } }";
-    let parsed = muster_spec::parse(&format!("muster: 1\nplatform: p\n{secrets}\nservices:\n{services}")).unwrap();
+    let parsed =
+        muster_spec::parse(&format!("muster: 1\nplatform: p\n{secrets}\nservices:\n{services}")).unwrap();
     let found = validate::all(&parsed.spec, &parsed.places);
     assert!(found.iter().all(|one| !one.help.is_empty()));
     found.iter().map(|one| format!("{} {}: {}", one.line, one.path, one.message)).collect()
@@ -64,7 +65,10 @@ fn a_bad_route_is_refused_at_its_field() {
         ("host: a.example, gateway: web", "gateway"),
     ] {
         let found = diagnostics(&format!("{EDGE}{}", web(&format!("{{ {route} }}"))));
-        assert!(found.len() == 1 && found[0].starts_with(&format!("6 services.web.routes.0.{path}: ")), "{route}: {found:?}");
+        assert!(
+            found.len() == 1 && found[0].starts_with(&format!("6 services.web.routes.0.{path}: ")),
+            "{route}: {found:?}"
+        );
     }
     let good = "{ host: '*.a.example', certificate: { secret: staff } }, { host: '*.a.example', path: /a/, strip_prefix: true }";
     assert_eq!(diagnostics(&format!("{EDGE}{}", web(good))), [""; 0]);
@@ -79,7 +83,10 @@ fn a_route_needs_a_gateway_that_reaches_an_http_port() {
     };
     let route = "routes: [{ host: a.example }]";
     assert!(only(&web("{ host: a.example }")).contains("no gateway"));
-    assert!(only(&format!("{EDGE}  inner: {{ kind: gateway }}\n{}", web("{ host: a.example }"))).contains("several"));
+    assert!(
+        only(&format!("{EDGE}  inner: {{ kind: gateway }}\n{}", web("{ host: a.example }")))
+            .contains("several")
+    );
     assert!(only(&format!("{EDGE}  db: {{ kind: postgres, {route} }}")).contains("no HTTP port"));
     assert!(only(&format!("{EDGE}  web: {{ kind: app, image: web:1, {route} }}")).contains("routes.0.port"));
     assert!(only(&format!("{EDGE}  files: {{ kind: s3, {route} }}")).contains("none of the networks"));
@@ -89,9 +96,17 @@ fn a_route_needs_a_gateway_that_reaches_an_http_port() {
 
 #[test]
 fn a_conflict_names_the_line_of_the_other_route() {
-    let api = |route: &str| format!("  api: {{ kind: app, image: api:1, routes: [{{ port: 80, {route} }}] }}\n");
-    let found = diagnostics(&format!("{EDGE}{}{}", api("host: a.example, path: /v1/"), web("{ host: a.example, path: /v1 }")));
-    assert_eq!(found, ["7 services.web.routes.0.host: a.example/v1 is already routed by `services.api.routes.0` on line 6"]);
+    let api =
+        |route: &str| format!("  api: {{ kind: app, image: api:1, routes: [{{ port: 80, {route} }}] }}\n");
+    let found = diagnostics(&format!(
+        "{EDGE}{}{}",
+        api("host: a.example, path: /v1/"),
+        web("{ host: a.example, path: /v1 }")
+    ));
+    assert_eq!(
+        found,
+        ["7 services.web.routes.0.host: a.example/v1 is already routed by `services.api.routes.0` on line 6"]
+    );
     let own = api("host: a.example, path: /v1, certificate: platform");
     let found = diagnostics(&format!("{EDGE}{own}{}", web("{ host: a.example, certificate: acme }")));
     assert!(found.len() == 1 && found[0].contains("another certificate"), "{found:?}");
@@ -100,12 +115,20 @@ fn a_conflict_names_the_line_of_the_other_route() {
 
 #[test]
 fn no_text_becomes_a_template_a_secret_or_a_rule() {
-    for payload in payloads().into_iter().chain(["{{ env \"HOME\" }}".to_owned(), "`) || Host(`b".to_owned()]) {
+    for payload in payloads().into_iter().chain(["{{ env \"HOME\" }}".to_owned(), "`) || Host(`b".to_owned()])
+    {
         let text = json!(payload);
-        for field in [format!("host: {text}"), format!("host: a.example, path: {}", json!(format!("/{payload}")))] {
+        for field in
+            [format!("host: {text}"), format!("host: a.example, path: {}", json!(format!("/{payload}")))]
+        {
             let is_plain = payload.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
             let is_yaml = payload.chars().all(|c| c.is_ascii() && c != '\0');
-            assert!(is_plain || !is_yaml || !diagnostics(&format!("{EDGE}{}", web(&format!("{{ {field} }}")))).is_empty(), "{field}");
+            assert!(
+                is_plain
+                    || !is_yaml
+                    || !diagnostics(&format!("{EDGE}{}", web(&format!("{{ {field} }}")))).is_empty(),
+                "{field}"
+            );
         }
         if payload.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
             let value = json!({ "a": { "b": [{ "c": payload }] } });
@@ -130,29 +153,48 @@ fn route(written: Value, upstream: Upstream) -> Route {
 fn routing() -> Routing {
     let secret = |what: &str| SecretVersion { name: format!("edge/{what}"), version: 2 };
     let check = HttpCheck { port: 3000, path: "/health".to_owned(), every_ms: 2_000, timeout_ms: 1_000 };
-    let web = || Upstream { check: Some(check.clone()), ..upstream("web", 3000, &["172.30.0.18", "172.30.0.34"]) };
+    let web =
+        || Upstream { check: Some(check.clone()), ..upstream("web", 3000, &["172.30.0.18", "172.30.0.34"]) };
     let api = || upstream("api", 8000, &["172.30.0.19"]);
     let headers = json!({ "request": { "X-Text": "{{ env \"HOME\" }} `${x}` \\ #", "X-Debug": "" }, "response": { "X-Frame-Options": "DENY" } });
     let auth = json!({ "service": "gate", "path": "/auth?for=shop", "response_headers": ["X-User"] });
     let routes = vec![
         route(json!({ "host": "shop.example.com" }), web()),
-        route(json!({ "host": "shop.example.com", "path": "/api", "strip_prefix": true, "headers": headers }), api()),
+        route(
+            json!({ "host": "shop.example.com", "path": "/api", "strip_prefix": true, "headers": headers }),
+            api(),
+        ),
         Route {
             users: Some(secret("users-staff")),
-            ..route(json!({ "host": "shop.example.com", "path": "/admin", "basic_auth": { "secret": "staff" } }), web())
+            ..route(
+                json!({ "host": "shop.example.com", "path": "/admin", "basic_auth": { "secret": "staff" } }),
+                web(),
+            )
         },
         Route {
             unusable_secret: Some(name("unset")),
-            ..route(json!({ "host": "shop.example.com", "path": "/closed", "basic_auth": { "secret": "unset" } }), web())
+            ..route(
+                json!({ "host": "shop.example.com", "path": "/closed", "basic_auth": { "secret": "unset" } }),
+                web(),
+            )
         },
         Route {
             auth: Some(upstream("gate", 4180, &["172.30.0.20", "172.30.0.35"])),
             ..route(json!({ "host": "sso.example.com", "forward_auth": auth }), api())
         },
-        route(json!({ "host": "office.example.com", "allow": ["192.0.2.0/24"], "rate_limit": { "average": 5, "period": "1m" } }), api()),
-        route(json!({ "host": "rpc.example.com", "protocol": "grpc" }), upstream("rpc", 50_051, &["172.30.0.21"])),
+        route(
+            json!({ "host": "office.example.com", "allow": ["192.0.2.0/24"], "rate_limit": { "average": 5, "period": "1m" } }),
+            api(),
+        ),
+        route(
+            json!({ "host": "rpc.example.com", "protocol": "grpc" }),
+            upstream("rpc", 50_051, &["172.30.0.21"]),
+        ),
         route(json!({ "host": "*.example.com", "redirect_https": false }), api()),
-        route(json!({ "host": "files.example.com" }), Upstream { tls: true, ..upstream("files", 9443, &["172.30.0.22"]) }),
+        route(
+            json!({ "host": "files.example.com" }),
+            Upstream { tls: true, ..upstream("files", 9443, &["172.30.0.22"]) },
+        ),
     ];
     Routing {
         routes,

@@ -50,7 +50,9 @@ pub fn all(platform: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     }
     for (gateway, written) in &by_gateway {
         if let Some(last) = first_over_limit(written) {
-            let message = format!("gateway `{gateway}` is limited to {ROUTES_MAX} routes and 128 KiB of route settings");
+            let message = format!(
+                "gateway `{gateway}` is limited to {ROUTES_MAX} routes and 128 KiB of route settings"
+            );
             found.push(places.diagnostic(&last.at, message, "use a wildcard host, or a second gateway"));
         } else if found.is_empty() {
             let settings = Settings::of(&platform.services[*gateway]);
@@ -78,7 +80,10 @@ fn first_over_limit<'a>(written: &'a [Written<'a>]) -> Option<&'a Written<'a>> {
     oversized.or_else(|| written.get(ROUTES_MAX))
 }
 
-fn gateway<'a>(platform: &'a PlatformSpec, route: &RouteSpec) -> Result<(&'a Name, &'a ServiceSpec), Problem> {
+fn gateway<'a>(
+    platform: &'a PlatformSpec,
+    route: &RouteSpec,
+) -> Result<(&'a Name, &'a ServiceSpec), Problem> {
     routes::gateway_of(platform, route).ok_or_else(|| {
         let names: Vec<&str> = routes::gateways(platform).map(|(name, _)| name.as_str()).collect();
         let choose = format!("write `gateway:` with one of {}", names.join(", "));
@@ -102,17 +107,27 @@ fn fields(platform: &PlatformSpec, route: &RouteSpec) -> Vec<Problem> {
         problems.push(Problem::new("path", "invalid path prefix", help));
     }
     if route.strip_prefix && routes::prefix(route).is_empty() {
-        problems.push(Problem::new("strip_prefix", "there is no prefix to strip", "add `path`, or remove this field"));
+        problems.push(Problem::new(
+            "strip_prefix",
+            "there is no prefix to strip",
+            "add `path`, or remove this field",
+        ));
     }
     problems.extend(headers("headers.request", &route.headers.request));
     problems.extend(headers("headers.response", &route.headers.response));
     problems.extend(route.rate_limit.iter().flat_map(rate_limit));
     if route.allow.as_ref().is_some_and(|ranges| !(1..=RANGES_MAX).contains(&ranges.len())) {
         let message = format!("expected 1 to {RANGES_MAX} address ranges");
-        problems.push(Problem::new("allow", message, "list the allowed clients, or remove `allow` to allow all"));
+        problems.push(Problem::new(
+            "allow",
+            message,
+            "list the allowed clients, or remove `allow` to allow all",
+        ));
     }
     problems.extend(route.forward_auth.iter().flat_map(forward_auth));
-    problems.extend(route.basic_auth.iter().filter_map(|auth| secret(platform, "basic_auth.secret", &auth.secret)));
+    problems.extend(
+        route.basic_auth.iter().filter_map(|auth| secret(platform, "basic_auth.secret", &auth.secret)),
+    );
     if let Some(RouteCertificate::Own { secret: name }) = &route.certificate {
         problems.extend(secret(platform, "certificate.secret", name));
     }
@@ -125,7 +140,8 @@ fn host(host: &str) -> Option<Problem> {
         let plain = label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         plain && (1..=63).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-')
     };
-    let is_numeric = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
+    let is_numeric =
+        name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
     let help = if !name.is_ascii() {
         "write an international name in its xn-- form".to_owned()
     } else if host.len() > 253 || !name.split('.').all(is_label) {
@@ -143,7 +159,8 @@ fn host(host: &str) -> Option<Problem> {
 /// Only unreserved characters: Traefik matches those in one form, however a client encodes them.
 fn is_prefix(path: &str) -> bool {
     let is_segment = |segment: &str| {
-        !["", ".", ".."].contains(&segment) && segment.chars().all(|c| c.is_ascii_alphanumeric() || "-._~".contains(c))
+        !["", ".", ".."].contains(&segment)
+            && segment.chars().all(|c| c.is_ascii_alphanumeric() || "-._~".contains(c))
     };
     let segments = path.strip_suffix('/').unwrap_or(path).split('/').skip(1);
     path.starts_with('/') && path.len() <= PATH_MAX && segments.into_iter().all(is_segment)
@@ -155,21 +172,37 @@ fn header_name(at: &str, name: &str) -> Option<Problem> {
         return Some(Problem::new(at, "invalid header name", "use up to 128 letters, digits, `-` and `_`"));
     }
     let reserved = RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str());
-    reserved.then(|| Problem::new(at, format!("the gateway manages `{name}` itself"), "remove it; WebSocket needs no headers"))
+    reserved.then(|| {
+        Problem::new(
+            at,
+            format!("the gateway manages `{name}` itself"),
+            "remove it; WebSocket needs no headers",
+        )
+    })
 }
 
 fn headers(at: &str, headers: &BTreeMap<String, String>) -> Vec<Problem> {
     if headers.len() > HEADERS_MAX {
-        return vec![Problem::new(at, format!("more than {HEADERS_MAX} headers"), "set the others in the application")];
+        return vec![Problem::new(
+            at,
+            format!("more than {HEADERS_MAX} headers"),
+            "set the others in the application",
+        )];
     }
     let check = |(name, value): (&String, &String)| {
         let at = format!("{at}.{}", name.chars().take(128).collect::<String>());
         if value.len() > HEADER_VALUE_MAX || !value.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
-            let help = format!("write one line of up to {HEADER_VALUE_MAX} ASCII characters; in YAML, fold lines with `>-`");
+            let help = format!(
+                "write one line of up to {HEADER_VALUE_MAX} ASCII characters; in YAML, fold lines with `>-`"
+            );
             return Some(Problem::new(&at, "invalid header value", help));
         }
         if value.contains("${secret:") {
-            return Some(Problem::new(&at, "a header cannot refer to a secret", "pass the secret to the application instead"));
+            return Some(Problem::new(
+                &at,
+                "a header cannot refer to a secret",
+                "pass the secret to the application instead",
+            ));
         }
         if headers.keys().any(|other| other < name && other.eq_ignore_ascii_case(name)) {
             return Some(Problem::new(&at, "the header is listed twice", "remove one of them"));
@@ -186,7 +219,9 @@ fn rate_limit(limit: &RateLimit) -> Vec<Problem> {
         Some(Problem::new(at, format!("{count} is out of range"), "write a whole number from 1 to 1000000"))
     };
     let period = limit.period.filter(|period| !(1_000..=86_400_000).contains(&period.0.0));
-    let period = period.map(|period| Problem::new("rate_limit.period", format!("{period} is out of range"), "write 1s to 1d"));
+    let period = period.map(|period| {
+        Problem::new("rate_limit.period", format!("{period} is out of range"), "write 1s to 1d")
+    });
     counts.into_iter().filter_map(count).chain(period).collect()
 }
 
@@ -194,7 +229,8 @@ fn forward_auth(auth: &ForwardAuth) -> Vec<Problem> {
     let mut problems = Vec::new();
     let is_target = |path: &str| {
         let plain = path.chars().all(|c| c.is_ascii_alphanumeric() || "-._~/?=&%:@+,".contains(c));
-        let is_escape = |rest: &str| rest.len() >= 2 && rest.bytes().take(2).all(|byte| byte.is_ascii_hexdigit());
+        let is_escape =
+            |rest: &str| rest.len() >= 2 && rest.bytes().take(2).all(|byte| byte.is_ascii_hexdigit());
         plain && path.starts_with('/') && path.len() <= 1024 && path.split('%').skip(1).all(is_escape)
     };
     if auth.path.as_deref().is_some_and(|path| !is_target(path)) {
@@ -203,7 +239,11 @@ fn forward_auth(auth: &ForwardAuth) -> Vec<Problem> {
     }
     let at = "forward_auth.response_headers";
     if auth.response_headers.len() > HEADERS_MAX {
-        problems.push(Problem::new(at, format!("more than {HEADERS_MAX} headers"), "list only those that the service reads"));
+        problems.push(Problem::new(
+            at,
+            format!("more than {HEADERS_MAX} headers"),
+            "list only those that the service reads",
+        ));
     }
     let names = auth.response_headers.iter().take(HEADERS_MAX).enumerate();
     problems.extend(names.filter_map(|(index, name)| header_name(&format!("{at}.{index}"), name)));
@@ -216,7 +256,8 @@ fn secret(platform: &PlatformSpec, at: &str, name: &Name) -> Option<Problem> {
         Some(_) => format!("secret `{name}` is generated, so it cannot hold this content"),
         None => format!("secret `{name}` is not declared"),
     };
-    let help = format!("write `{name}: {{ external: true }}` under `secrets:`, then run `muster secret set {name}`");
+    let help =
+        format!("write `{name}: {{ external: true }}` under `secrets:`, then run `muster secret set {name}`");
     Some(Problem::new(at, message, help))
 }
 
@@ -236,9 +277,14 @@ fn targets(
     own.err().into_iter().chain(auth).collect()
 }
 
-fn auth_target(platform: &PlatformSpec, gateway: (&Name, &ServiceSpec), auth: &ForwardAuth) -> Result<(), Problem> {
+fn auth_target(
+    platform: &PlatformSpec,
+    gateway: (&Name, &ServiceSpec),
+    auth: &ForwardAuth,
+) -> Result<(), Problem> {
     let name = &auth.service;
-    let unknown = || Problem::new("", format!("service `{name}` is not defined"), "name a service in this spec");
+    let unknown =
+        || Problem::new("", format!("service `{name}` is not defined"), "name a service in this spec");
     let service = platform.services.get(name).ok_or_else(unknown)?;
     let port = routes::target(service, auth.port)?;
     if !port.listed && !service.routes.iter().any(|route| route.port == Some(port.port)) {
@@ -254,7 +300,10 @@ fn reachable((gateway, spec): (&Name, &ServiceSpec), service: &Name, port: &Http
     }
     let networks: Vec<&str> = port.networks.iter().map(Name::as_str).collect();
     let message = format!("`{service}` serves this port in none of the networks of gateway `{gateway}`");
-    let help = format!("add {} to services.{gateway}.networks, or put `{service}` in one of those", networks.join(" or "));
+    let help = format!(
+        "add {} to services.{gateway}.networks, or put `{service}` in one of those",
+        networks.join(" or ")
+    );
     Err(Problem::new("", message, help))
 }
 
@@ -264,8 +313,10 @@ fn conflict(places: &Places, route: &RouteSpec, earlier: &[Written<'_>]) -> Opti
         None => format!("`{}`", other.at),
     };
     let mut same_host = earlier.iter().filter(|other| other.route.host == route.host);
-    if let Some(other) = same_host.clone().find(|other| routes::prefix(other.route) == routes::prefix(route)) {
-        let message = format!("{}{} is already routed by {}", route.host, routes::prefix(route), place(other));
+    if let Some(other) = same_host.clone().find(|other| routes::prefix(other.route) == routes::prefix(route))
+    {
+        let message =
+            format!("{}{} is already routed by {}", route.host, routes::prefix(route), place(other));
         return Some(Problem::new("host", message, "use another host, or give one of the routes a `path`"));
     }
     let own = route.certificate.as_ref()?;
@@ -274,7 +325,12 @@ fn conflict(places: &Places, route: &RouteSpec, earlier: &[Written<'_>]) -> Opti
     Some(Problem::new("certificate", message, "a host has one certificate: set it on only one of its routes"))
 }
 
-fn certificate(settings: &Settings, gateway: &Name, route: &RouteSpec, all: &[Written<'_>]) -> Option<Problem> {
+fn certificate(
+    settings: &Settings,
+    gateway: &Name,
+    route: &RouteSpec,
+    all: &[Written<'_>],
+) -> Option<Problem> {
     let source = routes::certificate(settings, &route.host, all.iter().map(|one| one.route));
     if source != RouteCertificate::Managed(CertificateIssuer::Acme) {
         return None;
@@ -289,5 +345,9 @@ fn certificate(settings: &Settings, gateway: &Name, route: &RouteSpec, all: &[Wr
         None if !route.host.contains('.') => "ACME needs a fully qualified name",
         None => return None,
     };
-    Some(Problem::new("host", message, "add `certificate: { secret: NAME }` or `certificate: platform` to the route"))
+    Some(Problem::new(
+        "host",
+        message,
+        "add `certificate: { secret: NAME }` or `certificate: platform` to the route",
+    ))
 }

@@ -36,7 +36,8 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let owner = context.owner.filter(|_| front.ends_tls());
     files.extend(owner.map(|(name, ..)| tls::file(name, "reload")));
     files.extend(front.holds.then(|| reloaded(HOLD_AT, HOLD.to_owned())));
-    let ports = front.listeners.iter().flat_map(|listener| listener.ports.iter().map(|port| open(*port, listener)));
+    let ports =
+        front.listeners.iter().flat_map(|listener| listener.ports.iter().map(|port| open(*port, listener)));
     let ports = ports.chain([parts::port(HEALTH_PORT, Audience::Members)]);
     Rendered {
         image: settings.image.clone(),

@@ -80,7 +80,8 @@ impl Kind for Job {
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = Observed { ready: false, caught_up: false, ..App.interpret(spec, status) };
         if let Some(finished) = &status.finished {
-            seen.facts.insert(EXIT.to_owned(), finished.code.map(|code| code.to_string()).unwrap_or_default());
+            seen.facts
+                .insert(EXIT.to_owned(), finished.code.map(|code| code.to_string()).unwrap_or_default());
         }
         seen
     }

@@ -24,7 +24,8 @@ pub fn addresses(
         }
         Mode::Ha => {
             let ports = vec![(PORT, PORT), (READ_PORT, READ_PORT)];
-            ServiceAddress::new(name, network, ports, proxies(children)).with_reads(name, vec![(PORT, READ_PORT)])
+            ServiceAddress::new(name, network, ports, proxies(children))
+                .with_reads(name, vec![(PORT, READ_PORT)])
         }
     }
 }
@@ -43,7 +44,9 @@ pub fn connection(
     let options = match settings.tls {
         Tls::None => String::new(),
         // Connector/J 2 ignores `sslMode`.
-        Tls::Optional | Tls::Required => format!("&sslMode=verify-full&useSsl=true&serverSslCert={}", tls::CA),
+        Tls::Optional | Tls::Required => {
+            format!("&sslMode=verify-full&useSsl=true&serverSslCert={}", tls::CA)
+        }
     };
     let Login { host, port, password, .. } = &login;
     let jdbc = format!("jdbc:mariadb://{host}:{port}/{database}?user={user}&password={password}{options}");

@@ -20,5 +20,9 @@ pub fn connection(
     entrance: Option<Entrance<'_>>,
 ) -> Option<Connection> {
     let user = select_user(&settings.users, user)?;
-    Some(Login::new(name, CLIENT_PORT, entrance, user, Tls::None).with_one_name().connection("nats", "", false))
+    Some(
+        Login::new(name, CLIENT_PORT, entrance, user, Tls::None)
+            .with_one_name()
+            .connection("nats", "", false),
+    )
 }

@@ -23,7 +23,8 @@ pub fn addresses(
         }
         Mode::Ha => {
             let ports = vec![(PORT, WRITE_PORT), (WRITE_PORT, WRITE_PORT), (READ_PORT, READ_PORT)];
-            ServiceAddress::new(name, network, ports, proxies(children)).with_reads(name, vec![(PORT, READ_PORT)])
+            ServiceAddress::new(name, network, ports, proxies(children))
+                .with_reads(name, vec![(PORT, READ_PORT)])
         }
     }
 }
@@ -46,7 +47,8 @@ pub fn connection(
         false => ("disable", "sslmode=disable".to_owned()),
     };
     let Login { host, port, password, .. } = &login;
-    let jdbc = format!("jdbc:postgresql://{host}:{port}/{database}?user={user}&password={password}&{options}");
+    let jdbc =
+        format!("jdbc:postgresql://{host}:{port}/{database}?user={user}&password={password}&{options}");
     let connection = login.connection("postgresql", &format!("/{database}?{options}"), encrypts);
     Some(connection.with("database", database).with("sslmode", sslmode).with("jdbc-url", jdbc))
 }

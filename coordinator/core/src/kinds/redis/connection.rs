@@ -59,5 +59,9 @@ pub fn connection(
     if settings.tls == Tls::None || entrance.is_some() {
         return Some(connection);
     }
-    Some(connection.with("tls-url", login.url("rediss", login.host, TLS_PORT, &secured)).with("tls-port", TLS_PORT))
+    Some(
+        connection
+            .with("tls-url", login.url("rediss", login.host, TLS_PORT, &secured))
+            .with("tls-port", TLS_PORT),
+    )
 }

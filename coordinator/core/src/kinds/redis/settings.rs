@@ -162,7 +162,9 @@ impl Settings {
         let eviction = fields.get("eviction", help).unwrap_or(Eviction::Noeviction);
         let tls = read_tls(fields, mode, flavour, &image);
         let publish = match mode {
-            Mode::Cluster => publish::unsupported(fields, "a cluster redirects clients to its members' private addresses"),
+            Mode::Cluster => {
+                publish::unsupported(fields, "a cluster redirects clients to its members' private addresses")
+            }
             Mode::Single | Mode::Replicated => publish::setting(fields, tls, super::TLS_PORT),
         };
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);

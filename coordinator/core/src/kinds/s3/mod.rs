@@ -15,8 +15,8 @@ mod metrics;
 mod observe;
 mod reason;
 mod render;
-mod settings;
 mod routable;
+mod settings;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -89,8 +89,12 @@ impl fmt::Display for Exclusion {
             Self::MissingLabel { key, value } => write!(f, "missing label {key}={value}"),
             Self::HasMemberOf(service) => write!(f, "already hosting a member of {service}"),
             Self::HasSlot(slot) => write!(f, "already hosting {slot}"),
-            Self::WithoutVolumesOf(service) => write!(f, "not hosting {service}, with which it shares volumes"),
-            Self::RefusedBy(service) => write!(f, "excluded by `place` of {service}, with which it shares volumes"),
+            Self::WithoutVolumesOf(service) => {
+                write!(f, "not hosting {service}, with which it shares volumes")
+            }
+            Self::RefusedBy(service) => {
+                write!(f, "excluded by `place` of {service}, with which it shares volumes")
+            }
             Self::ZoneTaken { zone, service } => {
                 write!(f, "in zone {zone}, which already has a member of {service}")
             }

@@ -129,10 +129,12 @@ fn taken<'a>(request: &'a Request<'_>, id: &'a HostId) -> impl Iterator<Item = (
         member.phase == Phase::Active && member.slot.index == request.slot && member.is_of(request.service)
     };
     let others = request.state.members_on(id).map(|(_, member)| member);
-    others.filter(move |member| !goes_first(member) && !jobs::is_finished(request.state, member)).filter_map(move |member| {
-        let service = &member.slot.service;
-        Some((service, layout_of(service, request.state.services.get(service)?)?))
-    })
+    others.filter(move |member| !goes_first(member) && !jobs::is_finished(request.state, member)).filter_map(
+        move |member| {
+            let service = &member.slot.service;
+            Some((service, layout_of(service, request.state.services.get(service)?)?))
+        },
+    )
 }
 
 /// Sum of a limit over them.
@@ -144,8 +146,12 @@ fn memory(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusi
     let has = host.facts.memory_bytes;
     pass_if(has > 0, || Exclusion::CapacityUnknown)?;
     // The services that share its volumes can run nowhere else.
-    let follow = request.companions.iter().filter(|(name, _)| request.state.members_on(id).all(|(_, m)| !m.is_of(name)));
-    let followers: u64 = follow.filter_map(|(name, row)| layout_of(name, row)).map(|it| it.limits.memory_bytes).sum();
+    let follow = request
+        .companions
+        .iter()
+        .filter(|(name, _)| request.state.members_on(id).all(|(_, m)| !m.is_of(name)));
+    let followers: u64 =
+        follow.filter_map(|(name, row)| layout_of(name, row)).map(|it| it.limits.memory_bytes).sum();
     let wanted = request.layout.limits.memory_bytes.saturating_add(followers);
     let free = has.saturating_sub(MEMORY_RESERVED).saturating_sub(promised(request, id, |l| l.memory_bytes));
     pass_if(wanted <= free, || Exclusion::Memory { free: whole_mib(free), wanted: whole_mib(wanted) })

@@ -112,7 +112,8 @@ pub fn choose(state: &State, service: &Name, layout: &Layout, slot: u32) -> Resu
     let Some(row) = state.services.get(service) else { return Err(NoHost::default()) };
     let planned = state.members.of(service).map(|(_, m)| m).filter(|m| m.is_planned());
     let siblings = planned.filter(|m| m.slot.index != slot).collect();
-    let request = Request { state, service, row, layout, slot, siblings, companions: companions(state, service) };
+    let request =
+        Request { state, service, row, layout, slot, siblings, companions: companions(state, service) };
     // Filters cost much more than scores: only hosts that would be preferred to the chosen one meet them.
     let mut hosts: Vec<(&HostId, &Host)> = state.hosts.iter().collect();
     hosts.sort_by_cached_key(|(id, host)| score(&request, id, host));
@@ -136,7 +137,8 @@ pub fn verdicts(state: &State, service: &Name, layout: &Layout, slot: u32) -> Ve
     let Some(row) = state.services.get(service) else { return Vec::new() };
     let planned = state.members.of(service).map(|(_, m)| m).filter(|m| m.is_planned());
     let siblings = planned.filter(|m| m.slot.index != slot).collect();
-    let request = Request { state, service, row, layout, slot, siblings, companions: companions(state, service) };
+    let request =
+        Request { state, service, row, layout, slot, siblings, companions: companions(state, service) };
     let verdict = |id: &HostId, host: &Host| match fit(&request, id, host) {
         Err(why) => why.to_string(),
         Ok(_) => {
@@ -155,7 +157,8 @@ pub fn verdicts(state: &State, service: &Name, layout: &Layout, slot: u32) -> Ve
 pub fn outgrown(state: &State, member: &Member, before: &Layout, now: &Layout) -> Option<Exclusion> {
     let (service, slot) = (&member.slot.service, member.slot.index);
     let (row, host) = (state.services.get(service)?, state.hosts.get(&member.host)?);
-    let request = Request { state, service, row, layout: now, slot, siblings: Vec::new(), companions: Vec::new() };
+    let request =
+        Request { state, service, row, layout: now, slot, siblings: Vec::new(), companions: Vec::new() };
     filter::of_more(before, now).into_iter().find_map(|filter| filter(&request, &member.host, host).err())
 }
 

@@ -48,7 +48,11 @@ impl Host<'_> {
     /// The secret that the gateway serves. Until another is obtained, it is signed by the platform's CA.
     #[must_use]
     pub fn served(&self, state: &State) -> String {
-        if self.is_obtained(state) { self.obtained() } else { format!("{}/platform-{}", self.gateway, self.name) }
+        if self.is_obtained(state) {
+            self.obtained()
+        } else {
+            format!("{}/platform-{}", self.gateway, self.name)
+        }
     }
 
     fn uses_platform(&self) -> bool {
@@ -103,7 +107,8 @@ fn account_source(acme: &Acme) -> String {
 
 /// Whether a secret exists and came from this source.
 fn has(state: &State, secret: &str, source: &str) -> bool {
-    state.secrets.contains_key(secret) && state.route_secrets.get(secret).is_some_and(|row| row.source == source)
+    state.secrets.contains_key(secret)
+        && state.route_secrets.get(secret).is_some_and(|row| row.source == source)
 }
 
 /// The names and dates of a stored certificate.
@@ -122,7 +127,9 @@ pub(super) fn platform_signed(state: &State, gateway: &Name) -> Vec<(String, Str
 /// Those that are missing, due for renewal, or signed by a previous CA.
 pub(super) fn needed(state: &State, now: Timestamp) -> Vec<CertificateNeed> {
     let of_gateway = |(gateway, _): (&Name, &Service)| {
-        let is_good = |secret: &str| note(state, secret).is_some_and(|note| note.renew > now && is_present(state, note));
+        let is_good = |secret: &str| {
+            note(state, secret).is_some_and(|note| note.renew > now && is_present(state, note))
+        };
         let due = platform_signed(state, gateway).into_iter().filter(|(secret, _)| !is_good(secret));
         let need = |(secret, name): (String, String)| CertificateNeed {
             replaces: state.secrets.get(&secret).map_or(0, |row| row.version),
@@ -181,7 +188,8 @@ pub fn copies(state: &State) -> Vec<Job> {
             let Some(row) = state.secrets.get(&declared_secret(declared)) else { return };
             let source = format!("{declared} {} {}", row.version, row.changed.0);
             let failure = state.route_secrets.get(&secret).and_then(|row| row.failure.as_ref());
-            let tried = failure.map_or_else(|| has(state, &secret, &source), |failure| failure.source == source);
+            let tried =
+                failure.map_or_else(|| has(state, &secret, &source), |failure| failure.source == source);
             if !tried && jobs.iter().all(|job| job.secret != secret) {
                 jobs.push(Job { gateway: gateway.clone(), secret, source, work });
             }
@@ -191,7 +199,8 @@ pub fn copies(state: &State) -> Vec<Job> {
         }
         for host in hosts(state, gateway) {
             if let RouteCertificate::Own { secret } = &host.source {
-                let work = Work::CopyCertificate { from: declared_secret(secret), host: host.name.to_owned() };
+                let work =
+                    Work::CopyCertificate { from: declared_secret(secret), host: host.name.to_owned() };
                 add(host.obtained(), secret, work);
             }
         }
@@ -239,7 +248,13 @@ fn restarts(state: &State, gateway: &Name) -> u64 {
 
 /// The record of a failed job. `retry_after` is the wait that the server demanded, if any.
 #[must_use]
-pub fn failed(state: &State, job: &Job, error: &str, retry_after: Option<Millis>, now: Timestamp) -> RouteSecretFailure {
+pub fn failed(
+    state: &State,
+    job: &Job,
+    error: &str,
+    retry_after: Option<Millis>,
+    now: Timestamp,
+) -> RouteSecretFailure {
     let count = failure(state, &job.secret, &job.source).map_or(0, |failure| failure.count).saturating_add(1);
     let step = BACKOFF_S[(count as usize).min(BACKOFF_S.len()) - 1];
     let backoff = Millis(1_000 * if count > HOURLY_FAILURES_MAX { RARE_BACKOFF_S } else { step });
@@ -258,7 +273,8 @@ pub fn failed(state: &State, job: &Job, error: &str, retry_after: Option<Millis>
 pub fn responders(state: &State, gateway: &Name) -> (usize, usize) {
     let Some(thumbprint) = thumbprint(state, gateway) else { return (0, 0) };
     let members = state.members_of(gateway).into_values().map(|(_, member)| member);
-    let up: Vec<_> = members.filter(|member| state.hosts.get(&member.host).is_some_and(|host| host.works())).collect();
+    let up: Vec<_> =
+        members.filter(|member| state.hosts.get(&member.host).is_some_and(|host| host.works())).collect();
     let responding = up.iter().filter(|member| {
         member.rendering.as_ref().zip(member.seen()).is_some_and(|(rendering, seen)| {
             let rendered = &rendering.rendered;
@@ -283,7 +299,8 @@ pub fn unused(state: &State, now: Timestamp) -> Vec<String> {
             wanted.extend((!host.uses_platform()).then(|| host.obtained()));
         }
         let routes = state.spec().into_iter().flat_map(|platform| routes::served_by(platform, gateway));
-        wanted.extend(routes.filter_map(|(_, route)| Some(users(gateway, &route.basic_auth.as_ref()?.secret))));
+        wanted
+            .extend(routes.filter_map(|(_, route)| Some(users(gateway, &route.basic_auth.as_ref()?.secret))));
     }
     let is_ours = |secret: &str| {
         let what = secret.split_once('/').map_or("", |(_, what)| what);

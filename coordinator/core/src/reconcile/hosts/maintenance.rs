@@ -99,14 +99,17 @@ pub fn waits(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<St
     if !why.is_empty() {
         return why;
     }
-    let draining = state.members_on(id).filter_map(|(id, row)| traffic::progress(state, id, row, now).reason(row));
+    let draining =
+        state.members_on(id).filter_map(|(id, row)| traffic::progress(state, id, row, now).reason(row));
     draining.map(|why| why.to_string()).collect()
 }
 
 /// Whether the members of a host that is entering maintenance only have to leave the gateways before they are stopped.
 pub fn is_prepared(state: &State, id: &HostId, now: Timestamp) -> bool {
     let host = state.hosts.get(id).filter(|host| host.is_in_maintenance() && host.works());
-    host.is_some_and(|host| brake(state).is_none() && obstacles(state, id, host.outage_accepted, now).is_empty())
+    host.is_some_and(|host| {
+        brake(state).is_none() && obstacles(state, id, host.outage_accepted, now).is_empty()
+    })
 }
 
 fn obstacles(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<String> {

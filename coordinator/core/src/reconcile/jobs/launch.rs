@@ -50,7 +50,8 @@ pub fn launch(state: &State, name: &Name, now: Timestamp) -> Result<Vec<Act>, Re
     let what = CommandKind::Service { service: name.clone(), seen: LogIndex(u64::MAX), acts: acts.clone() };
     let applied = apply(&mut placed, &Command::internal(what), LogMeta { index: state.index, at: now });
     applied.map_err(|why| unplaceable(name, why))?;
-    let source = Source::new(&placed, name, service.revision).ok_or_else(|| reason::awaiting_secrets(&parent.owner))?;
+    let source = Source::new(&placed, name, service.revision)
+        .ok_or_else(|| reason::awaiting_secrets(&parent.owner))?;
     let draft = placed.members.get(&member).and_then(|row| source.draft(member, row)).ok_or_else(unready)?;
     let rendering = with_existing_volumes(state, draft.render(draft.inputs()).ok_or_else(unready)?);
     acts.extend([Act::Render { member, rendering }, Act::Start { member }]);
@@ -62,7 +63,9 @@ fn pin_of(state: &State, owner: &Service, image: &str, revision: Revision) -> Re
     let is_pinned = state.pins_images() && state.hosts.keys().any(|host| honours_pins(state, host));
     match owner.pins.get(image, revision) {
         Some(Content::Unresolved { problem: Some(problem) }) => Err(reason::awaiting_image(image, problem)),
-        Some(content) if content.id().is_some() => Ok(Some(Pin { image: image.to_owned(), content: content.clone() })),
+        Some(content) if content.id().is_some() => {
+            Ok(Some(Pin { image: image.to_owned(), content: content.clone() }))
+        }
         _ if is_pinned => Err(reason::awaiting_image(image, "resolving")),
         _ => Ok(None),
     }
@@ -73,7 +76,8 @@ fn with_existing_volumes(state: &State, mut rendering: Rendering) -> Rendering {
     let exists = |shared: &SharedVolume| {
         let owner = state.members.get(&shared.owner).filter(|owner| owner.pending.is_some());
         let present = owner.and_then(|owner| owner.rendering.as_ref());
-        present.is_none_or(|present| present.rendered.volumes.iter().any(|volume| volume.name == shared.volume))
+        present
+            .is_none_or(|present| present.rendered.volumes.iter().any(|volume| volume.name == shared.volume))
     };
     Arc::make_mut(&mut rendering.rendered).options.shared_volumes.retain(exists);
     rendering.container_hash = rendering.rendered.container_hash();

@@ -14,7 +14,9 @@ use crate::facts::{jobs, prerequisites};
 use crate::kind::prerequisites::JobPolicy;
 use crate::kinds::JOB_EXIT;
 use crate::state::command::{Act, Command};
-use crate::state::{Host, JobChange, JobRun, JobState, Member, NextRun, RunEnd, Service, State, Step, Trigger};
+use crate::state::{
+    Host, JobChange, JobRun, JobState, Member, NextRun, RunEnd, Service, State, Step, Trigger,
+};
 
 /// A run is not given up before its host has been down for this long.
 const HOST_PATIENCE: Millis = Millis::seconds(60);
@@ -140,7 +142,8 @@ impl Job<'_> {
     /// Requests a run that is due. The next time is always computed from now, so missed times lead to one run.
     fn schedule(&self) -> Vec<Act> {
         let (job, owner) = (&self.service.job, self.state.root(self.name));
-        let schedule = self.policy.schedule.as_ref().filter(|_| !prerequisites::is_dormant(self.state, owner));
+        let schedule =
+            self.policy.schedule.as_ref().filter(|_| !prerequisites::is_dormant(self.state, owner));
         let Some(schedule) = schedule else {
             return job.next.iter().map(|_| Act::Job(JobChange::Schedule(None))).collect();
         };
@@ -148,8 +151,10 @@ impl Job<'_> {
         if known.is_some_and(|next| self.now < next.at || !self.is_cleared()) {
             return Vec::new();
         }
-        let next = schedule.next(self.now).ok().map(|at| NextRun { schedule: schedule.as_str().to_owned(), at });
-        let due = known.map(|_| if job.run.is_some() { JobChange::Skip } else { JobChange::Request(Trigger::Schedule) });
+        let next =
+            schedule.next(self.now).ok().map(|at| NextRun { schedule: schedule.as_str().to_owned(), at });
+        let due = known
+            .map(|_| if job.run.is_some() { JobChange::Skip } else { JobChange::Request(Trigger::Schedule) });
         let changed = (next != job.next).then_some(JobChange::Schedule(next));
         due.into_iter().chain(changed).map(Act::Job).collect()
     }

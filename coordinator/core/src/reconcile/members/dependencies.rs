@@ -54,10 +54,12 @@ pub fn unmet(state: &State, name: &Name, now: Timestamp) -> Option<(Name, Reason
 /// What the newest revision of a service is waiting for, if it has not met its prerequisites.
 #[must_use]
 pub fn awaited_prerequisite(state: &State, name: &Name, now: Timestamp) -> Option<Reason> {
-    prerequisites::are_pending(state, name).then(|| match (unmet(state, name, now), due_jobs(state, name).first()) {
-        (Some((_, why)), _) => why,
-        (None, Some(job)) => reason::awaiting_job(job),
-        (None, None) => reason::verifying_dependencies(),
+    prerequisites::are_pending(state, name).then(|| {
+        match (unmet(state, name, now), due_jobs(state, name).first()) {
+            (Some((_, why)), _) => why,
+            (None, Some(job)) => reason::awaiting_job(job),
+            (None, None) => reason::verifying_dependencies(),
+        }
     })
 }
 
@@ -75,7 +77,8 @@ fn is_met(state: &State, dependency: &Dependency, now: Timestamp) -> Result<(), 
     if dependency.started_only {
         return Ok(());
     }
-    for (part, row) in state.family(name).filter(|(_, row)| !policy_of(row).sidecar && row.removing.is_none()) {
+    for (part, row) in state.family(name).filter(|(_, row)| !policy_of(row).sidecar && row.removing.is_none())
+    {
         let (facts, kind) = service_facts(state, part, now).zip(kind_of(row)).ok_or_else(unknown_kind)?;
         let health = kind.health(&facts);
         if health.word >= HealthWord::Down {
@@ -95,7 +98,9 @@ fn is_updating(state: &State, name: &Name, service: &Service) -> bool {
     let revision = |member: &Member| member.rendering.as_ref().map(|rendering| rendering.revision);
     !service.is_held()
         && members.any(|(id, member)| {
-            member.pending.is_some() || revision(member) != Some(service.revision) || !is_current(state, id, member)
+            member.pending.is_some()
+                || revision(member) != Some(service.revision)
+                || !is_current(state, id, member)
         })
 }
 

@@ -25,10 +25,16 @@ fn stranded(state: &State, name: &Name, service: &Service) -> Option<Act> {
     // Its own volumes would stay behind, which only an operator may decide.
     let layout = layout_of(name, service).filter(|layout| !layout.has_data)?;
     // As long as the volumes that it runs with exist, it stays until it can start on the other host.
-    let can_move = |member: &Member| has_secrets(state, name) && choose(state, name, &layout, member.slot.index).is_ok();
+    let can_move =
+        |member: &Member| has_secrets(state, name) && choose(state, name, &layout, member.slot.index).is_ok();
     state.members_of(name).into_values().find_map(|(id, member)| {
         let owner = absent_owner(state, &owners, &member.host)?;
         let why = format!("it mounts volumes of {owner}, which is not on this host");
-        (mounts_retired(state, member) || can_move(member)).then_some(Act::Retire { member: id, why, destroy: false, lost: false })
+        (mounts_retired(state, member) || can_move(member)).then_some(Act::Retire {
+            member: id,
+            why,
+            destroy: false,
+            lost: false,
+        })
     })
 }

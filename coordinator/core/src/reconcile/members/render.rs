@@ -35,7 +35,9 @@ fn members(state: &State, service: &Service, newest: &Source<'_>, name: &Name) -
         let more = match fallback.filter(|_| !row.started) {
             Some(revision) => at_revision(state, revision, id, row).into_iter().collect(),
             // A run keeps its container until it ends.
-            None if row.started && jobs::policy(service).is_some() => refresh(state, id, row).into_iter().collect(),
+            None if row.started && jobs::policy(service).is_some() => {
+                refresh(state, id, row).into_iter().collect()
+            }
             None => member(state, service, newest, id, row),
         };
         length += serde_json::to_vec(&more).expect("plain data always has a JSON form").len();
@@ -87,7 +89,8 @@ fn at_revision(state: &State, revision: Revision, id: MemberId, row: &Member) ->
     let source = Source::new(state, &row.slot.service, revision)?;
     let draft = source.draft(id, row)?;
     let inputs = draft.inputs();
-    if row.rendering.as_ref().is_some_and(|present| present.inputs == inputs && present.revision == revision) {
+    if row.rendering.as_ref().is_some_and(|present| present.inputs == inputs && present.revision == revision)
+    {
         return None;
     }
     Some(Act::Render { member: id, rendering: draft.render(inputs)? })

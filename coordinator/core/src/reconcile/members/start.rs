@@ -16,7 +16,8 @@ use crate::state::{Member, Phase, Service, State};
 
 /// One command per service with members that may start.
 pub fn start(state: &State, now: Timestamp) -> Vec<Command> {
-    let wanted = state.services.iter().filter(|(_, service)| !service.stopped && jobs::policy(service).is_none());
+    let wanted =
+        state.services.iter().filter(|(_, service)| !service.stopped && jobs::policy(service).is_none());
     let commands = wanted.filter_map(|(name, _)| {
         let acts = ready(state, name, now).into_iter().map(|member| Act::Start { member }).collect();
         fenced(state, name, acts)
@@ -69,10 +70,13 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
         return Err(reason::host_down(&state.host_name(&member.host)));
     }
     if !has_secrets(state, name) {
-        return Err(crate::facts::secrets::not_set(state, name).pop().unwrap_or_else(reason::awaiting_secrets));
+        return Err(crate::facts::secrets::not_set(state, name)
+            .pop()
+            .unwrap_or_else(reason::awaiting_secrets));
     }
     let phase = if member.phase == Phase::Incoming { Phase::Incoming } else { Phase::Active };
-    let Some((id, _)) = state.members.of(name).find(|(_, row)| row.slot == member.slot && row.phase == phase) else {
+    let Some((id, _)) = state.members.of(name).find(|(_, row)| row.slot == member.slot && row.phase == phase)
+    else {
         return Err(reason::retiring());
     };
     let fallback = prerequisites::fallback_revision(state, name);

@@ -63,7 +63,11 @@ pub fn traffic(state: &State, now: Timestamp) -> Vec<Command> {
     let services = state.services.iter().filter(|(_, service)| service.removing.is_none());
     let commands = services.filter_map(|(name, service)| {
         let members = state.members.of(name).filter(|(_, member)| member.is_planned());
-        fenced(state, name, members.filter_map(|(id, member)| next(state, service, id, member, now)).collect())
+        fenced(
+            state,
+            name,
+            members.filter_map(|(id, member)| next(state, service, id, member, now)).collect(),
+        )
     });
     commands.collect()
 }
@@ -83,15 +87,22 @@ fn next(state: &State, service: &Service, id: MemberId, member: &Member, now: Ti
         (Progress::Due, _) => change(DrainChange::Begin { operation: None }),
         (Progress::Withdrawn, _) => change(DrainChange::Withdrawn),
         (Progress::Done, Purpose::Replaced) => retire("it was replaced".to_owned()),
-        (Progress::Done, Purpose::Surplus) => {
-            retire(format!("the service was scaled down to {}", layout_of(&member.slot.service, service)?.slots))
-        }
+        (Progress::Done, Purpose::Surplus) => retire(format!(
+            "the service was scaled down to {}",
+            layout_of(&member.slot.service, service)?.slots
+        )),
         (Progress::Done, _) if !needs_drain(state, id, member) => member.drain.and(change(DrainChange::End)),
         (Progress::Routed(_) | Progress::Finishing(_) | Progress::Done, _) => None,
     }
 }
 
-fn purpose(state: &State, service: &Service, id: MemberId, member: &Member, now: Timestamp) -> Option<Purpose> {
+fn purpose(
+    state: &State,
+    service: &Service,
+    id: MemberId,
+    member: &Member,
+    now: Timestamp,
+) -> Option<Purpose> {
     if !is_routed(service) {
         return None;
     }
@@ -103,7 +114,10 @@ fn purpose(state: &State, service: &Service, id: MemberId, member: &Member, now:
         let is_replaced = successor.is_some_and(|(_, successor)| serves(state, successor));
         return (is_replaced || is_surplus || service.stopped).then_some(Purpose::Replaced);
     }
-    if is_surplus && brake(state).is_none() && (prerequisites::is_dormant(state, name) || kind.may_retire(&facts()?, id).is_ok()) {
+    if is_surplus
+        && brake(state).is_none()
+        && (prerequisites::is_dormant(state, name) || kind.may_retire(&facts()?, id).is_ok())
+    {
         return Some(Purpose::Surplus);
     }
     if let Some(requester) = member.drain.and_then(|drain| drain.operation) {
@@ -136,7 +150,11 @@ pub fn progress(state: &State, id: MemberId, member: &Member, now: Timestamp) ->
     match member.drain.map(|drain| drain.withdrawn) {
         None => Progress::Due,
         Some(None) => unconfirmed_gateway(state).map_or(Progress::Withdrawn, |gateway| {
-            Progress::Routed(reason::awaiting_gateway(&member.slot, &gateway.slot, &state.host_name(&gateway.host)))
+            Progress::Routed(reason::awaiting_gateway(
+                &member.slot,
+                &gateway.slot,
+                &state.host_name(&gateway.host),
+            ))
         }),
         Some(Some(since)) if now.since(since) < period => {
             Progress::Finishing(reason::finishing_requests(&member.slot, Span(period)))
@@ -150,12 +168,17 @@ fn unconfirmed_gateway(state: &State) -> Option<&Member> {
     let gateways = state.services.iter().filter(|(_, row)| is_gateway(&row.spec) && row.removing.is_none());
     let may_route = |member: &Member| {
         let is_reachable = state.hosts.get(&member.host).is_some_and(Host::works);
-        member.is_planned() && member.started && is_reachable && member.observed.as_ref().is_none_or(|seen| seen.running)
+        member.is_planned()
+            && member.started
+            && is_reachable
+            && member.observed.as_ref().is_none_or(|seen| seen.running)
     };
-    let mut members = gateways.flat_map(|(name, _)| state.members.of(name)).filter(|(_, member)| may_route(member));
+    let mut members =
+        gateways.flat_map(|(name, _)| state.members.of(name)).filter(|(_, member)| may_route(member));
     let is_confirmed = |id: MemberId, member: &Member| {
         let seen = member.rendering.as_ref().zip(member.observed.as_ref());
-        seen.is_some_and(|(rendering, seen)| has_loaded(&rendering.rendered, seen)) && is_current(state, id, member)
+        seen.is_some_and(|(rendering, seen)| has_loaded(&rendering.rendered, seen))
+            && is_current(state, id, member)
     };
     members.find(|(id, member)| !is_confirmed(*id, member)).map(|(_, member)| member)
 }
@@ -163,9 +186,11 @@ fn unconfirmed_gateway(state: &State) -> Option<&Member> {
 /// Why a replaced or surplus member that is on its way out is still there; absent if there is no such member.
 pub fn departure(state: &State, name: &Name, now: Timestamp) -> Option<Reason> {
     let service = state.services.get(name)?;
-    let mut members = state.members.of(name).filter(|(_, row)| matches!(row.phase, Phase::Active | Phase::Outgoing));
+    let mut members =
+        state.members.of(name).filter(|(_, row)| matches!(row.phase, Phase::Active | Phase::Outgoing));
     members.find_map(|(id, member)| {
-        let leaves = matches!(purpose(state, service, id, member, now)?, Purpose::Replaced | Purpose::Surplus);
+        let leaves =
+            matches!(purpose(state, service, id, member, now)?, Purpose::Replaced | Purpose::Surplus);
         let why = || progress(state, id, member, now).reason(member);
         leaves.then(|| why().unwrap_or_else(|| reason::drained(&member.slot)))
     })

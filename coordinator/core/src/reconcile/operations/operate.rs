@@ -97,8 +97,13 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
     let is_there = |id: &MemberId| facts.members.iter().any(|member| member.member == *id);
     match &operation.step {
         _ if is_overtaken(turn, &facts) => Some(turn.to(Step::Choose, None, reason::resumed_spec_changed())),
-        Step::Surge { member, .. } if surge::is_obsolete(turn.state, *member) => surge::watch(turn, *member, None),
-        Step::Choose if asked.reason.has(Signal::UpdateRejected) && prerequisites::are_pending(turn.state, facts.name) => {
+        Step::Surge { member, .. } if surge::is_obsolete(turn.state, *member) => {
+            surge::watch(turn, *member, None)
+        }
+        Step::Choose
+            if asked.reason.has(Signal::UpdateRejected)
+                && prerequisites::are_pending(turn.state, facts.name) =>
+        {
             let is_met = unmet(turn.state, facts.name, turn.now).is_none();
             is_met.then(|| turn.to(Step::Choose, None, reason::resumed_update_accepted()))
         }
@@ -142,7 +147,10 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
 /// Whether a rollout that is waiting for a member has a newer revision now, which must first meet its prerequisites.
 fn is_overtaken(turn: &Turn<'_>, facts: &ServiceFacts<'_>) -> bool {
     let awaits_member = matches!(turn.operation.step, Step::Settle { .. } | Step::Surge { .. });
-    turn.operation.kind.is_rollout() && awaits_member && prerequisites::are_pending(turn.state, facts.name) && rendered(turn.state, facts)
+    turn.operation.kind.is_rollout()
+        && awaits_member
+        && prerequisites::are_pending(turn.state, facts.name)
+        && rendered(turn.state, facts)
 }
 
 /// It runs as it was ordered to, or not at all. That nothing is refused is not enough: an agent that has just
@@ -304,8 +312,10 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
 fn renew(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: MemberId) -> Option<Advance> {
     let span = turn.policy().deadline.0;
     // One that runs and is not ready may only await the first health check of a restarted agent.
-    let may_serve = |row: &Member| row.pending.is_some() && row.observed.as_ref().is_none_or(|seen| seen.running);
-    let starts_first = turn.state.members.get(&member).is_some_and(may_serve) && surge::starts_first(turn.state, member);
+    let may_serve =
+        |row: &Member| row.pending.is_some() && row.observed.as_ref().is_none_or(|seen| seen.running);
+    let starts_first =
+        turn.state.members.get(&member).is_some_and(may_serve) && surge::starts_first(turn.state, member);
     let no_room = match starts_first.then(|| surge::begin(turn, member)) {
         Some(Ok(next)) => return next,
         Some(Err(why)) => Some(why),

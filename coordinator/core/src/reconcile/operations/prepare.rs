@@ -92,7 +92,9 @@ pub fn await_job(turn: &Turn<'_>, job: &Name, revision: Revision, newest: Revisi
     if let Some(run) = row.and_then(|row| row.job.run.as_ref()) {
         let member = run.member.and_then(|id| turn.state.members.get(&id));
         let detail = match member {
-            Some(member) => member.observed.as_ref().filter(|seen| !seen.running).map(|seen| seen.detail.clone()),
+            Some(member) => {
+                member.observed.as_ref().filter(|seen| !seen.running).map(|seen| seen.detail.clone())
+            }
             None => launch_blocker(turn.state, job, turn.now).map(|why| why.to_string()),
         };
         return turn.show(&match detail.filter(|detail| !detail.is_empty()) {
@@ -107,7 +109,8 @@ pub fn await_job(turn: &Turn<'_>, job: &Name, revision: Revision, newest: Revisi
         return proceed(turn, revision);
     }
     // Resuming chooses again, which requests a new run.
-    let mut failed = Advance { step: Some(Step::Choose), ..turn.fail(&reason::job_failed(job, &run_end(&last.end))) };
+    let mut failed =
+        Advance { step: Some(Step::Choose), ..turn.fail(&reason::job_failed(job, &run_end(&last.end))) };
     if let Some(paused) = &mut failed.needs_operator {
         paused.remedy = format!("read its log with `muster logs {job}/1`; {}", paused.remedy);
     }

@@ -163,7 +163,8 @@ fn refilled(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u3
     // Where nothing serves yet the new one has a part in making it, and that may wait for other work.
     let is_made = !facts.formed && kind.is_made_once(facts.name, facts.spec);
     let runs = new.seen.as_ref().is_some_and(|seen| seen.running);
-    if is_made && runs || kind.settled(facts, new.member) || prerequisites::is_dormant(turn.state, facts.name) {
+    if is_made && runs || kind.settled(facts, new.member) || prerequisites::is_dormant(turn.state, facts.name)
+    {
         if let ControlFlow::Break(wait) = surge::await_departures(turn, facts.name) {
             return wait;
         }

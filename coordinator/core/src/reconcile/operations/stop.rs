@@ -15,7 +15,8 @@ use crate::state::{Host, OperationKind, Outcome, RunEnd, State, Step};
 /// members when it returns.
 pub fn stop(turn: &Turn<'_>) -> Option<Advance> {
     let (state, name) = (turn.state, &turn.operation.service);
-    let cancel = |job: &Name| Some((job.clone(), vec![abort(&state.services.get(job)?.job, RunEnd::Cancelled)?]));
+    let cancel =
+        |job: &Name| Some((job.clone(), vec![abort(&state.services.get(job)?.job, RunEnd::Cancelled)?]));
     let acts: Vec<(Name, Vec<Act>)> = state.children(name).filter_map(|(job, _)| cancel(job)).collect();
     if !acts.is_empty() {
         return Some(Advance { acts, ..turn.to(Step::Choose, None, reason::cancelling_jobs()) });
@@ -26,9 +27,9 @@ pub fn stop(turn: &Turn<'_>) -> Option<Advance> {
         .partition(|member| state.hosts.get(&member.host).is_some_and(Host::is_up));
     match (reachable.first(), away.first()) {
         (Some(member), _) => turn.wait(turn.policy().deadline.0, &reason::stopping(&member.slot)),
-        (None, Some(member)) => {
-            Some(turn.end(Outcome::Done, reason::stopped_except(&member.slot, &state.host_name(&member.host))))
-        }
+        (None, Some(member)) => Some(
+            turn.end(Outcome::Done, reason::stopped_except(&member.slot, &state.host_name(&member.host))),
+        ),
         (None, None) => Some(turn.end(Outcome::Done, reason::stopped())),
     }
 }
@@ -41,14 +42,18 @@ pub fn refusal(state: &State, name: &Name, kind: &OperationKind) -> Option<Reaso
         return Some(reason::not_for_jobs(name, state.root(name)));
     }
     match kind {
-        OperationKind::Stop | OperationKind::Start if !state.pins_images() => Some(reason::stop_needs_upgrade()),
+        OperationKind::Stop | OperationKind::Start if !state.pins_images() => {
+            Some(reason::stop_needs_upgrade())
+        }
         OperationKind::Stop | OperationKind::Start => {
             let root = state.root(name);
             let owner = state.services.get(root)?;
             (root != name || !policy_of(owner).independent_members)
                 .then(|| reason::stop_unsupported(root, &owner.spec.kind))
         }
-        OperationKind::Restart { .. } | OperationKind::Drill(_) if service.stopped => Some(service_stopped(name)),
+        OperationKind::Restart { .. } | OperationKind::Drill(_) if service.stopped => {
+            Some(service_stopped(name))
+        }
         _ => None,
     }
 }

@@ -62,7 +62,10 @@ fn place_beside(state: &State, id: MemberId, old: &Member) -> Result<Act, Reason
         state.members_of(name).values().filter(|(other, row)| *other != id && row.host == *host).count()
     };
     if others_on(&choice.host) > others_on(&old.host) {
-        return Err(update::no_room_beside(&old.slot, "only hosts that already run another member have room"));
+        return Err(update::no_room_beside(
+            &old.slot,
+            "only hosts that already run another member have room",
+        ));
     }
     let (host, addresses, blocks) = (choice.host, choice.addresses, choice.blocks);
     Ok(Act::PlaceIncoming { slot, member: state.next_member, host, addresses, blocks })
@@ -81,12 +84,14 @@ pub fn watch(turn: &Turn<'_>, id: MemberId, good_since: Option<Timestamp>) -> Op
     let Some(new) = turn.state.members.get(&id).filter(|_| !is_obsolete(turn.state, id)) else {
         return Some(turn.to(Step::Choose, None, update::successor_obsolete(id)));
     };
-    let (policy, title) = (turn.policy(), format!("the new {} on {}", new.slot, turn.state.host_name(&new.host)));
+    let (policy, title) =
+        (turn.policy(), format!("the new {} on {}", new.slot, turn.state.host_name(&new.host)));
     let mark = |good_since, status| {
         Some(Advance { step: Some(Step::Surge { member: id, good_since }), status, ..turn.same() })
     };
     let waiting = || {
-        let detail = new.observed.as_ref().map(|seen| seen.detail.as_str()).filter(|detail| !detail.is_empty());
+        let detail =
+            new.observed.as_ref().map(|seen| seen.detail.as_str()).filter(|detail| !detail.is_empty());
         update::awaiting_successor(&title, detail.unwrap_or("not ready"))
     };
     match (serves(turn.state, new), good_since) {

@@ -21,9 +21,15 @@ const fn scenario(name: &'static str, act: fn(&Platform) -> Result<Value>) -> Sc
 
 pub const SCENARIOS: &[Scenario] = &[
     scenario("drivers-postgres", |platform| run(platform, "postgres", "", "url jdbc-url")),
-    scenario("drivers-mariadb", |platform| run(platform, "mariadb", "", "url jdbc-url host port user password database ca")),
-    scenario("drivers-redis", |platform| run(platform, "redis", ", mode: replicated, replicas: 2", "url tls-url ca")),
-    scenario("drivers-s3", |platform| run(platform, "s3", "", "endpoint tls-endpoint access-key secret-key bucket region ca")),
+    scenario("drivers-mariadb", |platform| {
+        run(platform, "mariadb", "", "url jdbc-url host port user password database ca")
+    }),
+    scenario("drivers-redis", |platform| {
+        run(platform, "redis", ", mode: replicated, replicas: 2", "url tls-url ca")
+    }),
+    scenario("drivers-s3", |platform| {
+        run(platform, "s3", "", "endpoint tls-endpoint access-key secret-key bucket region ca")
+    }),
     super::outside::OUTSIDE,
 ];
 
@@ -65,7 +71,10 @@ fn run(platform: &Platform, kind: &str, settings: &str, parts: &str) -> Result<V
             std::thread::sleep(Duration::from_secs(2));
             let now = report()?;
             let before = |driver| since.get(driver).map_or(0, |results: &Results| results.acknowledged);
-            ensure!(now.iter().all(|(driver, results)| results.acknowledged >= before(driver) + WRITES), "{now:?}");
+            ensure!(
+                now.iter().all(|(driver, results)| results.acknowledged >= before(driver) + WRITES),
+                "{now:?}"
+            );
             Ok(now)
         })
     };
@@ -93,7 +102,8 @@ fn run(platform: &Platform, kind: &str, settings: &str, parts: &str) -> Result<V
 }
 
 fn app(kind: &str, parts: &str, host: &Host) -> String {
-    let variable = |part: &str| format!("      {}: ${{uses:{SERVICE}.{part}}}\n", part.to_uppercase().replace('-', "_"));
+    let variable =
+        |part: &str| format!("      {}: ${{uses:{SERVICE}.{part}}}\n", part.to_uppercase().replace('-', "_"));
     let env: String = parts.split(' ').map(variable).collect();
     format!(
         "  {APP}:
@@ -124,7 +134,8 @@ fn victim(platform: &Platform, kind: &str) -> Result<Host> {
     if has_proxy(host) {
         return platform.testbed.host(host);
     }
-    let next = members.iter().find(|member| has_proxy(member.host.as_str())).context("no member beside a proxy")?;
+    let next =
+        members.iter().find(|member| has_proxy(member.host.as_str())).context("no member beside a proxy")?;
     platform.cli.run(&["--yes", "service", "switchover", SERVICE, "--to", &next.slot.to_string()])?;
     platform.wait_healthy(SERVICE, WHOLE)?;
     platform.testbed.host(next.host.as_str())
@@ -133,7 +144,8 @@ fn victim(platform: &Platform, kind: &str) -> Result<Host> {
 fn confirm_power_off(platform: &Platform) -> Result<()> {
     wait("the request for confirmation", WHOLE, || {
         let operations = platform.status()?.operations;
-        let paused = operations.iter().find(|one| one.state == OperationState::NeedsOperator).context("none")?;
+        let paused =
+            operations.iter().find(|one| one.state == OperationState::NeedsOperator).context("none")?;
         platform.cli.run(&["--yes", "op", "continue", &paused.id.to_string()]).map(drop)
     })
 }

@@ -44,7 +44,8 @@ fn outside(platform: &Platform) -> Result<Value> {
     );
     let app = platform.settings.app.as_str();
     step("apply", || {
-        platform.apply(&specs::platform(&platform.settings, &[database, specs::app(&platform.settings, 1, PAGE)]))
+        platform
+            .apply(&specs::platform(&platform.settings, &[database, specs::app(&platform.settings, 1, PAGE)]))
     })?;
     step("the published port", || published(platform, allowed, stranger))?;
     step("the tunnel", || {
@@ -59,7 +60,10 @@ fn outside(platform: &Platform) -> Result<Value> {
         ensure!(platform.cli.run(&["audit"])?.contains(&format!("tunnel to {app}:8080")), "no audit entry");
         let patroni = platform.cli.output(&["-o", "json", "tunnel", SERVICE, "--port", "8008"])?;
         let said = [patroni.stdout, patroni.stderr].concat();
-        ensure!(String::from_utf8_lossy(&said).contains("tunnel-port-undeclared"), "Patroni's port was not refused");
+        ensure!(
+            String::from_utf8_lossy(&said).contains("tunnel-port-undeclared"),
+            "Patroni's port was not refused"
+        );
         Ok(())
     })?;
     for service in [app, SERVICE] {
@@ -91,7 +95,8 @@ fn published(platform: &Platform, allowed: &Host, stranger: &Host) -> Result<()>
 
 /// Opens all connections before it sends the first request.
 fn fetch_at_once(address: &str) -> Result<()> {
-    let connections: Vec<TcpStream> = (0..40).map(|_| TcpStream::connect(address)).collect::<Result<_, _>>()?;
+    let connections: Vec<TcpStream> =
+        (0..40).map(|_| TcpStream::connect(address)).collect::<Result<_, _>>()?;
     for mut connection in connections {
         connection.set_read_timeout(Some(Duration::from_secs(20)))?;
         connection.write_all(b"GET /index.html HTTP/1.0\r\n\r\n")?;

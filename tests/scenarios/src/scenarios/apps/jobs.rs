@@ -89,7 +89,10 @@ fn app_jobs(platform: &Platform) -> Result<Value> {
         has_journal(platform, "migrate 1, start 1, migrate 2, start 2")
     })?;
     step("a manual run is stopped at its timeout, and the app stays healthy", || {
-        fails_with(&platform.cli.output(&["--yes", "service", "run", "web-slow"])?, "exceeded its timeout of 2s")?;
+        fails_with(
+            &platform.cli.output(&["--yes", "service", "run", "web-slow"])?,
+            "exceeded its timeout of 2s",
+        )?;
         ensure!(platform.cli.run(&["status"])?.contains("job web-slow failed"));
         platform.wait_healthy("web", SOON).map(drop)
     })?;

@@ -89,7 +89,14 @@ fn has_values(platform: &Platform, smtp: &str) -> Result<String> {
 
 fn shows_none_of(platform: &Platform, file: &str, values: &[&str]) -> Result<()> {
     let mut texts = Vec::new();
-    for words in [&["plan", file][..], &["status", "owner"], &["events"], &["audit"], &["secret", "ls"], &["logs", "owner/1"]] {
+    for words in [
+        &["plan", file][..],
+        &["status", "owner"],
+        &["events"],
+        &["audit"],
+        &["secret", "ls"],
+        &["logs", "owner/1"],
+    ] {
         texts.push((words[0].to_owned(), platform.cli.run(words)?));
     }
     for host in platform.hosts()? {
@@ -124,10 +131,19 @@ fn app_secrets(platform: &Platform) -> Result<Value> {
         has_values(platform, FIRST)
     })?;
     step("root writes to its root file system, and shares a volume from the image", || {
-        inside(platform, "owner/1", "test $(id -u) = 0 && touch /new && test -s /etc/passwd && echo hello >/etc/note")?;
+        inside(
+            platform,
+            "owner/1",
+            "test $(id -u) = 0 && touch /new && test -s /etc/passwd && echo hello >/etc/note",
+        )?;
         platform.wait_healthy("reader", SOON)?;
-        ensure!(inside(platform, "reader/1", "cat /shared/note; touch /shared/x 2>&1 | grep -c Read-only")? == "hello\n1\n");
-        ensure!(!platform.cli.output(&["--yes", "service", "remove", "owner", "--keep-data"])?.status.success());
+        ensure!(
+            inside(platform, "reader/1", "cat /shared/note; touch /shared/x 2>&1 | grep -c Read-only")?
+                == "hello\n1\n"
+        );
+        ensure!(
+            !platform.cli.output(&["--yes", "service", "remove", "owner", "--keep-data"])?.status.success()
+        );
         Ok(())
     })?;
     let rotated = step("a new value rolls the app", || {
@@ -155,7 +171,9 @@ fn app_secrets(platform: &Platform) -> Result<Value> {
             platform.cli.run(&["--yes", "service", "remove", service, "--destroy-data"])?;
         }
         platform.apply(&specs::platform(&platform.settings, &[]).replace("services:\n", ""))?;
-        ["key", "smtp"].iter().try_for_each(|name| platform.cli.run(&["--yes", "secret", "rm", name]).map(drop))
+        ["key", "smtp"]
+            .iter()
+            .try_for_each(|name| platform.cli.run(&["--yes", "secret", "rm", name]).map(drop))
     })?;
     Ok(json!({}))
 }

@@ -39,7 +39,8 @@ fn spec(platform: &Platform, pebble: &Pebble, all_routes: bool) -> Result<String
     let routes: String = routes.iter().map(|route| format!("      - {{ {route} }}\n")).collect();
     let app = specs::app(&platform.settings, 2, "routed") + "    routes:\n" + &routes;
     let gateway = edge(&platform.hosts()?, &format!("    acme: {}\n", pebble.acme()?));
-    Ok(specs::platform(&platform.settings, &[gateway, app]) + "secrets: { staff: { external: true }, own: { external: true } }\n")
+    Ok(specs::platform(&platform.settings, &[gateway, app])
+        + "secrets: { staff: { external: true }, own: { external: true } }\n")
 }
 
 pub fn run(platform: &Platform) -> Result<Value> {
@@ -48,7 +49,9 @@ pub fn run(platform: &Platform) -> Result<Value> {
     let pebble = Pebble::start(platform, first.address(), VALIDITY)?;
     step("a gateway on every host, and a routed app", || platform.apply(&spec(platform, &pebble, false)?))?;
     let applied = Instant::now();
-    let issued = step("all serve one certificate from ACME", || wait("ACME", SOON, || shared(&pebble.client(), &hosts, ACME_URL)))?;
+    let issued = step("all serve one certificate from ACME", || {
+        wait("ACME", SOON, || shared(&pebble.client(), &hosts, ACME_URL))
+    })?;
     let issued_s = applied.elapsed().as_secs_f64();
     pebble.resolve_to(last.address())?;
     let before = containers(&hosts)?;
@@ -59,7 +62,10 @@ pub fn run(platform: &Platform) -> Result<Value> {
     step("the operator's certificate, invalid and valid", || own_certificate(platform, &client, &hosts))?;
     step("renewal, validated through another gateway", || {
         wait("renewal", SOON, || {
-            ensure!(shared(&pebble.client(), &hosts, ACME_URL)? != issued, "it is still the first certificate");
+            ensure!(
+                shared(&pebble.client(), &hosts, ACME_URL)? != issued,
+                "it is still the first certificate"
+            );
             ensure!(pebble.log()?.matches("Issued certificate").count() >= 2, "Pebble issued no second one");
             status_has(platform, "certificate for shop.example.test: issued by Pebble")
         })
@@ -121,7 +127,9 @@ fn guards(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<()> {
     set_secret(platform, "staff", USERS)?;
     wait("the user list", SOON, || client.expect(200, gateway, &url("staff"), &["--user", "ann:password"]))?;
     set_secret(platform, "staff", &USERS.replace("ann", "bob"))?;
-    wait("the changed user list", SOON, || client.expect(401, gateway, &url("staff"), &["--user", "ann:password"]))?;
+    wait("the changed user list", SOON, || {
+        client.expect(401, gateway, &url("staff"), &["--user", "ann:password"])
+    })?;
     client.expect(200, gateway, &url("staff"), &["--user", "bob:password"]).map(drop)
 }
 
@@ -132,7 +140,9 @@ fn own_certificate(platform: &Platform, client: &Client, hosts: &[Host]) -> Resu
     set_secret(platform, "own", &format!("{chain}{}", fs::read_to_string(key)?))?;
     let served = wait("the operator's certificate", SOON, || shared(&own, hosts, OWN_URL))?;
     set_secret(platform, "own", &chain)?;
-    wait("the error", SOON, || status_has(platform, "secret `own` is invalid: it contains no unencrypted private key"))?;
+    wait("the error", SOON, || {
+        status_has(platform, "secret `own` is invalid: it contains no unencrypted private key")
+    })?;
     ensure!(shared(&own, hosts, OWN_URL)? == served, "an invalid certificate replaced the valid one");
     // The operator's wildcard also matches this name, which must keep its own certificate.
     shared(client, hosts, PLATFORM_URL).map(drop)
@@ -140,7 +150,9 @@ fn own_certificate(platform: &Platform, client: &Client, hosts: &[Host]) -> Resu
 
 fn without_coordinators(client: &Client, hosts: &[Host]) -> Result<()> {
     // Pebble's short-lived certificate may expire meanwhile, so it is compared and not verified.
-    let acme = |host: &Host| Ok::<_, anyhow::Error>(client.expect(200, host.address(), ACME_URL, &["--insecure"])?.certificate);
+    let acme = |host: &Host| {
+        Ok::<_, anyhow::Error>(client.expect(200, host.address(), ACME_URL, &["--insecure"])?.certificate)
+    };
     let (killed, rebooted) = (&hosts[hosts.len() - 1], &hosts[0]);
     for host in hosts {
         host.unit_stop(UNIT)?;

@@ -54,7 +54,12 @@ impl Client {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_file_iter(&self.roots)?.flatten());
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        Ok(Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth()))
+        Ok(Arc::new(
+            builder
+                .with_safe_default_protocol_versions()?
+                .with_root_certificates(roots)
+                .with_no_client_auth(),
+        ))
     }
 
     /// Sends one request to `gateway`. `options` are curl's, such as `--data` or `--cookie-jar`.
@@ -68,26 +73,46 @@ impl Client {
             .arg(url)
             .output()
             .context("starting curl")?;
-        ensure!(output.status.success(), "{url} at {gateway}: {}", String::from_utf8_lossy(&output.stderr).trim());
+        ensure!(
+            output.status.success(),
+            "{url} at {gateway}: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
         let text = String::from_utf8_lossy(&output.stdout);
         let (body, transfer) = text.rsplit_once(SEPARATOR).context("curl reported no transfer")?;
         let mut lines = transfer.lines();
         let status = lines.next().unwrap_or_default().parse()?;
         let location = lines.next().unwrap_or_default().to_owned();
-        let leaf = lines.skip_while(|line| !line.contains("-----BEGIN")).take_while(|line| !line.contains("-----END"));
-        Ok(Response { status, body: body.to_owned(), location, certificate: leaf.collect::<Vec<_>>().join("\n") })
+        let leaf = lines
+            .skip_while(|line| !line.contains("-----BEGIN"))
+            .take_while(|line| !line.contains("-----END"));
+        Ok(Response {
+            status,
+            body: body.to_owned(),
+            location,
+            certificate: leaf.collect::<Vec<_>>().join("\n"),
+        })
     }
 
     /// The same, and the response must have this status.
     pub fn expect(&self, status: u16, gateway: Ipv4Addr, url: &str, options: &[&str]) -> Result<Response> {
         let response = self.request(gateway, url, options)?;
-        ensure!(response.status == status, "{url} at {gateway}: {} instead of {status}: {}", response.status, response.body);
+        ensure!(
+            response.status == status,
+            "{url} at {gateway}: {} instead of {status}: {}",
+            response.status,
+            response.body
+        );
         Ok(response)
     }
 }
 
 /// Opens a TLS connection to `address`, whose certificate must be valid for `name`.
-pub fn connect(tls: &Arc<ClientConfig>, address: SocketAddr, name: &'static str) -> Result<StreamOwned<ClientConnection, TcpStream>> {
+pub fn connect(
+    tls: &Arc<ClientConfig>,
+    address: SocketAddr,
+    name: &'static str,
+) -> Result<StreamOwned<ClientConnection, TcpStream>> {
     let socket = TcpStream::connect_timeout(&address, SOCKET_TIMEOUT)?;
     socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
     socket.set_nodelay(true)?;
@@ -99,8 +124,17 @@ pub fn connect(tls: &Arc<ClientConfig>, address: SocketAddr, name: &'static str)
 pub fn self_signed(stem: &Path, name: &str) -> Result<(PathBuf, PathBuf)> {
     let (key, certificate) = (stem.with_extension("key"), stem.with_extension("pem"));
     let output = Command::new("openssl")
-        .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=test".split(' '))
-        .args(["-addext", "basicConstraints=CA:FALSE", "-addext", &format!("subjectAltName={name}"), "-keyout"])
+        .args(
+            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=test"
+                .split(' '),
+        )
+        .args([
+            "-addext",
+            "basicConstraints=CA:FALSE",
+            "-addext",
+            &format!("subjectAltName={name}"),
+            "-keyout",
+        ])
         .args([key.as_path(), Path::new("-out"), certificate.as_path()])
         .output()
         .context("starting openssl")?;

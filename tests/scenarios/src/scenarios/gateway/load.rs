@@ -34,7 +34,8 @@ struct Request {
 
 fn spec(platform: &Platform, text: &str) -> Result<String> {
     let hosts = platform.hosts()?;
-    let app = specs::app(&platform.settings, u32::try_from(hosts.len())?, text) + &format!("    routes: [{{ host: {NAME} }}]\n");
+    let app = specs::app(&platform.settings, u32::try_from(hosts.len())?, text)
+        + &format!("    routes: [{{ host: {NAME} }}]\n");
     Ok(specs::platform(&platform.settings, &[edge(&hosts, ""), app]))
 }
 
@@ -62,7 +63,10 @@ fn update(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Value>
     all_succeeded(requests.iter())?;
     let page = |request: Option<&Request>| request.and_then(|request| request.page.as_ref().ok().cloned());
     let (first, last) = (page(requests.first()), page(requests.last()));
-    ensure!(first.as_deref() == Some("one\n") && last.as_deref() == Some("two\n"), "from {first:?} to {last:?}");
+    ensure!(
+        first.as_deref() == Some("one\n") && last.as_deref() == Some("two\n"),
+        "from {first:?} to {last:?}"
+    );
     Ok(json!({ "requests": requests.len(), "failed": 0 }))
 }
 
@@ -70,7 +74,8 @@ fn lose_host(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Val
     let backends = platform.service(platform.settings.app.as_str())?.members;
     let member = backends.iter().rfind(|member| member.ready).context("no backend is ready")?;
     let victim = platform.testbed.host(member.host.as_str())?;
-    let others: Vec<Ipv4Addr> = hosts.iter().map(Host::address).filter(|address| *address != victim.address()).collect();
+    let others: Vec<Ipv4Addr> =
+        hosts.iter().map(Host::address).filter(|address| *address != victim.address()).collect();
     let outcome = under_load(client, &others, || {
         sleep(Duration::from_secs(2));
         let lost = Instant::now();
@@ -83,11 +88,14 @@ fn lose_host(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Val
     let later = all_succeeded(requests.iter().filter(|request| request.began >= lost + RECOVERY))?;
     let failed: Vec<&Request> = requests.iter().filter(|request| request.page.is_err()).collect();
     let last = failed.last().map(|request| request.began.saturating_duration_since(lost).as_millis());
-    Ok(json!({ "requests": requests.len(), "after_3_s": later, "failed_before": failed.len(), "last_failure_began_ms": last }))
+    Ok(
+        json!({ "requests": requests.len(), "after_3_s": later, "failed_before": failed.len(), "last_failure_began_ms": last }),
+    )
 }
 
 fn all_succeeded<'a>(requests: impl Iterator<Item = &'a Request> + Clone) -> Result<usize> {
-    let errors: Vec<String> = requests.clone().filter_map(|one| Some(format!("{:#}", one.page.as_ref().err()?))).collect();
+    let errors: Vec<String> =
+        requests.clone().filter_map(|one| Some(format!("{:#}", one.page.as_ref().err()?))).collect();
     let count = requests.count();
     ensure!(errors.is_empty(), "{} of {count} requests failed, the first with: {}", errors.len(), errors[0]);
     ensure!(count >= 100, "only {count} requests were sent");
@@ -95,12 +103,17 @@ fn all_succeeded<'a>(requests: impl Iterator<Item = &'a Request> + Clone) -> Res
 }
 
 /// Sends requests to the gateways in turn while `act` runs. The client never retries.
-fn under_load<T>(client: &Client, gateways: &[Ipv4Addr], act: impl FnOnce() -> Result<T>) -> Result<(T, Vec<Request>)> {
+fn under_load<T>(
+    client: &Client,
+    gateways: &[Ipv4Addr],
+    act: impl FnOnce() -> Result<T>,
+) -> Result<(T, Vec<Request>)> {
     let tls = &client.tls()?;
     let done = &AtomicBool::new(false);
     scope(|threads| {
         let sender = threads.spawn(move || {
-            let turns = gateways.iter().cycle().take(REQUESTS_MAX).take_while(|_| !done.load(Ordering::Relaxed));
+            let turns =
+                gateways.iter().cycle().take(REQUESTS_MAX).take_while(|_| !done.load(Ordering::Relaxed));
             let start = |gateway: &Ipv4Addr| {
                 sleep(INTERVAL);
                 let (began, gateway) = (Instant::now(), *gateway);

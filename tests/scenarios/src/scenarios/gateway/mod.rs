@@ -39,7 +39,10 @@ const SOON: Duration = Duration::from_secs(90);
 /// applies and removes its own services.
 pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()?;
-    let spec = specs::platform(&platform.settings, &[edge(&platform.hosts()?, ""), specs::app(&platform.settings, 1, "")]);
+    let spec = specs::platform(
+        &platform.settings,
+        &[edge(&platform.hosts()?, ""), specs::app(&platform.settings, 1, "")],
+    );
     let path = platform.write_spec("gateway.yaml", &spec)?;
     wait("a plan with a gateway", SOON, || {
         let output = platform.cli.output(&["plan", &path.to_string_lossy()])?;

@@ -26,7 +26,8 @@ pub struct Pebble {
 impl Pebble {
     /// Starts both. Every name resolves to `gateway`, and certificates are valid for `validity`.
     pub fn start(platform: &Platform, gateway: Ipv4Addr, validity: Duration) -> Result<Self> {
-        let (dir, address) = (platform.testbed.config().dir.join("pebble"), platform.testbed.machine_address());
+        let (dir, address) =
+            (platform.testbed.config().dir.join("pebble"), platform.testbed.machine_address());
         fs::create_dir_all(&dir)?;
         let [directory, management, dns, dns_management] = free_ports(address)?;
         let (key, certificate) = self_signed(&dir.join("server"), &format!("IP:{address}"))?;
@@ -40,16 +41,25 @@ impl Pebble {
 
         let mut names = Command::new("pebble-challtestsrv");
         names.args(["-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv6="]);
-        names.args([format!("-defaultIPv4={gateway}"), format!("-dns01={dns}"), format!("-management={dns_management}")]);
+        names.args([
+            format!("-defaultIPv4={gateway}"),
+            format!("-dns01={dns}"),
+            format!("-management={dns_management}"),
+        ]);
         pebble.spawn(names, "dns.log")?;
         let mut server = Command::new("pebble");
         server.args(["-config", "config.json", "-dnsserver", &dns.to_string()]);
         // Every order is validated, at once, and no request is refused at random.
-        server.envs([("PEBBLE_AUTHZREUSE", "0"), ("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0")]);
+        server.envs([
+            ("PEBBLE_AUTHZREUSE", "0"),
+            ("PEBBLE_VA_NOSLEEP", "1"),
+            ("PEBBLE_WFE_NONCEREJECT", "0"),
+        ]);
         pebble.spawn(server, "pebble.log")?;
 
         let (client, url) = (Client::new(&certificate), format!("https://{management}/roots/0"));
-        let root = wait("Pebble responds", Duration::from_secs(60), || client.expect(200, address, &url, &[]))?;
+        let root =
+            wait("Pebble responds", Duration::from_secs(60), || client.expect(200, address, &url, &[]))?;
         fs::write(pebble.root(), root.body)?;
         wait("its name server responds", Duration::from_secs(30), || pebble.resolve_to(gateway))?;
         Ok(pebble)
@@ -65,12 +75,15 @@ impl Pebble {
     /// From now on, every name resolves to this gateway host.
     pub fn resolve_to(&self, gateway: Ipv4Addr) -> Result<()> {
         let url = format!("http://{}/set-default-ipv4", self.dns_management);
-        self.client().expect(200, self.address, &url, &["--data", &json!({ "ip": gateway }).to_string()]).map(drop)
+        self.client()
+            .expect(200, self.address, &url, &["--data", &json!({ "ip": gateway }).to_string()])
+            .map(drop)
     }
 
     /// The value of a gateway's `acme:` field, on one line.
     pub fn acme(&self) -> Result<String> {
-        let (directory, ca) = (format!("https://{}/dir", self.directory), fs::read_to_string(self.dir.join("server.pem"))?);
+        let (directory, ca) =
+            (format!("https://{}/dir", self.directory), fs::read_to_string(self.dir.join("server.pem"))?);
         Ok(json!({ "email": "ops@example.test", "directory": directory, "ca": ca }).to_string())
     }
 
@@ -100,7 +113,8 @@ impl Drop for Pebble {
 }
 
 fn free_ports<const N: usize>(address: Ipv4Addr) -> Result<[SocketAddr; N]> {
-    let listeners: Vec<TcpListener> = (0..N).map(|_| TcpListener::bind((address, 0))).collect::<Result<_, _>>()?;
+    let listeners: Vec<TcpListener> =
+        (0..N).map(|_| TcpListener::bind((address, 0))).collect::<Result<_, _>>()?;
     let ports: Vec<SocketAddr> = listeners.iter().map(TcpListener::local_addr).collect::<Result<_, _>>()?;
     Ok(ports.as_slice().try_into()?)
 }

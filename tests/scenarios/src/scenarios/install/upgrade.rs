@@ -22,6 +22,7 @@ use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::leader_loss_per_step::{beside, update};
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::update::{samples, writer};
+use crate::specs;
 use crate::writer::judge_losses;
 
 pub const SCENARIOS: &[Scenario] = &[
@@ -63,6 +64,7 @@ pub const MIDWAY: Scenario = Scenario {
     act: midway,
 };
 
+const CLIENT: &str = "client";
 const SOON: Duration = Duration::from_secs(60);
 /// Time in which a newer program would have started a container again.
 pub const WATCHED: Duration = Duration::from_secs(15);
@@ -133,8 +135,21 @@ pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
     let cli = cli.map_or_else(|| platform.cli.clone(), |path| Cli::new(&path, &context));
     let released = Platform { settings: platform.settings.clone(), testbed, cli };
     released.up()?;
-    step("all engines", || released.apply(&spec(&released)?))?;
+    step("all engines", || released.apply(&with_client(&released)?))?;
     wait_whole(platform).map(drop)
+}
+
+/// Every engine, and an application that uses PostgreSQL.
+pub fn with_client(platform: &Platform) -> Result<String> {
+    Ok(spec(platform)? + &specs::client(CLIENT, &platform.settings, "dbnet", 1, true))
+}
+
+/// The application connects to this port under the name of the database.
+fn client_connects(platform: &Platform, port: &str) -> Result<String> {
+    let (member, database) = (format!("{CLIENT}/1"), platform.settings.service.as_str());
+    wait(port, SOON, || {
+        platform.cli.run(&["exec", &member, "--", "nc", "-w", "2", database, port, "-e", "true"])
+    })
 }
 
 fn upgrade_over_ssh(platform: &Platform) -> Result<Value> {
@@ -174,9 +189,13 @@ fn upgrade_over_ssh(platform: &Platform) -> Result<Value> {
         exec(host, &["systemctl", "is-active", "muster-shutdown"]).context("the new unit does not run")?;
     }
     // The unchanged spec must not roll out anything either.
-    step("apply the same spec", || platform.apply(&spec(platform)?))?;
+    step("apply the same spec", || platform.apply(&with_client(platform)?))?;
+    for port in ["5000", "5432"] {
+        step(&format!("the old container connects to port {port}"), || client_connects(platform, port))?;
+    }
     let after = all_starts(&hosts)?;
     ensure!(after == before, "apply restarted containers: {before:?} became {after:?}");
+    platform.cli.run(&["--yes", "service", "remove", CLIENT, "--destroy-data"])?;
     Ok(json!({ "all_s": all_s, "writes": writes, "restarted_after": change(platform)? }))
 }
 

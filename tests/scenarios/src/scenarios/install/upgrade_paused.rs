@@ -14,7 +14,7 @@ use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::run::Scenario;
-use crate::scenarios::all_engines::platform::{healthy, spec, wait_whole};
+use crate::scenarios::all_engines::platform::{healthy, wait_whole};
 use crate::scenarios::control_plane::recovery::all_starts;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
@@ -47,7 +47,7 @@ fn with_app(platform: &Platform, delay_s: u32) -> Result<String> {
     stop: {{ timeout: 1s }}
 "
     );
-    Ok(spec(platform)? + &app)
+    Ok(super::upgrade::with_client(platform)? + &app)
 }
 
 /// Waits until the update is paused and its member has become ready after all.

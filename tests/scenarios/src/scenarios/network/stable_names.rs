@@ -85,7 +85,10 @@ fn stable_name(platform: &Platform) -> Result<Value> {
     let lost = platform.testbed.host(proxy.host.as_str())?;
     let local = |name: &str| {
         let members = platform.wait_healthy(name, WHOLE)?.members;
-        members.into_iter().find(|member| member.host.as_str() == host.name()).context("no client on the host")
+        members
+            .into_iter()
+            .find(|member| member.host.as_str() == host.name())
+            .context("no client on the host")
     };
     let (client, outsider) = (local("dbclient")?, local("outsider")?);
     let id = container(&host, &client)?;
@@ -112,7 +115,8 @@ fn stable_name(platform: &Platform) -> Result<Value> {
         let stopped = caller.survives("the agent is stopped", || host.unit_stop("muster-agent"));
         let started = caller.survives("the agent starts", || host.unit_start("muster-agent"));
         let restarted = stopped? + started?;
-        let open = |number| Idle::open(&host, &client, &format!("{address}/{PORT}"), &format!("idle-{number}"));
+        let open =
+            |number| Idle::open(&host, &client, &format!("{address}/{PORT}"), &format!("idle-{number}"));
         let idle = (0..IDLE).map(open).collect::<Result<Vec<_>>>()?;
         anyhow::Ok((restarted, power_off(&caller, &lost, &idle)?))
     };

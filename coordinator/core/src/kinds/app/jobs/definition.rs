@@ -62,14 +62,18 @@ impl Definition {
     /// The spec of its child service.
     pub fn spec(&self, owner: &Name, app: &ServiceSpec) -> ServiceSpec {
         let inherited = app.settings.iter().filter(|(key, _)| !NOT_INHERITED.contains(&key.as_str()));
-        let mut settings: Map<String, Value> = inherited.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let mut settings: Map<String, Value> =
+            inherited.map(|(key, value)| (key.clone(), value.clone())).collect();
         let env = self.env.as_ref().map(|own| merged(app.settings.get("env"), own));
         let timing = Timing {
             before_rollout: self.is_before_rollout(),
             schedule: self.schedule.clone(),
             timezone: self.timezone.clone(),
             timeout: self.timeout.unwrap_or(Span(TIMEOUT_DEFAULT)),
-            inherits_image: self.image.as_deref().is_none_or(|own| app.settings.get("image") == Some(&own.into())),
+            inherits_image: self
+                .image
+                .as_deref()
+                .is_none_or(|own| app.settings.get("image") == Some(&own.into())),
         };
         let own = [
             ("command", self.command.clone()),
@@ -137,7 +141,9 @@ impl Definition {
         let when = "write `run: before-rollout`, `run: manual` or a `schedule`";
         match (self.run, &self.schedule, &self.timezone) {
             (None, None, _) => Some(Problem::new("", "the job has neither `run` nor `schedule`", when)),
-            (Some(_), Some(_), _) => Some(Problem::new("schedule", "`run` and `schedule` exclude each other", when)),
+            (Some(_), Some(_), _) => {
+                Some(Problem::new("schedule", "`run` and `schedule` exclude each other", when))
+            }
             (Some(_), None, Some(_)) => {
                 Some(Problem::new("timezone", "`timezone` needs a `schedule`", "remove this field"))
             }

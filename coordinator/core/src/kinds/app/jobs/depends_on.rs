@@ -46,7 +46,8 @@ impl JsonSchema for Written {
 }
 
 pub fn read(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Vec<Dependency> {
-    let entries: Vec<(String, Value, Value)> = match fields.get::<Written>(KEY, HELP).map(|written| written.0) {
+    let entries: Vec<(String, Value, Value)> = match fields.get::<Written>(KEY, HELP).map(|written| written.0)
+    {
         None => Vec::new(),
         Some(Value::Array(names)) => {
             names.into_iter().enumerate().map(|(at, name)| (at.to_string(), name, Value::Null)).collect()
@@ -71,10 +72,11 @@ pub fn read(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Vec<Dep
             continue;
         };
         if let Some(platform) = platform.filter(|platform| !platform.services.contains_key(&service)) {
-            let help = match muster_spec::nearest(service.as_str(), platform.services.keys().map(Name::as_str)) {
-                Some(near) => format!("did you mean `{near}`?"),
-                None => "name a service in this spec".to_owned(),
-            };
+            let help =
+                match muster_spec::nearest(service.as_str(), platform.services.keys().map(Name::as_str)) {
+                    Some(near) => format!("did you mean `{near}`?"),
+                    None => "name a service in this spec".to_owned(),
+                };
             fields.problem(&path, format!("service `{service}` is not defined"), help);
         }
         if found.iter().any(|other| other.service == service) {

@@ -27,7 +27,8 @@ fn refused(settings: &Value, path: &str, message: &str) {
 
 #[test]
 fn dependencies_are_a_list_or_a_mapping_of_known_services() {
-    for good in [json!(["api"]), json!({ "api": null }), json!({ "api": { "condition": "service_started" } })] {
+    for good in [json!(["api"]), json!({ "api": null }), json!({ "api": { "condition": "service_started" } })]
+    {
         assert_eq!(problems(&json!({ "depends_on": good }), &json!({})), []);
     }
     let completed = json!({ "api": { "condition": "service_completed_successfully" } });
@@ -93,8 +94,7 @@ fn a_job_inherits_the_container_but_not_what_concerns_replicas() {
     let mut settings = (*tidy.spec.settings).clone();
     assert!(settings.remove("job").is_some());
     let volumes = json!([{ "name": "data", "path": "/data", "from": "web", "read_only": false }]);
-    let expected =
-        json!({ "image": "demo/web:1", "command": ["tidy"], "env": { "A": "1", "B": "3" }, "volumes": volumes });
+    let expected = json!({ "image": "demo/web:1", "command": ["tidy"], "env": { "A": "1", "B": "3" }, "volumes": volumes });
     assert_eq!(Value::from(settings), expected);
     assert_eq!(tidy.spec.resources, platform.services[&name("web")].resources);
 }

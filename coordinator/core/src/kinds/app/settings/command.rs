@@ -11,7 +11,8 @@ use crate::kinds::app::references::has_reference;
 
 const ARGUMENTS_MAX: usize = 256;
 const ARGUMENT_LEN_MAX: usize = 32 * 1024;
-const HELP: &str = "write a list: the executable, then its arguments; or one string, which is split at spaces";
+const HELP: &str =
+    "write a list: the executable, then its arguments; or one string, which is split at spaces";
 const SHELL_HELP: &str = "no shell runs this command; write `[sh, -c, \"COMMAND\"]`, or quote the argument";
 
 /// A command as written.

@@ -16,12 +16,32 @@ use crate::kind::parts::MIB;
 use crate::kind::settings::Fields;
 
 /// The capabilities that entrypoints need to prepare files and switch users. None of them reaches beyond the container.
-const CAPABILITIES: [&str; 9] =
-    ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETUID", "SETGID", "NET_BIND_SERVICE", "SYS_CHROOT"];
+const CAPABILITIES: [&str; 9] = [
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "SETUID",
+    "SETGID",
+    "NET_BIND_SERVICE",
+    "SYS_CHROOT",
+];
 /// Without `nice` and `rtprio`, which would let a container starve the others on its host, and without `core`: a dump
 /// contains secrets.
 const ULIMITS: [&str; 12] = [
-    "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nofile", "nproc", "rss", "rttime", "sigpending", "stack",
+    "cpu",
+    "data",
+    "fsize",
+    "locks",
+    "memlock",
+    "msgqueue",
+    "nofile",
+    "nproc",
+    "rss",
+    "rttime",
+    "sigpending",
+    "stack",
 ];
 /// The kernel's default for `fs.nr_open`; a container with more cannot be started.
 const NOFILE_MAX: i64 = 1 << 20;
@@ -44,7 +64,8 @@ pub struct Container {
 
 pub fn read_container(fields: &mut Fields<'_>, mounts: &mut Mounts) -> Container {
     Container {
-        writable_root: fields.get("read_only", "write false to make the root file system writable") == Some(false),
+        writable_root: fields.get("read_only", "write false to make the root file system writable")
+            == Some(false),
         capabilities: read_capabilities(fields),
         tmpfs: read_tmpfs(fields, mounts),
         entrypoint: read_argv(fields, "entrypoint"),
@@ -70,7 +91,8 @@ fn read_capabilities(fields: &mut Fields<'_>) -> BTreeSet<String> {
             capabilities.insert(name.to_owned());
             fields.store_as(&format!("cap_add.{index}"), name.into());
         } else {
-            let message = "this capability is unknown, or not allowed because it weakens the container's isolation";
+            let message =
+                "this capability is unknown, or not allowed because it weakens the container's isolation";
             fields.problem(&format!("cap_add.{index}"), message, &help);
         }
     }
@@ -165,9 +187,17 @@ fn read_ulimits(fields: &mut Fields<'_>) -> BTreeMap<String, Ulimit> {
             if soft < -1 || hard < -1 {
                 limits.problem(name, "the limit is negative", help);
             } else if rank(soft) > rank(hard) {
-                limits.problem(name, "the soft limit is above the hard limit", "lower `soft`, or raise `hard`");
+                limits.problem(
+                    name,
+                    "the soft limit is above the hard limit",
+                    "lower `soft`, or raise `hard`",
+                );
             } else if name == "nofile" && rank(hard) > NOFILE_MAX {
-                limits.problem(name, "the kernel does not allow so many open files", format!("write at most {NOFILE_MAX}"));
+                limits.problem(
+                    name,
+                    "the kernel does not allow so many open files",
+                    format!("write at most {NOFILE_MAX}"),
+                );
             }
             found.insert(name.to_owned(), Ulimit { soft, hard });
         }

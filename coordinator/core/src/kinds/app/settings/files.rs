@@ -22,7 +22,11 @@ pub struct AppFile {
     pub mode: u32,
 }
 
-pub fn read_files(fields: &mut Fields<'_>, mounts: &mut Mounts, check: impl Fn(&mut Fields<'_>, &str, &str)) -> Vec<AppFile> {
+pub fn read_files(
+    fields: &mut Fields<'_>,
+    mounts: &mut Mounts,
+    check: impl Fn(&mut Fields<'_>, &str, &str),
+) -> Vec<AppFile> {
     fields.list("files", LIST_MAX, "write a list of {path, content, mode}", |file| {
         let path: String = file.required("path", PATH_HELP)?;
         mounts.take(file, "path", &path);
@@ -37,15 +41,21 @@ pub fn read_files(fields: &mut Fields<'_>, mounts: &mut Mounts, check: impl Fn(&
 }
 
 /// The setting `secrets`, as files whose content is one reference.
-pub fn read_secrets(fields: &mut Fields<'_>, mounts: &mut Mounts, platform: Option<&PlatformSpec>) -> Vec<AppFile> {
+pub fn read_secrets(
+    fields: &mut Fields<'_>,
+    mounts: &mut Mounts,
+    platform: Option<&PlatformSpec>,
+) -> Vec<AppFile> {
     let help = "write a list of secret names, or of {source, target, mode}";
     let expand = |name: &serde_json::Value| Ok(mapping([("source", name.clone())]));
     fields.short_list("secrets", LIST_MAX, help, expand, |secret| {
-        let source: Name = secret.required("source", "write the name of an entry in the top-level `secrets`")?;
+        let source: Name =
+            secret.required("source", "write the name of an entry in the top-level `secrets`")?;
         if let Some(mistake) = platform.and_then(|platform| undeclared(&source, platform)) {
             secret.problem("source", mistake.message, mistake.help);
         }
-        let target: Option<String> = secret.get("target", "write an absolute path, or a file name in /run/secrets");
+        let target: Option<String> =
+            secret.get("target", "write an absolute path, or a file name in /run/secrets");
         let key = if target.is_some() { "target" } else { "source" };
         let target = target.unwrap_or_else(|| source.to_string());
         let path = if target.starts_with('/') { target } else { format!("{SECRETS_DIR}/{target}") };

@@ -2,8 +2,8 @@
 
 use muster_model::network::Protocol;
 use muster_model::plan::PortSpec;
-use muster_model::spec::ServiceSpec;
 use muster_model::plan::StopSpec;
+use muster_model::spec::ServiceSpec;
 use muster_model::spec::Span;
 use schemars::JsonSchema;
 use serde::Deserialize;

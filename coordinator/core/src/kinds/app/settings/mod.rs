@@ -204,7 +204,8 @@ fn mapping<const N: usize>(fields: [(&str, Value); N]) -> Map<String, Value> {
 fn check_references(fields: &mut Fields<'_>, key: &str, text: &str, scope: &Scope, platform: &PlatformSpec) {
     let resolved = scope.resolve(text);
     let declared = resolved.secrets.iter().filter_map(|stored| declared_name(stored));
-    let mut mistakes = resolved.mistakes.into_iter().chain(declared.filter_map(|name| undeclared(&name, platform)));
+    let mut mistakes =
+        resolved.mistakes.into_iter().chain(declared.filter_map(|name| undeclared(&name, platform)));
     if let Some(mistake) = mistakes.next() {
         fields.problem(key, mistake.message, mistake.help);
     }

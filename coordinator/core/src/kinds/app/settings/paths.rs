@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::kind::settings::Fields;
 
-pub const PATH_HELP: &str = "write an absolute path of a-z, 0-9, `.`, `_`, `-`, for example /etc/app/app.conf";
+pub const PATH_HELP: &str =
+    "write an absolute path of a-z, 0-9, `.`, `_`, `-`, for example /etc/app/app.conf";
 
 /// The paths at which something is mounted.
 #[derive(Default)]
@@ -13,9 +14,15 @@ pub struct Mounts(BTreeSet<String>);
 impl Mounts {
     /// Checks the path in the field `key`, and reserves it.
     pub fn take(&mut self, fields: &mut Fields<'_>, key: &str, path: &str) {
-        let below = |dir: &str| path.strip_prefix(dir).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        let below =
+            |dir: &str| path.strip_prefix(dir).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         let wrong = syntax_problem(path)
-            .or_else(|| ["/proc", "/sys", "/dev"].into_iter().any(below).then_some("the path is reserved by the system"))
+            .or_else(|| {
+                ["/proc", "/sys", "/dev"]
+                    .into_iter()
+                    .any(below)
+                    .then_some("the path is reserved by the system")
+            })
             .or_else(|| below("/muster").then_some("the path is reserved by Muster"))
             .or_else(|| (!self.0.insert(path.to_owned())).then_some("the path is listed twice"));
         if let Some(wrong) = wrong {

@@ -40,7 +40,9 @@ const FIELDS: &[(&[&str], &str, &str)] = &[
 /// Replaces the generic error for such a field.
 pub fn explain(problem: Problem) -> Problem {
     match FIELDS.iter().find(|(fields, ..)| fields.contains(&problem.path.as_str())) {
-        Some((_, why, help)) => Problem::new(&problem.path, format!("`{}` is not supported: {why}", problem.path), *help),
+        Some((_, why, help)) => {
+            Problem::new(&problem.path, format!("`{}` is not supported: {why}", problem.path), *help)
+        }
         None => problem,
     }
 }

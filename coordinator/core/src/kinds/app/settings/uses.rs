@@ -11,27 +11,34 @@ use crate::kind::settings::Fields;
 pub fn read_uses(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>, networks: &[Name]) -> Vec<Use> {
     let mut seen = BTreeSet::new();
     let expand = |service: &serde_json::Value| Ok(mapping([("service", service.clone())]));
-    fields.short_list("uses", 16, "write a list of service names, or of {service, user, database}", expand, |entry| {
-        let service: Name = entry.required("service", "write the name of a service in this spec")?;
-        let user: Option<String> = entry.get("user", "write the name of one of the service's users");
-        // A claim is merged into the used service before validation, and is checked there.
-        let database: Option<String> = entry.get("database", "write the name of the database to create for this user");
-        let user = user.or(database);
-        if let Some(platform) = platform {
-            match platform.services.get(&service) {
-                None => entry.problem(
-                    "service",
-                    format!("service `{service}` is not defined"),
-                    "name a service in this spec",
-                ),
-                Some(used) => judge_use(entry, &service, used, user.as_deref(), networks),
+    fields.short_list(
+        "uses",
+        16,
+        "write a list of service names, or of {service, user, database}",
+        expand,
+        |entry| {
+            let service: Name = entry.required("service", "write the name of a service in this spec")?;
+            let user: Option<String> = entry.get("user", "write the name of one of the service's users");
+            // A claim is merged into the used service before validation, and is checked there.
+            let database: Option<String> =
+                entry.get("database", "write the name of the database to create for this user");
+            let user = user.or(database);
+            if let Some(platform) = platform {
+                match platform.services.get(&service) {
+                    None => entry.problem(
+                        "service",
+                        format!("service `{service}` is not defined"),
+                        "name a service in this spec",
+                    ),
+                    Some(used) => judge_use(entry, &service, used, user.as_deref(), networks),
+                }
             }
-        }
-        if !seen.insert(service.clone()) {
-            entry.problem("service", format!("`{service}` is listed twice"), "remove one of them");
-        }
-        Some(Use { service, user })
-    })
+            if !seen.insert(service.clone()) {
+                entry.problem("service", format!("`{service}` is listed twice"), "remove one of them");
+            }
+            Some(Use { service, user })
+        },
+    )
 }
 
 fn judge_use(

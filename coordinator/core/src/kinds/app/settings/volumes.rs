@@ -36,7 +36,11 @@ pub fn read_volumes(fields: &mut Fields<'_>, mounts: &mut Mounts) -> Vec<AppVolu
         let from: Option<Name> = volume.get("from", "write the name of the application that has this volume");
         let read_only = volume.get("read_only", "write true or false") == Some(true);
         if seeded && from.is_some() {
-            volume.problem("nocopy", "only a volume's owner can fill it", "set `nocopy` in the owner's volume");
+            volume.problem(
+                "nocopy",
+                "only a volume's owner can fill it",
+                "set `nocopy` in the owner's volume",
+            );
         }
         if read_only && !volume.has("from") {
             let help = "write {name, path, from, read_only} to read another service's volume, or use `files`";
@@ -55,14 +59,18 @@ fn expand(entry: &Value) -> Result<Map<String, Value>, String> {
     let (name, path, options) = (parts.next().unwrap_or_default(), parts.next(), parts.next());
     let Some(path) = path else { return Err("a volume needs a name and a path".to_owned()) };
     if name.ends_with("/docker.sock") {
-        return Err("the Docker socket cannot be mounted, because it gives full control of the host; to route \
+        return Err(
+            "the Docker socket cannot be mounted, because it gives full control of the host; to route \
             requests to containers, use `routes` and `kind: gateway`"
-            .to_owned());
+                .to_owned(),
+        );
     }
     if name.starts_with(['/', '.', '~']) {
-        return Err("host paths cannot be mounted, because a member can run on any host; use a named volume for \
+        return Err(
+            "host paths cannot be mounted, because a member can run on any host; use a named volume for \
             data, and `files` for configuration"
-            .to_owned());
+                .to_owned(),
+        );
     }
     let mut volume = mapping([("name", name.into()), ("path", trimmed(path).into())]);
     for option in options.into_iter().flat_map(|options| options.split(',')) {
@@ -86,7 +94,11 @@ pub fn check_shared(name: &Name, settings: &Settings, platform: &PlatformSpec) -
     }
     if settings.replicas > 1 && !settings.volume_owners().is_empty() {
         let message = "a service that mounts another service's volume must have one replica";
-        problems.push(Problem::new("replicas", message, "write `replicas: 1`, or keep shared files in `kind: s3`"));
+        problems.push(Problem::new(
+            "replicas",
+            message,
+            "write `replicas: 1`, or keep shared files in `kind: s3`",
+        ));
     }
     problems
 }
@@ -102,13 +114,18 @@ fn owner_problem(
         return at_from("a service cannot share a volume with itself".to_owned(), "remove `from`");
     }
     let Some(settings) = application(owner, platform) else {
-        return at_from(format!("there is no application `{owner}`"), "name a service of `kind: app` in this spec");
+        return at_from(
+            format!("there is no application `{owner}`"),
+            "name a service of `kind: app` in this spec",
+        );
     };
     if settings.own_volumes().all(|own| own.name != *volume) {
-        let help = match settings.volumes.iter().find(|other| other.name == *volume).and_then(|it| it.from.as_ref()) {
-            Some(first) => format!("write `from: {first}`, which owns it"),
-            None => format!("add it to services.{owner}.volumes"),
-        };
+        let help =
+            match settings.volumes.iter().find(|other| other.name == *volume).and_then(|it| it.from.as_ref())
+            {
+                Some(first) => format!("write `from: {first}`, which owns it"),
+                None => format!("add it to services.{owner}.volumes"),
+            };
         return Some(("name", format!("`{owner}` has no volume `{volume}` of its own"), help));
     }
     if settings.replicas > 1 {

@@ -46,10 +46,12 @@ fn run(platform: &Platform) -> Result<Value> {
     step("apply", || platform.apply(&spec))?;
 
     let status = platform.status()?;
-    let edge = status.services.iter().find(|service| service.kind.as_str() == "gateway").context("no gateway")?;
+    let edge =
+        status.services.iter().find(|service| service.kind.as_str() == "gateway").context("no gateway")?;
     let hosts = platform.hosts()?;
     let runs_it = |name: &str| edge.members.iter().any(|member| member.host.as_str() == name);
-    let gateways: Vec<Ipv4Addr> = hosts.iter().filter(|host| runs_it(host.name())).map(|host| host.address()).collect();
+    let gateways: Vec<Ipv4Addr> =
+        hosts.iter().filter(|host| runs_it(host.name())).map(|host| host.address()).collect();
     let gateway = *gateways.first().context("no gateway member")?;
     pebble.resolve_to(gateway)?;
     let client = pebble.client();
@@ -80,7 +82,9 @@ fn run(platform: &Platform) -> Result<Value> {
         })?;
     }
     step("WordPress has its data", || shows(BLOG, &[], TITLE))?;
-    let page = step("Miniflux has its data and accepts writes", || browse(&pebble, gateway, &dir, "After the failover"))?;
+    let page = step("Miniflux has its data and accepts writes", || {
+        browse(&pebble, gateway, &dir, "After the failover")
+    })?;
     ensure!(page.contains("Before the failover"), "the first category is lost: {page}");
 
     for service in ["feeds", "blog", "site", "feeds-db", "blog-db", edge.name.as_str()] {
@@ -93,17 +97,25 @@ fn run(platform: &Platform) -> Result<Value> {
 fn import(platform: &Platform, pebble: &Pebble, dir: &Path) -> Result<String> {
     let mut command = platform.cli.command(&["import", "compose", "miniflux.yaml", "compose.yaml", "--ha"]);
     command.args(["--host", "feeds=feeds.example.test", "--host", "blog=blog.example.test"]);
-    let output = command.args(["--acme-email", "ops@example.test", "--generate-secrets"]).current_dir(dir).output()?;
+    let output =
+        command.args(["--acme-email", "ops@example.test", "--generate-secrets"]).current_dir(dir).output()?;
     ensure!(output.status.success(), "import: {}", String::from_utf8_lossy(&output.stderr));
     let spec = String::from_utf8(output.stdout)?;
-    let acme = spec.lines().find(|line| line.starts_with("    acme: {")).with_context(|| format!("no ACME in {spec}"))?;
+    let acme = spec
+        .lines()
+        .find(|line| line.starts_with("    acme: {"))
+        .with_context(|| format!("no ACME in {spec}"))?;
     Ok(spec.replace(acme, &format!("    acme: {}", pebble.acme()?)))
 }
 
 /// Logs in to Miniflux and adds a category. Returns the text of the page that lists them.
 fn browse(pebble: &Pebble, gateway: Ipv4Addr, dir: &Path, category: &str) -> Result<String> {
     let mut command = Command::new("/usr/bin/python3");
-    command.arg("browser.py").arg(gateway.to_string()).arg(pebble.root()).args([FEEDS, category, "miniflux.png"]);
+    command.arg("browser.py").arg(gateway.to_string()).arg(pebble.root()).args([
+        FEEDS,
+        category,
+        "miniflux.png",
+    ]);
     let output = command.current_dir(dir).stdin(File::open(dir.join("password"))?).output()?;
     ensure!(output.status.success(), "browser: {}", String::from_utf8_lossy(&output.stderr));
     let page = String::from_utf8(output.stdout)?;
