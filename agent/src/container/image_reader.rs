@@ -58,7 +58,7 @@ impl<'a> ImageReader<'a> {
             match first_entry(&archive.0).map_err(unreadable)? {
                 Entry::Text(text) => return Ok(text),
                 Entry::Link(target) => {
-                    current = current.parent().unwrap_or_else(|| Path::new("/")).join(target)
+                    current = current.parent().unwrap_or_else(|| Path::new("/")).join(target);
                 }
             }
         }

@@ -31,7 +31,7 @@ pub fn chains(rules: &[PortRule]) -> String {
         let on_host = format!("iifname != \"lo\" ct direction original {protocol} dport {published}");
         match allow.published.ip() {
             IpAddr::V4(own) if own.is_unspecified() => {
-                input.extend([format!("{on_host} meta nfproto ipv4 {others}")])
+                input.extend([format!("{on_host} meta nfproto ipv4 {others}")]);
             }
             IpAddr::V4(own) => input.extend([format!("{on_host} ip daddr {own} {others}")]),
             IpAddr::V6(_) => input.extend([

@@ -217,7 +217,8 @@ fn published(service: &ServiceSpec) -> Vec<SocketAddr> {
         return ports.map(|port| SocketAddr::from(([0, 0, 0, 0], port))).to_vec();
     }
     // The file is read without its kinds, so ports may be in any spelling.
-    let entries = ports.map(|ports| ports.as_array().map_or(std::slice::from_ref(ports), Vec::as_slice));
+    let entries =
+        ports.map(|ports| ports.as_array().map_or_else(|| std::slice::from_ref(ports), Vec::as_slice));
     let address = |entry: &serde_json::Value| {
         let port = entry.as_object().cloned().or_else(|| muster_spec::expand_port(entry).ok())?;
         let protocol = port.get("protocol").and_then(|name| name.as_str()).unwrap_or("tcp");

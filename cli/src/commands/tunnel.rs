@@ -142,6 +142,7 @@ async fn open(
     let view = decode(&View { json: opened })?;
     let (session, accepted) = mpsc::channel(1);
     let console = console.clone();
+    #[expect(clippy::disallowed_methods, reason = "ends with its stream, and reports its own error")]
     tokio::spawn(async move {
         let from = from.map_while(|message| Some(message.ok()?.frame));
         let refused = |why: &str| console.note(format!("warning: {}", clean(why)));

@@ -24,10 +24,8 @@ const OTHERS: &[&str] = &[
     "redis-next",
     "valkey",
 ];
-/// Large images that only the scenarios in `USES` get.
-const ON_REQUEST: &[&str] = &["drivers", "miniflux", "nginx", "traefik", "wordpress"];
 
-/// What scenarios use besides `COMMON`, by the start of their names. All matching lines apply.
+/// What scenarios use besides `COMMON`, by the start of their names. All matching lines apply. Large images are listed only here.
 const USES: &[(&str, &[&str])] = &[
     ("rolling-update", &["postgres-before"]),
     ("broken-image", &["postgres-broken"]),
@@ -85,10 +83,10 @@ mod tests {
             entries.into_iter().flatten().flatten().filter(|entry| entry.path().join("Dockerfile").exists());
         let recipes: BTreeSet<String> =
             recipes.map(|entry| entry.file_name().into_string().unwrap()).collect();
-        let listed = [COMMON, OTHERS, ON_REQUEST].concat();
-        assert_eq!(recipes, listed.iter().map(|name| (*name).to_owned()).collect());
-        for (start, images) in USES {
-            assert!(images.iter().all(|image| listed.contains(image)), "{start}");
+        let listed: Vec<_> =
+            [COMMON, OTHERS].into_iter().chain(USES.iter().map(|(_, images)| *images)).flatten().collect();
+        assert_eq!(recipes, listed.iter().map(|name| (**name).to_owned()).collect());
+        for (start, _) in USES {
             let mut scenarios = crate::run::TABLES.iter().flat_map(|table| table.scenarios);
             assert!(scenarios.any(|scenario| scenario.name.starts_with(start)), "{start}");
         }

@@ -79,7 +79,7 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::hosts::replacement::SCENARIOS, prepare: s::postgres::bootstrap::prepare },
     Table { scenarios: s::apps::platform::SCENARIOS, prepare: s::apps::platform::prepare },
     Table { scenarios: s::apps::images::SCENARIOS, prepare: s::apps::images::prepare },
-    Table { scenarios: s::apps::jobs::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::apps::jobs::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::apps::secrets::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::apps::real::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::gateway::SCENARIOS, prepare: s::gateway::prepare },

@@ -1,4 +1,4 @@
-//! Selects the scenarios of a test run: the PostgreSQL platform always, and one more platform by commit.
+//! Selects the scenarios of a test run: the PostgreSQL platform, an app and the gateway always, and one more platform by commit.
 
 use anyhow::{Context, Result};
 
@@ -36,7 +36,13 @@ pub const TURNS: &[&str] = &[
     "s3-wide",
     "kill-host",
     "s3-console",
+    "gateway-load",
+    "app-jobs",
+    "stable-name",
 ];
+
+/// Part of every run, each on a small platform of its own.
+const ALWAYS: &[&str] = &["app-secrets", "gateway"];
 
 /// Runs in place of a second platform when the commit's scenario uses the first one.
 const INSTALLATION: &str = "platform-create";
@@ -75,7 +81,8 @@ impl Selection {
         let turn = TURNS[number.with_context(|| format!("{commit} is not a commit hash"))? % TURNS.len()];
         let has = |table: &Table, name: &str| table.scenarios.iter().any(|scenario| scenario.name == name);
         let second = if has(&TABLES[0], turn) { INSTALLATION } else { turn };
-        let tables = std::iter::once(&TABLES[0]).chain(TABLES.iter().find(|table| has(table, second)));
+        let selected = |table: &&Table| [second].iter().chain(ALWAYS).any(|name| has(table, name));
+        let tables = std::iter::once(&TABLES[0]).chain(TABLES.iter().filter(selected));
         let wanted = |scenario: &&Scenario| scenario.in_ci || scenario.name == turn;
         Ok(tables.flat_map(|table| table.scenarios).filter(wanted).map(|scenario| scenario.name).collect())
     }

@@ -141,9 +141,9 @@ fn names(services: &[Name]) -> String {
 
 fn done(app: &App, result: &serde_json::Value, text: &str) -> Result<Exit> {
     if app.console.is_json() {
-        app.console.json(result)?
+        app.console.json(result)?;
     } else {
-        app.console.say(text)?
+        app.console.say(text)?;
     }
     Ok(Exit::Ok)
 }

@@ -45,7 +45,7 @@ pub fn normalize(service: &mut Node) -> Result<(), Error> {
         match &node.value {
             Value::Scalar(_) if ONE_OR_MORE.contains(&key) => node.value = Value::List(vec![node.clone()]),
             Value::Scalar(_) if key == "build" => {
-                node.value = Value::Map(vec![("context".to_owned(), node.clone())])
+                node.value = Value::Map(vec![("context".to_owned(), node.clone())]);
             }
             Value::List(_) if KEYED.contains(&key) => to_map(node)?,
             Value::Scalar(_) if KEYED.contains(&key) => return expected("a list or a mapping"),

@@ -77,7 +77,7 @@ pub fn report(cx: &mut Context<'_>, services: &[&Node]) {
             }
             Some((_, level, advice)) => cx.report.note(*level, &node.origin, advice),
             None if key.starts_with("x-") => {
-                cx.report.left_out(&node.origin, "an extension for another tool")
+                cx.report.left_out(&node.origin, "an extension for another tool");
             }
             None => cx
                 .report

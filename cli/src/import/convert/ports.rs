@@ -17,7 +17,7 @@ pub fn read(cx: &mut Context<'_>, service: &Node, app: &mut App) {
             match node.descendants().iter().any(|part| part.raw().is_some_and(marks::has_marks)) {
                 true => cx.report.todo(&node.consume().origin, "the port is incomplete; add it to `ports`"),
                 false => {
-                    cx.report.fail(&node.origin, "invalid port", "write [[ADDRESS:]HOST_PORT:]PORT[/udp]")
+                    cx.report.fail(&node.origin, "invalid port", "write [[ADDRESS:]HOST_PORT:]PORT[/udp]");
                 }
             }
             continue;

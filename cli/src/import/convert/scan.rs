@@ -208,7 +208,7 @@ fn pair_at(masked: &str, key: Range<usize>) -> Option<Pair> {
     let is_query = before.ends_with(['?', '&']);
     let value = match quote {
         Some(quote) => start + 1..run(masked, start + 1, |c| c != quote && c != '\n'),
-        None => start..run(masked, start, |c| !ends_word(c) && !";<".contains(c) && !(is_query && c == '&')),
+        None => start..run(masked, start, |c| !(ends_word(c) || ";<".contains(c) || is_query && c == '&')),
     };
     Some(Pair { key, value, quoted: quote.is_some() })
 }

@@ -143,7 +143,7 @@ fn add(cx: &mut Context<'_>, node: &Node, mount: &Mount, app: &mut App) {
             volume(app, origin, format!("{}:{}", origin.service, mount.target), &mount.target, mount);
         }
         MountKind::Volume => {
-            volume(app, origin, marks::plain(&mount.source), &marks::plain(&mount.source), mount)
+            volume(app, origin, marks::plain(&mount.source), &marks::plain(&mount.source), mount);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Both ends of a tunnel, between real sockets on loopback.
 
+#![expect(clippy::disallowed_methods, reason = "tests await these tasks themselves")]
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 

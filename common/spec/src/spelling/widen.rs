@@ -104,7 +104,7 @@ fn value_schemas(mapping: &mut Value) -> Vec<&mut Value> {
         match keyword.as_str() {
             "additionalProperties" => found.push(value),
             "patternProperties" => {
-                found.extend(value.as_object_mut().into_iter().flat_map(|all| all.values_mut()))
+                found.extend(value.as_object_mut().into_iter().flat_map(|all| all.values_mut()));
             }
             _ => {}
         }

@@ -171,6 +171,10 @@ fn begin(
         }
         OperationKind::Stop | OperationKind::Start => {
             let row = state.services.get_mut(service).ok_or_else(|| unknown("service", service))?;
+            if row.stopped && *kind == OperationKind::Start {
+                // It starts at the newest revision, whose prerequisites a cancelled update would never meet.
+                row.held = None;
+            }
             row.stopped = *kind == OperationKind::Stop;
             if row.stopped {
                 let started = state.members.of(service).filter(|(_, row)| row.is_planned() && row.started);
@@ -178,6 +182,10 @@ fn begin(
                 let stop = |(member, _)| [Act::Stop { member }, Act::Pend { member, rendering: None }];
                 let stops = started.flat_map(stop).collect();
                 acts::all(state, &[(service.clone(), stops)], meta)?;
+                // A retired member on a lost host must not make the service count as running.
+                let retired =
+                    state.members.values_mut().filter(|row| row.is_of(service) && !row.is_planned());
+                retired.for_each(|row| row.started = false);
             }
             Ok(Vec::new())
         }

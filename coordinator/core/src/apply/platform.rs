@@ -7,6 +7,7 @@ use muster_model::ids::{LogIndex, Name, Revision};
 use muster_model::spec::{PlatformSpec, SPEC_FORMAT, ServiceSpec};
 
 use super::{Refusal, event, reason, refusals, unfit};
+use crate::model::claims;
 use crate::state::command::{LogMeta, Rejected};
 use crate::state::format;
 use crate::state::{JobState, PREVIOUS_KEPT, Pins, Platform, Service, State};
@@ -93,7 +94,10 @@ pub fn apply_spec(
 /// A new revision, unless nothing changed.
 pub fn set_spec(service: &mut Service, written: &ServiceSpec, index: LogIndex) {
     if *service.spec != *written {
+        // Another service's claim must not resume an update that an operator cancelled.
+        let stays_held = service.is_held() && claims::differ_only_in_claims(&service.spec, written);
         add_revision(service, written, index);
+        service.held = stays_held.then_some(service.revision);
     }
 }
 

@@ -47,5 +47,7 @@ pub fn source(state: &State, owner: &Name, role: &Name) -> Option<(Revision, Ser
 #[must_use]
 pub fn release(owner: &Service, job: &ServiceSpec) -> String {
     let settings = owner.spec.settings.iter().filter(|(key, _)| !matches!(key.as_str(), "replicas" | "jobs"));
-    hash_of(&(settings.collect::<Vec<_>>(), &job.settings, owner.pins.replaced(owner.revision)))
+    let contents = owner.pins.replaced(owner.revision);
+    // After a rollback, the operator may have undone the migration, so an earlier success does not count.
+    hash_of(&(settings.collect::<Vec<_>>(), &job.settings, contents, owner.rolled_back))
 }

@@ -74,3 +74,9 @@ pub fn carried_over(earlier: &ServiceSpec, present: &ServiceSpec) -> ServiceSpec
     };
     spec
 }
+
+/// Whether two specs of a provider differ in their claims and in nothing else.
+#[must_use]
+pub fn differ_only_in_claims(earlier: &ServiceSpec, present: &ServiceSpec) -> bool {
+    earlier != present && carried_over(earlier, present) == *present
+}

@@ -54,7 +54,7 @@ impl<'a> AllLinks<'a> {
         let rendered = |path: &str| rendering.rendered.files.iter().find(|file| file.path == path);
         links.files.retain(|file| rendered(&file.path).is_none());
         links.addresses.retain(|link| member.addresses.iter().any(|own| own.network == link.network));
-        if let Some(hosts) = rendered(NAMES).and(rendered(HOSTS)) {
+        if let Some(hosts) = rendered(NAMES).and_then(|_| rendered(HOSTS)) {
             links
                 .files
                 .push(FileSpec { content: renamed(&hosts.content, &links.addresses), ..hosts.clone() });

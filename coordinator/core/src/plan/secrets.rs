@@ -70,7 +70,10 @@ pub fn removal_refusal(state: &State, name: &Name) -> Option<String> {
     let needs = |it: &Rendering| super::of_member(&it.rendered, it.guard.as_deref()).contains(&stored);
     let mut planned = state.members.values().filter(|member| member.is_planned());
     let user = planned.find(|member| member.rendering.iter().chain(&member.pending).any(needs))?;
-    Some(format!("secret `{name}` is still used by {}; try again when its update has finished", user.slot))
+    Some(format!(
+        "secret `{name}` is still used by {}; try again after its update or, for a job, its next run",
+        user.slot
+    ))
 }
 
 fn of_service(state: &State, name: &Name, service: &Service) -> Vec<SecretView> {

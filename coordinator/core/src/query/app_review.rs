@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use muster_model::ids::Name;
-use muster_model::plan::OPTIONS_FEATURE;
+use muster_model::plan::LINKS_FEATURE;
 use muster_model::spec::{PlatformSpec, SecretSpec, ServiceSpec, declared_secret};
 use muster_model::view::{PlanSection, PlanView};
 use muster_spec::Places;
@@ -12,8 +12,9 @@ use crate::facts::kind_of;
 use crate::facts::secrets::users_of;
 use crate::kind::Configurable;
 use crate::kinds::kind;
+use crate::placement::agents::{is_too_old, lacks};
 use crate::placement::shared_volumes::separated;
-use crate::state::{Member, State};
+use crate::state::State;
 
 fn configurable(spec: &ServiceSpec) -> Option<&'static dyn Configurable> {
     kind(spec.kind.as_str())?.configurable()
@@ -86,16 +87,20 @@ fn shared_volumes(state: &State, after: &State, name: &Name, places: &Places, vi
     }
 }
 
-/// An agent of 0.1 would get no host plan at all while one of its members has container options.
+/// An agent of 0.1 would get no host plan at all while one of its members has container options or an allow-list.
 fn old_agents(after: &State, name: &Name, places: &Places, view: &mut PlanView) {
-    let has_options = |member: &&Member| {
-        member.rendering.iter().chain(&member.pending).any(|it| !it.rendered.options.is_default())
-    };
     let members = after.family(name).flat_map(|(name, _)| after.members_of(name).into_values());
-    let hosts =
-        members.map(|(_, member)| member).filter(has_options).filter_map(|it| after.hosts.get(&it.host));
-    let old =
-        hosts.filter(|host| !host.facts.agent_version.is_empty() && !host.facts.supports(OPTIONS_FEATURE));
+    let row = after.services.get(name);
+    let refers = row
+        .and_then(|row| Some(kind_of(row)?.configurable()?.requires(&row.spec)))
+        .is_some_and(|it| !it.is_empty());
+    let old = members.filter_map(|(_, member)| {
+        // `${uses:db.host}` and `.port` name an address that only a newer agent provides.
+        after
+            .hosts
+            .get(&member.host)
+            .filter(|host| is_too_old(host, member) || (refers && lacks(host, LINKS_FEATURE)))
+    });
     for host in old.map(|host| &host.name).collect::<BTreeSet<_>>() {
         let message =
             format!("the settings of `{name}` need an agent of Muster 0.2.0 or later on host {host}");

@@ -92,7 +92,7 @@ fn a_running_app_keeps_its_container_until_the_secret_of_its_update_is_set() {
     world.run_until("it serves", |state| serves(state, "web"));
     let next = with_secrets(&json!({ "web": app(json!({ "secrets": ["smtp"] })) }));
     assert_eq!(plan_of(&world, &next).changes[0].mark, "+/-");
-    assert_eq!(recreated(&mut world, |world| drop(world.apply_spec(&next))), [""; 0]);
+    assert_eq!(recreated(&mut world, |world| _ = world.apply_spec(&next)), [""; 0]);
     assert_eq!(recreated(&mut world, |world| set(world, "smtp")), ["web"]);
 }
 
@@ -239,4 +239,53 @@ fn a_rebuilt_or_adopted_app_keeps_its_secrets_and_its_containers() {
     world.must(CommandKind::AdoptService(Box::new(found)));
     assert!(world.state.spec().unwrap().secrets[&name("smtp")].external);
     assert_eq!(render.look(&world.state, world.now), []);
+}
+
+/// Makes a host report an agent of 0.1.
+fn report_old_agent(world: &mut World, number: usize) {
+    let (host, row) = world.state.hosts.clone().into_iter().nth(number).unwrap();
+    let facts = HostFacts { agent_version: "0.1.0".to_owned(), features: Vec::new(), ..(*row.facts).clone() };
+    let (facts, boot, engine) = (Arc::new(facts), row.boot.clone().unwrap(), row.engine);
+    world.must(CommandKind::HostFacts { host, boot, facts, engine, conditions: Vec::new() });
+}
+
+#[test]
+fn a_later_member_with_options_is_not_placed_on_an_agent_of_0_1() {
+    let mut world = upgraded(1);
+    world.apply_spec(&spec(json!({ "web": app(json!({ "init": true })), "plain": app(json!({})) })));
+    world.run_until("both serve", |state| serves(state, "web") && serves(state, "plain"));
+    let fits = |state: &State, service: &str| {
+        let service = name(service);
+        let layout = crate::facts::layout_of(&service, &state.services[&service]).unwrap();
+        crate::placement::scheduler::choose(state, &service, &layout, 2).is_ok()
+    };
+    assert!(fits(&world.state, "web"));
+    report_old_agent(&mut world, 0);
+    assert!(!fits(&world.state, "web") && fits(&world.state, "plain"));
+}
+
+#[test]
+fn a_published_port_is_refused_on_an_agent_of_0_1() {
+    let mut world = upgraded(1);
+    report_old_agent(&mut world, 0);
+    let publish = json!({ "port": 6000, "allow": ["192.0.2.0/24"] });
+    let cache = json!({ "kind": "redis", "mode": "single", "tls": "required", "publish": publish });
+    let refusals = plan_of(&world, &spec(json!({ "cache": cache }))).refusals;
+    assert!(refusals.iter().any(|one| one.message.contains("need an agent of Muster 0.2.0")), "{refusals:?}");
+}
+
+#[test]
+fn a_rollback_to_a_reference_to_a_removed_service_is_refused() {
+    let mut world = upgraded(1);
+    let client = app(json!({ "uses": ["api"], "env": { "API": "${uses:api.host}" } }));
+    for web in [client, app(json!({}))] {
+        world.apply_spec(&spec(json!({ "api": app(json!({})), "web": web })));
+        world.run_for(Millis::seconds(30));
+    }
+    let refusal = |state: &State| {
+        crate::reconcile::rollback_refusal(state, &name("web"), &crate::state::OperationKind::Rollback)
+    };
+    assert_eq!(refusal(&world.state), None);
+    world.state.services.remove(&name("api"));
+    assert!(refusal(&world.state).unwrap().contains("`api`"));
 }

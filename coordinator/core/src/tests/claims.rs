@@ -1,5 +1,6 @@
 //! Apps claim users and databases in the services that they use.
 
+use muster_model::ids::Revision;
 use muster_model::view::{Diagnostic, PlanView};
 use muster_spec::Parsed;
 
@@ -155,4 +156,18 @@ fn an_adopted_app_brings_its_claim_and_an_adopted_provider_keeps_its_claims() {
         })));
         assert_eq!(part(&world, Some("shop"), "database").as_deref(), Some("shop"), "{adopted}");
     }
+}
+
+#[test]
+fn a_new_claim_neither_resumes_a_cancelled_update_nor_hides_it_from_a_rollback() {
+    let (mut world, db) = (world(), name("db"));
+    apply_file(&mut world, &file("kind: postgres", &[]));
+    let changed = "kind: postgres, resources: {memory: 2GiB}";
+    apply_file(&mut world, &file(changed, &[]));
+    world.state.services.get_mut(&db).unwrap().held = Some(Revision(2));
+    apply_file(&mut world, &file(changed, &["database: shop"]));
+    let row = &world.state.services[&db];
+    assert_eq!((row.revision, row.is_held()), (Revision(3), true));
+    let target = crate::reconcile::rollback_of(&world.state, &db);
+    assert_eq!(target, crate::state::OperationKind::RollbackTo { revision: Revision(1) });
 }

@@ -350,3 +350,15 @@ fn stored_jobs_drains_and_stops_are_read_and_written_without_loss() {
         assert_eq!(encode_command(&decode_command(line).unwrap()), line);
     }
 }
+
+#[test]
+fn a_revision_that_is_applied_again_after_its_rollback_is_migrated_again() {
+    let mut world = migrated(&json!({}));
+    world.apply_services(migrating("web:2", &json!({})));
+    world.run_until("updated", |state| is_at(state, "web", "web:2", 1));
+    world.request("web", rollback_of(&world.state, &name("web")));
+    world.run_until("rolled back", |state| is_at(state, "web", "web:1", 1));
+    world.apply_services(migrating("web:2", &json!({})));
+    world.run_until("updated again", |state| is_at(state, "web", "web:2", 1));
+    assert_eq!(runs(&world), ["web:1", "web:2", "web:2"]);
+}

@@ -62,7 +62,7 @@ fn addresses_of(world: &World, service: &str) -> Vec<Ipv4Addr> {
 fn links_need_the_format_and_the_agent_and_change_no_rendering() {
     for agents_first in [false, true] {
         let mut world = world_of(3, services(&["pg-main"]));
-        let raise = |world: &mut World| drop(world.must(CommandKind::RaiseFormat { to: PINS_FORMAT }));
+        let raise = |world: &mut World| _ = world.must(CommandKind::RaiseFormat { to: PINS_FORMAT });
         let mut steps: [fn(&mut World); 2] = [raise, upgrade_agents];
         steps.rotate_left(usize::from(agents_first));
         steps[0](&mut world);

@@ -117,3 +117,39 @@ fn databases_older_formats_and_restarts_of_a_stopped_service_are_refused() {
     assert_eq!(code(&world, "web", OperationKind::Restart { slot: None }).unwrap(), "service-stopped");
     assert_eq!(code(&world, "web", OperationKind::Start), None);
 }
+
+#[test]
+fn a_member_on_a_lost_host_does_not_let_the_old_revision_start_before_the_migration() {
+    let jobs = json!({ "jobs": { "migrate": { "command": ["migrate"], "run": "before-rollout" } } });
+    let mut world = World::for_apps(3);
+    world.apply_services(services("web:1", &jobs));
+    world.run_until("ready", |state| is_at(state, "web", "web:1", 2));
+    world.down(world.host_of_first("web"));
+    world.rounds(20);
+    assert!(world.state.members.of(&name("web")).any(|(_, row)| !row.is_planned()));
+    stop(&mut world);
+    world.programs.exit = None;
+    world.apply_services(services("web:2", &jobs));
+    world.request("web", OperationKind::Start);
+    world.rounds(20);
+    assert!(images(&world.state, "web").is_empty());
+    world.programs.exit = Some(0);
+    world.run_until("ready", |state| is_at(state, "web", "web:2", 2));
+}
+
+#[test]
+fn a_start_resumes_a_rollout_that_was_cancelled_before_the_stop() {
+    let jobs = json!({ "jobs": { "migrate": { "command": ["migrate"], "run": "before-rollout" } } });
+    let mut world = World::for_apps(3);
+    world.apply_services(services("web:1", &jobs));
+    world.run_until("ready", |state| is_at(state, "web", "web:1", 2));
+    world.programs.exit = Some(1);
+    world.apply_services(services("web:2", &jobs));
+    world.await_pause("web");
+    world.steer_holder("web", crate::state::command::Verb::Cancel);
+    world.rounds(4);
+    stop(&mut world);
+    world.programs.exit = Some(0);
+    world.request("web", OperationKind::Start);
+    world.run_until("ready", |state| is_at(state, "web", "web:2", 2));
+}

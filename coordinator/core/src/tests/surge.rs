@@ -278,3 +278,13 @@ fn backends_follow_health_but_are_not_emptied_by_a_lack_of_reports() {
         assert_eq!(slots(&world.state), left);
     }
 }
+
+#[test]
+fn a_rollback_does_not_restore_a_route_that_another_service_has() {
+    let mut world = running(2, &json!({}));
+    let mut moved = services("web:1", &json!({ "routes": [] }));
+    moved["shop"] = services("shop:1", &json!({}))["web"].clone();
+    world.apply_services(moved);
+    let why = crate::reconcile::rollback_refusal(&world.state, &name("web"), &OperationKind::Rollback);
+    assert!(why.unwrap().starts_with("shop.example.com is now routed to `shop`"));
+}

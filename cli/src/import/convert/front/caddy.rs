@@ -160,7 +160,7 @@ impl Reader<'_, '_> {
                     for option in &directive.block {
                         match &option.words[..] {
                             [name, email] if name == "email" => {
-                                self.email = Some((marks::plain(email), option.origin.clone()))
+                                self.email = Some((marks::plain(email), option.origin.clone()));
                             }
                             _ => self.skipped.push((option.origin.clone(), false)),
                         }
@@ -237,12 +237,12 @@ impl Reader<'_, '_> {
                     }
                 }
                 ("tls", [email]) if email.contains('@') => {
-                    self.email = Some((marks::plain(email), directive.origin.clone()))
+                    self.email = Some((marks::plain(email), directive.origin.clone()));
                 }
                 ("header", _) => {}
                 _ if name.starts_with('@') => {}
                 _ if OPTIONAL.contains(&name.as_str()) => {
-                    self.skipped.push((directive.origin.clone(), name == "redir"))
+                    self.skipped.push((directive.origin.clone(), name == "redir"));
                 }
                 _ => return None,
             }

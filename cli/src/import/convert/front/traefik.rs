@@ -93,7 +93,7 @@ pub fn read_static(cx: &mut Context<'_>, service: &Node, front: &mut Front) {
         for (index, word) in words.iter().enumerate().filter(|(_, word)| word.starts_with("--")) {
             let next =
                 words.get(index + 1).filter(|next| !next.starts_with('-')).map_or("true", String::as_str);
-            let (key, value) = word[2..].split_once('=').unwrap_or((&word[2..], next));
+            let (key, value) = word[2..].split_once('=').unwrap_or_else(|| (&word[2..], next));
             let line = command.items().get(index).unwrap_or(command).origin.line;
             entries.push(
                 key,

@@ -117,3 +117,15 @@ fn a_secret_must_be_declared_and_cannot_be_an_argument() {
         assert_eq!(wrong_at(&scene(settings)), [path]);
     }
 }
+
+#[test]
+fn shell_variables_named_like_references_stay_literal() {
+    let script = "echo ${uses:-none} ${uses:0:3}";
+    let command = json!(["sh", "-c", format!("{script} ${{secret:-none}}")]);
+    let scene = scene(
+        json!({ "command": command, "env": { "A": script }, "files": [{ "path": "/a", "content": script }] }),
+    );
+    assert_eq!(wrong_at(&scene), [""; 0]);
+    let rendered = scene.render(0);
+    assert_eq!((rendered.env["A"].as_str(), rendered.files[0].content.as_str()), (script, script));
+}

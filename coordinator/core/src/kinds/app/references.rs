@@ -21,7 +21,18 @@ const SHOWN_MAX: usize = 80;
 
 /// Whether a text contains a reference, valid or not.
 pub fn has_reference(text: &str) -> bool {
-    text.contains(SECRET) || text.contains(USES)
+    text.contains(SECRET) || text.split(USES).skip(1).any(begins_with_name)
+}
+
+/// Whether a command contains a reference, and not only shell syntax such as `${secret:-none}`.
+pub fn command_has_reference(word: &str) -> bool {
+    [SECRET, USES].iter().any(|opening| word.split(opening).skip(1).any(begins_with_name))
+}
+
+/// Tells the rest of a reference from a shell's `${uses:-default}` or `${uses:0:3}`.
+fn begins_with_name(rest: &str) -> bool {
+    rest.starts_with(|c: char| c.is_ascii_alphabetic())
+        || rest.split_once('.').is_some_and(|(name, _)| Name::new(name).is_ok())
 }
 
 /// The services that a text refers to.
@@ -94,7 +105,10 @@ impl Resolved {
                     self.literal.push_str(rest);
                 }
                 None => {
-                    self.refuse(format!("`{service}` has an invalid connection string"), "check its settings")
+                    self.refuse(
+                        format!("`{service}` has an invalid connection string"),
+                        "check its settings",
+                    );
                 }
             }
         }
@@ -132,7 +146,8 @@ impl Scope {
         while let Some(start) = rest.find("${") {
             resolved.literal.push_str(&rest[..start]);
             rest = &rest[start..];
-            let Some(opening) = [SECRET, USES].into_iter().find(|opening| rest.starts_with(opening)) else {
+            let uses = rest.strip_prefix(USES).is_some_and(begins_with_name).then_some(USES);
+            let Some(opening) = rest.starts_with(SECRET).then_some(SECRET).or(uses) else {
                 resolved.literal.push_str("${");
                 rest = &rest[2..];
                 continue;

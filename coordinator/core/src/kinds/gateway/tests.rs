@@ -217,3 +217,14 @@ fn neither_routes_nor_acme_change_the_container() {
     let without = render::render(&spec(r#"{"kind":"gateway"}"#), &Routing::default());
     assert_eq!(with.container_hash(), without.container_hash());
 }
+
+#[test]
+fn trusted_proxies_limit_the_routes_that_repeat_them() {
+    let ranges: Vec<String> = (0..250).map(|index| format!("10.{index}.0.0/16")).collect();
+    let edge = format!("  edge: {{ kind: gateway, trusted_proxies: [{}] }}\n", ranges.join(", "));
+    for (count, refusals) in [(24, 0), (25, 1)] {
+        let route = |index| format!("{{ host: h{index}.example, rate_limit: {{ average: 5 }} }}");
+        let routes: Vec<String> = (0..count).map(route).collect();
+        assert_eq!(diagnostics(&format!("{edge}{}", web(&routes.join(", ")))).len(), refusals);
+    }
+}

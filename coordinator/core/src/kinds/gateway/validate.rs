@@ -17,6 +17,8 @@ use crate::kind::routing::HttpPort;
 /// Most routes of one gateway, and their total size as JSON: a member's files are stored in one log entry.
 const ROUTES_MAX: usize = 250;
 const ROUTES_BYTES_MAX: usize = 128 * 1024;
+/// Most `trusted_proxies`, multiplied by the routes whose configuration repeats them.
+const PROXY_RANGES_MAX: usize = 6_000;
 const HEADERS_MAX: usize = 32;
 const HEADER_VALUE_MAX: usize = 4096;
 const PATH_MAX: usize = 255;
@@ -54,6 +56,12 @@ pub fn all(platform: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
                 "gateway `{gateway}` is limited to {ROUTES_MAX} routes and 128 KiB of route settings"
             );
             found.push(places.diagnostic(&last.at, message, "use a wildcard host, or a second gateway"));
+        } else if let Some(last) = first_over_proxy_limit(&platform.services[*gateway], written) {
+            let message = format!(
+                "gateway `{gateway}` has too many `trusted_proxies` for this many routes with `allow`, `rate_limit` or \
+                 `forward_auth`; the product of both is limited to {PROXY_RANGES_MAX}"
+            );
+            found.push(places.diagnostic(&last.at, message, "merge the ranges, or use a second gateway"));
         } else if found.is_empty() {
             let settings = Settings::of(&platform.services[*gateway]);
             for (index, one) in written.iter().enumerate() {
@@ -69,6 +77,14 @@ pub fn all(platform: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
 fn diagnostic(places: &Places, at: &str, problem: Problem) -> Diagnostic {
     let path = if problem.path.is_empty() { at.to_owned() } else { format!("{at}.{}", problem.path) };
     places.diagnostic(&path, problem.message, problem.help)
+}
+
+fn first_over_proxy_limit<'a>(gateway: &ServiceSpec, written: &'a [Written<'a>]) -> Option<&'a Written<'a>> {
+    let most = PROXY_RANGES_MAX.checked_div(Settings::of(gateway).header_proxies().len())?;
+    let repeats = |route: &RouteSpec| {
+        route.allow.is_some() || route.rate_limit.is_some() || route.forward_auth.is_some()
+    };
+    written.iter().filter(|one| repeats(one.route)).nth(most)
 }
 
 fn first_over_limit<'a>(written: &'a [Written<'a>]) -> Option<&'a Written<'a>> {

@@ -19,6 +19,7 @@ pub enum Exclusion {
     ForeignMembers,
     InventoryPending,
     DiskNearlyFull,
+    AgentTooOld,
     NotListed,
     MissingLabel { key: String, value: String },
     HasMemberOf(Name),
@@ -56,6 +57,7 @@ impl Exclusion {
             | Self::ForeignMembers
             | Self::InventoryPending
             | Self::DiskNearlyFull
+            | Self::AgentTooOld
             | Self::HasMemberOf(_)
             | Self::HasSlot(_)
             | Self::CapacityUnknown => return None,
@@ -85,6 +87,7 @@ impl fmt::Display for Exclusion {
             Self::ForeignMembers => f.write_str("running members of another platform"),
             Self::InventoryPending => f.write_str("not settled after a recovery"),
             Self::DiskNearlyFull => f.write_str("low on disk space"),
+            Self::AgentTooOld => f.write_str("running an agent older than Muster 0.2.0"),
             Self::NotListed => f.write_str("not listed in `place.hosts`"),
             Self::MissingLabel { key, value } => write!(f, "missing label {key}={value}"),
             Self::HasMemberOf(service) => write!(f, "already hosting a member of {service}"),

@@ -2,20 +2,36 @@
 
 use muster_model::ids::{HostId, Name, Slot};
 use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, FOUND_MEMBERS};
+use muster_model::plan::OPTIONS_FEATURE;
 use muster_model::spec::{FailureDomain, PlaceSpec};
 use muster_model::view::Scheduling;
 
 use super::{Exclusion, Request};
 use crate::facts::{jobs, layout_of};
 use crate::kind::{HostPort, Layout};
+use crate::placement::agents::{is_too_old, lacks};
 use crate::placement::shared_volumes::{absent_owner, anchor, owners};
 use crate::state::{Host, Member, Phase};
 
 type Filter = fn(&Request<'_>, &HostId, &Host) -> Result<(), Exclusion>;
 
 /// All of them, the cheapest and plainest first.
-pub const ALL: &[Filter] =
-    &[up, open, adopted, disk, allowed, volumes, one_per_host, apart, never_with, zones, memory, cpu, ports];
+pub const ALL: &[Filter] = &[
+    up,
+    open,
+    adopted,
+    disk,
+    allowed,
+    agent,
+    volumes,
+    one_per_host,
+    apart,
+    never_with,
+    zones,
+    memory,
+    cpu,
+    ports,
+];
 
 /// The filters of what members use up on a host, as far as a service asks for more of it than before.
 pub fn of_more(before: &Layout, now: &Layout) -> Vec<Filter> {
@@ -79,10 +95,20 @@ pub fn not_allowed(place: &PlaceSpec, host: &Host) -> Option<Exclusion> {
     missing.map(|(key, value)| Exclusion::MissingLabel { key: key.clone(), value: value.clone() })
 }
 
+/// The service's other members show what a new one will need. For its first members, the plan checks the agents.
+fn agent(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+    let cannot_run_job = lacks(host, OPTIONS_FEATURE) && jobs::policy(request.row).is_some();
+    let unfit = cannot_run_job
+        || request.state.members.of(request.service).any(|(_, member)| is_too_old(host, member));
+    pass_if(!unfit, || Exclusion::AgentTooOld)
+}
+
 fn volumes(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion> {
     let owners = owners(request.row);
     let fixed = anchor(request.state, &request.companions).filter(|(_, at)| owners.is_empty() && *at != id);
-    if let Some(other) = absent_owner(request.state, &owners, id).or(fixed.map(|(slot, _)| &slot.service)) {
+    if let Some(other) =
+        absent_owner(request.state, &owners, id).or_else(|| fixed.map(|(slot, _)| &slot.service))
+    {
         return Err(Exclusion::WithoutVolumesOf(other.clone()));
     }
     let mut companions = request.companions.iter().filter(|_| owners.is_empty());

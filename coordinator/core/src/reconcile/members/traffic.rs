@@ -81,7 +81,7 @@ fn next(state: &State, service: &Service, id: MemberId, member: &Member, now: Ti
         return if is_awaited { None } else { retire("its update no longer needs it".to_owned()) };
     }
     let Some(purpose) = purpose(state, service, id, member, now) else {
-        return member.drain.and(change(DrainChange::End));
+        return member.drain.and_then(|_| change(DrainChange::End));
     };
     match (progress(state, id, member, now), purpose) {
         (Progress::Due, _) => change(DrainChange::Begin { operation: None }),
@@ -91,7 +91,9 @@ fn next(state: &State, service: &Service, id: MemberId, member: &Member, now: Ti
             "the service was scaled down to {}",
             layout_of(&member.slot.service, service)?.slots
         )),
-        (Progress::Done, _) if !needs_drain(state, id, member) => member.drain.and(change(DrainChange::End)),
+        (Progress::Done, _) if !needs_drain(state, id, member) => {
+            member.drain.and_then(|_| change(DrainChange::End))
+        }
         (Progress::Routed(_) | Progress::Finishing(_) | Progress::Done, _) => None,
     }
 }

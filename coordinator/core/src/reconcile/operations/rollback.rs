@@ -1,10 +1,12 @@
 //! Selects the revision that a rollback returns to, and checks that it is allowed.
 
 use muster_model::ids::{Name, Revision};
-use muster_model::spec::ServiceSpec;
+use muster_model::spec::{RouteSpec, ServiceSpec};
 
 use crate::facts::kind_of;
 use crate::kind::Problem;
+use crate::kinds::gateway::routes;
+use crate::model::claims;
 use crate::state::{Member, OperationKind, SERVED_IMAGE, Service, State};
 
 /// The setting that names the image of a part which stays with its own if it has to, see `expand`.
@@ -19,6 +21,15 @@ pub fn rollback_of(state: &State, service: &Name) -> OperationKind {
     if row.parent.is_some() || row.rolled_back == Some(row.revision) {
         return usual;
     }
+    // Claims belong to other services, so revisions that changed only those are skipped.
+    let own_change =
+        row.previous.iter().rev().find(|(_, spec)| !claims::differ_only_in_claims(spec, &row.spec));
+    let usual = match own_change {
+        Some((&revision, _)) if Some(&revision) != row.previous.keys().next_back() => {
+            OperationKind::RollbackTo { revision }
+        }
+        _ => usual,
+    };
     let members = state.members_of(service);
     let serves = members.values().filter(|(_, member)| member.seen().is_some_and(|seen| seen.ready));
     let served: Vec<Revision> =
@@ -42,8 +53,35 @@ pub fn rollback_refusal(state: &State, service: &Name, kind: &OperationKind) -> 
         OperationKind::RollbackTo { revision } => row.previous.get(revision)?,
         _ => return None,
     };
-    let refused = unreadable(service, row, to).or_else(|| irrevocable(state, service, row, to))?;
+    let refused = unreadable(service, row, to).or_else(|| irrevocable(state, service, row, to));
+    let refused = refused.or_else(|| dangling(state, row, to)).or_else(|| rerouted(state, service, to))?;
     Some(format!("{}: {}", refused.message, refused.help))
+}
+
+/// Another service has one of its routes now. With both, either would receive the requests, under its own access rules.
+fn rerouted(state: &State, service: &Name, to: &ServiceSpec) -> Option<Problem> {
+    let platform = state.spec()?;
+    let gateway = |route: &RouteSpec| routes::gateway_of(platform, route).map(|(name, _)| name.clone());
+    let is_restored = |route: &&RouteSpec| {
+        to.routes.iter().any(|old| {
+            old.host == route.host
+                && routes::prefix(old) == routes::prefix(route)
+                && gateway(old) == gateway(route)
+        })
+    };
+    platform.services.iter().filter(|(name, _)| *name != service).find_map(|(other, spec)| {
+        let route = spec.routes.iter().find(is_restored)?;
+        let message = format!("{}{} is now routed to `{other}`", route.host, routes::prefix(route));
+        Some(Problem::new("routes", message, "restore the earlier settings in the spec file, and apply it"))
+    })
+}
+
+/// References to a removed service would become empty text, and its volumes could not be mounted.
+fn dangling(state: &State, row: &Service, to: &ServiceSpec) -> Option<Problem> {
+    let is_gone = |name: &Name| state.services.get(name).is_none_or(|other| other.removing.is_some());
+    let gone = kind_of(row)?.configurable()?.requires(to).into_iter().find(is_gone)?;
+    let message = format!("that revision refers to `{gone}`, which has been removed");
+    Some(Problem::new("uses", message, "edit the spec and apply it instead"))
 }
 
 /// Its image may not read the files of the one that served last, whoever serves now.

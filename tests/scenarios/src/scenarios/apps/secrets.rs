@@ -16,7 +16,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-secrets",
     what: "secrets reach an app as files and variables and nowhere else; root, seeded and shared volumes; a crash names its fix",
     runs: 1,
-    in_ci: false,
+    in_ci: true,
     medians: &[],
     act: app_secrets,
 }];

@@ -19,7 +19,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "gateway",
         what: "all gateways serve one ACME certificate and its renewal; secrets and allow-lists guard routes; routes work without coordinators, also after a reboot",
         runs: 3,
-        in_ci: false,
+        in_ci: true,
         medians: &[],
         act: certificates::run,
     },

@@ -131,7 +131,8 @@ impl Definition {
             "image" => self.image.is_some(),
             "resources" => self.resources.is_some(),
             "env" => self.env.as_ref().is_some_and(|env| {
-                below.is_empty() || env.as_object().is_none_or(|own| own.contains_key(below))
+                below.is_empty()
+                    || env.as_object().is_none_or(|own| own.keys().any(|name| env::path_of(name) == path))
             }),
             _ => false,
         }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::kind::settings::Fields;
-use crate::kinds::app::references::has_reference;
+use crate::kinds::app::references::command_has_reference;
 
 const ARGUMENTS_MAX: usize = 256;
 const ARGUMENT_LEN_MAX: usize = 32 * 1024;
@@ -82,7 +82,7 @@ fn word_problem(index: usize, word: &str) -> Option<(&'static str, &'static str)
         Some(("invalid executable", "write its name or path, for example /bin/true"))
     } else if word.contains('\0') || word.len() > ARGUMENT_LEN_MAX {
         Some(("invalid argument", "write a string without NUL, at most 32 KiB"))
-    } else if has_reference(word) {
+    } else if command_has_reference(word) {
         let help = "put the reference in `env` or `files`, and have the command read it from there";
         Some(("references are not allowed in a command, which `docker inspect` and `ps` show", help))
     } else {
@@ -92,7 +92,7 @@ fn word_problem(index: usize, word: &str) -> Option<(&'static str, &'static str)
 
 fn split(fields: &mut Fields<'_>, key: &str, line: &str) -> Option<Vec<String>> {
     // A reference has a more specific error.
-    if let Some(found) = shell_syntax(line).filter(|_| !has_reference(line)) {
+    if let Some(found) = shell_syntax(line).filter(|_| !command_has_reference(line)) {
         fields.problem(key, format!("`{found}` is shell syntax, and would not be interpreted"), SHELL_HELP);
         return None;
     }
