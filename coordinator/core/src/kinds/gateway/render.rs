@@ -53,8 +53,11 @@ pub fn render(spec: &ServiceSpec, routing: &Routing) -> Rendered {
         content: None,
         command: vec!["traefik".to_owned(), format!("--configFile={STATIC_FILE}")],
         first_command: None,
-        // Go collects garbage harder near this limit, instead of being killed at the container's.
-        env: BTreeMap::from([("GOMEMLIMIT".to_owned(), (limits.memory_bytes / 4 * 3).to_string())]),
+        // Traefik's heap is small, so Go's default collects garbage very often. Near the memory limit, it collects more often again.
+        env: BTreeMap::from([
+            ("GOGC".to_owned(), "300".to_owned()),
+            ("GOMEMLIMIT".to_owned(), (limits.memory_bytes / 4 * 3).to_string()),
+        ]),
         user: UserIds { uid: 65_532, gid: 65_532 },
         files: static_files(settings).into_iter().chain(dynamic_files(settings, routing)).collect(),
         volumes: Vec::new(),
