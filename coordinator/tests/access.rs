@@ -66,7 +66,8 @@ fn expected(method: &str) -> Vec<Role> {
         ) => vec![Viewer, Operator, Admin],
         (
             "muster.control.v1.Control",
-            "Logs" | "Exec" | "SetScheduling" | "StartOperation" | "SteerOperation" | "Conn" | "UpdateImage",
+            "Logs" | "Exec" | "SetScheduling" | "StartOperation" | "SteerOperation" | "Conn" | "UpdateImage"
+            | "Tunnel",
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",

@@ -159,13 +159,15 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         }
         CommandKind::RunJob { service } => job::request(state, service, meta)?,
         CommandKind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
-        CommandKind::ReleaseBrake => {
-            state.brake_released = Some(meta.at);
-            event(state, meta, "platform", &reason::mass_failure_hold_released());
-        }
+        CommandKind::ReleaseBrake => release_hold(state, meta),
         CommandKind::Audit { .. } => {}
     }
     Ok(done)
+}
+
+fn release_hold(state: &mut State, meta: LogMeta) {
+    state.brake_released = Some(meta.at);
+    event(state, meta, "platform", &reason::mass_failure_hold_released());
 }
 
 /// The answer that a client got to this call before.

@@ -100,7 +100,8 @@ fn written(status: &PlatformView) -> impl Iterator<Item = &ServiceView> {
 pub fn writers(platform: &Platform, host: &Host) -> Result<Vec<(String, Writer)>> {
     let status = platform.status()?;
     let mut all = Vec::new();
-    for (port, service) in (FIRST_PORT..).zip(written(&status)) {
+    let engines = written(&status).filter(|service| service.kind.as_str() != "app");
+    for (port, service) in (FIRST_PORT..).zip(engines) {
         let name = service.name.as_str();
         let endpoints = connections_of(platform, name, "write")?;
         let writer =
