@@ -59,13 +59,14 @@ pub fn run(service: &str, course: Course, lost: Option<u64>) -> Result<u64, Stri
     Ok(world.state.index.0 - begun)
 }
 
-/// Replaces the first member. An operator who was asked something and cancelled says it again.
+/// Replaces the first member, in up to three attempts. Replacing an S3 member pauses if an object that was written while the member was
+/// being fenced cannot be healed without it; the simulated operator then cancels.
 fn replace(world: &mut World, service: &str) -> Result<(), String> {
     let first = |world: &World| -> Option<(Slot, MemberId)> {
         world.state.members_of(&name(service)).into_values().next().map(|(id, row)| (row.slot.clone(), id))
     };
     let (slot, before) = first(world).ok_or("it has no members")?;
-    for _ in 0..2 {
+    for _ in 0..3 {
         let kind = OperationKind::Replace { slot: slot.index, confirm_lost: false };
         world.enter(CommandKind::StartOperation { service: name(service), kind, seen: None });
         until_right(world)?;
@@ -73,7 +74,10 @@ fn replace(world: &mut World, service: &str) -> Result<(), String> {
             return Ok(());
         }
     }
-    Err(format!("{slot} was not replaced"))
+    let last = world.state.events.iter().rev().take(12).rev();
+    let history: String =
+        last.map(|event| format!("\n  {} {}: {}", event.at.0, event.about, event.text)).collect();
+    Err(format!("{slot} was not replaced{history}"))
 }
 
 fn until_right(world: &mut World) -> Result<(), String> {
