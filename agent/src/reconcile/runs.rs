@@ -45,7 +45,7 @@ impl RunRecord {
         let ended = known.filter(|run| run.state != RunState::Started);
         let of = |c: &ContainerStatus, state| Some(Self { number: c.restarts, hash: c.hash.clone(), state });
         match container.map(|container| (container, &container.state)) {
-            // The first result stands, also if somebody starts the container again by hand.
+            // The first result stands, even if the container is started again manually.
             Some((container, _)) if ended.is_some() && same(&container) => known.cloned(),
             Some((container, ContainerPhase::Running { .. })) => of(container, RunState::Started),
             Some((container, ContainerPhase::Stopped { code })) => of(container, RunState::Exited(*code)),

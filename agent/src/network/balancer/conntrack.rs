@@ -51,7 +51,7 @@ pub fn list() -> io::Result<Vec<Flow>> {
     Ok(flows)
 }
 
-/// Deletes their records, so that their next packet is translated anew.
+/// Deletes their records, so that their next packet is translated again.
 pub fn delete(flows: &[Flow]) -> io::Result<()> {
     let socket = socket()?;
     for flow in flows {

@@ -187,7 +187,7 @@ pub fn must_be_secret(name: &str) -> bool {
         .any(|ending| name.ends_with(ending))
 }
 
-/// Whether a secret of this name is issued by somebody else or has a format of its own, so that a random value is useless.
+/// Whether a secret of this name is issued by a third party or has a format of its own, so that a random value is useless.
 pub fn is_foreign(name: &str) -> bool {
     const WORDS: [&str; 40] = [
         "SMTP",
@@ -241,7 +241,7 @@ pub fn is_mandatory(name: &str) -> bool {
         && !has_word(name, &["EMPTY", "RANDOM"])
 }
 
-/// Whether a value is an example that nobody relies on. `project_words` are the names of its services, users and databases.
+/// Whether a value is only a placeholder. `project_words` are the names of its services, users and databases.
 pub fn is_placeholder(value: &str, project_words: &[String]) -> bool {
     const PHRASES: [&str; 13] = [
         "CHANGEME",

@@ -49,7 +49,7 @@ pub fn stored(service: &ServiceSpec) -> Option<Vec<Claim>> {
 
 /// Copies all claims to their providers. Repeating it changes nothing.
 ///
-/// A stored claim that nobody declares any more stays, unless a declared one has its user or database. A file has no
+/// A stored claim that is no longer declared stays, unless a declared one has its user or database. A file has no
 /// stored claims, so only an apply, whose plan warns of it, takes a user away.
 pub fn merge(spec: &mut PlatformSpec) {
     let names: Vec<Name> = spec.services.keys().cloned().collect();

@@ -40,7 +40,7 @@ fn route(
 ) -> Route {
     let users = spec.basic_auth.as_ref().and_then(|auth| {
         let name = secrets::users(gateway, &auth.secret);
-        // An invalid new list may have been meant to lock somebody out, so the previous one is not used either.
+        // An invalid new list may have been meant to remove a user, so the previous one is not used either.
         let is_valid = state.route_secrets.get(&name).is_none_or(|row| row.failure.is_none());
         stored(state, &name).filter(|_| is_valid)
     });

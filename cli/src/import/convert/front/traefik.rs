@@ -229,7 +229,7 @@ fn report_unused(cx: &mut Context<'_>, entries: &Entries) {
         let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
         let is_standard_port =
             key.ends_with(".address") && [":80", ":443"].iter().any(|port| entry.text().ends_with(port));
-        // The gateway does the same by itself.
+        // The gateway does this by default.
         if starts(&["enable", "docker.network", "providers.docker", "providers.file"])
             || is_standard_port
             || key.contains(".http.redirections.")

@@ -14,7 +14,7 @@ use crate::kind::routing::{Route, Routing, SecretVersion, Upstream};
 /// The path that load balancers check, under any host name. It fails as soon as the member begins to stop.
 const HEALTH_PATH: &str = "/.muster/health";
 const CHALLENGE_RULE: &str = r"PathRegexp(`^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$`)";
-/// The service of routers whose middleware responds by itself.
+/// The service of routers whose middleware produces the response.
 const NO_SERVICE: &str = "noop@internal";
 
 /// Priorities: the gateway's own paths, then exact hosts, then wildcards. Within each, the longest prefix wins.

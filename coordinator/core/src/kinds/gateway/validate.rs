@@ -115,7 +115,7 @@ fn gateway<'a>(
     })
 }
 
-/// The problems that a route has by itself.
+/// The problems of a single route.
 fn fields(platform: &PlatformSpec, route: &RouteSpec) -> Vec<Problem> {
     let mut problems: Vec<Problem> = host(&route.host).into_iter().collect();
     if route.path.as_deref().is_some_and(|path| !is_prefix(path)) {

@@ -32,7 +32,7 @@ pub fn prepare(turn: &Turn<'_>, revision: Revision) -> Option<Advance> {
 }
 
 /// The deadline does not run while the dependency has an operation in progress. A late dependency says nothing against
-/// the revision, so it never causes a rollback, and the pause ends by itself.
+/// the revision, so it never causes a rollback, and the pause ends automatically.
 fn await_dependency(turn: &Turn<'_>, dependency: &Name, why: &Reason) -> Option<Advance> {
     if turn.state.holder(dependency).is_some_and(|(_, operation)| operation.needs_operator.is_none()) {
         return turn.show(why);

@@ -39,6 +39,8 @@ const SOON: Duration = Duration::from_secs(90);
 /// applies and removes its own services.
 pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()?;
+    // Hosts are ready some seconds before their mesh devices are.
+    wait("the mesh", SOON, || platform.cli.run(&["net", "check"]))?;
     let spec = specs::platform(
         &platform.settings,
         &[edge(&platform.hosts()?, ""), specs::app(&platform.settings, 1, "")],
