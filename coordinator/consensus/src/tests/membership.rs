@@ -18,6 +18,13 @@ async fn a_node_that_does_not_run_yet_is_added_at_once_however_long_the_log_is()
     futures::future::try_join_all(entries).await.unwrap();
     let absent = node_at(2, ([127, 0, 0, 1], 1).into());
     running.consensus.add_learner(absent.clone(), Duration::from_secs(5)).await.unwrap();
+    // The status comes from openraft's metrics, which are published after the reply.
+    let published = async {
+        while running.consensus.status().members.len() < 2 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(WAIT, published).await.unwrap();
     let members = running.consensus.status().members;
     assert!(members.len() == 2 && members[1].node == absent && !members[1].voter, "{members:?}");
     running.kill().await;
