@@ -6,6 +6,8 @@ use serde_json::Value;
 
 use muster_model::reason::Reason;
 
+use super::engine_version::Versions;
+
 /// An error in a service's settings, with its path (`members`, `ports.0.port`) and a hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
@@ -31,6 +33,16 @@ pub trait Configurable: Sync {
 
     /// Expands the abbreviations that only this kind knows, before the spec is validated and stored.
     fn canonicalize(&self, _spec: &mut ServiceSpec) {}
+
+    /// The engine versions that its `version` setting selects from; absent if it has no such setting.
+    fn versions(&self, _spec: &ServiceSpec) -> Option<&'static Versions> {
+        None
+    }
+
+    /// What `defaults: 2` changes for this service, one short line each; absent if the kind has no `defaults` setting.
+    fn newer_defaults(&self, _spec: &ServiceSpec) -> Option<Vec<&'static str>> {
+        None
+    }
 
     /// Whether a service that has members may change from the `present` spec to the `written` one.
     fn may_become(
