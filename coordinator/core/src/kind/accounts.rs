@@ -1,6 +1,6 @@
 //! Parses the `users` and `databases` settings of the SQL kinds.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
@@ -39,7 +39,17 @@ fn is_identifier(text: &str) -> bool {
 
 /// The setting `users`, at least one.
 pub fn users(fields: &mut Fields<'_>, reserved: &Reserved) -> Vec<String> {
-    let mut seen = BTreeSet::new();
+    users_with(fields, reserved, |_| ()).0
+}
+
+/// Like [`users`], and `read` reads the engine's own fields of each entry. The default user and claimed users have no
+/// entry in the map.
+pub fn users_with<T>(
+    fields: &mut Fields<'_>,
+    reserved: &Reserved,
+    mut read: impl FnMut(&mut Fields<'_>) -> T,
+) -> (Vec<String>, BTreeMap<String, T>) {
+    let (mut seen, mut options) = (BTreeSet::new(), BTreeMap::new());
     let users = fields.list("users", USERS_MAX, "write a list of `- name: NAME`", |user| {
         let name: String = user.required("name", "write the user's name")?;
         if !is_identifier(&name) {
@@ -59,14 +69,26 @@ pub fn users(fields: &mut Fields<'_>, reserved: &Reserved) -> Vec<String> {
         } else if !seen.insert(name.clone()) {
             user.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
+        options.insert(name.clone(), read(user));
         Some(name)
     });
-    if users.is_empty() { vec![DEFAULT_USER.to_owned()] } else { users }
+    (if users.is_empty() { vec![DEFAULT_USER.to_owned()] } else { users }, options)
 }
 
 /// The setting `databases`, at least one.
 pub fn databases(fields: &mut Fields<'_>, users: &[String], reserved: &Reserved) -> Vec<Database> {
-    let mut seen = BTreeSet::new();
+    databases_with(fields, users, reserved, |_| ()).0
+}
+
+/// Like [`databases`], and `read` reads the engine's own fields of each entry. The default database and claimed
+/// databases have no entry in the map.
+pub fn databases_with<T>(
+    fields: &mut Fields<'_>,
+    users: &[String],
+    reserved: &Reserved,
+    mut read: impl FnMut(&mut Fields<'_>) -> T,
+) -> (Vec<Database>, BTreeMap<String, T>) {
+    let (mut seen, mut options) = (BTreeSet::new(), BTreeMap::new());
     let help = "write a list of `- {name: NAME, owner: USER}`";
     let databases = fields.list("databases", USERS_MAX, help, |database| {
         let name: String = database.required("name", "write the database's name")?;
@@ -90,10 +112,11 @@ pub fn databases(fields: &mut Fields<'_>, users: &[String], reserved: &Reserved)
                 "add it to `users:`, or name one of them",
             );
         }
+        options.insert(name.clone(), read(database));
         Some(Database { name, owner })
     });
     if !databases.is_empty() {
-        return databases;
+        return (databases, options);
     }
     let owner = users.first().cloned().unwrap_or_else(|| DEFAULT_USER.to_owned());
     // A name that no user may have is refused above, and once is enough.
@@ -104,7 +127,7 @@ pub fn databases(fields: &mut Fields<'_>, users: &[String], reserved: &Reserved)
             "write `databases:` with another name",
         );
     }
-    vec![Database { name: owner.clone(), owner }]
+    (vec![Database { name: owner.clone(), owner }], options)
 }
 
 /// Adds the claimed users and databases after the service's own.

@@ -3,6 +3,7 @@
 mod apart;
 mod connection;
 mod decide;
+mod front;
 mod lower;
 mod metrics;
 mod observe;
@@ -32,7 +33,8 @@ use serde_json::{Map, Value, json};
 
 use self::settings::{Mode, Settings};
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
-use crate::kind::front::{Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
+use crate::kind::engine_version::Versions;
+use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::Rotation;
@@ -118,8 +120,11 @@ impl Kind for Postgres {
         let etcd = json!({ "members": locks, "image": settings.etcd_image });
         let mut children = vec![replaced(child("etcd", "etcd", ChildOrder::BeforeOwner, etcd))];
         if settings.mode == Mode::Ha {
-            let proxy = json!({ "replicas": PROXIES, "image": settings.proxy_image });
-            let proxies = child("proxy", "haproxy", ChildOrder::AfterOwner, proxy);
+            let mut proxy = Map::new();
+            proxy.insert("replicas".to_owned(), json!(PROXIES));
+            proxy.insert("image".to_owned(), json!(settings.proxy_image));
+            settings.defaults.pass_to(&mut proxy);
+            let proxies = child("proxy", "haproxy", ChildOrder::AfterOwner, proxy.into());
             children.push(publish::on_proxies(settings.publish.as_ref(), proxies));
         }
         children.extend(metrics::children(name, spec, settings));
@@ -237,6 +242,19 @@ impl Configurable for Postgres {
         describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
+    fn versions(&self, _spec: &ServiceSpec) -> Option<&'static Versions> {
+        Some(&settings::VERSIONS)
+    }
+
+    fn newer_defaults(&self, _spec: &ServiceSpec) -> Option<Vec<&'static str>> {
+        Some(vec![
+            "proxies keep the sessions of a slow or lagging member, and follow `max_connections`",
+            "shared memory is sized from `work_mem` and the parallel workers",
+            "the WAL kept for replicas grows with the disk, and copies get longer timeouts",
+            "owners can create the supported extensions, and load dumps that contain them",
+        ])
+    }
+
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
         if (Settings::of(old).mode, Settings::of(new).mode) == (Mode::Ha, Mode::Single) {
             let message =
@@ -245,7 +263,7 @@ impl Configurable for Postgres {
         }
         let (old, new) = (Settings::of(old), Settings::of(new));
         super::etcd::LINE.judge("etcd_image", &old.etcd_image, &new.etcd_image)?;
-        LINE.judge("image", &old.image, &new.image)
+        LINE.judge("image", &old.engine.image, &new.engine.image)
     }
 
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
@@ -432,47 +450,7 @@ impl Provider for Postgres {
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        let Settings { network, metrics, .. } = Settings::of(spec);
-        let server = |peer: &Peer| Server {
-            name: parts::member_name(name, peer.slot, peer.member),
-            address: parts::address(peer, network),
-            port: PORT,
-            check_port: Some(REST_PORT),
-            options: "",
-        };
-        let listener = |name, port, note, options, uri| Listener {
-            name,
-            ports: vec![Port::Plain(port)],
-            only: None,
-            mode: ProxyMode::Tcp,
-            note,
-            options,
-            check: Check::Http { method: "OPTIONS", uri },
-            servers: members.iter().map(server).collect(),
-        };
-        let (write, read) = (
-            "Only the holder of the lock answers 200 here.",
-            "Replicas that are not far behind, as far as they know.",
-        );
-        Front {
-            listeners: vec![
-                listener("write", WRITE_PORT, write, Vec::new(), "/primary"),
-                listener(
-                    "read",
-                    READ_PORT,
-                    read,
-                    // With one member left, reads go on as long as writes do.
-                    vec![
-                        "use_backend write if { nbsrv(read) eq 0 }".to_owned(),
-                        "balance leastconn".to_owned(),
-                    ],
-                    "/replica?lag=16MB&replication_state=streaming",
-                ),
-            ],
-            vital: Some(Vital { listener: "write", stands: "leader", fails: "no leader" }),
-            holds: false,
-            metrics: metrics.is_some(),
-        }
+        front::front(name, spec, Settings::of(spec), members)
     }
 
     fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {

@@ -81,7 +81,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     let get = |path: &str| Ask::Http(parts::http("GET", REST_PORT, path));
     let sql = |statement: &str| Ask::Sql(sql(service, statement));
     Rendered {
-        image: settings.image.clone(),
+        image: settings.engine.image.clone(),
         content: None,
         // The image's first process is tini, Patroni its only child: when Patroni dies the container dies, and the
         // server with it. Never a supervisor in between.

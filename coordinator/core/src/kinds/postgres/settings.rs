@@ -10,6 +10,8 @@ use serde_json::Value;
 
 use super::{PORT, WRITE_PORT, parameters};
 use crate::kind::accounts::{self, Database, Reserved};
+use crate::kind::defaults::Defaults;
+use crate::kind::engine_version::{Engine, Version, Versions};
 use crate::kind::metrics::{self, Metrics};
 use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
@@ -17,8 +19,16 @@ use crate::kind::tls::{self, Tls};
 use crate::kind::{Problem, parts};
 use crate::kinds::{etcd, haproxy};
 
-/// The image if the spec names none.
-pub const IMAGE: &str = "muster/postgres:15";
+/// The major versions that Muster has images for.
+pub static VERSIONS: Versions = Versions {
+    engine: "PostgreSQL",
+    all: &[
+        Version { name: "15", image: "muster/postgres:15", preview: false },
+        Version { name: "17", image: "muster/postgres:17", preview: false },
+        Version { name: "18", image: "muster/postgres:18", preview: true },
+    ],
+    default: "17",
+};
 /// Names of members are cut by the server at 63 bytes and must stay different.
 const SERVICE_NAME_MAX: usize = 40;
 /// Names that belong to the server or the platform.
@@ -127,8 +137,10 @@ pub struct Settings {
     pub members: u32,
     /// The network that clients and members are in.
     pub network: Name,
-    /// Image of the members.
-    pub image: String,
+    /// The generation of Muster's configuration.
+    pub defaults: Defaults,
+    /// Image and version of the members.
+    pub engine: Engine,
     /// Image of the etcd child.
     pub etcd_image: String,
     /// Image of the proxy child.
@@ -194,9 +206,11 @@ impl Settings {
             Mode::Single => fields.number("members", 1, 1).unwrap_or(1) as u32,
         };
         let network = parts::network(fields, "dbnet", platform);
-        let image = parts::image(fields, "image", IMAGE);
+        let defaults = Defaults::read(fields);
+        let engine = VERSIONS.read(fields);
         let etcd_image = parts::image(fields, "etcd_image", etcd::IMAGE);
-        let proxy_image = parts::image(fields, "proxy_image", haproxy::IMAGE);
+        let proxy = if defaults >= Defaults::V2 { "muster/haproxy:3.0" } else { haproxy::IMAGE };
+        let proxy_image = parts::image(fields, "proxy_image", proxy);
         let synchronous = fields.get("synchronous", "use true or false").unwrap_or(true) && mode == Mode::Ha;
         let strict = fields.get("synchronous_strict", "use true or false").unwrap_or(false);
         if strict && !synchronous {
@@ -206,7 +220,7 @@ impl Settings {
         let tls = tls::setting(fields);
         let publish = publish::setting(fields, tls, if mode == Mode::Ha { WRITE_PORT } else { PORT });
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
-        let parameters = read_parameters(fields, &image);
+        let parameters = read_parameters(fields, &engine);
         let mut users = accounts::users(fields, &RESERVED);
         let mut databases = accounts::databases(fields, &users, &RESERVED);
         accounts::add_claims(fields, &mut users, &mut databases, &RESERVED);
@@ -215,7 +229,8 @@ impl Settings {
             mode,
             members,
             network,
-            image,
+            defaults,
+            engine,
             etcd_image,
             proxy_image,
             synchronous,
@@ -260,7 +275,7 @@ fn read_extensions(fields: &mut Fields<'_>, databases: &[Database]) -> Vec<Exten
     })
 }
 
-fn read_parameters(fields: &mut Fields<'_>, image: &str) -> BTreeMap<String, Value> {
+fn read_parameters(fields: &mut Fields<'_>, engine: &Engine) -> BTreeMap<String, Value> {
     let help = "use a mapping of PostgreSQL parameters, for example work_mem: 8MB";
     let Some(parameters) = fields.get::<BTreeMap<String, Value>>("parameters", help) else {
         return BTreeMap::new();
@@ -269,7 +284,7 @@ fn read_parameters(fields: &mut Fields<'_>, image: &str) -> BTreeMap<String, Val
         fields.problem("parameters", format!("more than {PARAMETERS_MAX} parameters"), help);
         return BTreeMap::new();
     }
-    let ours = IMAGE.split_once(':').is_some_and(|(ours, _)| image.split(':').next() == Some(ours));
+    let ours = engine.is_ours;
     let known = |value: &Value| value.as_str().is_some_and(|locale| LOCALES.contains(&locale));
     for (name, value) in &parameters {
         let short: String = name.chars().take(80).collect();
