@@ -184,16 +184,8 @@ fn lose_host(platform: &Platform, password: &str, with_primary: bool) -> Result<
         (platform.service(AUTH)?.members, platform.wait_healthy("auth-db", LONG)?.members);
     let has_keycloak = |name: &str| keycloak.iter().any(|member| member.host.as_str() == name);
     if with_primary && !has_keycloak(platform.leader("auth-db")?.1.name()) {
-        let candidate =
-            database.iter().find(|member| has_keycloak(member.host.as_str())).context("no candidate")?;
-        platform.cli.run(&[
-            "--yes",
-            "service",
-            "switchover",
-            "auth-db",
-            "--to",
-            &candidate.slot.to_string(),
-        ])?;
+        // Both other hosts run Keycloak.
+        platform.cli.run(&["--yes", "service", "switchover", "auth-db"])?;
         platform.wait_healthy("auth-db", LONG)?;
     }
     // Commits also wait for the synchronous standby.
