@@ -4,10 +4,20 @@ use std::net::Ipv4Addr;
 
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
+use crate::kind::defaults::Defaults;
 use crate::kind::{Child, parts};
 use crate::state::ChildOrder;
+
+/// The proxies' setting with the number of connections that each listener accepts.
+pub const CONNECTIONS: &str = "connections";
+/// Its lowest value, which applies if it is absent.
+pub const CONNECTIONS_MIN: u64 = 2_000;
+/// Its highest value.
+pub const CONNECTIONS_MAX: u64 = 100_000;
+/// Added to a server's limit, so that clients beyond it get the server's own error.
+const CONNECTIONS_MARGIN: u64 = 100;
 
 /// Everything that the proxies of one service serve.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,6 +30,8 @@ pub struct Front {
     pub holds: bool,
     /// The proxies tell their metrics, beside how they are.
     pub metrics: bool,
+    /// The owner's generation. In the first, two failed checks end a server's sessions; later, its [`Role`] decides.
+    pub defaults: Defaults,
 }
 
 impl Front {
@@ -49,6 +61,20 @@ pub fn child(owner: &ServiceSpec, network: &Name, replicas: u32, image: &str) ->
     Child { role: parts::known_name("proxy"), spec, order: ChildOrder::AfterOwner }
 }
 
+/// Passes the owner's generation to its proxies' settings, and sizes them for servers that accept `max_connections` each.
+pub fn size(proxies: &mut Map<String, Value>, defaults: Defaults, max_connections: u64) {
+    defaults.pass_to(proxies);
+    let connections = max_connections.saturating_add(CONNECTIONS_MARGIN).min(CONNECTIONS_MAX);
+    if defaults >= Defaults::V2 && connections > CONNECTIONS_MIN {
+        proxies.insert(CONNECTIONS.to_owned(), connections.into());
+    }
+}
+
+/// The value of a numeric server parameter, which a spec may also write as text; 0 if it is not set.
+pub fn parameter(value: Option<&Value>) -> u64 {
+    value.and_then(|value| value.as_u64().or_else(|| value.as_str()?.trim().parse().ok())).unwrap_or(0)
+}
+
 /// The line by which a listener holds requests that fulfil `condition` while it has fewer than `need` servers; they go on as
 /// soon as it has, or after a few seconds as they are.
 pub fn hold(listener: &str, need: u32, condition: &str) -> String {
@@ -71,7 +97,7 @@ pub struct Vital {
 pub struct Listener {
     /// Its name, unique in the front.
     pub name: &'static str,
-    /// Its ports; none of them twice in a front.
+    /// Its ports; none of them twice in a front. Without ports, it is a backend that other listeners refer to.
     pub ports: Vec<Port>,
     /// The one network in which it may be reached; absent = each that the proxies join.
     pub only: Option<Name>,
@@ -85,6 +111,24 @@ pub struct Listener {
     pub check: Check,
     /// The servers, in order.
     pub servers: Vec<Server>,
+    /// What its check establishes.
+    pub role: Role,
+    /// The listeners whose servers get its new sessions while it has no server, in order of preference.
+    pub fallbacks: &'static [&'static str],
+    /// A listener with servers of the same names. A server that explicitly fails that check gets no new sessions here.
+    pub vetoed_by: Option<&'static str>,
+}
+
+/// The role of a listener's servers, which decides when their sessions end. A server that does not answer keeps them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// One server at a time. Its sessions end when it fails the check with HAProxy's status `L7STS`, which must mean that
+    /// it has lost the role, or when another server passes.
+    Primary,
+    /// Any number of servers. The sessions of one end when it fails the check with `L7STS`.
+    Replica,
+    /// Any number of servers. A failed check ends no sessions.
+    Member,
 }
 
 /// A port of a listener.

@@ -1,6 +1,7 @@
 //! HAProxy in front of another service: stable addresses that find the members that serve. What they are is the owner's.
 
 mod render;
+mod sessions;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +12,8 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
 use super::exporter::relay::Page;
+use crate::kind::defaults::Defaults;
+use crate::kind::front::{CONNECTIONS, CONNECTIONS_MAX, CONNECTIONS_MIN};
 use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
 use crate::kind::{
@@ -42,6 +45,9 @@ struct Settings {
     image: String,
     /// The port that they publish for their owner.
     publish: Option<Publish>,
+    defaults: Defaults,
+    /// The number of connections that each listener accepts.
+    connections: u64,
 }
 
 impl Settings {
@@ -56,7 +62,10 @@ impl Settings {
         let entrance = fields.get("entrance", "write the name of a network");
         let image = parts::image(&mut fields, "image", IMAGE);
         let publish = fields.get(publish::KEY, "set `publish` in the parent service");
-        (Self { replicas, network, entrance, image, publish }, fields.finish())
+        let defaults = Defaults::read(&mut fields);
+        let connections =
+            fields.number(CONNECTIONS, CONNECTIONS_MIN, CONNECTIONS_MAX).unwrap_or(CONNECTIONS_MIN);
+        (Self { replicas, network, entrance, image, publish, defaults, connections }, fields.finish())
     }
 }
 
@@ -92,7 +101,7 @@ impl Kind for Haproxy {
             numbers: Vec::new(),
             apart: Vec::new(),
             networks: std::iter::once(settings.network.clone()).chain(settings.entrance.clone()).collect(),
-            limits: parts::limits(spec, &render::LIMITS),
+            limits: render::limits(spec, settings),
             one_per_host: true,
             never_with: Vec::new(),
             host_ports: publish::host_ports(settings.publish.as_ref()),

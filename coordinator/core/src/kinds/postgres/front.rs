@@ -2,52 +2,91 @@
 
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
+use serde_json::{Map, Value};
 
 use super::settings::Settings;
 use super::{PORT, READ_PORT, REST_PORT, WRITE_PORT};
-use crate::kind::front::{Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
+use crate::kind::defaults::Defaults;
+use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, Vital};
 use crate::kind::{Peer, parts};
 
+/// Patroni answers 503 both for a replica that lags and for one that was promoted. Only the latter is a refusal.
+const REPLICA: [&str; 4] = [
+    "option httpchk",
+    "http-check send meth GET uri /replica?lag=16MB",
+    r#"http-check expect error-status L7STS ! string '"role": "primary"'"#,
+    "http-check expect error-status L7RSP status 200",
+];
+/// Patroni 4.1 ignores `replication_state` in the query, so the answer is read instead.
+const STREAMING: &str = r#"http-check expect error-status L7RSP string '"replication_state": "streaming"'"#;
+
+/// Adds the generation and the connection limit to the proxies' settings.
+pub fn size(proxies: &mut Map<String, Value>, settings: &Settings) {
+    front::size(proxies, settings.defaults, front::parameter(settings.parameters.get("max_connections")));
+}
+
 pub fn front(name: &Name, _spec: &ServiceSpec, settings: &Settings, members: &[Peer]) -> Front {
-    let Settings { network, metrics, .. } = settings;
     let server = |peer: &Peer| Server {
         name: parts::member_name(name, peer.slot, peer.member),
-        address: parts::address(peer, network),
+        address: parts::address(peer, &settings.network),
         port: PORT,
         check_port: Some(REST_PORT),
         options: "",
     };
-    let listener = |name, port, note, options, uri| Listener {
-        name,
-        ports: vec![Port::Plain(port)],
+    let write = Listener {
+        name: "write",
+        ports: vec![Port::Plain(WRITE_PORT)],
         only: None,
         mode: ProxyMode::Tcp,
-        note,
-        options,
-        check: Check::Http { method: "OPTIONS", uri },
+        note: "Only the holder of the lock answers 200 here.",
+        options: Vec::new(),
+        check: Check::Http { method: "OPTIONS", uri: "/primary" },
         servers: members.iter().map(server).collect(),
+        role: Role::Primary,
+        fallbacks: &[],
+        vetoed_by: None,
     };
-    let (write, read) = (
-        "Only the holder of the lock answers 200 here.",
-        "Replicas that are not far behind, as far as they know.",
-    );
+    let read = Listener {
+        name: "read",
+        ports: vec![Port::Plain(READ_PORT)],
+        note: "Replicas that are not far behind, as far as they know.",
+        options: vec!["balance leastconn".to_owned()],
+        check: Check::Http { method: "OPTIONS", uri: "/replica?lag=16MB&replication_state=streaming" },
+        role: Role::Replica,
+        // With one member left, reads go on as long as writes do.
+        fallbacks: &["write"],
+        ..write.clone()
+    };
+    let mut listeners = vec![write];
+    match settings.defaults {
+        Defaults::V1 => listeners.push(read),
+        Defaults::V2 => listeners.extend(streaming_first(read)),
+    }
     Front {
-        listeners: vec![
-            listener("write", WRITE_PORT, write, Vec::new(), "/primary"),
-            listener(
-                "read",
-                READ_PORT,
-                read,
-                // With one member left, reads go on as long as writes do.
-                vec![
-                    "use_backend write if { nbsrv(read) eq 0 }".to_owned(),
-                    "balance leastconn".to_owned(),
-                ],
-                "/replica?lag=16MB&replication_state=streaming",
-            ),
-        ],
+        listeners,
         vital: Some(Vital { listener: "write", stands: "leader", fails: "no leader" }),
         holds: false,
-        metrics: metrics.is_some(),
+        metrics: settings.metrics.is_some(),
+        defaults: settings.defaults,
     }
+}
+
+/// A replica that does not stream cannot know its lag. It gets new sessions only while there is no primary either.
+fn streaming_first(read: Listener) -> [Listener; 2] {
+    let detached = Listener {
+        name: "detached",
+        ports: Vec::new(),
+        note: "Replicas, even if they do not stream: reads continue during a failover.",
+        options: ["balance leastconn", "default-server inter 2s downinter 2s"].map(str::to_owned).to_vec(),
+        check: Check::Lines(REPLICA.map(str::to_owned).to_vec()),
+        fallbacks: &[],
+        ..read.clone()
+    };
+    let streaming = Listener {
+        note: "Replicas that stream and are not far behind.",
+        check: Check::Lines(REPLICA.into_iter().chain([STREAMING]).map(str::to_owned).collect()),
+        fallbacks: &["write", "detached"],
+        ..read
+    };
+    [streaming, detached]
 }

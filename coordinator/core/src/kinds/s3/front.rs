@@ -5,8 +5,9 @@ use muster_model::spec::ServiceSpec;
 use serde_json::json;
 
 use super::settings::Settings;
-use super::{CONSOLE_PORT, CONSOLE_TLS_PORT, PORT, TLS_PORT, metrics};
-use crate::kind::front::{self, Check, Front, Listener, Mode, Port, Server, Vital, hold};
+use super::{CONSOLE_PORT, CONSOLE_TLS_PORT, PORT, TLS_PORT, capacity, metrics};
+use crate::kind::defaults::Defaults;
+use crate::kind::front::{self, Check, Front, Listener, Mode, Port, Role, Server, Vital, hold};
 use crate::kind::tls::Tls;
 use crate::kind::{Child, Peer, parts};
 
@@ -22,25 +23,93 @@ const CHECK: [&str; 7] = [
     "http-check send meth GET uri /ready ver HTTP/1.1 hdr Host minio",
     "http-check expect status 200",
 ];
+/// A request that fits the buffer is repeated at another server; the client must repeat a larger one.
+const RETRY: &str = "retry-on conn-failure empty-response 503";
+/// The backend for PUT and POST, so that slow uploads do not starve reads.
+const UPLOADS: &str = "uploads";
+/// The backend for the gateway's health checks.
+const UNQUEUED: &str = "unqueued";
+/// The backend whose check makes each server ask its peers.
+const QUORUM: &str = "quorum";
+/// The same question as in [`CHECK`], which a server answers only after its slowest peer, within 10 s.
+const QUORUM_CHECK: [&str; 4] = ["timeout check 15s", CHECK[0], CHECK[2], CHECK[3]];
+/// Replaces that question in [`CHECK`] with one that the server answers alone.
+const LOCAL: &str = "http-check send meth GET uri /minio/health/live ver HTTP/1.1 hdr Host minio";
 /// The servers name it in what they answer of themselves.
 const SCHEME: &str = "http-request set-header X-Forwarded-Proto https if { ssl_fc }";
 
 /// The proxies.
 pub fn child(owner: &ServiceSpec, settings: &Settings) -> Child {
     let mut child = front::child(owner, &settings.network, settings.proxies, &settings.proxy_image);
+    settings.defaults.pass_to(&mut child.spec.settings);
     if settings.console_network != settings.network {
         child.spec.settings.insert("entrance".to_owned(), json!(settings.console_network));
     }
     child
 }
 
-pub fn front(name: &Name, settings: &Settings, members: &[Peer]) -> Front {
+pub fn front(name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
+    let settings = Settings::of(spec);
+    let (objects, console) = (objects(name, settings, members), console(name, settings, members));
+    let listeners = match settings.defaults {
+        Defaults::V1 => vec![objects, console],
+        Defaults::V2 => {
+            let share = |requests: u32| (requests / settings.proxies.max(1)).max(1);
+            let (uploads, others) = capacity::uploads_and_others(spec);
+            let mut uploads = tracking(&objects, UPLOADS, "Uploads need more memory.", queue(share(uploads)));
+            // The server may have completed an upload whose response was lost.
+            uploads.options.extend([RETRY, "http-request disable-l7-retry if METH_POST"].map(str::to_owned));
+            let unqueued = tracking(&objects, UNQUEUED, "Health checks do not wait.", Vec::new());
+            let quorum = quorum(&objects);
+            vec![uploads, unqueued, queued(objects, share(others)), console, quorum]
+        }
+    };
     let vital = Vital { listener: LISTENER, stands: "servers", fails: "no server" };
     Front {
-        listeners: vec![objects(name, settings, members), console(name, settings, members)],
+        listeners,
         vital: Some(vital),
         holds: true,
         metrics: settings.metrics.is_some(),
+        defaults: settings.defaults,
+    }
+}
+
+/// The listener for objects from generation 2 on. A slow peer takes no other server out, and each server gets at most
+/// `requests` other than uploads at once from this proxy.
+fn queued(mut objects: Listener, requests: u32) -> Listener {
+    objects.options.extend([
+        format!("use_backend {UPLOADS} if {{ method PUT POST }}"),
+        format!("use_backend {UNQUEUED} if {{ path /minio/health/live }}"),
+    ]);
+    objects.options.extend(queue(requests));
+    let check = CHECK.map(|line| if line == CHECK[2] { LOCAL } else { line });
+    Listener {
+        note: "Servers that respond, have passed their canary and are not stopping.",
+        check: Check::Lines(check.map(str::to_owned).to_vec()),
+        vetoed_by: Some(QUORUM),
+        ..objects
+    }
+}
+
+/// MinIO does not queue: beyond its limits it answers 429 or runs out of memory.
+fn queue(requests: u32) -> Vec<String> {
+    vec![format!("default-server maxconn {requests}"), "timeout queue 5m".to_owned()]
+}
+
+/// A backend with the servers of `objects` and limits of its own.
+fn tracking(objects: &Listener, name: &'static str, note: &'static str, mut options: Vec<String>) -> Listener {
+    options.insert(0, "balance leastconn".to_owned());
+    Listener { name, ports: Vec::new(), note, options, check: Check::As(LISTENER), ..objects.clone() }
+}
+
+fn quorum(objects: &Listener) -> Listener {
+    Listener {
+        name: QUORUM,
+        ports: Vec::new(),
+        note: "A server that says that it has no read quorum gets no new requests.",
+        options: Vec::new(),
+        check: Check::Lines(QUORUM_CHECK.map(str::to_owned).to_vec()),
+        ..objects.clone()
     }
 }
 
@@ -50,8 +119,7 @@ fn objects(name: &Name, settings: &Settings, members: &[Peer]) -> Listener {
     let mut options = vec![
         "balance leastconn".to_owned(),
         "timeout http-request 10s".to_owned(),
-        // What fits the buffer is given to another server; larger bodies are for the client to send again.
-        "retry-on conn-failure empty-response 503".to_owned(),
+        RETRY.to_owned(),
         "acl reads method GET HEAD".to_owned(),
         // Fewer than these cannot serve it: it would hang or fail at whichever it went to.
         hold(LISTENER, holders(erasure.read_quorum()), "reads"),
@@ -74,6 +142,9 @@ fn objects(name: &Name, settings: &Settings, members: &[Peer]) -> Listener {
         options,
         check: Check::Lines(CHECK.map(str::to_owned).to_vec()),
         servers: servers(name, settings, members, PORT),
+        role: Role::Member,
+        fallbacks: &[],
+        vetoed_by: None,
     }
 }
 
@@ -92,6 +163,9 @@ fn console(name: &Name, settings: &Settings, members: &[Peer]) -> Listener {
         options,
         check: Check::As(LISTENER),
         servers: servers(name, settings, members, CONSOLE_PORT),
+        role: Role::Member,
+        fallbacks: &[],
+        vetoed_by: None,
     }
 }
 
