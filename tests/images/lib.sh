@@ -12,7 +12,10 @@ WRITER=${MUSTER_BIN_DIR:-$CLONE/target/release}/muster-writer
 KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
 # Part of every recipe hash. Increase it when a change to these scripts changes the images.
 FORMAT=4
-mapfile -t IMAGE_NAMES < <(printf '%s\n' "$CLONE"/{deploy,tests}/images/*/Dockerfile | awk -F/ '{ print $(NF - 1) }' | LC_ALL=C sort)
+mapfile -t IMAGE_NAMES < <({
+  printf '%s\n' "$CLONE"/{deploy,tests}/images/*/Dockerfile | awk -F/ '{ print $(NF - 1) }'
+  awk '/^# variant: / { print $3 }' "$CLONE"/deploy/images/*/Dockerfile
+} | LC_ALL=C sort)
 export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 umask 022
 
@@ -106,10 +109,37 @@ unpack_packages() (
 
 is_image() { [[ " ${IMAGE_NAMES[*]} " == *" $1 "* ]]; }
 
-folder_of() { if [ -f "$IMAGES/$1/Dockerfile" ]; then echo "$IMAGES/$1"; else echo "$CLONE/deploy/images/$1"; fi; }
+folder_of() {
+  if [ -f "$IMAGES/$1/Dockerfile" ]; then
+    echo "$IMAGES/$1"
+  else
+    dirname "$(grep -l "^# variant: $1 " "$CLONE"/deploy/images/*/Dockerfile || echo "$CLONE/deploy/images/$1/Dockerfile")"
+  fi
+}
+
+# dockerfile_of NAME: the line `# variant: NAME IMAGE ARGUMENT=DEFAULT...` changes the image's name and these defaults.
+dockerfile_of() {
+  local file
+  file=$(folder_of "$1")/Dockerfile
+  awk -v name="$1" '
+    NR == FNR { if ($2 == "variant:" && $3 == name) { image = $4; for (i = 5; i <= NF; i++) { split($i, pair, "="); set[pair[1]] = $i } } next }
+    /^# variant: / { next }
+    /^# image: / && image { $3 = image }
+    /^ARG [A-Z_]+=/ { split($2, pair, "="); if (pair[1] in set) $2 = set[pair[1]] }
+    1' "$file" "$file"
+}
+
+# bases_of NAME: the base images that a recipe uses.
+bases_of() {
+  local text argument
+  text=$(dockerfile_of "$1")
+  sed -n 's/^ARG \([A-Z0-9_]*_IMAGE=\)/\1/p' <<<"$text" | while read -r argument; do
+    [[ $text != *"\${${argument%%=*}}"* ]] || echo "${argument#*=}"
+  done
+}
 
 # header NAME KEY: the value of the comment `# KEY: VALUE` in an image's Dockerfile.
-header() { sed -n "s/^# $2: //p" "$(folder_of "$1")/Dockerfile"; }
+header() { dockerfile_of "$1" | sed -n "s/^# $2: //p"; }
 
 # read_recipe NAME: sets TAG.
 read_recipe() { TAG=$(header "$1" image); }

@@ -49,7 +49,7 @@ pub struct PushArgs {
 /// Arguments of `image build`.
 #[derive(Debug, Args)]
 pub struct BuildArgs {
-    /// Images to build, as `muster image recipe` lists them [default: all]
+    /// Images to build, as `muster image recipe` lists them [default: all except previews]
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
     /// Push to this registry instead of to the hosts, as REGISTRY/NAME:TAG; uses this machine's `docker login`

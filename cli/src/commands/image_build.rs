@@ -13,7 +13,8 @@ use crate::images::{docker, lookup};
 
 pub async fn run(app: &App, args: BuildArgs) -> Result<Exit> {
     let named: Result<Vec<&Recipe>> = args.names.iter().map(|name| recipes::named(name)).collect();
-    let recipes = if args.names.is_empty() { recipes::ALL.iter().collect() } else { named? };
+    let all = || recipes::ALL.iter().filter(|recipe| !recipe.is_preview()).collect();
+    let recipes = if args.names.is_empty() { all() } else { named? };
     let registry = args.push.as_deref().map(|registry| registry.trim_end_matches('/'));
     if let Some(wrong) = registry.filter(|registry| !is_registry_prefix(registry)) {
         let hint = "use host[:port][/path] without https://, such as registry.example/muster";

@@ -1,8 +1,12 @@
 //! The Dockerfiles of Muster's own images, embedded from `deploy/images`.
+//!
+//! A directory can yield further images. The line `# variant: NAME IMAGE ARGUMENT=DEFAULT...` in its Dockerfile declares
+//! one, whose Dockerfile is the same except for the image's name and these defaults. `tests/images/lib.sh` does likewise.
 
 use std::fs::File;
 use std::io::Seek as _;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result};
 use muster_model::image::reference::Reference;
@@ -13,30 +17,42 @@ use crate::installed;
 /// The recipe whose context also holds a binary of this installation.
 pub const WRITER: &str = "writer";
 const WRITER_BINARY: &str = "muster-writer";
+const IMAGE_LINE: &str = "# image: ";
+const VARIANT_LINE: &str = "# variant: ";
 
 /// The build context of one image.
 #[derive(Debug)]
 pub struct Recipe {
-    /// Its directory below `deploy/images`.
+    /// Its directory below `deploy/images`, or the name of a variant.
     pub name: &'static str,
-    /// Paths and texts, the Dockerfile first.
+    image: &'static str,
+    /// A variant's defaults of build arguments, as `NAME=VALUE`.
+    defaults: Vec<&'static str>,
+    directory: &'static Directory,
+}
+
+#[derive(Debug)]
+struct Directory {
+    name: &'static str,
+    dockerfile: &'static str,
+    /// Paths and texts of the other files.
     files: &'static [(&'static str, &'static str)],
 }
 
 macro_rules! recipe {
     ($name:literal $(, $file:literal)*) => {
-        Recipe {
+        Directory {
             name: $name,
-            files: &[
-                ("Dockerfile", include_str!(concat!("../../../deploy/images/", $name, "/Dockerfile"))),
-                $(($file, include_str!(concat!("../../../deploy/images/", $name, "/", $file))),)*
-            ],
+            dockerfile: include_str!(concat!("../../../deploy/images/", $name, "/Dockerfile")),
+            files: &[$(($file, include_str!(concat!("../../../deploy/images/", $name, "/", $file))),)*],
         }
     };
 }
 
 /// Every recipe.
-pub const ALL: &[Recipe] = &[
+pub static ALL: LazyLock<Vec<Recipe>> = LazyLock::new(|| DIRECTORIES.iter().flat_map(Directory::recipes).collect());
+
+static DIRECTORIES: &[Directory] = &[
     recipe!("busybox"),
     recipe!("etcd", "go.mod", "go.sum", "main.go"),
     recipe!("exporters"),
@@ -54,6 +70,7 @@ pub const ALL: &[Recipe] = &[
     ),
     recipe!("nats"),
     recipe!("nats-exporter", "go.mod", "go.sum"),
+    recipe!("pgbouncer"),
     recipe!("postgres", "requirements-build.txt", "requirements.txt"),
     recipe!("rclone", "muster-copy"),
     recipe!("redis"),
@@ -83,17 +100,44 @@ pub fn of_image(image: &str) -> Option<&'static Recipe> {
     })
 }
 
+impl Directory {
+    fn recipes(&'static self) -> impl Iterator<Item = Recipe> {
+        self.dockerfile.lines().filter_map(move |line| {
+            if let Some(image) = line.strip_prefix(IMAGE_LINE) {
+                return Some(Recipe { name: self.name, image, defaults: Vec::new(), directory: self });
+            }
+            let mut words = line.strip_prefix(VARIANT_LINE)?.split(' ');
+            Some(Recipe { name: words.next()?, image: words.next()?, defaults: words.collect(), directory: self })
+        })
+    }
+}
+
 impl Recipe {
     /// The text of its Dockerfile.
     #[must_use]
-    pub const fn dockerfile(&self) -> &'static str {
-        self.files[0].1
+    pub fn dockerfile(&self) -> String {
+        let default_for = |line: &str| {
+            let (argument, _) = line.strip_prefix("ARG ")?.split_once('=')?;
+            self.defaults.iter().find(|default| default.split('=').next() == Some(argument))
+        };
+        let adapted = |line: &str| match default_for(line) {
+            Some(default) => format!("ARG {default}\n"),
+            None if line.starts_with(IMAGE_LINE) => format!("{IMAGE_LINE}{}\n", self.image),
+            None => format!("{line}\n"),
+        };
+        self.directory.dockerfile.lines().filter(|line| !line.starts_with(VARIANT_LINE)).map(adapted).collect()
     }
 
-    /// The `name:tag` of the result, from the Dockerfile's first line.
+    /// The `name:tag` of the result.
     #[must_use]
-    pub fn image(&self) -> &'static str {
-        self.dockerfile().lines().next().and_then(|line| line.strip_prefix("# image: ")).unwrap_or(self.name)
+    pub const fn image(&self) -> &'static str {
+        self.image
+    }
+
+    /// Whether it is made from Debian testing, and so is built only on request.
+    #[must_use]
+    pub fn is_preview(&self) -> bool {
+        self.defaults.contains(&"BASE=${DEBIAN_TESTING_IMAGE}")
     }
 
     /// The build context as a tar archive. The same recipe gives the same bytes, so Docker's layer cache applies.
@@ -111,7 +155,8 @@ impl Recipe {
             header.set_mtime(0);
             builder.append_data(&mut header, path, data)
         };
-        for (path, text) in self.files {
+        append("Dockerfile", self.dockerfile().as_bytes())?;
+        for (path, text) in self.directory.files {
             append(path, text.as_bytes())?;
         }
         if self.name == WRITER {
@@ -152,9 +197,10 @@ mod tests {
         let on_disk = files_below(&root).into_iter().filter(|path| path.parent() != Some(&root));
         let on_disk: BTreeSet<PathBuf> =
             on_disk.filter(|path| path.extension().is_none_or(|end| end != "pyc")).collect();
-        let embedded = ALL
-            .iter()
-            .flat_map(|recipe| recipe.files.iter().map(|(path, _)| root.join(recipe.name).join(path)));
+        let embedded = DIRECTORIES.iter().flat_map(|directory| {
+            let paths = directory.files.iter().map(|(path, _)| *path).chain(["Dockerfile"]);
+            paths.map(|path| root.join(directory.name).join(path))
+        });
         assert_eq!(embedded.collect::<BTreeSet<_>>(), on_disk);
     }
 
@@ -163,7 +209,32 @@ mod tests {
         assert_eq!(of_image(muster_core::kinds::WRITER_IMAGE).unwrap().name, WRITER);
         assert_eq!(of_image("docker.io/muster/postgres:15").unwrap().name, "postgres");
         assert!(of_image("muster/postgres:14").is_none() && of_image("postgres:15").is_none());
-        assert!(ALL.iter().all(|recipe| recipe.image().starts_with(&format!("muster/{}:", recipe.name))));
+        assert!(ALL.iter().all(|recipe| recipe.image().starts_with(&format!("muster/{}:", recipe.directory.name))));
+    }
+
+    #[test]
+    fn every_version_has_a_recipe() {
+        let engines = [("postgres", ""), ("mariadb", ""), ("redis", "redis"), ("redis", "valkey")];
+        for (kind, flavour) in engines {
+            let spec = serde_json::from_value(serde_json::json!({ "kind": kind, "flavour": flavour })).unwrap();
+            let kind = muster_core::kinds::kind(kind).unwrap().configurable().unwrap();
+            for version in kind.versions(&spec).unwrap().all {
+                assert_eq!(of_image(version.image).map(Recipe::is_preview), Some(version.preview), "{version:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_variant_differs_in_its_name_and_its_defaults() {
+        let (old, new) = (named("postgres").unwrap().dockerfile(), named("postgres-17").unwrap().dockerfile());
+        let changed: Vec<&str> = new.lines().zip(old.lines()).filter(|(a, b)| a != b).map(|(a, _)| a).collect();
+        let expected =
+            ["# image: muster/postgres:17", "ARG POSTGRES=17", "ARG BASE=${DEBIAN_13_IMAGE}", "ARG EXTRAS=yes"];
+        assert_eq!(changed, expected);
+        for recipe in ALL.iter() {
+            let text = recipe.dockerfile();
+            assert!(recipe.defaults.iter().all(|default| text.contains(&format!("ARG {default}\n"))), "{text}");
+        }
     }
 
     #[test]

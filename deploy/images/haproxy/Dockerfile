@@ -1,8 +1,11 @@
 # image: muster/haproxy:2.6
+# variant: haproxy-3 muster/haproxy:3.0 BASE=${DEBIAN_13_IMAGE}
 # HAProxy from Debian.
 ARG DEBIAN_IMAGE=debian:12-slim
+ARG DEBIAN_13_IMAGE=debian:13-slim
+ARG BASE=${DEBIAN_IMAGE}
 
-FROM ${DEBIAN_IMAGE} AS build
+FROM ${BASE} AS build
 ARG DEBIAN_MIRROR=
 ARG DEBIAN_SECURITY_MIRROR=
 ENV DEBIAN_FRONTEND=noninteractive

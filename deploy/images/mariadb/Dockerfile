@@ -1,8 +1,11 @@
 # image: muster/mariadb:10.11
+# variant: mariadb-11 muster/mariadb:11.8 BASE=${DEBIAN_13_IMAGE}
 # MariaDB and Galera from Debian, and muster-mariadb, which supervises the server. tini reaps orphaned processes.
 ARG DEBIAN_IMAGE=debian:12-slim
+ARG DEBIAN_13_IMAGE=debian:13-slim
+ARG BASE=${DEBIAN_IMAGE}
 
-FROM ${DEBIAN_IMAGE} AS build
+FROM ${BASE} AS build
 ARG DEBIAN_MIRROR=
 ARG DEBIAN_SECURITY_MIRROR=
 ENV DEBIAN_FRONTEND=noninteractive
@@ -21,6 +24,8 @@ RUN set -eu; \
     rm -rf /etc/mysql /var/lib/mysql; \
     find /usr/bin /usr/sbin -name 'my*test*' -delete; \
     rm -rf /usr/share/mysql/mysql-test /usr/lib/mysql/plugin/ha_rocksdb.so /usr/bin/mariadb-embedded
+# The source of the time zone tables. Debian 13 has names such as US/Eastern in a package of their own.
+RUN apt-get -y --no-install-recommends install $(apt-cache pkgnames tzdata)
 COPY muster-mariadb /tmp/
 RUN install -m 755 /tmp/muster-mariadb /usr/local/bin/
 # Restore the package sources, and remove caches and set-uid bits.

@@ -1,8 +1,14 @@
 # image: muster/postgres:15
+# variant: postgres-17 muster/postgres:17 BASE=${DEBIAN_13_IMAGE} POSTGRES=17 EXTRAS=yes
+# variant: postgres-18 muster/postgres:18 BASE=${DEBIAN_TESTING_IMAGE} POSTGRES=18 EXTRAS=yes
 # PostgreSQL from Debian, and Patroni from PyPI in /opt/patroni. tini reaps orphaned processes.
 ARG DEBIAN_IMAGE=debian:12-slim
+ARG DEBIAN_13_IMAGE=debian:13-slim
+ARG DEBIAN_TESTING_IMAGE=debian:forky-slim
+ARG POSTGRES=15
+ARG BASE=${DEBIAN_IMAGE}
 
-FROM ${DEBIAN_IMAGE} AS build
+FROM ${BASE} AS build
 ARG DEBIAN_MIRROR=
 ARG DEBIAN_SECURITY_MIRROR=
 ENV DEBIAN_FRONTEND=noninteractive
@@ -10,14 +16,29 @@ RUN set -eu; \
     cp /etc/apt/sources.list.d/debian.sources /tmp/; \
     awk '/^URIs:/ { m = ENVIRON[$2 ~ /-security/ ? "DEBIAN_SECURITY_MIRROR" : "DEBIAN_MIRROR"]; if (m) $2 = m } 1' \
       /tmp/debian.sources >/etc/apt/sources.list.d/debian.sources
+ARG POSTGRES
 RUN set -eu; \
     mkdir -p /etc/postgresql-common; \
     echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf; \
     apt-get update --error-on=any; \
     apt-get -y upgrade; \
-    apt-get -y --no-install-recommends install postgresql-15 tini python3 python3-venv; \
+    apt-get -y --no-install-recommends install "postgresql-$POSTGRES" tini python3 python3-venv; \
     groupmod -g 5432 postgres; \
     usermod -u 5432 -d /data postgres
+# pgvector, PostGIS and locales. PostGIS is installed without raster and SFCGAL, whose libraries would double the image.
+ARG EXTRAS=no
+RUN set -eu; \
+    [ "$EXTRAS" = yes ] || exit 0; \
+    cd /tmp; \
+    apt-get download "postgresql-$POSTGRES-postgis-3"; \
+    dpkg-deb -R postgresql-*-postgis-3_*.deb postgis; \
+    sed -i -E '/^Depends:/ s/, lib(gdal|sfcgal)[^,]*//g' postgis/DEBIAN/control; \
+    dpkg-deb -Znone -b postgis trimmed.deb; \
+    apt-get -y --no-install-recommends install ./trimmed.deb "postgresql-$POSTGRES-pgvector"; \
+    find /usr/lib/postgresql /usr/share/postgresql \( -name '*raster*' -o -name '*sfcgal*' -o -name 'rtpostgis*' \) ! -type d -delete; \
+    for locale in cs_CZ da_DK de_AT de_CH de_DE en_AU en_CA en_GB en_IN en_US es_ES es_MX fi_FI fr_CA fr_FR it_IT ja_JP \
+      ko_KR nb_NO nl_NL pl_PL pt_BR pt_PT ru_RU sv_SE tr_TR uk_UA zh_CN; do echo "$locale"; done | \
+      xargs -P 4 -I % localedef --no-archive -i % -f UTF-8 /tmp/%.utf8
 ARG PIP_INDEX_URL=
 COPY requirements.txt requirements-build.txt /tmp/
 # Bytecode is not checked against file times: a read-only container would otherwise recompile at every start.
@@ -33,16 +54,18 @@ RUN set -eu; \
 # Halve the image: remove the JIT's LLVM, Debian's cluster wrappers with their Perl, and the tools of venv. The removed
 # packages are also dropped from PostgreSQL's dependencies, so that apt-get still works in a derived image.
 RUN set -eu; \
-    rm -rf /usr/lib/postgresql/15/lib/bitcode /usr/lib/postgresql/15/lib/llvmjit*; \
+    rm -rf /usr/lib/postgresql/*/lib/bitcode /usr/lib/postgresql/*/lib/llvmjit*; \
     dpkg-query -W -f '${Package}\n' 'libllvm*' 'libz3-*' 'libperl5*' perl 'perl-modules-*' 'libgdbm*' 'libjson*-perl' \
-      postgresql-common postgresql-client-common ssl-cert locales python3-venv python3.11-venv python3-pip-whl \
+      'libipc-run-perl*' 'libio-pty-perl*' \
+      'postgresql-common*' postgresql-client-common ssl-cert locales python3-venv 'python3.*-venv' python3-pip-whl \
       python3-setuptools-whl python3-distutils python3-lib2to3 | xargs dpkg --purge --force-depends; \
-    sed -i -E '/^Package: postgresql(-client)?-15$/,/^$/ { /^Depends:/ s/ (locales|postgresql(-client)?-common|ssl-cert|libllvm)[^,]*,//g }' \
+    sed -i -E '/^Package: postgresql(-client)?-[0-9]+$/,/^$/ { /^Depends:/ s/ (locales|postgresql(-client)?-common|ssl-cert|libllvm)[^,]*,//g }' \
       /var/lib/dpkg/status; \
     apt-get check; \
     rm -rf /etc/postgresql* /var/lib/postgresql; \
+    find /tmp -maxdepth 1 -name '*.utf8' -exec localedef --add-to-archive {} +; \
     ldconfig; \
-    if find /usr/lib/postgresql/15 -type f \( -perm -u+x -o -name '*.so' \) -exec ldd {} + | grep 'not found'; then exit 1; fi
+    if find /usr/lib/postgresql -type f \( -perm -u+x -o -name '*.so' \) -exec ldd {} + | grep 'not found'; then exit 1; fi
 # Restore the package sources, and remove caches and set-uid bits.
 RUN set -eu; \
     mv /tmp/debian.sources /etc/apt/sources.list.d/; \
@@ -54,6 +77,7 @@ RUN set -eu; \
 # A single layer, whose history records no build argument.
 FROM scratch
 COPY --from=build / /
-ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/15/bin:/usr/local/bin:/usr/sbin:/usr/bin:/bin HOME=/tmp LANG=C.UTF-8
+ARG POSTGRES
+ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${POSTGRES}/bin:/usr/local/bin:/usr/sbin:/usr/bin:/bin HOME=/tmp LANG=C.UTF-8
 USER 5432:5432
 ENTRYPOINT ["/usr/bin/tini", "--"]

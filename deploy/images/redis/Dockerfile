@@ -1,8 +1,11 @@
 # image: muster/redis:7.0
+# variant: redis-8 muster/redis:8.0 BASE=${DEBIAN_13_IMAGE}
 # Redis from Debian, with redis-cli for resharding.
 ARG DEBIAN_IMAGE=debian:12-slim
+ARG DEBIAN_13_IMAGE=debian:13-slim
+ARG BASE=${DEBIAN_IMAGE}
 
-FROM ${DEBIAN_IMAGE} AS build
+FROM ${BASE} AS build
 ARG DEBIAN_MIRROR=
 ARG DEBIAN_SECURITY_MIRROR=
 ENV DEBIAN_FRONTEND=noninteractive

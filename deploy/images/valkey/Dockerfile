@@ -1,8 +1,8 @@
 # image: muster/valkey:8.1
-# Valkey from Debian's backports: an alternative server for services of kind `redis`.
-ARG DEBIAN_IMAGE=debian:12-slim
+# Valkey from Debian: an alternative server for services of kind `redis`.
+ARG DEBIAN_13_IMAGE=debian:13-slim
 
-FROM ${DEBIAN_IMAGE} AS build
+FROM ${DEBIAN_13_IMAGE} AS build
 ARG DEBIAN_MIRROR=
 ARG DEBIAN_SECURITY_MIRROR=
 ENV DEBIAN_FRONTEND=noninteractive
@@ -11,10 +11,9 @@ RUN set -eu; \
     awk '/^URIs:/ { m = ENVIRON[$2 ~ /-security/ ? "DEBIAN_SECURITY_MIRROR" : "DEBIAN_MIRROR"]; if (m) $2 = m } 1' \
       /tmp/debian.sources >/etc/apt/sources.list.d/debian.sources
 RUN set -eu; \
-    sed -i 's/^Suites: bookworm bookworm-updates$/& bookworm-backports/' /etc/apt/sources.list.d/debian.sources; \
     apt-get update --error-on=any; \
     apt-get -y upgrade; \
-    apt-get -y --no-install-recommends install -t bookworm-backports valkey-server; \
+    apt-get -y --no-install-recommends install valkey-server; \
     groupmod -g 6379 valkey; \
     usermod -u 6379 -d /data valkey; \
     rm -rf /etc/valkey /var/lib/valkey /etc/init.d/valkey-server /usr/bin/valkey-benchmark
