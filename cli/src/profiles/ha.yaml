@@ -7,6 +7,7 @@ platform: PLATFORM
 services:
   pg-main:
     kind: postgres
+    version: 17                   # stays for the life of the service
     mode: ha                      # Patroni, with etcd and two proxies of its own
     members: 3                    # on three different hosts
     synchronous: true             # every acknowledged write is on two hosts

@@ -7,6 +7,7 @@ platform: PLATFORM
 services:
   pg-main:
     kind: postgres
+    version: 17                   # stays for the life of the service
     mode: single                  # `ha` later adds members; the data stays
     users:
       - name: app                 # passwords are generated; `muster conn pg-main` prints them

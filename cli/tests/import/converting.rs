@@ -142,7 +142,7 @@ fn well_known_applications_get_the_variables_that_they_had_defaults_for() {
   blog: { image: wordpress }
   cloud: { image: nextcloud, environment: { REDIS_HOST: redis } }
   own: { image: example/own, environment: { CACHE_HOST: redis } }
-  vectors: { image: 'pgvector/pgvector:pg16', environment: { POSTGRES_PASSWORD: example } }
+  vectors: { image: 'tensorchord/pgvecto-rs:pg16', environment: { POSTGRES_PASSWORD: example } }
   backup: { image: postgres, command: sh -c 'pg_dump -h vectors' }
 ";
     let done = import(&[("compose.yaml", file)], "compose.yaml");
@@ -159,6 +159,29 @@ fn well_known_applications_get_the_variables_that_they_had_defaults_for() {
         ["mariadb", "app", "app"]
     );
     assert_eq!(done.notes("todo"), ["compose.yaml:6 own.environment.CACHE_HOST"]);
+}
+
+#[test]
+fn a_database_keeps_its_version_if_muster_has_it() {
+    for (image, version, extension) in [
+        ("postgres:15.4-alpine", json!(15), None),
+        ("postgres:16", json!(17), None),
+        ("postgres:18", json!(18), None),
+        ("postgres", json!(17), None),
+        ("pgvector/pgvector:0.8.1-pg18", json!(18), Some("vector")),
+        ("postgis/postgis:15-3.4", json!(17), Some("postgis")),
+        ("mariadb:10.11", json!("10.11"), None),
+        ("mariadb:11", json!("11.8"), None),
+        ("mysql:8", json!("11.8"), None),
+        ("redis:7-alpine", json!("7.0"), None),
+        ("redis:7.4", json!("8.0"), None),
+        ("redis:8", json!("8.0"), None),
+        ("valkey/valkey:8", json!("8.1"), None),
+    ] {
+        let done = import(&[("compose.yaml", &format!("services:\n  db: {{ image: '{image}' }}\n"))], "compose.yaml");
+        assert_eq!(done.at("db/version"), &version, "{image}");
+        assert_eq!(done.at("db")["extensions"][0]["name"].as_str(), extension, "{image}");
+    }
 }
 
 #[test]

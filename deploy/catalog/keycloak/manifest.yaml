@@ -31,6 +31,8 @@ settings:
       synchronous: { type: boolean, description: As for `postgres`. }
       synchronous_strict: { type: boolean, description: As for `postgres`. }
       metrics: { type: boolean, description: Adds exporters. The default is true if the platform has Prometheus. }
+      version: { type: string, description: As for `postgres`. }
+      defaults: { type: integer, description: As for `postgres`. }
       image: { type: string, description: As for `postgres`. }
       parameters: { type: object, additionalProperties: true, description: PostgreSQL parameters. }
       resources: { type: object, additionalProperties: true, description: As for any service. }

@@ -20,6 +20,9 @@ const IMAGES: [(Engine, &[&str]); 5] = [
     (Engine::S3, &["minio"]),
     (Engine::Nats, &["nats"]),
 ];
+/// Images of PostgreSQL with one extension, which Muster's image has too.
+const WITH_EXTENSION: [(&str, &[&str]); 2] =
+    [("vector", &["pgvector/pgvector", "ankane/pgvector"]), ("postgis", &["postgis/postgis"])];
 /// Words in the names of images that are more than the plain server.
 const EXTENDED: [&str; 9] =
     ["postgres", "postgis", "pgvect", "timescale", "supabase", "citus", "paradedb", "redis-stack", "percona"];
@@ -48,6 +51,7 @@ pub fn engine_of(service: &Node, all: &[&Node], keep: bool, report: &mut Report)
     let (origin, path) = (&service.peek("image")?.origin, Reference::parse(&image).path);
     let engine =
         IMAGES.iter().find(|(_, names)| catalog::is_one_of(&image, names)).map(|(engine, _)| *engine);
+    let engine = engine.or_else(|| extension_of(&image).map(|_| Engine::Postgres));
     let words = container::words(service);
     // The same images also provide clients, as for backups.
     let servers = [
@@ -79,6 +83,10 @@ pub fn engine_of(service: &Node, all: &[&Node], keep: bool, report: &mut Report)
     };
     report.changed(origin, format!("stays an app, without replication or failover: {reason}"));
     None
+}
+
+fn extension_of(image: &str) -> Option<&'static str> {
+    WITH_EXTENSION.iter().find(|(_, names)| catalog::is_one_of(image, names)).map(|(extension, _)| *extension)
 }
 
 fn is_extended(image: &str) -> bool {
@@ -225,19 +233,33 @@ pub fn bucket_name(text: &str) -> Option<String> {
 fn version(cx: &mut Context<'_>, service: &Node, database: &mut Database) {
     let Some(node) = service.take("image") else { return };
     let image = image_of(service);
-    let (product, own) = match database.engine {
-        Engine::Postgres => ("PostgreSQL", "15"),
-        Engine::Mariadb => ("MariaDB", "10.11"),
+    let extension = extension_of(&image);
+    // The default comes first.
+    let (product, versions): (_, &[&str]) = match database.engine {
+        Engine::Postgres if extension.is_some() => ("PostgreSQL", &["17", "18"]),
+        Engine::Postgres => ("PostgreSQL", &["17", "15", "18"]),
+        Engine::Mariadb => ("MariaDB", &["11.8", "10.11"]),
         Engine::Redis if image.contains("valkey") => {
             database.fields.push(Field::new("flavour", Setting::text("valkey")));
-            ("Valkey", "8.1")
+            ("Valkey", &["8.1"])
         }
-        Engine::Redis => ("Redis", "7.0"),
-        Engine::S3 => ("MinIO", ""),
-        Engine::Nats => ("NATS", "2.9"),
+        Engine::Redis => ("Redis", &["8.0", "7.0"]),
+        Engine::S3 => ("MinIO", &[""]),
+        Engine::Nats => ("NATS", &["2.9"]),
     };
-    let tag = Reference::parse(&image).tag.split('-').next().unwrap_or_default();
-    let is_same = own.is_empty() || tag == own || tag.starts_with(&format!("{own}."));
+    let tag = Reference::parse(&image).tag;
+    // As in `17.2-alpine`, or pgvector's `0.8.0-pg17`.
+    let tag = tag.split('-').find_map(|part| part.strip_prefix("pg")).or_else(|| tag.split('-').next());
+    let tag = tag.unwrap_or_default();
+    let same = versions.iter().find(|own| own.split('.').zip(tag.split('.')).all(|(own, tag)| own == tag));
+    let own = *same.unwrap_or(&versions[0]);
+    let is_same = own.is_empty() || same.is_some();
+    if !matches!(database.engine, Engine::S3 | Engine::Nats) {
+        let value = if own.contains('.') { Setting::text(own) } else { Setting::bare(own) };
+        let field = Field::new("version", value);
+        database.fields.insert(0, if own == "18" { field.comment("a preview".to_owned()) } else { field });
+    }
+    database.extensions.extend(extension.map(str::to_owned));
     let mut message =
         format!("becomes Muster's {}, with generated passwords", format!("{product} {own}").trim_end());
     if !is_same {
@@ -321,7 +343,7 @@ fn volumes(cx: &mut Context<'_>, service: &Node, database: &mut Database) {
             let texts = scripts.iter().chain([&path]).filter_map(|script| input::read_text(script).ok());
             let created: Vec<String> = texts.flat_map(|text| extensions_in(&text)).collect();
             let (known, missing): (Vec<_>, Vec<_>) =
-                created.into_iter().partition(|name| EXTENSIONS.contains(&name.as_str()));
+                created.into_iter().partition(|name| EXTENSIONS.contains(&name.as_str()) || database.extensions.contains(name));
             database.extensions.extend(known.into_iter().filter(|_| database.engine == Engine::Postgres));
             let mut message = format!(
                 "init scripts are not run. The users and databases that the apps name are created; run anything else once, through `muster tunnel {}`",

@@ -1,5 +1,6 @@
   cache:
     kind: redis
+    version: "8.0"                # stays for the life of the service
     mode: cluster                 # three primaries, each with a replica on another host
     shards: 3
     replicas: 1

@@ -20,14 +20,14 @@ pub struct ReleaseLine {
 }
 
 /// The numbers at the beginning of a version: `15.20 (Debian ...)` is 15, 20. Empty = none is written there.
-fn numbers(text: &str) -> Vec<u32> {
+pub(super) fn numbers(text: &str) -> Vec<u32> {
     let bare = text.strip_prefix('v').unwrap_or(text);
     let end = bare.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(bare.len());
     bare[..end].split('.').map_while(|number| number.parse().ok()).collect()
 }
 
 /// The tag of an image; empty = none.
-fn tag(image: &str) -> &str {
+pub(super) fn tag(image: &str) -> &str {
     let name = image.split('@').next().unwrap_or(image);
     let last = name.rsplit('/').next().unwrap_or(name);
     last.split_once(':').map_or("", |(_, tag)| tag)

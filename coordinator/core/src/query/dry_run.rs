@@ -77,6 +77,7 @@ pub fn plan(
     view.warnings.extend(super::connection::plan_warnings(state, spec));
     view.warnings.extend(muster_spec::unexpanded_variables(&catalog_review::as_written(spec)));
     catalog_review::review(state, spec, places, &mut view);
+    super::engine_review::review((state, &after), spec, |other| trial(state, other, now), &mut view);
     view
 }
 

@@ -7,6 +7,8 @@ pub mod connection;
 mod creating;
 pub mod detail;
 pub mod dry_run;
+mod engine_pins;
+mod engine_review;
 pub mod explain;
 pub mod host_access;
 pub mod host_removal;

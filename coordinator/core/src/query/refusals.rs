@@ -6,6 +6,7 @@ use muster_model::time::Timestamp;
 use muster_model::view::Diagnostic;
 use muster_spec::{Places, nearest};
 
+use super::engine_review;
 use crate::apply::SERVICES_MAX;
 use crate::facts::{growth, survivability};
 use crate::facts::{kind_of, layout_of};
@@ -120,7 +121,10 @@ fn present(
             let help = "restore the previous networks, or remove the service first";
             found.push(places.diagnostic(&path(network_field(written)), message, help));
         }
-        if let Some(Problem { path: below, message, help }) = change_of(state, name, service, written) {
+        let problem = change_of(state, name, service, written)
+            .map(|problem| engine_review::at_written_setting(problem, written))
+            .or_else(|| engine_review::leaves_unknown_version(state, places, (name, service), written));
+        if let Some(Problem { path: below, message, help }) = problem {
             found.push(places.diagnostic(&path(&below), message, help));
         }
     }

@@ -10,8 +10,9 @@ use muster_spec::catalog::{self, Supplied};
 use muster_spec::{MISTAKES_MAX, Parsed, Places};
 use serde_json::Value;
 
+use super::engine_pins::Pins;
 use super::{phases, wiring};
-use crate::kind::Problem;
+use crate::kind::{Problem, engine_version};
 use crate::kinds;
 use crate::kinds::catalog::library::{self, Library};
 use crate::kinds::catalog::{Written, manifest_problem};
@@ -31,6 +32,8 @@ pub struct Options<'a> {
     pub supplied: Option<&'a Supplied>,
     /// The caller cannot apply, and may supply only manifests that are in use.
     pub read_only: bool,
+    /// The state is not in format 3 yet, so new services get the versions and the defaults of 0.1.
+    pub upgrading: bool,
 }
 
 /// [`parse_with`] for a new platform and the built-in manifests.
@@ -56,7 +59,8 @@ pub fn parse_with(yaml: &str, options: &Options<'_>) -> Result<Parsed, Vec<Diagn
 
 /// The file from which `present` was applied, with the manifests that `present` stores.
 pub(super) fn parse_applied(yaml: &str, present: &PlatformSpec) -> Option<PlatformSpec> {
-    read(yaml, Library::of_pins(present), &Options::default()).ok().map(|parsed| parsed.spec)
+    let options = Options { present: Some(present), ..Options::default() };
+    read(yaml, Library::of_pins(present), &options).ok().map(|parsed| parsed.spec)
 }
 
 fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
@@ -65,9 +69,8 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
     if !found.is_empty() {
         return Err(found);
     }
-    let expand = |parsed| {
-        wiring::expand(parsed, &library, &|name, kind| schema_of(&library, name, kind), options.present)
-    };
+    let pins = Pins { present: options.present, upgrading: options.upgrading };
+    let expand = |parsed| wiring::expand(parsed, &library, &|name, kind| schema_of(&library, name, kind), pins);
     if let Some(phase) = options.supplied.and_then(|supplied| supplied.phase) {
         let deferred = phases::deferred(&expand(parsed.clone())?.spec, options.present, phase);
         parsed.spec.services.retain(|name, _| !deferred.contains_key(name));
@@ -119,6 +122,11 @@ pub fn with_setting(
             }
             None => {
                 service.settings.insert(key.to_owned(), value);
+                if key == "image" {
+                    // The version follows the new tag, or stays if the tag names none.
+                    service.settings.remove(engine_version::KEY);
+                    Pins { present: Some(present), upgrading: true }.complete(name, service);
+                }
                 wiring::canonicalize(service);
             }
         }

@@ -30,6 +30,29 @@ static APP: LazyLock<Value> = LazyLock::new(|| {
     })
 });
 
+/// The settings of the other kinds in 0.1. For a list of mappings, `KEY.FIELD` names each field.
+const ENGINES: [(&str, &str); 5] = [
+    ("mariadb", "databases.name databases.owner gcache members mode parameters proxy_image router tls"),
+    ("nats", "members storage"),
+    (
+        "postgres",
+        "databases.name databases.owner etcd_image extensions.database extensions.name members mode parameters \
+         proxy_image synchronous synchronous_strict tls",
+    ),
+    ("redis", "eviction flavour maxmemory min_replicas mode node_timeout proxy_image replicas shards tls"),
+    (
+        "s3",
+        "buckets.name buckets.versioning console_network drives hosts mode parity policies.document policies.name \
+         proxies proxy_image tls users.access users.buckets users.policy",
+    ),
+];
+const EVERY_ENGINE: &str = "image metrics metrics_image metrics_network network users.name";
+/// The PostgreSQL extensions of 0.1, which ignores any other.
+const EXTENSIONS: &str = "amcheck bloom btree_gin btree_gist citext cube dblink dict_int dict_xsyn earthdistance \
+    fuzzystrmatch hstore insert_username intagg intarray isn lo ltree moddatetime pg_buffercache pg_freespacemap \
+    pg_prewarm pg_stat_statements pg_trgm pg_visibility pgcrypto pgrowlocks pgstattuple postgres_fdw seg tablefunc tcn \
+    tsm_system_rows tsm_system_time unaccent uuid-ossp xml2";
+
 /// One refusal for each part of the spec that needs 0.2.
 pub fn refusals(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     if state.pins_images() {
@@ -76,16 +99,32 @@ fn first_new(service: &ServiceSpec) -> Option<String> {
         let is_old = match key.as_str() {
             "env" | "files" if has_reference(service, value) => false,
             _ if is_app => APP.get(key).is_some_and(|shape| fits(value, shape)),
-            "publish" | "claims" | "copy_from" | "copy_image" | "read_write_split" => false,
-            "users" | "databases" | "buckets" | "policies" | "extensions" => {
-                value.as_array().is_some_and(|entries| entries.iter().all(Value::is_object))
-            }
+            _ if !was_known(service.kind.as_str(), key, value) => false,
+            "extensions" => value.as_array().into_iter().flatten().all(|extension| {
+                EXTENSIONS.split(' ').any(|known| extension["name"] == known)
+            }),
+            "parameters" => value.as_object().into_iter().flatten().all(|(name, _)| {
+                let name = name.to_ascii_lowercase();
+                name != "wal_level" && !name.starts_with("wsrep")
+            }),
+            "eviction" => !matches!(value.as_str(), Some("volatile-lfu" | "allkeys-random" | "volatile-random")),
             "gcache" | "maxmemory" | "storage" => fits(value, &"SIZE".into()),
             "node_timeout" => fits(value, &"DURATION".into()),
             _ => true,
         };
         (!is_old).then(|| key.clone())
     })
+}
+
+/// Whether 0.1 has this setting of an engine, and every field of its entries.
+fn was_known(kind: &str, key: &str, value: &Value) -> bool {
+    let own = ENGINES.iter().filter(|(name, _)| *name == kind).flat_map(|(_, paths)| paths.split(' '));
+    let paths: Vec<&str> = own.chain(EVERY_ENGINE.split(' ')).collect();
+    let fields: Vec<&str> = paths.iter().filter_map(|path| path.strip_prefix(key)?.strip_prefix('.')).collect();
+    let is_old = |entry: &Value| {
+        entry.as_object().is_some_and(|entry| entry.keys().all(|field| fields.contains(&field.as_str())))
+    };
+    paths.contains(&key) || !fields.is_empty() && value.as_array().is_some_and(|all| all.iter().all(is_old))
 }
 
 /// `${uses:NAME...}` is literal text unless NAME is listed in `uses`.

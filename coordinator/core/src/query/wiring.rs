@@ -11,6 +11,7 @@ use muster_model::view::Diagnostic;
 use muster_spec::{Parsed, Places, SchemaOf};
 use serde_json::{Map, Value, json};
 
+use super::engine_pins::Pins;
 use crate::kind::Problem;
 use crate::kinds::catalog::library::Library;
 use crate::kinds::catalog::{Expanded, Written, manifest_problem};
@@ -65,25 +66,26 @@ struct Round {
 struct Expansion<'a> {
     library: &'a Library<'a>,
     schema_of: SchemaOf<'a>,
+    pins: Pins<'a>,
     /// The spec without its services.
     base: PlatformSpec,
     written: BTreeMap<Name, (Name, Source)>,
 }
 
-/// The spec as it is stored. `present` is the one that it would replace.
+/// The spec as it is stored.
 pub(super) fn expand(
     Parsed { mut spec, mut places }: Parsed,
     library: &Library<'_>,
     schema_of: SchemaOf<'_>,
-    present: Option<&PlatformSpec>,
+    pins: Pins<'_>,
 ) -> Result<Parsed, Vec<Diagnostic>> {
     let read = |(name, service): (Name, ServiceSpec)| {
         let (kind, fields) = (service.kind.clone(), written_fields(&name, &service, &places));
-        (name.clone(), (kind, source(library, name, service, fields)))
+        (name.clone(), (kind, source(library, pins, name, service, fields)))
     };
     let written = std::mem::take(&mut spec.services).into_iter().map(read).collect();
     let Round { mut spec, problems, companions } =
-        Expansion { library, schema_of, base: spec, written }.settle();
+        Expansion { library, schema_of, pins, base: spec, written }.settle();
     for (name, owner) in &companions {
         places.set_origin(
             name.as_str(),
@@ -105,7 +107,9 @@ pub(super) fn expand(
             places.set_origin(name.as_str(), name.as_str(), format!("from the manifest `{}`", program.name));
         }
     }
-    present.into_iter().for_each(|present| keep_companions_with_data(&mut spec, &mut places, present));
+    if let Some(present) = pins.present {
+        keep_companions_with_data(&mut spec, &mut places, present);
+    }
     Ok(Parsed { spec, places })
 }
 
@@ -131,6 +135,7 @@ fn written_fields(
 
 fn source(
     library: &Library<'_>,
+    pins: Pins<'_>,
     name: Name,
     mut spec: ServiceSpec,
     fields: impl FnOnce() -> Map<String, Value>,
@@ -147,6 +152,7 @@ fn source(
         }
         Some(Err(error)) => Source::Broken(name, manifest_problem(error)),
         None => {
+            pins.complete(&name, &mut spec);
             canonicalize(&mut spec);
             Source::Plain(name, Box::new(spec))
         }
@@ -235,7 +241,7 @@ impl Expansion<'_> {
             ));
         }
         round.companions.push((name.clone(), owner.clone()));
-        Some(source(self.library, name, spec, || fields))
+        Some(source(self.library, self.pins, name, spec, || fields))
     }
 }
 

@@ -1,0 +1,74 @@
+//! Completes a service's `version` and `defaults` when a spec is read, so that no later default changes them (ADR 41).
+
+use muster_model::ids::Name;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
+use serde_json::Value;
+
+use crate::kind::defaults::{self, Defaults};
+use crate::kind::engine_version::{self, Versions};
+use crate::kinds::kind;
+
+/// Where the values come from that a spec leaves out.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pins<'a> {
+    /// The stored spec. Its services keep their values.
+    pub present: Option<&'a PlatformSpec>,
+    /// A coordinator of 0.1 may still read the spec, so new services are created as 0.1 would.
+    pub upgrading: bool,
+}
+
+/// The versions that a service's `version` selects from.
+pub(super) fn versions_of(spec: &ServiceSpec) -> Option<&'static Versions> {
+    kind(spec.kind.as_str())?.configurable()?.versions(spec)
+}
+
+/// What the newest `defaults` change for a service; absent if its kind has no such setting.
+pub(super) fn newer_defaults(spec: &ServiceSpec) -> Option<Vec<&'static str>> {
+    kind(spec.kind.as_str())?.configurable()?.newer_defaults(spec)
+}
+
+pub(super) fn image(spec: &ServiceSpec) -> Option<&str> {
+    spec.settings.get("image")?.as_str()
+}
+
+impl Pins<'_> {
+    /// Adds the settings that the service does not write.
+    pub fn complete(&self, name: &Name, spec: &mut ServiceSpec) {
+        let present = self.present.and_then(|it| it.services.get(name)).filter(|it| it.kind == spec.kind);
+        if let Some(version) = versions_of(spec).and_then(|versions| self.version(versions, present, spec)) {
+            spec.settings.insert(engine_version::KEY.to_owned(), version.into());
+        }
+        let generation = match present {
+            Some(present) => present.settings.get(defaults::KEY).cloned(),
+            None if self.upgrading => None,
+            None => newer_defaults(spec).map(|_| Value::from(Defaults::NEWEST.number())),
+        };
+        if let Some(generation) = generation {
+            spec.settings.entry(defaults::KEY).or_insert(generation);
+        }
+    }
+
+    /// The value to store, unless the setting stays as it is written.
+    fn version(
+        &self,
+        versions: &'static Versions,
+        present: Option<&ServiceSpec>,
+        spec: &ServiceSpec,
+    ) -> Option<&'static str> {
+        if let Some(written) = spec.settings.get(engine_version::KEY) {
+            return versions.named(written).map(|version| version.name);
+        }
+        if image(spec).is_some_and(|image| versions.is_in_tag(image)) {
+            return None;
+        }
+        let Some(present) = present.filter(|present| versions_of(present) == Some(versions)) else {
+            return (!self.upgrading && image(spec).is_none()).then_some(versions.default);
+        };
+        let kept = match present.settings.get(engine_version::KEY) {
+            Some(stored) => versions.named(stored),
+            // A spec without the setting has the oldest version anyway.
+            None => versions.of_image(image(present)?).filter(|version| **version != versions.all[0]),
+        };
+        kept.map(|version| version.name)
+    }
+}

@@ -1,0 +1,177 @@
+//! Engine versions and `defaults` in plans and in status.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use muster_model::ids::Name;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
+use muster_model::view::{PlanView, Topic};
+use muster_spec::Places;
+
+use super::engine_pins::{image, newer_defaults, versions_of};
+use crate::facts::kind_of;
+use crate::kind::Problem;
+use crate::kind::defaults::{self, Defaults};
+use crate::kind::engine_version::{self, Engine};
+use crate::kind::settings::Fields;
+use crate::kind::versions::VERSION;
+use crate::state::{Member, SERVED_IMAGE, Service, State};
+
+const VERSIONS: Topic = ("versions", "Versions of new services");
+const NEWER_DEFAULTS: Topic = ("newer-defaults", "Fixes that existing services get with `defaults: 2`");
+const PREVIEW: &str = "its packages come from Debian testing, which has no timely security updates";
+
+/// The engine's name and what the service runs of it.
+fn engine(spec: &ServiceSpec) -> Option<(&'static str, Engine)> {
+    let versions = versions_of(spec)?;
+    Some((versions.engine, versions.read(&mut Fields::new(&spec.settings))))
+}
+
+fn is_preview(engine: &Engine) -> bool {
+    engine.is_ours && engine.version.is_some_and(|version| version.preview)
+}
+
+fn has_older_defaults(spec: &ServiceSpec) -> bool {
+    Defaults::read(&mut Fields::new(&spec.settings)) < Defaults::NEWEST
+        && newer_defaults(spec).is_some_and(|changes| !changes.is_empty())
+}
+
+/// The release series of a service's engine, if its spec tells it.
+pub(super) fn version(spec: &ServiceSpec) -> Option<String> {
+    Some(engine(spec)?.1.version?.name.to_owned())
+}
+
+/// Lines for a service's status page.
+pub(super) fn details(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    let preview = engine(spec).filter(|(_, engine)| is_preview(engine));
+    let preview = preview.map(|_| format!("this version is a preview: {PREVIEW}"));
+    let older = has_older_defaults(spec)
+        .then(|| "it has the defaults of Muster 0.1; `muster plan` lists what `defaults: 2` fixes".to_owned());
+    preview.into_iter().chain(older)
+}
+
+/// Adds the versions of new services, and the offers for older ones. `after` is the state with `spec` applied, and
+/// `trial` computes that state for another spec.
+pub(super) fn review(
+    (state, after): (&State, &State),
+    spec: &PlatformSpec,
+    trial: impl FnOnce(&Arc<PlatformSpec>) -> State,
+    view: &mut PlanView,
+) {
+    for (name, service) in &spec.services {
+        let Some((product, engine)) = engine(service) else { continue };
+        let title = engine.version.map_or_else(|| product.to_owned(), |it| format!("{product} {}", it.name));
+        if is_preview(&engine) {
+            view.warnings.push(format!("{name}: {title} is a preview: {PREVIEW}"));
+        }
+        let remark = match (engine.is_ours, state.pins_images()) {
+            (false, _) => format!(", from {}", engine.image),
+            (_, false) => "; newer versions need `muster upgrade` first".to_owned(),
+            _ if is_preview(&engine) => " (preview)".to_owned(),
+            _ => String::new(),
+        };
+        if !state.services.contains_key(name) {
+            view.note(VERSIONS, format!("{name}: {title}{remark}"));
+        }
+    }
+    if state.pins_images() {
+        offer((state, after), spec, trial, view);
+    }
+}
+
+fn offer(
+    (state, after): (&State, &State),
+    spec: &PlatformSpec,
+    trial: impl FnOnce(&Arc<PlatformSpec>) -> State,
+    view: &mut PlanView,
+) {
+    let is_older = |(name, service): &(&Name, &ServiceSpec)| {
+        state.services.contains_key(*name) && has_older_defaults(service)
+    };
+    let older: Vec<(&Name, &ServiceSpec)> = spec.services.iter().filter(is_older).collect();
+    if older.is_empty() {
+        return;
+    }
+    let mut newer = spec.clone();
+    for (name, _) in &older {
+        if let Some(service) = newer.services.get_mut(*name) {
+            service.settings.insert(defaults::KEY.to_owned(), Defaults::NEWEST.number().into());
+        }
+    }
+    let taken = trial(&Arc::new(newer));
+    for (name, service) in older {
+        let place = match spec.companions.get(name).filter(|owner| *owner != name) {
+            Some(owner) => format!(" (set it through `{owner}`)"),
+            None => String::new(),
+        };
+        view.note(NEWER_DEFAULTS, format!("{name}{place}: {}", cost(after, &taken, name)));
+        for change in newer_defaults(service).unwrap_or_default() {
+            view.note(NEWER_DEFAULTS, format!("{name}: * {change}"));
+        }
+    }
+}
+
+/// Which members of a service and its children get other containers in `taken` than in `after`.
+fn cost(after: &State, taken: &State, name: &Name) -> String {
+    let container = |member: &Member| {
+        member.pending.as_ref().or(member.rendering.as_ref()).map(|it| it.container_hash.clone())
+    };
+    let restarted = after.members.iter().filter(|(id, member)| {
+        after.root(&member.slot.service) == name && taken.members.get(id).and_then(container) != container(member)
+    });
+    let services: BTreeSet<&str> = restarted.map(|(_, member)| member.slot.service.as_str()).collect();
+    let list = services.iter().copied().collect::<Vec<_>>().join(", ");
+    match (services.is_empty(), services.contains(name.as_str()) && after.members_of(name).len() == 1) {
+        (true, _) => "`defaults: 2` restarts no member".to_owned(),
+        (_, true) => format!("`defaults: 2` restarts {list}, which interrupts the service"),
+        _ => format!("`defaults: 2` restarts the members of {list}, one at a time"),
+    }
+}
+
+/// Points a refused change of the image at `version` if the spec has no `image`.
+pub(super) fn at_written_setting(mut problem: Problem, written: &ServiceSpec) -> Problem {
+    if problem.path == "image" && image(written).is_none() && versions_of(written).is_some() {
+        engine_version::KEY.clone_into(&mut problem.path);
+    }
+    problem
+}
+
+/// Refuses a version that may not read the data of an image whose tag names none. The members' reports decide; without
+/// any, the operator has to write the version.
+pub(super) fn leaves_unknown_version(
+    state: &State,
+    places: &Places,
+    (name, row): (&Name, &Service),
+    written: &ServiceSpec,
+) -> Option<Problem> {
+    let versions = versions_of(written)?;
+    let old = image(&row.spec).filter(|image| !versions.is_in_tag(image))?;
+    let (before, (product, now)) = (engine(&row.spec)?.1, engine(written)?);
+    let version = now.version.filter(|_| now != before)?;
+    let members = state.members_of(name);
+    let with_data: Vec<_> = members.values().map(|(_, member)| member).filter(|it| it.has_data).collect();
+    let reported: BTreeSet<&String> =
+        with_data.iter().filter_map(|member| member.observed.as_ref()?.facts.get(VERSION)).collect();
+    let on = |release: &str| {
+        let mut spec = written.clone();
+        spec.settings.remove(engine_version::KEY);
+        spec.settings.insert("image".to_owned(), format!("engine:{release}").into());
+        spec
+    };
+    let path = if image(written).is_some_and(|it| versions.is_in_tag(it)) { "image" } else { engine_version::KEY };
+    let kind = kind_of(row)?;
+    let refused = reported.iter().find_map(|reported| {
+        let release = reported.split(|c: char| !c.is_ascii_digit() && c != '.').next()?;
+        kind.may_become(name, &on(release), &on(version.name)).err()
+    });
+    if let Some(problem) = refused {
+        return Some(Problem::new(path, format!("`{name}` runs {old}: {}", problem.message), problem.help));
+    }
+    let served = row.records.get(SERVED_IMAGE).is_some_and(|it| versions.is_in_tag(it));
+    let is_stated = path == "image" || places.line_of(&format!("services.{name}.version")).is_some();
+    let is_unknown = !with_data.is_empty() && reported.is_empty() && before.version.is_none() && !served;
+    (is_unknown && !is_stated).then(|| {
+        let message = format!("`{name}` would run {product} {}, but its data is from {old}", version.name);
+        Problem::new(path, message, "restore `image`, or write the `version` that this image had")
+    })
+}
