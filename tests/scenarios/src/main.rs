@@ -82,6 +82,8 @@ enum Command {
     BesidePatroni(peers::Rounds),
     /// Throughput through the gateway beside the same Traefik configured by hand, on one host.
     BesideTraefik(peers::traefik::Load),
+    /// pgbench through a service's address beside a direct connection to the same primary, on three hosts.
+    BesideDirect(peers::direct::Load),
     /// What the tally holds, as a table for the docs.
     Summary {
         /// Where runs are recorded.
@@ -145,6 +147,11 @@ fn execute(command: Command) -> Result<bool> {
         }
         Command::BesideTraefik(load) => {
             let missed = peers::traefik::beside_traefik(&Platform::from_env()?, load)?;
+            println!("{missed} bars missed");
+            Ok(missed == 0)
+        }
+        Command::BesideDirect(load) => {
+            let missed = peers::direct::beside_direct(&Platform::from_env()?, load)?;
             println!("{missed} bars missed");
             Ok(missed == 0)
         }

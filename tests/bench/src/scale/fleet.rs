@@ -55,6 +55,7 @@ fn status(planned: &MemberPlan) -> MemberStatus {
         successor: None,
         finished: None,
         hint: None,
+        failures: Vec::new(),
         probes: probes.collect(),
     }
 }

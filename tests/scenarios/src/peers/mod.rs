@@ -2,6 +2,7 @@
 //! one machine and take turns.
 
 mod databases;
+pub mod direct;
 mod engines;
 mod muster;
 mod patroni;

@@ -69,9 +69,10 @@ pub fn validate(name: &Name, target: &Settings, platform: &PlatformSpec) -> Vec<
         return problem(format!("`{from}` is in another network"), &help);
     }
     let buckets = source.buckets.iter().filter(|bucket| !target.buckets.contains(bucket)).map(|bucket| {
-        let entry = format!("{{ name: {}, versioning: {} }}", bucket.name, bucket.versioning);
+        let public = if bucket.public { ", public: true" } else { "" };
+        let entry = format!("{{ name: {}, versioning: {}{public} }}", bucket.name, bucket.versioning);
         let message =
-            format!("bucket `{}` of `{from}` is missing here, or differs in `versioning`", bucket.name);
+            format!("bucket `{}` of `{from}` is missing here, or differs in `versioning` or `public`", bucket.name);
         Problem::new(SETTING, message, format!("list `{entry}` under `buckets:`"))
     });
     let users =

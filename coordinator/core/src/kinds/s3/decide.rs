@@ -5,7 +5,7 @@ use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::observe::{NEEDED, WAITING};
+use super::observe::{NEEDED, UNREACHABLE, WAITING};
 use super::settings::Settings;
 use super::{heal, reason, trial};
 use crate::kind::reason::{bootstrap_awaits_placement, slots_unfilled};
@@ -57,6 +57,13 @@ pub fn is_formed(service: &ServiceFacts<'_>) -> bool {
         && ids.all(|id| id == first)
 }
 
+/// A member that reports itself ready, but whose drives `member` cannot use.
+fn unreachable_peer<'a>(service: &'a ServiceFacts<'_>, member: &MemberFacts) -> Option<&'a MemberFacts> {
+    let slots = member.seen.as_ref()?.facts.get(UNREACHABLE)?;
+    let is_named = |peer: &MemberFacts| slots.split(',').any(|slot| slot.parse() == Ok(peer.slot));
+    service.members.iter().find(|peer| parts::is_ready(peer) && is_named(peer))
+}
+
 pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     let slots = service.slots as usize;
     let seen = service.members.iter().filter(|member| member.seen.is_some()).count();
@@ -95,6 +102,9 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
             at_least(HealthWord::Critical, reason::default_login(&parts::title(service, member)));
         } else if !detail(member).is_empty() {
             at_least(HealthWord::Degraded, lacks(service, member));
+        } else if let Some(peer) = unreachable_peer(service, member) {
+            let (member, peer) = (parts::title(service, member), parts::title(service, peer));
+            at_least(HealthWord::Degraded, reason::peer_unreachable(&member, &peer));
         }
     }
     if let Some(proxy) = service.children.get(&parts::known_name("proxy")) {

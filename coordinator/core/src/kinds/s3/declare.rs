@@ -1,5 +1,5 @@
 //! The procedure `declare`: applies the spec's buckets, policies and users with signed requests, one at a time. A user that
-//! is removed from the spec is deleted; buckets and their objects never are.
+//! is removed from the spec is deleted, and a public bucket becomes private; buckets and their objects are never deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +8,9 @@ use muster_model::plan::{Act, S3User, S3What, TaskKind, hash_of, next_secret};
 use muster_model::reason::Reason;
 use serde_json::Value;
 
-use super::reason;
 use super::render::{secret, signed};
 use super::settings::Settings;
+use super::{reason, rights};
 use crate::kind::rotate::Rotation;
 use crate::kind::{ProcedureStep, ServiceFacts, parts};
 use crate::model::procedure::{OPERATORS_WORD, Procedure};
@@ -29,6 +29,12 @@ const USERS: &str = "users";
 const VERSIONED: &str = "versioned";
 /// Most of them: what a record holds is bounded.
 const VERSIONED_MAX: usize = 50;
+/// Record: buckets that are public, or may be, with commas between them.
+const PUBLIC: &str = "public";
+/// Begins the label of a call that makes a bucket private. These calls come before all others.
+const PRIVATE: &str = "private ";
+/// The error code for a bucket that was deleted by hand, and so is not public either.
+const NO_BUCKET: &str = "NoSuchBucket";
 /// Argument: what is brought about.
 const WANTED: &str = "wanted";
 /// Begins the label of a call that takes a user away.
@@ -103,6 +109,10 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
             format!("/{name}"),
             String::new(),
         ));
+        if bucket.public {
+            let (path, policy) = (format!("/{name}?policy="), rights::public(name).to_string());
+            calls.push(put(format!("public {name}"), reason::making_public(name), path, policy));
+        }
         let state = match (bucket.versioning, versioned.contains(&mark(name))) {
             (true, _) => "Enabled",
             (false, true) => "Suspended",
@@ -188,6 +198,30 @@ fn announce(
     }
 }
 
+/// Makes the buckets private that are no longer to be public, and then records those that are, before their calls: however
+/// this ends, no bucket stays public without a record.
+fn withdraw(
+    service: &ServiceFacts<'_>,
+    settings: &Settings,
+    answers: &[(String, TaskOutcome)],
+) -> Option<ProcedureStep> {
+    let remember = |names: &BTreeSet<&str>| ProcedureStep::Record { key: PUBLIC.to_owned(), value: list(names) };
+    let public = settings.buckets.iter().filter(|bucket| bucket.public);
+    let named: BTreeSet<&str> = public.map(|bucket| bucket.name.as_str()).collect();
+    let mut known = before(service, PUBLIC);
+    let Some(&bucket) = known.difference(&named).next() else {
+        return (known != named).then(|| remember(&named));
+    };
+    let label = format!("{PRIVATE}{bucket}");
+    let is_done = |outcome| failure(outcome).is_none_or(|why| why.contains(NO_BUCKET));
+    if answers.last().is_some_and(|(last, outcome)| *last == label && is_done(outcome)) {
+        known.remove(bucket);
+        return Some(remember(&known));
+    }
+    let what = S3What::Request { method: "DELETE".to_owned(), path: format!("/{bucket}?policy="), body: String::new() };
+    Some(attempt(service, Call { label, status: reason::making_private(bucket), what }, answers))
+}
+
 pub fn proceed(
     service: &ServiceFacts<'_>,
     settings: &Settings,
@@ -202,13 +236,13 @@ pub fn proceed(
     if service.records.get(DECLARED).is_some_and(is_other) {
         return ProcedureStep::Record { key: DECLARED.to_owned(), value: String::new() };
     }
-    if let Some(step) = announce(service, settings, answers) {
+    if let Some(step) = withdraw(service, settings, answers).or_else(|| announce(service, settings, answers)) {
         return step;
     }
     let calls = calls(service, settings);
     let mut at = 0;
     // After an operator's word all calls are made anew.
-    let is_call = |label: &str| label != OPERATORS_WORD && !label.starts_with(GONE_FIRST);
+    let is_call = |label: &str| label != OPERATORS_WORD && !label.starts_with(GONE_FIRST) && !label.starts_with(PRIVATE);
     if let Some((label, outcome)) = answers.last().filter(|(label, _)| is_call(label)) {
         let last = match calls.iter().position(|call| call.label == *label) {
             Some(last) => last,

@@ -119,7 +119,7 @@ fn the_longest_names_of_all_buckets_are_remembered() {
 }
 
 /// Declares what a spec says, up to the answer to this call; all of it without one. The calls that were made.
-fn declares(
+pub fn declares(
     records: &mut BTreeMap<String, String>,
     written: &ServiceSpec,
     until: Option<&str>,

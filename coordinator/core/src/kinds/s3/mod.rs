@@ -1,6 +1,7 @@
 //! The `s3` kind: MinIO servers that spread objects over the drives of several hosts. Implements the kind traits by
 //! delegating to its submodules.
 
+mod capacity;
 mod connection;
 pub mod copy;
 mod decide;
@@ -16,6 +17,9 @@ mod metrics;
 mod observe;
 mod reason;
 mod render;
+mod rights;
+#[cfg(test)]
+mod rights_tests;
 mod routable;
 mod settings;
 #[cfg(test)]
@@ -255,6 +259,15 @@ impl Configurable for S3 {
         describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
+    fn newer_defaults(&self, spec: &ServiceSpec) -> Option<Vec<&'static str>> {
+        let rights = "users may also list multipart uploads, tag objects, and read the settings of their buckets";
+        let limits = match Settings::of(spec).mode {
+            Mode::Distributed => "a slow server no longer interrupts transfers, and excess requests wait in the proxies",
+            Mode::Single => "the server refuses excess requests before it runs out of memory",
+        };
+        Some(vec![rights, limits])
+    }
+
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
         let (old, new) = (Settings::of(old), Settings::of(new));
         if old.mode == new.mode && old.console_network != new.console_network {
@@ -318,6 +331,15 @@ impl Configurable for S3 {
             "{name}: rotating user passwords causes no downtime; rotating the root password restarts all servers \
              together, with about 10 s of downtime"
         ));
+        remarks.extend(settings.buckets.iter().filter(|bucket| bucket.public).map(|bucket| {
+            let is_routed = spec.routes.iter().any(|route| route.port.is_none_or(|port| port == PORT));
+            let route = if is_routed { ", and through the service's routes," } else { "" };
+            format!(
+                "{name}: bucket {} is public: anybody in network {}{route} can read its objects without a key, but \
+                 cannot list or change them",
+                bucket.name, settings.network
+            )
+        }));
         remarks.extend(settings.copy_from.iter().map(|source| {
             format!("{name}: `copy_from` copies nothing by itself; run `muster service copy {source} {name}`")
         }));
@@ -445,7 +467,7 @@ impl Provider for S3 {
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        front::front(name, Settings::of(spec), members)
+        front::front(name, spec, members)
     }
 
     fn shown_by<'a>(&self, peers: &'a [Peer], children: &'a BTreeMap<Name, Vec<Peer>>) -> &'a [Peer] {

@@ -1,5 +1,7 @@
 //! Interprets a member's probes: readiness, flags and detail. The same condition gives the same value.
 
+use std::collections::BTreeSet;
+
 use muster_model::observed::MemberStatus;
 use muster_model::reason::MemberFlag;
 use serde_json::Value;
@@ -15,6 +17,11 @@ pub const NEEDED: &str = "needed";
 /// One that is only cut off from too many drives says something else: it is needed as soon as those are back.
 pub const WAITING: &str = "waiting";
 
+/// Fact: the slots whose server or drives it reports as offline, with commas between them.
+pub const UNREACHABLE: &str = "unreachable";
+
+/// MinIO's error code at its request limit.
+const TOO_MANY: &str = "TooManyRequests";
 /// Longest reason in a detail, in characters.
 const REASON_MAX: usize = 120;
 
@@ -45,6 +52,7 @@ pub fn interpret(status: &MemberStatus) -> Observed {
         seen.facts.insert(WAITING.to_owned(), "yes".to_owned());
     }
     seen.facts.extend(version(status).map(|version| (VERSION.to_owned(), version)));
+    seen.facts.extend(unreachable(status).map(|slots| (UNREACHABLE.to_owned(), slots)));
     if let Some(healing) = healing {
         seen.flag(MemberFlag::Healing);
         detail.push(healing);
@@ -58,6 +66,9 @@ pub fn interpret(status: &MemberStatus) -> Observed {
         Some(answer) => {
             let why: String = answer.body.chars().take(REASON_MAX).collect();
             detail.push(format!("write check failed: {why}"));
+            if why.contains(TOO_MANY) {
+                detail.push("the server is at its request limit: raise `resources.memory`".to_owned());
+            }
         }
     }
     seen.detail = detail.join(", ");
@@ -75,6 +86,17 @@ fn version(status: &MemberStatus) -> Option<String> {
     let own = |server: &&Value| server[0].as_str().is_some_and(|name| name.starts_with(&me));
     let server = body["servers"].as_array()?.iter().find(own)?;
     server[2].as_str().map(str::to_owned)
+}
+
+/// The other slots that this server cannot use; nothing if there are none.
+fn unreachable(status: &MemberStatus) -> Option<String> {
+    let body = parts::answer_json(status, "status")?;
+    let all = |key: &str| body[key].as_array().into_iter().flatten();
+    let servers = all("servers").filter(|server| server[1] == "offline").map(|server| &server[0]);
+    let drives = all("drives").filter(|drive| drive["state"] == "offline").map(|drive| &drive["server"]);
+    let slot = |server: &Value| server.as_str()?.rsplit_once(':')?.0.rsplit_once('-')?.1.parse::<u32>().ok();
+    let slots: BTreeSet<u32> = servers.chain(drives).filter_map(slot).filter(|slot| *slot != status.slot.index).collect();
+    (!slots.is_empty()).then(|| slots.iter().map(u32::to_string).collect::<Vec<_>>().join(","))
 }
 
 /// Of the member's own drives: how far healing is, in steps of ten percent; and whether one is offline.

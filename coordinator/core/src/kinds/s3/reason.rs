@@ -11,6 +11,8 @@ muster_model::reasons! {
     "s3-default-login" fn default_login(member: &str) => "{member} accepts MinIO's default credentials";
     "s3-member-healing" fn member_healing(member: &str, detail: &str) => "{member}: {detail}";
     "s3-member-degraded" fn member_degraded(member: &str, detail: &str) => "{member}: {detail}";
+    "s3-peer-unreachable" fn peer_unreachable(member: &str, peer: &str) =>
+        "{member} cannot use the drives of {peer}, so objects written through it have less redundancy; run `muster net check`";
     "s3-proxies-not-ready" fn proxies_not_ready(proxy: &Name, ready: usize, members: usize) =>
         "{ready} of {members} members of {proxy} are ready";
 }
@@ -67,6 +69,8 @@ muster_model::reasons! {
 muster_model::reasons! {
     "s3-creating-bucket" fn creating_bucket(bucket: &str) => "creating bucket {bucket}";
     "s3-setting-versioning" fn setting_versioning(bucket: &str) => "configuring versioning of bucket {bucket}";
+    "s3-making-public" fn making_public(bucket: &str) => "making bucket {bucket} public";
+    "s3-making-private" fn making_private(bucket: &str) => "making bucket {bucket} private";
     "s3-applying-policy" fn applying_policy(policy: &str) => "applying policy {policy}";
     "s3-applying-users" fn applying_users() => "creating or updating users";
     "s3-removing-user" fn removing_user(user: &str) => "removing user {user}";

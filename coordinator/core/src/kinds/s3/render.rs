@@ -8,9 +8,11 @@ use muster_model::plan::{
     Ask, FileSpec, Guard, HttpAsk, Limits, OnChange, Predicate, Probe, Rendered, S3Ask, S3What, StopSpec,
     UserIds, VolumeSpec,
 };
+use muster_model::spec::ServiceSpec;
 
 use super::settings::{Mode, Settings};
-use super::{CONSOLE_PORT, GATE_PORT, PORT};
+use super::{CONSOLE_PORT, GATE_PORT, PORT, capacity};
+use crate::kind::defaults::Defaults;
 use crate::kind::tls::Tls;
 use crate::kind::{RenderContext, parts};
 
@@ -65,7 +67,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         content: None,
         command: command(service, settings),
         first_command: None,
-        env: environment(settings),
+        env: environment(context.spec, settings),
         user: USER,
         files: files(context, settings),
         volumes,
@@ -134,7 +136,7 @@ fn command(service: &Name, settings: &Settings) -> Vec<String> {
 }
 
 /// What begins with `MINIO_` is compared too; the rest is for the entrypoint.
-fn environment(settings: &Settings) -> BTreeMap<String, String> {
+fn environment(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, String> {
     let mut environment = BTreeMap::from(
         [
             ("MINIO_ROOT_USER_FILE", "/muster/secrets/root-user"),
@@ -153,6 +155,10 @@ fn environment(settings: &Settings) -> BTreeMap<String, String> {
     if settings.metrics.is_some() {
         // The other way is a token made of the root login. Who reaches them is settled by the ports and the proxies.
         environment.insert("MINIO_PROMETHEUS_AUTH_TYPE".to_owned(), "public".to_owned());
+    }
+    if settings.defaults >= Defaults::V2 && settings.mode == Mode::Single {
+        // No proxy limits the requests of a single server.
+        environment.insert("MINIO_API_REQUESTS_MAX".to_owned(), capacity::requests(spec).to_string());
     }
     if settings.own_parity {
         let class = format!("EC:{}", settings.erasure.parity);

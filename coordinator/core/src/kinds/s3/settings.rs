@@ -6,10 +6,12 @@ use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::copy;
 use super::erasure::{DRIVES_MAX, Erasure};
+use super::rights::{Access, Rights};
+use crate::kind::defaults::Defaults;
 use crate::kind::metrics::{self, Metrics};
 use crate::kind::settings::Fields;
 use crate::kind::tls::{self, Tls};
@@ -22,6 +24,8 @@ pub const IMAGE: &str = "muster/minio:2026-02-12";
 const DEFAULT: &str = "app";
 /// Buckets, policies and users, each; every one is a step when they are declared.
 const DECLARED_MAX: usize = 20;
+/// Their names must fit into one record.
+const PUBLIC_MAX: usize = 15;
 /// Fewer hosts do not keep writes when one is lost.
 const HOSTS_MIN: u64 = 3;
 const HOSTS_DEFAULT: u64 = 3;
@@ -38,16 +42,6 @@ pub enum Mode {
     Single,
 }
 
-/// What a user may do with its buckets.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-enum Access {
-    #[default]
-    ReadWrite,
-    ReadOnly,
-    WriteOnly,
-}
-
 /// A bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Bucket {
@@ -55,6 +49,15 @@ pub struct Bucket {
     pub name: String,
     /// Older versions of objects are kept.
     pub versioning: bool,
+    /// Anybody may read its objects.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub public: bool,
+}
+
+impl Bucket {
+    fn plain(name: &str) -> Self {
+        Self { name: name.to_owned(), versioning: false, public: false }
+    }
 }
 
 /// A user.
@@ -69,11 +72,16 @@ pub struct User {
     /// What it may do there; absent = what a policy of the spec says. The servers are told by its policy.
     #[serde(skip)]
     access: Option<Access>,
+    /// It may create buckets whose names start with this.
+    #[serde(skip)]
+    prefix: Option<String>,
 }
 
 /// The settings.
 #[derive(Debug, Clone)]
 pub struct Settings {
+    /// The generation of the configuration.
+    pub defaults: Defaults,
     /// How many members, and what for.
     pub mode: Mode,
     /// Hosts, drives, parity.
@@ -128,23 +136,27 @@ impl Settings {
 
     /// Asks for every setting that there is.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
+        let defaults = Defaults::read(fields);
         let mode: Mode = fields.get("mode", "use `distributed` or `single`").unwrap_or_default();
         let (erasure, own_parity) = read_layout(fields, mode);
         let network = parts::network(fields, "stornet", platform);
         let image = parts::image(fields, "image", IMAGE);
-        let proxy_image = parts::image(fields, "proxy_image", haproxy::IMAGE);
+        let haproxy = if defaults >= Defaults::V2 { "muster/haproxy:3.0" } else { haproxy::IMAGE };
+        let proxy_image = parts::image(fields, "proxy_image", haproxy);
         let proxies = fields.number("proxies", 1, 9).unwrap_or(2) as u32;
         let console_network = read_console_network(fields, platform, mode);
         let tls = read_tls(fields, mode);
-        let metrics = metrics::settings(fields, platform, haproxy::IMAGE);
+        let metrics = metrics::settings(fields, platform, haproxy);
         publish::unsupported(fields, "an s3 service is reached from outside through `routes`");
         let mut buckets = read_buckets(fields);
         let mut policies = read_policies(fields);
-        let mut users = read_users(fields, &buckets, &mut policies);
-        add_claims(fields, &mut buckets, &mut users, &mut policies);
+        let mut users = read_users(fields, defaults, &buckets, &mut policies);
+        add_claims(fields, defaults, &mut buckets, &mut users, &mut policies);
+        judge_prefixes(fields, &buckets, &users);
         let copy_from = fields.get(copy::SETTING, "write the name of the s3 service to copy from");
         let copy_image = parts::image(fields, "copy_image", copy::IMAGE);
         Self {
+            defaults,
             mode,
             erasure,
             own_parity,
@@ -249,9 +261,13 @@ fn read_buckets(fields: &mut Fields<'_>) -> Vec<Bucket> {
             bucket.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
         let versioning = bucket.get("versioning", "use true or false").unwrap_or(false);
-        Some(Bucket { name, versioning })
+        let public = bucket.get("public", "use true or false").unwrap_or(false);
+        Some(Bucket { name, versioning, public })
     });
-    if buckets.is_empty() { vec![Bucket { name: DEFAULT.to_owned(), versioning: false }] } else { buckets }
+    if buckets.iter().filter(|bucket| bucket.public).count() > PUBLIC_MAX {
+        fields.problem("buckets", format!("more than {PUBLIC_MAX} buckets are public"), "use a second s3 service");
+    }
+    if buckets.is_empty() { vec![Bucket::plain(DEFAULT)] } else { buckets }
 }
 
 fn read_policies(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
@@ -283,6 +299,7 @@ fn read_policies(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
 
 fn read_users(
     fields: &mut Fields<'_>,
+    defaults: Defaults,
     buckets: &[Bucket],
     policies: &mut BTreeMap<String, Value>,
 ) -> Vec<User> {
@@ -326,30 +343,70 @@ fn read_users(
         } else if policy.is_some() && access.is_some() {
             user.problem("policy", "cannot be combined with `access`", "remove one of them");
         }
+        let (manages, prefix) = read_owner_rights(user, policy.is_some(), access.unwrap_or_default());
         let own = own.unwrap_or_else(|| all.clone());
         let bucket = own.first().cloned();
         let granted = access.unwrap_or_default();
         let access = policy.is_none().then_some(granted);
         let policy = policy.unwrap_or_else(|| {
             let name = format!("muster-{name}");
-            made.insert(name.clone(), grant(&own, granted));
+            let rights = Rights { defaults, buckets: &own, access: granted, manages, prefix: prefix.as_deref() };
+            made.insert(name.clone(), rights.policy());
             name
         });
-        Some(User { name, policy, bucket, access })
+        Some(User { name, policy, bucket, access, prefix })
     });
     if users.is_empty() {
         let policy = format!("muster-{DEFAULT}");
-        made.insert(policy.clone(), grant(&all, Access::ReadWrite));
+        made.insert(policy.clone(), Rights { defaults, buckets: &all, ..Rights::default() }.policy());
         let (bucket, access) = (all.first().cloned(), Some(Access::ReadWrite));
-        users.push(User { name: DEFAULT.to_owned(), policy, bucket, access });
+        users.push(User { name: DEFAULT.to_owned(), policy, bucket, access, prefix: None });
     }
     policies.extend(made);
     users
 }
 
+/// Reads a user's `manage_buckets` and `create_buckets`.
+fn read_owner_rights(user: &mut Fields<'_>, has_policy: bool, access: Access) -> (bool, Option<String>) {
+    let manages = user.get("manage_buckets", "use true or false").unwrap_or(false);
+    let help = "write the prefix of the new buckets' names, such as `shop-`: 2 to 40 characters from a-z, 0-9 and `-`";
+    let prefix: Option<String> = user.get("create_buckets", help);
+    for (key, is_set) in [("manage_buckets", manages), ("create_buckets", prefix.is_some())] {
+        if is_set && has_policy {
+            user.problem(key, "cannot be combined with `policy`", "remove one of them");
+        } else if is_set && access != Access::ReadWrite {
+            user.problem(key, "requires `access: readwrite`", "remove one of them");
+        }
+    }
+    if let Some(prefix) = &prefix {
+        if prefix.len() > 40 || !is_bucket(&format!("{prefix}x")) {
+            user.problem("create_buckets", "invalid prefix", help);
+        } else if is_ours(prefix) || "muster".starts_with(prefix) {
+            user.problem("create_buckets", "this prefix covers Muster's own buckets", "use another prefix");
+        }
+    }
+    (manages, prefix)
+}
+
+/// A prefix must not hand a user a bucket of the spec, which it could then delete, or the buckets of another user.
+fn judge_prefixes(fields: &mut Fields<'_>, buckets: &[Bucket], users: &[User]) {
+    for (index, user) in users.iter().enumerate() {
+        let Some(prefix) = user.prefix.as_deref() else { continue };
+        let covers = |other: &&User| other.name != user.name && other.prefix.as_ref().is_some_and(|its| its.starts_with(prefix));
+        let bucket = buckets.iter().find(|bucket| bucket.name.starts_with(prefix));
+        let covered = bucket.map(|bucket| format!("bucket `{}`", bucket.name));
+        let covered = covered.or_else(|| users.iter().find(covers).map(|other| format!("the buckets of user `{}`", other.name)));
+        if let Some(covered) = covered {
+            let message = format!("the prefix `{prefix}` also covers {covered}");
+            fields.problem(&format!("users.{index}.create_buckets"), message, "use another prefix");
+        }
+    }
+}
+
 /// Adds each claimed bucket, and a user with access to it alone. The service's own users gain no access to it.
 fn add_claims(
     fields: &mut Fields<'_>,
+    defaults: Defaults,
     buckets: &mut Vec<Bucket>,
     users: &mut Vec<User>,
     policies: &mut BTreeMap<String, Value>,
@@ -370,31 +427,15 @@ fn add_claims(
             return;
         }
         if buckets.iter().all(|known| known.name != *bucket) {
-            buckets.push(Bucket { name: bucket.clone(), versioning: false });
+            buckets.push(Bucket::plain(bucket));
         }
-        let (policy, access) = (format!("muster-{name}"), Access::ReadWrite);
-        policies.insert(policy.clone(), grant(std::slice::from_ref(bucket), access));
-        users.push(User { name: name.clone(), policy, bucket: Some(bucket.clone()), access: Some(access) });
+        let (policy, access) = (format!("muster-{name}"), Some(Access::ReadWrite));
+        let rights = Rights { defaults, buckets: std::slice::from_ref(bucket), ..Rights::default() };
+        policies.insert(policy.clone(), rights.policy());
+        users.push(User { name: name.clone(), policy, bucket: Some(bucket.clone()), access, prefix: None });
         if users.len().max(buckets.len()) > DECLARED_MAX {
             let message = format!("the service would have more than {DECLARED_MAX} users or buckets");
             entry.problem("database", message, "use a second s3 service");
         }
     });
-}
-
-/// A policy for these buckets.
-fn grant(buckets: &[String], access: Access) -> Value {
-    let objects: &[&str] = match access {
-        Access::ReadWrite => &["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"],
-        Access::ReadOnly => &["s3:GetObject"],
-        Access::WriteOnly => &["s3:PutObject", "s3:AbortMultipartUpload"],
-    };
-    let on = |below: &str| buckets.iter().map(|b| format!("arn:aws:s3:::{b}{below}")).collect::<Vec<_>>();
-    json!({
-        "Version": "2012-10-17",
-        "Statement": [
-            { "Effect": "Allow", "Action": ["s3:GetBucketLocation", "s3:ListBucket"], "Resource": on("") },
-            { "Effect": "Allow", "Action": objects, "Resource": on("/*") },
-        ],
-    })
 }
