@@ -27,17 +27,39 @@ pub struct Platform {
     nats: Option<u32>,
     /// Replicas and `min_replicas` of a replicated Redis.
     replicated: Option<(u32, u32)>,
+    /// It has `defaults: 2`, and its clients run long scripts.
+    scripts: bool,
     hosts: usize,
     /// Lost members are replaced late.
     patient: bool,
     /// The application uses all other services.
     uses: bool,
+    defaults: Generations,
+}
+
+/// The `defaults` of the engines in one seed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Generations {
+    #[default]
+    First,
+    Second,
+    /// Services are created with the first, and get the second with their first update.
+    Both,
 }
 
 impl Platform {
     /// Of a seed: every fourth has PostgreSQL alone, every eighth a replicated Redis alone and every sixteenth one beside others, every
     /// sixteenth NATS, half of them alone, the rest a random subset of all but that.
     pub fn of(seed: u64, hosts: usize, rng: &mut Rng) -> Self {
+        let defaults = match seed % 7 {
+            1 | 3 => Generations::Second,
+            5 => Generations::Both,
+            _ => Generations::First,
+        };
+        Self { defaults, ..Self::kinds_of(seed, hosts, rng) }
+    }
+
+    fn kinds_of(seed: u64, hosts: usize, rng: &mut Rng) -> Self {
         let (patient, uses) = (rng.chance(500), has_uses(seed));
         // Not of the seed's own chance: all other seeds stay what they were without it.
         let mut own = Rng::new(!seed);
@@ -52,7 +74,7 @@ impl Platform {
         let with = seed % 8 == 2 || seed % 16 == 6;
         let replicated = with.then(|| (own.between(1, 2) as u32, u32::from(own.chance(200))));
         if seed % 8 == 2 {
-            return Self { replicated, patient, uses, hosts, ..Self::default() };
+            return Self { replicated, scripts: seed % 16 == 10, patient, uses, hosts, ..Self::default() };
         }
         let nats = (seed % 16 == 7).then(|| if own.chance(150) { 1 } else { 3 });
         if seed % 32 == 7 {
@@ -78,9 +100,11 @@ impl Platform {
                     wide: false,
                     nats,
                     replicated,
+                    scripts: false,
                     patient,
                     uses,
                     hosts,
+                    defaults: Generations::First,
                 };
                 return found.widened(seed);
             }
@@ -107,9 +131,11 @@ impl Platform {
             wide: false,
             nats: is(NATS).then_some(3),
             replicated: is(REPLICATED).then_some((2, 0)),
+            scripts: false,
             hosts,
             patient: false,
             uses: false,
+            defaults: Generations::First,
         }
     }
 
@@ -247,7 +273,11 @@ impl Platform {
     pub fn spec(&self, tag: &str, replicas: u32) -> PlatformSpec {
         let update = json!({ "deadline": "20s", "soak": "1s" });
         let mut services = Map::new();
+        let is_second = self.defaults == Generations::Second || self.defaults == Generations::Both && tag != "good-0";
         let mut put = |service: &str, mut value: Value| {
+            if is_second && value["kind"] != "app" && value["kind"] != "nats" {
+                value["defaults"] = json!(2);
+            }
             value["update"] = update.clone();
             if value["kind"] != "app" {
                 value["replace_after"] = json!(if self.patient { "15m" } else { "15s" });
@@ -285,12 +315,13 @@ impl Platform {
             // One member on each host.
             let more = u32::from(self.hosts > 3 && replicas == 3);
             let image = format!("muster/redis:{tag}");
-            put(
-                REPLICATED,
-                json!({
-                    "kind": "redis", "mode": "replicated", "image": image, "replicas": copies + more, "min_replicas": least,
-                }),
-            );
+            let mut session = json!({
+                "kind": "redis", "mode": "replicated", "image": image, "replicas": copies + more, "min_replicas": least,
+            });
+            if self.scripts {
+                session["defaults"] = json!(2);
+            }
+            put(REPLICATED, session);
         }
         if let Some(members) = self.nats {
             put(NATS, json!({ "kind": "nats", "members": members, "image": format!("muster/nats:{tag}") }));

@@ -7,6 +7,7 @@ use muster_model::ids::HostId;
 use muster_model::view::Scheduling;
 
 use super::observe::{AT, FOLLOWS, KNOWS, MASTER, OPEN, SLOT_COUNT, STATE, YOUNG};
+use super::replicas;
 use super::settings::Settings;
 use crate::kind::{Apart, MemberFacts, ServiceFacts, parts};
 
@@ -73,6 +74,8 @@ pub struct Node<'a> {
     pub open: Vec<OpenSlot<'a>>,
     /// Sees the cluster as complete.
     pub ok: bool,
+    /// Its master does not list it as in sync.
+    pub denied: bool,
 }
 
 impl Node<'_> {
@@ -93,7 +96,7 @@ impl Node<'_> {
 
     /// Could take its master's place without a loss.
     pub fn in_sync(&self) -> bool {
-        !self.master && self.fact.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up)
+        !self.master && !self.denied && self.fact.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up)
     }
 }
 
@@ -102,10 +105,16 @@ pub fn nodes<'a>(service: &'a ServiceFacts<'_>) -> Vec<Node<'a>> {
     let node = |fact: &'a MemberFacts| {
         let seen = fact.seen.as_ref().filter(|seen| seen.running)?;
         let text = |key: &str| seen.facts.get(key).map(String::as_str);
+        let at = text(AT)?.parse().ok()?;
+        let is_followed = |other: &&MemberFacts| {
+            let id = other.seen.as_ref().and_then(|seen| seen.system_id.as_deref());
+            id.is_some() && id == text(FOLLOWS)
+        };
         Some(Node {
             fact,
             id: seen.system_id.as_deref()?,
-            at: text(AT)?.parse().ok()?,
+            at,
+            denied: service.members.iter().find(is_followed).is_some_and(|master| replicas::denies(master, at)),
             slots: text(SLOT_COUNT)?.parse().ok()?,
             master: parts::has_role(fact, MASTER),
             follows: text(FOLLOWS),

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use muster_model::ids::{MemberId, Name};
+use muster_model::ids::MemberId;
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, Task, TaskKind};
 use muster_model::reason::Reason;
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
 use super::cluster::{self, Node, master_of, masters_by_host, nodes};
-use super::observe::{FULL, GROWS, LACKS};
 use super::reason::{self, slot_name};
 use super::settings::{Mode, Settings};
-use super::{master, render, replicated, term};
+use super::{conditions, master, occupied, render, replicated, term};
 use crate::kind::reason::{single_member, slots_unfilled};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, growth, parts};
 
@@ -33,17 +32,7 @@ pub fn is_formed(service: &ServiceFacts<'_>, settings: &Settings) -> bool {
 
 pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     let mut health = serving_health(service, settings);
-    let mut tell = |fact: &str, word: HealthWord, why: fn(&str, &Name) -> Reason| {
-        for member in &service.members {
-            if member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(fact)) {
-                health.word = health.word.max(word);
-                health.reasons.push(why(&slot_name(service, member.slot), &member.host_name));
-            }
-        }
-    };
-    tell(GROWS, HealthWord::Degraded, reason::aof_rewrite_failed);
-    tell(FULL, HealthWord::Critical, reason::out_of_memory);
-    tell(LACKS, HealthWord::Down, reason::too_few_replicas);
+    conditions::add(&mut health, service, settings);
     health
 }
 
@@ -83,7 +72,11 @@ fn serving_health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
 
 /// Who would elect a new master, and which members have what their master has.
 pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
-    let copies = |m: &&MemberFacts| parts::is_ready(m) && !leads(service, settings, m.slot);
+    let unconfirmed = conditions::unconfirmed(service, settings);
+    let copies = |m: &&MemberFacts| {
+        let is_confirmed = unconfirmed.iter().all(|other| other.member != m.member);
+        parts::is_ready(m) && is_confirmed && !leads(service, settings, m.slot)
+    };
     let copies = reason::slot_names(service, service.members.iter().filter(copies).map(|m| m.slot));
     let asynchronous = match copies.as_str() {
         "" => "no replica is connected to its primary".to_owned(),
@@ -128,6 +121,8 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Re
             Some(master) if !parts::is_ready(master.fact) => {
                 at_least(HealthWord::Down, reason::shard_not_writable(shard));
             }
+            // Its replicas hear nothing while the script runs, but it acknowledges nothing either.
+            Some(master) if occupied::runs_script(master.fact) => {}
             Some(_) if replicas == 0 => at_least(HealthWord::Critical, reason::shard_single_copy(shard)),
             Some(_) => {}
         }
@@ -301,7 +296,9 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     }
     let leads = |member: &MemberFacts| leads(service, settings, member.slot);
     let outdated = || service.members.iter().filter(|member| !member.current);
-    let waits = |m: &MemberFacts| settings.mode == Mode::Replicated && replicated::waits(service, m);
+    let waits = |m: &MemberFacts| {
+        occupied::is_occupied(m) || settings.mode == Mode::Replicated && replicated::waits(service, m)
+    };
     if let Some(broken) = outdated().find(|m| parts::is_broken(service, m) && !leads(m) && !waits(m)) {
         return UpdateStep::Recreate(broken.member);
     }

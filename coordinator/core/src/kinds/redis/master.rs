@@ -15,7 +15,7 @@ use super::observe::{FULL, REPLICA};
 use super::settings::Settings;
 use super::succession::{Loss, forgetful, has_keys, heirs};
 use super::term::{self, KEY, NOBODY, Term};
-use super::{PORT, reason, render};
+use super::{PORT, occupied, reason, render};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 use crate::model::observed::Observed;
 use crate::state::command::TaskDraft;
@@ -27,8 +27,6 @@ const SETTLED: Millis = Millis::seconds(10);
 const BACK: Millis = Millis::seconds(60);
 /// Part of Redis' error for `REPLICAOF` during a `FAILOVER`.
 const FAILS_OVER: &str = "while failing over";
-/// Databases of one server, unless it is told otherwise.
-const DATABASES: u32 = 16;
 
 /// The first thing that is missing.
 pub fn need(
@@ -280,7 +278,7 @@ fn resume(
     let mut accept = vec![is_role("slave", None), is_said(member), unlinked];
     // Safety: the others copy what it has, and without a term nothing else tells that this is still there.
     if has_keys(member, answers) == Some(true) {
-        asked.push(keys(None));
+        asked.push(keys(settings, None));
         let any = Box::new(Predicate::All(Vec::new()));
         accept.push(Predicate::Count { pointer: "/keys".to_owned(), accept: any, at_least: 1 });
     }
@@ -304,6 +302,7 @@ fn follow(service: &ServiceFacts<'_>, settings: &Settings, leader: &MemberFacts)
         m.member != leader.member
             && parts::has_role(m, REPLICA)
             && !term::loads(m)
+            && !occupied::is_occupied(m)
             && term::follows(m) != Some(master)
     };
     let astray: Vec<&MemberFacts> = service.members.iter().filter(astray).collect();
@@ -334,7 +333,7 @@ fn write(
 ) -> Option<Need> {
     // One without memory refuses this, too; what gives it more must not wait for it.
     let takes = |seen: &Observed| seen.writes != Some(false) && !seen.facts.contains_key(FULL);
-    let writes = leader.seen.as_ref().is_some_and(takes);
+    let writes = leader.seen.as_ref().is_some_and(takes) && !occupied::is_occupied(leader);
     // Its data names another one while it gives its role away.
     let gives = term::said(leader).is_some_and(|said| said.epoch == recorded.epoch)
         && service.now.since(leader.seen_since) < SETTLED;
@@ -373,16 +372,16 @@ fn written(settings: &Settings, recorded: Term, lead: Option<RespCall>) -> Vec<R
         |count: u32| (settings.min_replicas > 0).then(|| set("min-replicas-to-write", &count.to_string()));
     let before = [Some(set("appendfsync", "always")), least(0), lead];
     let after =
-        [Some(set_term(recorded)), least(settings.min_replicas), Some(set("appendfsync", "everysec"))];
+        [Some(set_term(recorded)), least(settings.min_replicas), Some(set("appendfsync", settings.appendfsync()))];
     before.into_iter().chain(after).flatten().collect()
 }
 
 /// Writes the term durably to a server that still runs with `mode: single`.
-pub fn written_alone(term: Term) -> Vec<RespCall> {
+pub fn written_alone(settings: &Settings, term: Term) -> Vec<RespCall> {
     let sync = |value: &str| {
         render::call(&format!("appendfsync-{value}"), &format!("CONFIG SET appendfsync {value}"))
     };
-    vec![sync("always"), set_term(term), sync("everysec")]
+    vec![sync("always"), set_term(term), sync(settings.appendfsync())]
 }
 
 /// The term into the data of a master.
@@ -431,8 +430,8 @@ pub fn beats(of: Asked) -> RespCall {
 }
 
 /// Its databases that have keys, each with how many.
-pub fn keys(of: Asked) -> RespCall {
-    let fields = (0..DATABASES).map(|number| format!("db{number}")).collect();
+pub fn keys(settings: &Settings, of: Asked) -> RespCall {
+    let fields = (0..settings.databases()).map(|number| format!("db{number}")).collect();
     RespCall { keep: RespKeep::Fields(fields), ..call("keys", of, "INFO keyspace") }
 }
 

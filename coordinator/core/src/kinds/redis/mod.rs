@@ -1,6 +1,9 @@
 //! The `redis` kind, for Redis and Valkey. Implements the traits by delegating to the modules below.
 
+mod check;
 mod cluster;
+mod conditions;
+mod config;
 mod connection;
 mod decide;
 mod front;
@@ -13,12 +16,14 @@ mod metrics;
 mod modes_tests;
 mod need;
 mod observe;
+mod occupied;
 mod reason;
 mod release;
 mod render;
 mod repair;
 #[cfg(test)]
 mod replaced_tests;
+mod replicas;
 mod replicated;
 #[cfg(test)]
 mod replicated_tests;
@@ -26,6 +31,8 @@ mod replicated_tests;
 mod reshard_tests;
 mod rotate;
 mod settings;
+#[cfg(test)]
+mod status_tests;
 mod succession;
 mod takeover;
 mod term;
@@ -45,7 +52,9 @@ use muster_model::view::Health;
 use serde_json::{Value, json};
 
 use self::settings::{Mode, Settings};
+use crate::kind::check::SettingsCheck;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
+use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::publish::{self, Publish};
@@ -148,6 +157,10 @@ impl Kind for Redis {
         observe::interpret(Settings::of(spec), status)
     }
 
+    fn carry_over(&self, last: &Observed, new: Observed) -> Observed {
+        occupied::carry_over(last, new)
+    }
+
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
         growth::health(service).unwrap_or_else(|| decide::health(service, Settings::of(service.spec)))
     }
@@ -186,6 +199,10 @@ impl Kind for Redis {
 }
 
 impl Lifecycle for Redis {
+    fn settings_check(&self) -> Option<&'static dyn SettingsCheck> {
+        Some(&check::Check)
+    }
+
     fn account_action(&self) -> Option<&'static str> {
         Some("users")
     }
@@ -243,6 +260,27 @@ impl Configurable for Redis {
         describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
+    fn versions(&self, spec: &ServiceSpec) -> Option<&'static Versions> {
+        Some(Settings::of(spec).flavour.versions())
+    }
+
+    fn newer_defaults(&self, spec: &ServiceSpec) -> Option<Vec<&'static str>> {
+        let mut changes = vec![
+            "client buffers are bounded, so that slow clients cannot exhaust the server's memory",
+            "if a rewrite exhausts the memory, the rewrite is ended and not the server",
+            "users may run CLIENT LIST and RESTORE, and `parameters` can be set",
+        ];
+        let mode = Settings::of(spec).mode;
+        if mode != Mode::Single {
+            changes.push("replication buffers and timeouts grow with `maxmemory`");
+            changes.push("a replica counts as in sync only if its primary confirms it");
+        }
+        if mode == Mode::Replicated {
+            changes.push("the proxies keep sessions open while the primary is busy");
+        }
+        Some(changes)
+    }
+
     fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
         let (present, written) = (Settings::of(present), Settings::of(written));
         match (present.mode, written.mode) {
@@ -263,7 +301,11 @@ impl Configurable for Redis {
             );
             return Err(Problem::new("flavour", message, MIGRATE_INSTEAD));
         }
-        LINE.judge("image", &present.image, &written.image)
+        if written.databases() < present.databases() {
+            let message = format!("`{name}` cannot have fewer databases: its servers would not load their data");
+            return Err(Problem::new("parameters.databases", message, MIGRATE_INSTEAD));
+        }
+        LINE.judge("image", &present.engine.image, &written.engine.image)
     }
 
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
@@ -289,7 +331,7 @@ impl Configurable for Redis {
         );
         let plain = format!(
             "{name}: client connections do not use TLS (the mesh encrypts traffic between hosts), because Redis Cluster before 7.2 \
-             redirects TLS clients to plaintext ports; use `flavour: valkey` for TLS"
+             redirects TLS clients to plaintext ports; a new service with `version: \"8.0\"` or `flavour: valkey` has TLS"
         );
         let replicated = (settings.mode == Mode::Replicated).then_some(said);
         let published = publish::remark(name, settings.publish.as_ref(), settings.mode == Mode::Replicated);

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::settings::{Mode, Settings};
 use super::term::{NOBODY, NOBODY_YET};
+use super::{occupied, replicas};
 use crate::kind::parts;
 use crate::kind::versions::VERSION;
 use crate::model::observed::Observed;
@@ -45,12 +46,18 @@ pub const FULL: &str = "memory-full";
 pub const LACKS: &str = "lacks-replicas";
 /// It reads its data.
 pub const LOADING: &str = "loading";
+/// At least nine tenths of its connections are in use.
+pub const CROWDED: &str = "crowded";
+/// Its `maxclients`, if that is less than the spec asks for.
+pub const LIMITED: &str = "max-clients";
 /// Longest list of ranges that is kept.
 const RANGES_LEN_MAX: usize = 400;
 /// Longest text that can be a term.
 const TERM_LEN_MAX: usize = 48;
 /// Seconds of silence from its master after which a replica counts as behind.
 const SILENCE_MAX: u64 = 5;
+/// The same where its master confirms it. A script silences the master for some seconds before it is seen as occupied.
+const SILENCE_CONFIRMED_MAX: u64 = 10;
 /// Redis' error prefixes for a write that belongs on another node.
 const ERRORS_WRONG_NODE: [&str; 3] = ["MOVED", "ASK", "READONLY"];
 /// Redis' error prefix for a write above `maxmemory`.
@@ -73,6 +80,9 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
     }
     let body: Option<Value> =
         parts::answer(status, "redis").and_then(|answer| serde_json::from_str(&answer.body).ok());
+    if body.as_ref().is_some_and(|body| occupied::observe(&mut seen, &body["info"])) {
+        return seen;
+    }
     let Some(body) = body.filter(|body| body["info"]["role"].is_string()) else {
         seen.detail = format!("Redis is not responding; see `muster logs {}`", status.slot);
         return seen;
@@ -90,6 +100,7 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
     if info("aof_last_bgrewrite_status") == "err" {
         seen.facts.insert(GROWS.to_owned(), "yes".to_owned());
     }
+    connections(&mut seen, settings, &body["info"]);
     let slots = match mode {
         Mode::Cluster => cluster(&mut seen, &body),
         Mode::Replicated => replicated(&mut seen, &body),
@@ -100,9 +111,13 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
             seen.facts.insert(LOADING.to_owned(), "yes".to_owned());
         }
         seen.detail = "loading data".to_owned();
+        replicas::observe_loading(&mut seen, &body["info"]);
     } else if info("aof_last_write_status") == "err" {
         seen.detail = "cannot write to its append-only file".to_owned();
     } else if master {
+        if mode != Mode::Single {
+            replicas::observe_primary(&mut seen, &body["info"]);
+        }
         seen.writes = if slots > 0 { writes(&mut seen.facts, status) } else { None };
         let state = mode != Mode::Cluster || seen.facts.get(STATE).is_some_and(|state| state == "ok");
         // It serves as it is told to. What helps is a new replica, which comes only while its master is ready.
@@ -118,19 +133,41 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
             _ => seen.facts.get(SLOTS).map(|slots| format!("hash slots {slots}")).unwrap_or_default(),
         };
     } else {
-        let silent = info("master_last_io_seconds_ago").parse::<u64>().is_ok_and(|s| s > SILENCE_MAX);
-        seen.ready = info("master_link_status") == "up" && info("master_sync_in_progress") == "0";
-        seen.caught_up = seen.ready && !silent;
-        seen.detail = match (seen.ready, info("master_sync_in_progress")) {
-            (true, _) => String::new(),
-            (false, "1") => "running a full sync from its primary".to_owned(),
-            (false, _) if [NOBODY, NOBODY_YET].iter().any(|at| info("master_host") == at.to_string()) => {
-                "waiting to be assigned a primary".to_owned()
-            }
-            (false, _) => "not connected to its primary".to_owned(),
-        };
+        replica(&mut seen, &body["info"]);
     }
     seen
+}
+
+fn replica(seen: &mut Observed, answer: &Value) {
+    let info = |field: &str| answer[field].as_str().unwrap_or_default();
+    let silence_max = if info("master_repl_offset").is_empty() { SILENCE_MAX } else { SILENCE_CONFIRMED_MAX };
+    let silent = info("master_last_io_seconds_ago").parse::<u64>().is_ok_and(|s| s > silence_max);
+    seen.ready = info("master_link_status") == "up" && info("master_sync_in_progress") == "0";
+    seen.caught_up = seen.ready && !silent;
+    seen.detail = match (seen.ready, info("master_sync_in_progress")) {
+        (true, _) => String::new(),
+        (false, "1") => "running a full sync from its primary".to_owned(),
+        (false, _) if [NOBODY, NOBODY_YET].iter().any(|at| info("master_host") == at.to_string()) => {
+            "waiting to be assigned a primary".to_owned()
+        }
+        (false, _) => "not connected to its primary".to_owned(),
+    };
+    if info("master_sync_in_progress") == "1" {
+        replicas::observe_receiving(seen, answer);
+    }
+}
+
+/// Records whether its connections are running out. The links of a cluster count against the same limit.
+fn connections(seen: &mut Observed, settings: &Settings, info: &Value) {
+    let number = |field: &str| info[field].as_str()?.parse::<u64>().ok();
+    let Some(limit) = number("maxclients") else { return };
+    let used = ["connected_clients", "cluster_connections"].into_iter().filter_map(number);
+    if used.fold(0, u64::saturating_add) >= limit - limit / 10 {
+        seen.facts.insert(CROWDED.to_owned(), "yes".to_owned());
+    }
+    if settings.parameters.number("maxclients").is_some_and(|wanted| limit < wanted) {
+        seen.facts.insert(LIMITED.to_owned(), limit.to_string());
+    }
 }
 
 /// Takes in whom it follows and which term its data is of. It has no hash slots to own.
@@ -219,6 +256,9 @@ fn writes(facts: &mut BTreeMap<String, String>, status: &MemberStatus) -> Option
             facts.insert(fact.to_owned(), "yes".to_owned());
         }
     }
-    let good = |beat: &&Value| **beat == "OK" || beat.is_u64() || fails(beat, &[ERROR_OOM]);
+    // The other health check reports an occupied server, and sees sooner when that has ended.
+    let good = |beat: &&Value| {
+        **beat == "OK" || beat.is_u64() || fails(beat, &[ERROR_OOM]) || occupied::is_refusal(beat)
+    };
     (!own.is_empty()).then(|| own.iter().all(good))
 }

@@ -27,6 +27,22 @@ muster_model::reasons! {
          that removes keys";
     "redis-too-few-replicas" fn too_few_replicas(member: &str, host: &Name) =>
         "{member} on {host} rejects writes: fewer replicas are connected than `min_replicas` requires";
+    "redis-script-running" fn script_running(located: &str) =>
+        "{located} is running a long script and answers other commands with BUSY; wait, or end it with SCRIPT KILL or \
+         FUNCTION KILL";
+    "redis-connections-exhausted" fn connections_exhausted(located: &str, limit: u32) =>
+        "{located} refuses new connections: all {limit} are in use; close unused ones, then raise `parameters.maxclients` or \
+         set `parameters.timeout`";
+    "redis-connections-low" fn connections_low(located: &str, limit: u32) =>
+        "{located} uses at least 90% of its {limit} connections; raise `parameters.maxclients`, or close idle ones with \
+         `parameters.timeout`";
+    "redis-max-clients-not-applied" fn max_clients_not_applied(located: &str, limit: &str, wanted: u32) =>
+        "{located} accepts only {limit} of {wanted} connections; if that persists, raise Docker's limit of open files on the \
+         host, or lower `parameters.maxclients`";
+    "redis-sending-full-sync" fn sending_full_sync(located: &str, progress: &str) =>
+        "{located} is sending a full sync: {progress}";
+    "redis-replica-unconfirmed" fn replica_unconfirmed(located: &str) =>
+        "{located} reports a replication link, but its primary does not list it as in sync";
     "redis-cluster-failed" fn cluster_failed() => "most members report the cluster state as `fail`";
     "redis-shard-empty" fn shard_empty(shard: u32) => "shard {shard} has no hash slots yet";
     "redis-shard-no-primary" fn shard_no_primary(shard: u32) => "shard {shard} has no primary";

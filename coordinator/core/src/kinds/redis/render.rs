@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use muster_model::ids::Name;
 use muster_model::network::Audience;
 use muster_model::plan::{
-    Act, ActionSpec, Ask, FileSpec, Limits, OnChange, PortSpec, Rendered, RespAsk, RespCall, RespKeep,
+    Act, ActionSpec, Ask, FileSpec, Limits, OnChange, PortSpec, ProbeSpec, Rendered, RespAsk, RespCall, RespKeep,
     StopSpec, UserIds, VolumeSpec,
 };
 use muster_model::spec::ServiceSpec;
 
+use super::config::tuning::{self, Memory};
 use super::release::release;
 use super::settings::{Mode, Settings};
-use super::{BUS_PORT, PORT, TLS_PORT, master, metrics};
+use super::{BUS_PORT, PORT, TLS_PORT, master, metrics, replicas};
+use crate::kind::defaults::Defaults;
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
 use crate::kind::{RenderContext, parts, publish};
@@ -25,6 +27,12 @@ const REPLICATED: &str = include_str!("replicated.conf");
 const START_REPLICA: &str = include_str!("replica.sh");
 const USERS: &str = include_str!("users.sh");
 const TLS: &str = include_str!("tls.sh");
+const CLI: &str = include_str!("cli.sh");
+const LOAD: &str = include_str!("load.sh");
+const PARAMETERS: &str = include_str!("config/parameters.sh");
+/// The action that applies changed parameters to a running server.
+const PARAMETERS_ACTION: &str = "parameters";
+const PARAMETERS_MS: u64 = 10_000;
 pub const CONFIG_FILE: &str = "/muster/redis.conf";
 /// What is said of TLS, beside everything else: a running server is told anew.
 const TLS_CONFIG: &str = "/muster/tls.conf";
@@ -131,21 +139,53 @@ fn without_position(mut call: RespCall) -> RespCall {
     call
 }
 
+/// Adds what `defaults: 2` reads of `INFO`: connections, replicas and progress.
+fn in_detail(mut call: RespCall) -> RespCall {
+    if let RespKeep::Fields(fields) = &mut call.keep {
+        fields.extend(["connected_clients", "cluster_connections", "maxclients"].map(str::to_owned));
+        fields.extend(replicas::fields());
+    }
+    call
+}
+
+fn probes(service: &Name, settings: &Settings) -> Vec<ProbeSpec> {
+    // A position changes with every write: it is asked for when it matters.
+    let (info, others) = match settings.mode {
+        Mode::Single => (info(), Vec::new()),
+        Mode::Replicated => (without_position(replication()), vec![master::said(None)]),
+        Mode::Cluster => (info(), vec![cluster_info(), table()]),
+    };
+    // A script keeps the server silent until it answers `BUSY`. The first check fails only after two timeouts in a row.
+    let (info, timeout_ms, write_timeout_ms) = match settings.defaults {
+        Defaults::V1 => (info, 2_000, 2_000),
+        Defaults::V2 => (in_detail(info), 3_000, 6_000),
+    };
+    let calls = std::iter::once(info).chain(others).collect();
+    vec![
+        parts::probe("redis", 1_000, timeout_ms, Ask::Resp(admin(service, calls))),
+        parts::probe("write", 2_000, write_timeout_ms, Ask::Resp(admin(service, beats(settings.mode)))),
+    ]
+}
+
+fn actions(settings: &Settings) -> BTreeMap<String, ActionSpec> {
+    let mut actions = BTreeMap::from([
+        ("users".to_owned(), script_action("/muster/users.sh", USERS_MS)),
+        (TLS_ACTION.to_owned(), script_action("/muster/tls.sh", TLS_MS)),
+    ]);
+    if settings.defaults >= Defaults::V2 {
+        actions.insert(PARAMETERS_ACTION.to_owned(), script_action("/muster/parameters.sh", PARAMETERS_MS));
+    }
+    actions
+}
+
 pub fn render(context: &RenderContext<'_>) -> Rendered {
     let settings = Settings::of(context.spec);
-    let service = context.service;
-    // A position changes with every write: it is asked for when it matters.
-    let mut calls = match settings.mode {
-        Mode::Replicated => vec![without_position(replication()), master::said(None)],
-        Mode::Single | Mode::Cluster => vec![info()],
-    };
     let mut ports = client_ports(settings.tls);
     if settings.mode == Mode::Cluster {
-        calls.extend([cluster_info(), table()]);
         ports.push(parts::port(BUS_PORT, Audience::Members));
     }
     Rendered {
-        image: settings.image.clone(),
+        image: settings.engine.image.clone(),
         content: None,
         // The script ends by becoming the server: it is the first process, and nothing is in between.
         command: ["/bin/sh", "/muster/start.sh"].map(str::to_owned).to_vec(),
@@ -163,14 +203,8 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         capabilities: Vec::new(),
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 30_000 },
         ports: publish::opened(settings.own_publish(), ports),
-        probes: vec![
-            parts::probe("redis", 1_000, 2_000, Ask::Resp(admin(service, calls))),
-            parts::probe("write", 2_000, 2_000, Ask::Resp(admin(service, beats(settings.mode)))),
-        ],
-        actions: BTreeMap::from([
-            ("users".to_owned(), script_action("/muster/users.sh", USERS_MS)),
-            (TLS_ACTION.to_owned(), script_action("/muster/tls.sh", TLS_MS)),
-        ]),
+        probes: probes(context.service, settings),
+        actions: actions(settings),
         release: match settings.mode {
             Mode::Cluster => release(context, settings),
             // Who leads there is written down by the coordinators.
@@ -242,6 +276,16 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     if settings.tls != Tls::None {
         files.push(tls::file(context.service, TLS_ACTION));
     }
+    if settings.defaults >= Defaults::V2 {
+        let limit = parts::limits(context.spec, &LIMITS).memory_bytes;
+        let live = tuning::live(settings, Memory { limit, data: memory(context.spec, settings) });
+        files.extend([
+            parts::file("/muster/parameters.conf", live, 0o444, OnChange::Reload(PARAMETERS_ACTION.to_owned())),
+            parts::file("/muster/parameters.sh", PARAMETERS.to_owned(), 0o444, OnChange::None),
+            parts::file("/muster/cli.sh", script(CLI), 0o444, OnChange::None),
+            parts::file("/muster/load.sh", script(LOAD), 0o444, OnChange::None),
+        ]);
+    }
     files
 }
 
@@ -253,7 +297,9 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         Mode::Cluster => CLUSTER,
     });
     let memory = memory(context.spec, settings);
-    text.replace("@PORT@", &PORT.to_string())
+    let address = parts::address(context.me, &settings.network);
+    let text = text
+        .replace("@PORT@", &PORT.to_string())
         .replace("@REPLICA_SECRET@", &secret(context.service, "replica"))
         .replace("@MAXMEMORY@", &memory.to_string())
         // What a replica missed while it was away for a moment; the rest it copies.
@@ -262,7 +308,11 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .replace("@EVICTION@", settings.eviction.name())
         .replace("@MIN_REPLICAS@", &settings.min_replicas.to_string())
         .replace("@NODE_TIMEOUT@", &settings.node_timeout.0.to_string())
-        .replace("@ADDRESS@", &parts::address(context.me, &settings.network).to_string())
+        .replace("@ADDRESS@", &address.to_string());
+    match settings.defaults {
+        Defaults::V1 => text,
+        Defaults::V2 => text + &tuning::at_start(settings, address),
+    }
 }
 
 /// Memory for data: the rest of the limit is for buffers, and for the copy that a rewrite of the log works on.
@@ -284,11 +334,9 @@ fn users(context: &RenderContext<'_>, settings: &Settings) -> String {
     if settings.metrics.is_some() {
         lines.push(format!("user {} on {} {}", metrics::USER, password(WHAT), metrics::RIGHTS));
     }
-    // What a client that knows clusters asks for, and nothing that changes the server or looks at other clients.
-    const RIGHTS: &str = "~* &* +@all -@admin -@dangerous +info +keys +sort +role +cluster|slots +cluster|shards \
-                          +cluster|nodes +cluster|info +cluster|myid +cluster|keyslot +cluster|countkeysinslot";
     for user in &settings.users {
-        lines.push(format!("user {user} on {} {RIGHTS}", password(&format!("user-{user}"))));
+        let rules = settings.rights.get(user).cloned().unwrap_or_default().rules(settings.defaults);
+        lines.push(format!("user {user} on {} {rules}", password(&format!("user-{user}"))));
     }
     lines.iter().map(|line| format!("{line}\n")).collect()
 }

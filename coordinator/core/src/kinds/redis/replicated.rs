@@ -8,7 +8,7 @@ use muster_model::view::{Health, HealthWord};
 use super::reason::{self, slot_name};
 use super::settings::Settings;
 use super::term::{self, Term, in_sync, leader};
-use super::{PORT, master, render};
+use super::{PORT, master, occupied, render};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, parts};
 
 /// The master waits this long at most for the replica to have everything; then it goes on as before.
@@ -47,7 +47,8 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings, mut reasons: Vec<
         reasons.push(why);
     };
     let copies = service.members.iter().filter(|m| in_sync(m, leader, settings)).count();
-    if copies == 0 {
+    // Replicas hear nothing while a script runs, but the master acknowledges nothing either.
+    if copies == 0 && !occupied::runs_script(leader) {
         at_least(HealthWord::Critical, reason::single_copy());
     }
     for stale in service.members.iter().filter(|m| term::is_master(m) && m.member != leader.member) {

@@ -1,6 +1,6 @@
 //! Parses and validates the settings of a `redis` service.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec, Size, Span};
@@ -8,6 +8,11 @@ use muster_model::time::Millis;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::config::parameters::Parameters;
+use super::config::rights::Rights;
+use super::config::tuning;
+use crate::kind::defaults::Defaults;
+use crate::kind::engine_version::{Engine, Version, Versions};
 use crate::kind::metrics::{self, Metrics};
 use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
@@ -23,6 +28,24 @@ pub const MEMBERS_MAX: u32 = 24;
 const NODE_TIMEOUT: Millis = Millis::seconds(5);
 /// Older ones send a client of a cluster that came over TLS to the other members' plain ports.
 const REDIRECTS_TLS: [u32; 2] = [7, 2];
+/// The server's own default for `maxclients`.
+const MAX_CLIENTS: u32 = 10_000;
+/// The server's own default for `databases`.
+const DATABASES: u64 = 16;
+
+static REDIS: Versions = Versions {
+    engine: "Redis",
+    all: &[
+        Version { name: "7.0", image: "muster/redis:7.0", preview: false },
+        Version { name: "8.0", image: "muster/redis:8.0", preview: false },
+    ],
+    default: "8.0",
+};
+static VALKEY: Versions = Versions {
+    engine: "Valkey",
+    all: &[Version { name: "8.1", image: "muster/valkey:8.1", preview: false }],
+    default: "8.1",
+};
 
 /// How the members are organized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -63,10 +86,11 @@ impl Flavour {
         }
     }
 
-    const fn image(self) -> &'static str {
+    /// The versions that Muster has images for.
+    pub const fn versions(self) -> &'static Versions {
         match self {
-            Self::Redis => "muster/redis:7.0",
-            Self::Valkey => "muster/valkey:8.1",
+            Self::Redis => &REDIS,
+            Self::Valkey => &VALKEY,
         }
     }
 }
@@ -85,6 +109,12 @@ pub enum Eviction {
     VolatileLru,
     /// Evict the keys that expire soonest.
     VolatileTtl,
+    /// Evict the least frequently used keys that have an expiry.
+    VolatileLfu,
+    /// Evict random keys.
+    AllkeysRandom,
+    /// Evict random keys that have an expiry.
+    VolatileRandom,
 }
 
 impl Eviction {
@@ -96,6 +126,9 @@ impl Eviction {
             Self::AllkeysLfu => "allkeys-lfu",
             Self::VolatileLru => "volatile-lru",
             Self::VolatileTtl => "volatile-ttl",
+            Self::VolatileLfu => "volatile-lfu",
+            Self::AllkeysRandom => "allkeys-random",
+            Self::VolatileRandom => "volatile-random",
         }
     }
 }
@@ -109,7 +142,8 @@ pub struct Settings {
     /// Replicas of each master.
     pub replicas: u32,
     pub network: Name,
-    pub image: String,
+    pub defaults: Defaults,
+    pub engine: Engine,
     /// Image of the proxy child.
     pub proxy_image: String,
     /// Silence after which the others vote for another master.
@@ -125,7 +159,10 @@ pub struct Settings {
     pub publish: Option<Publish>,
     /// Exporters beside the members.
     pub metrics: Option<Metrics>,
+    pub parameters: Parameters,
     pub users: Vec<String>,
+    /// Of the users that the spec lists; the others are ordinary ones.
+    pub rights: BTreeMap<String, Rights>,
 }
 
 impl Settings {
@@ -153,14 +190,16 @@ impl Settings {
         let mut shards = fields.number("shards", 3, 12).unwrap_or(3) as u32;
         let mut replicas = fields.number("replicas", 1, 5).unwrap_or(1) as u32;
         let network = parts::network(fields, "cachenet", platform);
-        let image = parts::image(fields, "image", flavour.image());
-        let proxy_image = parts::image(fields, "proxy_image", haproxy::IMAGE);
+        let defaults = Defaults::read(fields);
+        let engine = flavour.versions().read(fields);
+        let proxy_image = if defaults >= Defaults::V2 { "muster/haproxy:3.0" } else { haproxy::IMAGE };
+        let proxy_image = parts::image(fields, "proxy_image", proxy_image);
         let node_timeout = node_timeout(fields);
         let min_replicas = fields.number("min_replicas", 0, 5).unwrap_or(0) as u32;
         let maxmemory = fields.get("maxmemory", "use a size such as 256MiB");
-        let help = "use noeviction, allkeys-lru, allkeys-lfu, volatile-lru or volatile-ttl";
+        let help = "use noeviction, volatile-ttl, or allkeys- or volatile- followed by lru, lfu or random";
         let eviction = fields.get("eviction", help).unwrap_or(Eviction::Noeviction);
-        let tls = read_tls(fields, mode, flavour, &image);
+        let tls = read_tls(fields, mode, flavour, &engine);
         let publish = match mode {
             Mode::Cluster => {
                 publish::unsupported(fields, "a cluster redirects clients to its members' private addresses")
@@ -168,17 +207,9 @@ impl Settings {
             Mode::Single | Mode::Replicated => publish::setting(fields, tls, super::TLS_PORT),
         };
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
-        let users = read_users(fields);
-        let none: &[&'static str] = match mode {
-            Mode::Single => &["shards", "replicas", "node_timeout", "min_replicas", "proxy_image"],
-            Mode::Replicated => &["shards", "node_timeout"],
-            Mode::Cluster => &["proxy_image"],
-        };
-        for key in none {
-            if fields.has(key) {
-                fields.problem(key, "not supported in this mode", "remove it, or change `mode`");
-            }
-        }
+        let parameters = Parameters::read(fields, defaults, &engine);
+        let (users, rights) = read_users(fields, flavour, &engine);
+        refuse_other_modes(fields, mode);
         if mode != Mode::Cluster {
             shards = 1;
         }
@@ -198,13 +229,14 @@ impl Settings {
                 format!("use at most {replicas}"),
             );
         }
-        Self {
+        let settings = Self {
             mode,
             flavour,
             shards,
             replicas,
             network,
-            image,
+            defaults,
+            engine,
             proxy_image,
             node_timeout,
             min_replicas,
@@ -213,13 +245,49 @@ impl Settings {
             tls,
             publish,
             metrics,
+            parameters,
             users,
+            rights,
+        };
+        settings.check_cluster_parameters(fields);
+        settings
+    }
+
+    fn check_cluster_parameters(&self, fields: &mut Fields<'_>) {
+        if self.mode != Mode::Cluster {
+            return;
         }
+        if self.parameters.get("databases").is_some() {
+            fields.problem("parameters.databases", "a cluster has only database 0", "remove it");
+        }
+        let most = tuning::busy_after(self);
+        if self.parameters.number("busy-reply-threshold").is_some_and(|written| written > most) {
+            fields.problem(
+                "parameters.busy-reply-threshold",
+                "a long script would cause an election",
+                format!("use at most {most}, or raise `node_timeout`"),
+            );
+        }
+    }
+
+    /// The number of databases of a server outside a cluster.
+    pub fn databases(&self) -> u64 {
+        self.parameters.number("databases").unwrap_or(DATABASES)
+    }
+
+    /// When the server flushes its append-only file to the disk.
+    pub fn appendfsync(&self) -> &str {
+        self.parameters.get("appendfsync").unwrap_or("everysec")
     }
 
     /// A cluster whose redirects would lead clients away from TLS.
     pub fn lacks_tls(&self) -> bool {
-        self.mode == Mode::Cluster && !redirects_with_tls(self.flavour, &self.image)
+        self.mode == Mode::Cluster && !redirects_with_tls(self.flavour, &self.engine)
+    }
+
+    /// The connections that one member accepts.
+    pub fn max_clients(&self) -> u32 {
+        self.parameters.get("maxclients").and_then(|count| count.parse().ok()).unwrap_or(MAX_CLIENTS)
     }
 
     /// Members in all.
@@ -228,23 +296,38 @@ impl Settings {
     }
 }
 
+fn refuse_other_modes(fields: &mut Fields<'_>, mode: Mode) {
+    let unsupported: &[&str] = match mode {
+        Mode::Single => &["shards", "replicas", "node_timeout", "min_replicas", "proxy_image"],
+        Mode::Replicated => &["shards", "node_timeout"],
+        Mode::Cluster => &["proxy_image"],
+    };
+    for key in unsupported {
+        if fields.has(key) {
+            fields.problem(key, "not supported in this mode", "remove it, or change `mode`");
+        }
+    }
+}
+
 /// Whether the servers of a cluster tell each client the ports of its own kind.
-fn redirects_with_tls(flavour: Flavour, image: &str) -> bool {
-    flavour == Flavour::Valkey || versions::is_at_least(image, &REDIRECTS_TLS)
+fn redirects_with_tls(flavour: Flavour, engine: &Engine) -> bool {
+    let known = engine.version.map(|version| version.image);
+    let is_recent = |image: &str| versions::is_at_least(image, &REDIRECTS_TLS);
+    flavour == Flavour::Valkey || is_recent(&engine.image) || known.is_some_and(is_recent)
 }
 
 /// Where redirects would lead astray there is none, unless it is asked for: then that is a mistake.
-fn read_tls(fields: &mut Fields<'_>, mode: Mode, flavour: Flavour, image: &str) -> Tls {
+fn read_tls(fields: &mut Fields<'_>, mode: Mode, flavour: Flavour, engine: &Engine) -> Tls {
     let written = fields.has("tls");
     let wanted = tls::setting(fields);
-    if mode != Mode::Cluster || redirects_with_tls(flavour, image) {
+    if mode != Mode::Cluster || redirects_with_tls(flavour, engine) {
         return wanted;
     }
     if written && wanted != Tls::None {
         fields.problem(
             "tls",
             "Redis Cluster before 7.2 redirects TLS clients to plaintext ports",
-            "use `flavour: valkey`, an image tagged 7.2 or newer, or `tls: none`",
+            "use `tls: none`, or create the service with `version: \"8.0\"` or `flavour: valkey`",
         );
     }
     Tls::None
@@ -259,11 +342,16 @@ fn node_timeout(fields: &mut Fields<'_>) -> Millis {
     span
 }
 
-fn read_users(fields: &mut Fields<'_>) -> Vec<String> {
-    let mut seen = BTreeSet::new();
+fn read_users(
+    fields: &mut Fields<'_>,
+    flavour: Flavour,
+    engine: &Engine,
+) -> (Vec<String>, BTreeMap<String, Rights>) {
+    let mut rights = BTreeMap::new();
     let mut users = fields.list("users", USERS_MAX, "use a list of `- name: NAME`", |user| {
         let name: String = user.required("name", "specify the user name")?;
-        if check_user(user, "name", &name) && !seen.insert(name.clone()) {
+        let own = Rights::read(user, flavour, engine);
+        if check_user(user, "name", &name) && rights.insert(name.clone(), own).is_some() {
             user.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
         Some(name)
@@ -282,7 +370,7 @@ fn read_users(fields: &mut Fields<'_>) -> Vec<String> {
             users.push(claim.user);
         }
     });
-    users
+    (users, rights)
 }
 
 /// Whether the name in the field `key` is valid.

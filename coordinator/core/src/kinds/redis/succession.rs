@@ -10,7 +10,8 @@ use serde_json::Value;
 use super::repair::began;
 use super::settings::Settings;
 use super::term::{self, KEY, NOBODY_YET, RECORD, Term};
-use super::{master, reason, render};
+use super::{master, occupied, reason, render};
+use crate::kind::defaults::Defaults;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::state::command::TaskDraft;
 
@@ -18,6 +19,8 @@ use crate::state::command::TaskDraft;
 const PATIENCE: Millis = Millis::seconds(4);
 /// The same for one that runs and does not answer.
 const PATIENCE_HUNG: Millis = Millis::seconds(15);
+/// The health check of `defaults: 2` takes 2 s longer to report a silent server.
+const PATIENCE_HUNG_V2: Millis = Millis::seconds(13);
 /// Positions older than this are asked for again, and those that were asked for before the master was known to be gone.
 const FRESH: Millis = Millis::seconds(30);
 /// Pause after an answer that says nothing.
@@ -59,6 +62,8 @@ impl Loss {
         let Some(seen) = &member.seen else { return Err(None) };
         match &seen.role {
             _ if !seen.running => Err(Some(Self::Ended)),
+            _ if occupied::is_hung(service, member) => Err(Some(Self::Hung)),
+            _ if occupied::is_occupied(member) => Err(None),
             None => Err(Some(Self::Hung)),
             Some(_) if term::is_written(service) && term::has_none(member) => Err(Some(Self::Emptied)),
             Some(_) => Ok(()),
@@ -119,7 +124,7 @@ pub fn succeed(
     if let Some(question) = question.filter(|question| !question.is_answered(answers)) {
         return question;
     }
-    if let (Some(old), Some(patience)) = (old, patience(loss)) {
+    if let (Some(old), Some(patience)) = (old, patience(settings, loss)) {
         if service.now.since(*begun) < patience {
             return ProcedureStep::Wait(reason::awaiting_primary(&reason::slot_name(service, old.slot)));
         }
@@ -203,9 +208,10 @@ fn is_fresh(service: &ServiceFacts<'_>, at: Timestamp, loss: Loss, old: Option<&
 }
 
 /// Time for a member that its agent can start again.
-const fn patience(loss: Loss) -> Option<Millis> {
+fn patience(settings: &Settings, loss: Loss) -> Option<Millis> {
     match loss {
         Loss::Ended => Some(PATIENCE),
+        Loss::Hung if settings.defaults >= Defaults::V2 => Some(PATIENCE_HUNG_V2),
         Loss::Hung => Some(PATIENCE_HUNG),
         Loss::Emptied | Loss::Halted | Loss::Silent | Loss::Gone => None,
     }
@@ -307,7 +313,7 @@ fn ask_positions(
     let leave = |m: &&MemberFacts| loss.is_unbound().then(|| master::replica_of(NOBODY_YET, of(m)));
     let calls = members.iter().flat_map(|m| {
         let asked = [master::role(of(m)), master::said(of(m)), master::beats(of(m))];
-        let keys = term::has_none(m).then(|| master::keys(of(m)));
+        let keys = term::has_none(m).then(|| master::keys(settings, of(m)));
         leave(m).into_iter().chain(asked).chain(keys)
     });
     let calls = calls.collect();

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::cluster::{HASH_SLOTS, Node, master_of, shard_of};
 use super::need::{Need, Step, commands};
 use super::settings::Settings;
-use super::{reason, render, repair};
+use super::{occupied, reason, render, repair};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 use crate::state::command::TaskDraft;
 
@@ -83,7 +83,7 @@ fn is_gone(service: &ServiceFacts<'_>, settings: &Settings, master: &MemberFacts
     let patience = Millis(ELECTED_WITHIN.0 + TIMEOUTS * settings.node_timeout.0);
     let dark = !master.host_up && service.now.since(master.host_since) >= patience;
     let silent = master.seen.as_ref().is_some_and(|seen| seen.running && seen.role.is_none());
-    let hung = silent && service.now.since(master.seen_since) >= patience;
+    let hung = silent && !occupied::is_occupied(master) && service.now.since(master.seen_since) >= patience;
     dark || hung || master.missing
 }
 

@@ -8,6 +8,7 @@ use muster_model::ids::MemberId;
 
 use super::observe::{FOLLOWS, LOADING, MASTER, REPLICA, TERM};
 use super::settings::Settings;
+use super::{occupied, replicas};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 
 /// Record: the newest term; after it the one that its master had data of when it was chosen, if that is not the one before. Whom
@@ -144,7 +145,8 @@ pub fn is_master(member: &MemberFacts) -> bool {
 pub fn leader<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
     let term = recorded(service)?;
     let rightful = |m: &&MemberFacts| {
-        is_master(m) && (m.member == term.member || said(m).is_some_and(|said| said.epoch >= term.epoch))
+        let is_of_term = m.member == term.member || said(m).is_some_and(|said| said.epoch >= term.epoch);
+        is_master(m) && is_of_term && !occupied::is_hung(service, m)
     };
     let mut leaders = service.members.iter().filter(rightful);
     leaders.clone().find(|member| member.member == term.member).or_else(|| leaders.next())
@@ -155,4 +157,5 @@ pub fn in_sync(member: &MemberFacts, leader: &MemberFacts, settings: &Settings) 
     parts::has_role(member, REPLICA)
         && follows(member) == Some(address(leader, settings))
         && member.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up)
+        && !replicas::denies(leader, address(member, settings))
 }

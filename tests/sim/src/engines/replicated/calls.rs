@@ -7,8 +7,9 @@ use muster_model::plan::{RespAsk, RespKeep};
 use serde_json::{Map, Value, json};
 
 use super::Replicated;
-use super::process::{HandOver, Role};
+use super::process::{HandOver, Process, Role};
 use super::rows::Content;
+use super::script::BUSY;
 use crate::engines::{Moment, Said, no, yes};
 use crate::host::FakeHost;
 
@@ -20,6 +21,7 @@ impl Replicated {
     pub fn ask(&self, hosts: &[FakeHost], at: usize, member: MemberId, ask: &RespAsk, now: u64) -> Said {
         let answers = ask.calls.iter().map(|call| {
             let answer = match self.target(hosts, at, member, call.address, now) {
+                Some(target) if self.processes[&target].busy => Err(BUSY.to_owned()),
                 Some(target) => self.read(target, &call.words, &call.keep, now),
                 None => Err("connection refused".to_owned()),
             };
@@ -33,6 +35,7 @@ impl Replicated {
         let mut answers = Vec::new();
         for call in &ask.calls {
             let answer = match self.target(moment.hosts, at, member, call.address, moment.now) {
+                Some(target) if self.processes[&target].busy => Err(BUSY.to_owned()),
                 Some(target) => self.change(moment, target, &call.words, &call.keep),
                 None => Err("connection refused".to_owned()),
             };
@@ -103,8 +106,15 @@ impl Replicated {
         let Some(process) = self.processes.get(&member) else { return info };
         put("loading", "0".to_owned());
         put("aof_last_write_status", "ok".to_owned());
+        put("master_repl_offset", process.offset.to_string());
         let Role::Follows(master) = process.role else {
             put("role", "master".to_owned());
+            let follows = |other: &&Process| other.role == Role::Follows(process.at) && other.link.is_some();
+            for (line, replica) in self.processes.values().filter(follows).enumerate() {
+                let state = if replica.linked(now) { "online" } else { "wait_bgsave" };
+                let (at, offset, lag) = (replica.at, replica.offset, (now - replica.heard) / 1_000);
+                put(&format!("slave{line}"), format!("ip={at},port=6379,state={state},offset={offset},lag={lag}"));
+            }
             return info;
         };
         let linked = process.linked(now);
@@ -260,7 +270,6 @@ fn kept(mut info: Map<String, Value>, keep: &RespKeep) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engines::replicated::process::Process;
     use crate::rng::Rng;
 
     #[test]

@@ -6,6 +6,7 @@
 mod calls;
 mod process;
 mod rows;
+mod script;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -70,6 +71,7 @@ impl Replicated {
                 self.begin(moment, *member, *at);
             }
         }
+        self.processes.values_mut().for_each(|process| process.run_scripts(moment.now));
         self.settle(moment);
         self.copy(moment);
         self.hand_over(moment);
@@ -108,12 +110,13 @@ impl Replicated {
         let config = file(host, member, "/muster/redis.conf");
         let mut made_of = host.containers[&member].made_of.rendered.files.iter();
         let is_single = !made_of.any(|file| file.content.contains("\nreplicaof "));
+        let has_scripts = config.contains("\ninclude /muster/parameters.conf");
         let least = config.lines().find_map(|line| line.strip_prefix("min-replicas-to-write "));
         self.min_replicas = least.filter(|_| !is_single).and_then(|count| count.parse().ok()).unwrap_or(0);
         host.volumes.entry(member).or_default().data = true;
         self.disks.entry(member).or_default();
         self.streams += 1;
-        let mut process = Process::new(at, address, host.cuts, self.streams);
+        let mut process = Process { has_scripts, ..Process::new(at, address, host.cuts, self.streams) };
         if is_single || self.plant == Some(Plant::StartsFree) {
             process.lead(self.streams, false);
         }
@@ -146,7 +149,7 @@ impl Replicated {
         let (mut silent, mut other, mut lead) = (peers.is_empty(), false, None);
         for line in peers.lines() {
             let address: Ipv4Addr = line.parse().ok()?;
-            let Some((peer, process)) = self.at(moment, own.host, address) else {
+            let Some((peer, process)) = self.at(moment, own.host, address).filter(|(_, p)| !p.busy) else {
                 silent = true;
                 continue;
             };
@@ -278,7 +281,7 @@ impl Replicated {
             return Err(format!("members {masters:?} are masters at the same time"));
         }
         for member in masters {
-            if !self.takes_writes(member, now) {
+            if !self.takes_writes(member, now) || self.processes[&member].busy {
                 continue;
             }
             let head = self.disks[&member].head;

@@ -64,6 +64,9 @@ pub struct Process {
     pub made: Option<bool>,
     /// It was told to stop.
     pub over: bool,
+    /// Its clients run long scripts, and one is running.
+    pub has_scripts: bool,
+    pub busy: bool,
 }
 
 impl Process {
@@ -86,6 +89,8 @@ impl Process {
             hand_over: None,
             made: None,
             over: false,
+            has_scripts: false,
+            busy: false,
         }
     }
 
