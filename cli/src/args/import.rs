@@ -19,7 +19,27 @@ Examples:
   muster import compose compose.yaml > platform.yaml
   muster import compose . --host shop.example.com --acme-email ops@example.com --ha > platform.yaml
   muster import compose compose.yaml compose.prod.yaml --env-file prod.env --store-secrets > platform.yaml")]
-    Compose(ComposeArgs),
+    Compose(Box<ComposeArgs>),
+    /// Print the commands that load an RDB dump into a redis service
+    ///
+    /// Reads dumps of Redis and Valkey, with their expiry times and functions. The whole file is checked before anything is
+    /// printed. Keys of the same name are replaced. The output is binary: pipe it into a member's /muster/load.sh.
+    #[command(after_help = "\
+Examples:
+  muster import rdb dump.rdb | muster exec -i cache/1 -- sh /muster/load.sh
+  muster import rdb dump.rdb --database 2 | muster exec -i cluster/11 -- sh /muster/load.sh")]
+    Rdb(RdbArgs),
+}
+
+/// Arguments of `import rdb`.
+#[derive(Debug, Args)]
+pub struct RdbArgs {
+    /// The dump
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+    /// Take only the keys of this database, and load them into database 0
+    #[arg(long, value_name = "N")]
+    pub database: Option<u64>,
 }
 
 /// Arguments of `import compose`.

@@ -7,7 +7,7 @@ use muster_model::ids::Name;
 use muster_runtime::context::Context;
 use serde_json::json;
 
-use super::secret;
+use super::{import_rdb, secret};
 use crate::app::App;
 use crate::args::{ComposeArgs, ImportCommand};
 use crate::exit::{Exit, Failure};
@@ -26,7 +26,14 @@ enum Storage {
     AlreadySet,
 }
 
-pub async fn run(app: &App, ImportCommand::Compose(args): ImportCommand) -> Result<Exit> {
+pub async fn run(app: &App, command: ImportCommand) -> Result<Exit> {
+    match command {
+        ImportCommand::Compose(args) => compose(app, *args).await,
+        ImportCommand::Rdb(args) => import_rdb::run(app, &args),
+    }
+}
+
+async fn compose(app: &App, args: ComposeArgs) -> Result<Exit> {
     let store = args.store_secrets;
     let imported = import::import(&options(app, args)?).map_err(|error| {
         Failure::new(Exit::Error, error.to_string()).code(INVALID_COMPOSE).hint(clean(&error.help))
