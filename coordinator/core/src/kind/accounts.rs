@@ -30,7 +30,9 @@ pub struct Database {
     pub owner: String,
 }
 
-fn is_identifier(text: &str) -> bool {
+/// Whether a text can be the name of a user or a database.
+#[must_use]
+pub fn is_identifier(text: &str) -> bool {
     let inner = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     (1..=63).contains(&text.len())
         && text.chars().all(inner)
@@ -38,11 +40,7 @@ fn is_identifier(text: &str) -> bool {
 }
 
 /// The setting `users`, at least one.
-pub fn users(fields: &mut Fields<'_>, reserved: &Reserved) -> Vec<String> {
-    users_with(fields, reserved, |_| ()).0
-}
-
-/// Like [`users`], and `read` reads the engine's own fields of each entry. The default user and claimed users have no
+/// `read` reads the engine's own fields of each entry. The default user and claimed users have no
 /// entry in the map.
 pub fn users_with<T>(
     fields: &mut Fields<'_>,
@@ -76,11 +74,7 @@ pub fn users_with<T>(
 }
 
 /// The setting `databases`, at least one.
-pub fn databases(fields: &mut Fields<'_>, users: &[String], reserved: &Reserved) -> Vec<Database> {
-    databases_with(fields, users, reserved, |_| ()).0
-}
-
-/// Like [`databases`], and `read` reads the engine's own fields of each entry. The default database and claimed
+/// `read` reads the engine's own fields of each entry. The default database and claimed
 /// databases have no entry in the map.
 pub fn databases_with<T>(
     fields: &mut Fields<'_>,

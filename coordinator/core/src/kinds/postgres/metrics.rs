@@ -8,6 +8,7 @@ use muster_model::spec::ServiceSpec;
 
 use super::settings::{Mode, Settings};
 use super::{PORT, REST_PORT};
+use crate::kind::defaults::Defaults;
 use crate::kind::metrics::{self, PASSWORD_FILE, Source, USER};
 use crate::kind::{Child, Peer, parts};
 use crate::kinds::exporter::relay::{self, Page};
@@ -39,12 +40,19 @@ pub fn source(service: &Name, settings: &Settings, member: &Peer) -> Source {
         ("DATA_SOURCE_PASS_FILE", PASSWORD_FILE.to_owned()),
     ];
     let password = format!("${{secret:{}}}", metrics::secret(service));
+    let mut command = vec![
+        "/usr/bin/prometheus-postgres-exporter".to_owned(),
+        format!("--web.listen-address=:{METRICS_PORT}"),
+        "--log.level=warn".to_owned(),
+    ];
+    // The exporter of Muster's image reads columns that PostgreSQL 17 removed, and would log an error at every scrape.
+    let is_ours = settings.metrics.as_ref().is_some_and(|wanted| wanted.image == metrics::IMAGE);
+    let has_columns = settings.engine.version.is_none_or(|version| version.name == "15");
+    if settings.defaults >= Defaults::V2 && is_ours && !has_columns {
+        command.push("--no-collector.bgwriter".to_owned());
+    }
     Source {
-        command: vec![
-            "/usr/bin/prometheus-postgres-exporter".to_owned(),
-            format!("--web.listen-address=:{METRICS_PORT}"),
-            "--log.level=warn".to_owned(),
-        ],
+        command,
         env: BTreeMap::from(env.map(|(name, value)| (name.to_owned(), value))),
         files: vec![parts::file(PASSWORD_FILE, password, 0o400, OnChange::Reload(AGAIN.to_owned()))],
         alive: Some("/"),

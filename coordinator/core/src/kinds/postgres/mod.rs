@@ -1,18 +1,34 @@
 //! The kind `postgres`: PostgreSQL managed by Patroni. Implements the kind's traits by delegating to the submodules.
 
 mod apart;
+mod check;
+mod confirm;
 mod connection;
+mod databases;
 mod decide;
+mod declared;
+mod extensions;
 mod front;
+mod logical;
+mod logical_state;
 mod lower;
+mod memory;
 mod metrics;
 mod observe;
+#[cfg(test)]
+mod owner_tests;
 mod parameters;
+mod pool;
 mod reason;
 mod reclone;
 mod release;
 mod render;
+mod replication;
+#[cfg(test)]
+mod replication_tests;
+mod roles;
 mod rotate;
+mod scripts;
 mod settings;
 mod slots;
 mod takeover;
@@ -32,6 +48,7 @@ use muster_model::view::Health;
 use serde_json::{Map, Value, json};
 
 use self::settings::{Mode, Settings};
+use crate::kind::check::SettingsCheck;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
@@ -123,10 +140,11 @@ impl Kind for Postgres {
             let mut proxy = Map::new();
             proxy.insert("replicas".to_owned(), json!(PROXIES));
             proxy.insert("image".to_owned(), json!(settings.proxy_image));
-            settings.defaults.pass_to(&mut proxy);
+            front::size(&mut proxy, settings);
             let proxies = child("proxy", "haproxy", ChildOrder::AfterOwner, proxy.into());
             children.push(publish::on_proxies(settings.publish.as_ref(), proxies));
         }
+        children.extend(pool::child(name, spec, settings));
         children.extend(metrics::children(name, spec, settings));
         children
     }
@@ -163,11 +181,11 @@ impl Kind for Postgres {
     }
 
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
-        observe::interpret(spec, status)
+        declared::observe(observe::interpret(spec, status), status)
     }
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
-        decide::health(service, Settings::of(service.spec))
+        declared::health(service, decide::health(service, Settings::of(service.spec)))
     }
 
     fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
@@ -204,8 +222,16 @@ impl Kind for Postgres {
 }
 
 impl Lifecycle for Postgres {
+    fn settings_check(&self) -> Option<&'static dyn SettingsCheck> {
+        Some(&check::Check)
+    }
+
     fn account_action(&self) -> Option<&'static str> {
         Some("converge")
+    }
+
+    fn has_accounts(&self, service: &ServiceFacts<'_>) -> bool {
+        !declared::is_refused(service)
     }
 
     fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
@@ -249,9 +275,9 @@ impl Configurable for Postgres {
     fn newer_defaults(&self, _spec: &ServiceSpec) -> Option<Vec<&'static str>> {
         Some(vec![
             "proxies keep the sessions of a slow or lagging member, and follow `max_connections`",
-            "shared memory is sized from `work_mem` and the parallel workers",
+            "parallel queries may use all memory that `shared_buffers` leaves",
             "the WAL kept for replicas grows with the disk, and copies get longer timeouts",
-            "owners can create the supported extensions, and load dumps that contain them",
+            "database owners own their extensions, and can create `vector` and `pg_stat_statements`",
         ])
     }
 
@@ -262,6 +288,8 @@ impl Configurable for Postgres {
             return Err(Problem::new("mode", message, "use `mode: ha` with `members: 2` instead"));
         }
         let (old, new) = (Settings::of(old), Settings::of(new));
+        logical::may_become(old, new)?;
+        databases::may_become(old, new)?;
         super::etcd::LINE.judge("etcd_image", &old.etcd_image, &new.etcd_image)?;
         LINE.judge("image", &old.engine.image, &new.engine.image)
     }
@@ -273,6 +301,10 @@ impl Configurable for Postgres {
         }
     }
 
+    fn warnings(&self, spec: &ServiceSpec) -> Vec<String> {
+        memory::warnings(spec, Settings::of(spec))
+    }
+
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
         let settings = Settings::of(spec);
         let strict = settings.strict.then(|| {
@@ -282,7 +314,7 @@ impl Configurable for Postgres {
             )
         });
         let published = publish::remark(name, settings.publish.as_ref(), settings.mode == Mode::Ha);
-        strict.into_iter().chain(published).collect()
+        strict.into_iter().chain(published).chain(logical::remark(name, settings)).chain(pool::remark(name, settings)).collect()
     }
 
     fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
@@ -293,7 +325,7 @@ impl Configurable for Postgres {
             let what = lowered.join("`, `");
             format!("{name}: lowering `{what}` restarts the primary in place: writes stop for some seconds")
         };
-        stops.then(line).into_iter().collect()
+        stops.then(line).into_iter().chain(logical::costs(name, present, written)).collect()
     }
 }
 
@@ -323,7 +355,7 @@ impl Procedures for Postgres {
         let settings = Settings::of(service.spec);
         let orphaned = (settings.mode == Mode::Ha).then(|| takeover::due(service)).flatten();
         let stuck = orphaned.or_else(|| reclone::due(service, settings));
-        stuck.or_else(|| lower::due(service)).or_else(|| apart::due(service))
+        stuck.or_else(|| lower::due(service)).or_else(|| declared::due(service)).or_else(|| apart::due(service))
     }
 
     fn proceed(
@@ -335,14 +367,15 @@ impl Procedures for Postgres {
         match procedure.name.as_str() {
             reclone::RECLONE => reclone::proceed(service, procedure, answers),
             takeover::TAKEOVER => takeover::proceed(service, answers),
+            declared::DECLARE => declared::proceed(service, procedure, answers),
             lower::LOWER => lower::proceed(service, procedure, answers),
             _ => apart::proceed(service, answers),
         }
     }
 
-    /// Whoever has every row is back.
+    /// The member that has every row is back, or the spec was corrected.
     fn resumes_automatically(&self, _service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
-        procedure.name == takeover::TAKEOVER
+        [takeover::TAKEOVER, declared::DECLARE].contains(&procedure.name.as_str())
     }
 }
 
@@ -433,6 +466,15 @@ impl Provider for Postgres {
         children: &BTreeMap<Name, Vec<Peer>>,
     ) -> Vec<ServiceAddress> {
         connection::addresses(name, Settings::of(spec), peers, children)
+    }
+
+    fn pool_address(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        children: &BTreeMap<Name, Vec<Peer>>,
+    ) -> Option<ServiceAddress> {
+        pool::address(name, Settings::of(spec), children)
     }
 
     fn connection_at(

@@ -1,4 +1,4 @@
-//! What PostgreSQL 15 takes as its parameters: names, types, ranges. A wrong one would keep the server from starting,
+//! What PostgreSQL takes as its parameters: names, types, ranges. A wrong one would keep the server from starting,
 //! or be dropped by Patroni with no more than a line in a log.
 
 use serde_json::Value;
@@ -6,6 +6,21 @@ use serde_json::Value;
 /// One parameter a line: name, type, least, most, unit, words of an enum; `-` = none, `+` = a blank in a word. From `pg_settings`,
 /// with Patroni's least where that is higher: it takes its own default instead of a smaller value.
 const KNOWN: &str = include_str!("parameters.txt");
+/// What later versions add or change, in the same form, newest first. The type `removed` marks a parameter that is gone.
+const CHANGES: [(u32, &str); 2] = [(18, include_str!("parameters-18.txt")), (17, include_str!("parameters-17.txt"))];
+/// The version of [`KNOWN`].
+const OLDEST: u32 = 15;
+/// Patroni replaces an invalid value of these by its own default, so no server ever sees it.
+const PATRONIS: [&str; 8] = [
+    "max_connections",
+    "max_locks_per_transaction",
+    "max_prepared_transactions",
+    "max_replication_slots",
+    "max_wal_senders",
+    "max_worker_processes",
+    "track_commit_timestamp",
+    "wal_keep_size",
+];
 /// One time zone a line, links too, as in the image. From `tzdata.zi`.
 const TIME_ZONES: &str = include_str!("timezones.txt");
 /// Words of `datestyle` for the order of day, month and year.
@@ -20,12 +35,14 @@ struct Parameter {
     words: &'static str,
 }
 
-fn known() -> impl Iterator<Item = (&'static str, &'static str)> {
-    KNOWN.lines().filter_map(|line| line.split_once(' '))
+/// The lines that apply to a version. The first one with a name counts.
+fn known(major: u32) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let changes = CHANGES.into_iter().filter(move |(since, _)| *since <= major).map(|(_, lines)| lines);
+    changes.chain([KNOWN]).flat_map(str::lines).filter_map(|line| line.split_once(' '))
 }
 
-fn find(name: &str) -> Option<Parameter> {
-    let (_, rest) = known().find(|(known, _)| *known == name)?;
+fn find(name: &str, major: u32) -> Option<Parameter> {
+    let (_, rest) = known(major).find(|(known, _)| *known == name).filter(|(_, rest)| *rest != "removed")?;
     let mut rest = rest.split(' ');
     let mut next = || rest.next().unwrap_or("-");
     let (sort, least, most, unit, words) = (next(), next(), next(), next(), next());
@@ -33,8 +50,9 @@ fn find(name: &str) -> Option<Parameter> {
     Some(Parameter { sort, least: bound(least, f64::MIN), most: bound(most, f64::MAX), unit, words })
 }
 
-/// What is wrong with a parameter, and what to write instead. A name with a dot belongs to an extension.
-pub fn judge(name: &str, value: &Value) -> Option<(String, String)> {
+/// What is wrong with a parameter, and what to write instead. A name with a dot belongs to an extension. `major` is the version
+/// of Muster's image; the server of another image judges names and values itself.
+pub fn judge(name: &str, value: &Value, major: Option<u32>) -> Option<(String, String)> {
     let text = match value {
         Value::String(text) => text.clone(),
         Value::Number(_) | Value::Bool(_) => value.to_string(),
@@ -45,25 +63,44 @@ pub fn judge(name: &str, value: &Value) -> Option<(String, String)> {
         let help = "use a single line of text, a number, true or false";
         return Some(("invalid parameter value".to_owned(), help.to_owned()));
     }
-    if name.contains('.') {
-        let word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-        let good = name.split('.').all(|part| !part.is_empty() && part.chars().all(word));
-        return (!good)
-            .then(|| ("invalid parameter name".to_owned(), "use the form extension.name".to_owned()));
-    }
-    let Some(parameter) = find(name) else {
-        let help = match muster_spec::nearest(name, known().map(|(name, _)| name)) {
-            Some(near) => format!("did you mean `{near}`?"),
-            None => "use a PostgreSQL 15 parameter, or remove it".to_owned(),
-        };
-        return Some((format!("PostgreSQL has no parameter `{}`", name.escape_debug()), help));
+    let word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+    let is_name = name.split('.').all(|part| !part.is_empty() && part.chars().all(word));
+    let invalid = |help: &str| Some(("invalid parameter name".to_owned(), help.to_owned()));
+    let wrong = match major {
+        _ if name.contains('.') => return invalid("use the form extension.name").filter(|_| !is_name),
+        Some(major) => find(name, major).map_or_else(|| Some(unknown(name, major)), |it| it.judge(&text)),
+        None if !is_name => invalid("use a-z, 0-9, `_` and `.`"),
+        None => find(name, OLDEST).filter(|_| PATRONIS.contains(&name)).and_then(|it| it.judge(&text)),
     };
-    parameter.judge(&text).or_else(|| stops(name, &text))
+    wrong.or_else(|| stops(name, &text, major.is_some()))
+}
+
+fn unknown(name: &str, major: u32) -> (String, String) {
+    let exists = |major: &u32| find(name, *major).is_some();
+    let names = known(major).map(|(name, _)| name).filter(|name| find(name, major).is_some());
+    let mut versions = CHANGES.iter().rev().map(|(since, _)| *since).chain([OLDEST]);
+    let help = match (versions.find(exists), muster_spec::nearest(name, names)) {
+        (Some(other), _) if other > major => format!("remove it: it needs `version: {other}`"),
+        (Some(_), _) => "remove it: only earlier versions have it".to_owned(),
+        (None, Some(near)) => format!("did you mean `{near}`?"),
+        (None, None) => format!("use a PostgreSQL {major} parameter, or remove it"),
+    };
+    (format!("PostgreSQL has no parameter `{}`", name.escape_debug()), help)
+}
+
+/// The value of a numeric parameter; in bytes, if it is an amount of memory.
+pub fn amount(name: &str, value: &Value) -> Option<f64> {
+    let parameter = find(name, OLDEST)?;
+    let number = parameter.number(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))?;
+    Some(match parameter.unit {
+        "8kB" => number * 8192.0,
+        unit => number * size_of(unit, "B").unwrap_or(1.0),
+    })
 }
 
 /// What is of the right type and would stop the service all the same: no server starts with it, or Patroni, which asks for times
 /// and texts, gets no answer that it can read.
-fn stops(name: &str, text: &str) -> Option<(String, String)> {
+fn stops(name: &str, text: &str, is_ours: bool) -> Option<(String, String)> {
     let text = text.to_ascii_lowercase();
     let foreign = |word: &str| word == "sql" || word.starts_with("postgres") || word.starts_with("german");
     let (message, help) = match name {
@@ -74,7 +111,7 @@ fn stops(name: &str, text: &str) -> Option<(String, String)> {
         "datestyle" if !is_order_of_dates(&text) => {
             ("invalid date style; PostgreSQL would not start", "use ISO with DMY, MDY or YMD")
         }
-        "timezone" | "log_timezone" if !TIME_ZONES.lines().any(|zone| zone.eq_ignore_ascii_case(&text)) => {
+        "timezone" | "log_timezone" if is_ours && !TIME_ZONES.lines().any(|zone| zone.eq_ignore_ascii_case(&text)) => {
             ("unknown time zone; PostgreSQL would not start", "use a time zone name such as Europe/Berlin")
         }
         "default_transaction_isolation" if text == "serializable" => (
@@ -85,6 +122,10 @@ fn stops(name: &str, text: &str) -> Option<(String, String)> {
         "client_encoding" if text.trim().replace('-', "_") == "sql_ascii" => (
             "Patroni cannot read text in this encoding, and would stop applying parameter changes",
             "remove it: clients choose their own encoding",
+        ),
+        "io_method" if text == "io_uring" => (
+            "Docker's seccomp profile denies io_uring, so PostgreSQL would not start",
+            "use `worker` or `sync`",
         ),
         _ => return None,
     };
@@ -202,7 +243,7 @@ mod tests {
             ("pg_stat_statements.max", json!(1000)),
             ("shared_preload_libraries", json!("pg_stat_statements")),
         ] {
-            assert_eq!(judge(name, &value), None, "{name} {value}");
+            assert_eq!(judge(name, &value, Some(15)), None, "{name} {value}");
         }
         for (name, value, remedy) in [
             ("work_mem", json!("5GIB"), "64MB"),
@@ -230,7 +271,7 @@ mod tests {
             ("zzz", json!(1), "PostgreSQL 15"),
             ("a..b", json!(1), "extension.name"),
         ] {
-            let (_, help) = judge(name, &value).unwrap_or_default();
+            let (_, help) = judge(name, &value, Some(15)).unwrap_or_default();
             assert!(help.contains(remedy), "{name} {value}: {help}");
         }
     }

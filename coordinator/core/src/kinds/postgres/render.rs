@@ -12,13 +12,12 @@ use muster_model::spec::{Detection, ServiceSpec};
 use serde_json::{Value, json};
 
 use super::settings::{Mode, Settings};
-use super::{PORT, REST_PORT, release, slots};
+use super::{PORT, REST_PORT, declared, memory, release, scripts, slots};
 use crate::kind::tls::{self, Tls};
 use crate::kind::{Peer, RenderContext, metrics, parts, publish};
 use crate::kinds::etcd;
 
 const TEMPLATE: &str = include_str!("patroni.yml");
-const CONVERGE: &str = include_str!("converge.py");
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 5432, gid: 5432 };
 
@@ -32,7 +31,7 @@ const OWN_PROCESSES: u32 = 200;
 pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
     let own = parts::limits(spec, &LIMITS);
     let pids = parts::pids(spec, &own, parameters(spec, settings).get("max_connections"), OWN_PROCESSES);
-    Limits { shm_bytes: own.shm_bytes.max(own.memory_bytes / 4), pids, ..own }
+    Limits { shm_bytes: memory::shm_bytes(spec, settings), pids, ..own }
 }
 
 /// Longest time of the actions.
@@ -76,6 +75,10 @@ pub fn sql(service: &Name, statement: &str) -> SqlAsk {
 }
 
 pub fn render(context: &RenderContext<'_>) -> Rendered {
+    super::replication::with_monitor(context, Settings::of(context.spec), member(context))
+}
+
+fn member(context: &RenderContext<'_>) -> Rendered {
     let settings = Settings::of(context.spec);
     let service = context.service;
     let get = |path: &str| Ask::Http(parts::http("GET", REST_PORT, path));
@@ -103,13 +106,16 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
             settings.own_publish(),
             vec![parts::port(PORT, Audience::Network), parts::port(REST_PORT, Audience::Members)],
         ),
-        probes: vec![
+        probes: [
             parts::probe("patroni", 1_000, 2_000, get("/patroni")),
             parts::probe("cluster", 2_000, 2_000, get("/cluster")),
             parts::probe("write", 1_000, 2_000, sql(BEAT)),
             parts::probe(slots::FILLING, 10_000, 2_000, sql(slots::ASK)),
             parts::probe("recovery", 30_000, 5_000, Ask::Exec { argv: RECOVERY.map(str::to_owned).to_vec() }),
-        ],
+        ]
+        .into_iter()
+        .chain(declared::probe(service, settings))
+        .collect(),
         actions: actions(service),
         release: Some(release::release(context, settings)),
         system_id: Some(Probe { timeout_ms: 2_000, ask: sql(SYSTEM_ID) }),
@@ -119,7 +125,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
 
 fn actions(service: &Name) -> BTreeMap<String, ActionSpec> {
     let action = |run, timeout_ms| ActionSpec { guard: None, run, timeout_ms };
-    let converge = ["/opt/patroni/bin/python", "/muster/converge.py"].map(str::to_owned).to_vec();
+    let converge = scripts::COMMAND.map(str::to_owned).to_vec();
     BTreeMap::from([
         ("reload".to_owned(), action(Act::Http(patroni_post(service, "/reload", None)), RELOAD_MS)),
         ("converge".to_owned(), action(Act::Exec { argv: converge }, CONVERGE_MS)),
@@ -127,24 +133,13 @@ fn actions(service: &Name) -> BTreeMap<String, ActionSpec> {
 }
 
 fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
-    let mut wanted = json!({
-        "settings": dynamic(context, settings),
-        "users": settings.users,
-        "databases": settings.databases,
-    });
-    if !settings.extensions.is_empty() {
-        wanted["extensions"] = json!(settings.extensions);
-    }
-    if settings.metrics.is_some() {
-        wanted["metrics"] = json!(true);
-    }
+    let mut wanted = scripts::wanted(settings);
+    wanted["settings"] = dynamic(context, settings);
     let reload = OnChange::Reload("reload".to_owned());
     let converge = OnChange::Reload("converge".to_owned());
-    let mut files = vec![
-        parts::file("/muster/patroni.yml", config(context, settings), 0o400, reload),
-        parts::file("/muster/converge.py", CONVERGE.to_owned(), 0o444, OnChange::None),
-        parts::file("/muster/converge.json", format!("{wanted:#}\n"), 0o444, converge.clone()),
-    ];
+    let mut files = vec![parts::file("/muster/patroni.yml", config(context, settings), 0o400, reload)];
+    files.extend(scripts::files(settings));
+    files.push(parts::file("/muster/converge.json", format!("{wanted:#}\n"), 0o444, converge.clone()));
     if settings.tls != Tls::None {
         // Patroni has the server read it anew even if nothing else changed.
         files.push(tls::file(context.service, "reload"));
@@ -167,7 +162,7 @@ fn dynamic(context: &RenderContext<'_>, settings: &Settings) -> Value {
         Detection::Lan | Detection::Vps => (20, 5, 5),
         Detection::Wan => (30, 10, 10),
     };
-    json!({
+    let dynamic = json!({
         "ttl": ttl,
         "loop_wait": loop_wait,
         "retry_timeout": retry_timeout,
@@ -186,10 +181,11 @@ fn dynamic(context: &RenderContext<'_>, settings: &Settings) -> Value {
             "use_slots": true,
             "parameters": parameters(context.spec, settings),
         },
-    })
+    });
+    super::replication::with_ignored_slots(settings, dynamic)
 }
 
-fn parameters(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, Value> {
+pub fn parameters(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, Value> {
     let memory_mib = parts::limits(spec, &LIMITS).memory_bytes / parts::MIB;
     let ours = [
         ("max_connections", json!(100)),
@@ -215,6 +211,7 @@ fn parameters(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, Value
     ];
     let mut all: BTreeMap<String, Value> =
         ours.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    super::replication::adjust_parameters(settings, &mut all);
     all.extend(settings.parameters.clone());
     all
 }

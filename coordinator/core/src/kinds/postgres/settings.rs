@@ -1,14 +1,19 @@
 //! The settings of a `postgres` service: reading, judging, defaults. Renders nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 
-use super::{PORT, WRITE_PORT, parameters};
+use super::databases::{self, Options};
+use super::extensions::{self, Extension};
+use super::roles::Role;
+use super::{PORT, WRITE_PORT, memory, parameters};
+use super::logical::Logical;
+use crate::kinds::pgbouncer::Pool;
 use crate::kind::accounts::{self, Database, Reserved};
 use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::{Engine, Version, Versions};
@@ -32,59 +37,15 @@ pub static VERSIONS: Versions = Versions {
 /// Names of members are cut by the server at 63 bytes and must stay different.
 const SERVICE_NAME_MAX: usize = 40;
 /// Names that belong to the server or the platform.
-const RESERVED: Reserved = Reserved {
+pub const RESERVED: Reserved = Reserved {
     users: &["postgres", "public", "none"],
     prefixes: &["pg_", "muster_"],
     databases: &["postgres", "template0", "template1"],
 };
 const PARAMETERS_MAX: usize = 200;
-const EXTENSIONS_MAX: usize = 100;
-/// What Debian's server brings along, without what reads the server's files or looks into its pages and its log.
-const EXTENSIONS: [&str; 37] = [
-    "amcheck",
-    "bloom",
-    "btree_gin",
-    "btree_gist",
-    "citext",
-    "cube",
-    "dblink",
-    "dict_int",
-    "dict_xsyn",
-    "earthdistance",
-    "fuzzystrmatch",
-    "hstore",
-    "insert_username",
-    "intagg",
-    "intarray",
-    "isn",
-    "lo",
-    "ltree",
-    "moddatetime",
-    "pg_buffercache",
-    "pg_freespacemap",
-    "pg_prewarm",
-    "pg_stat_statements",
-    "pg_trgm",
-    "pg_visibility",
-    "pgcrypto",
-    "pgrowlocks",
-    "pgstattuple",
-    "postgres_fdw",
-    "seg",
-    "tablefunc",
-    "tcn",
-    "tsm_system_rows",
-    "tsm_system_time",
-    "unaccent",
-    "uuid-ossp",
-    "xml2",
-];
-
-/// The locales of our own image. With another one the server that runs goes on, and none starts any more.
-const LOCALES: [&str; 4] = ["C", "POSIX", "C.UTF-8", "C.utf8"];
 
 /// What the service, Patroni or the safety of acknowledged rows depends on.
-const FORBIDDEN: [&str; 30] = [
+const FORBIDDEN: [&str; 29] = [
     "archive_cleanup_command",
     "cluster_name",
     "config_file",
@@ -112,7 +73,6 @@ const FORBIDDEN: [&str; 30] = [
     "synchronous_commit",
     "synchronous_standby_names",
     "unix_socket_directories",
-    "wal_level",
     "wal_log_hints",
     "zero_damaged_pages",
 ];
@@ -159,19 +119,53 @@ pub struct Settings {
     pub metrics: Option<Metrics>,
     /// Users, at least one.
     pub users: Vec<String>,
+    /// The further fields of the users that are written, by name.
+    pub roles: BTreeMap<String, Role>,
     /// Databases, at least one.
     pub databases: Vec<Database>,
+    /// The further fields of the databases that are written, by name.
+    pub database_options: BTreeMap<String, Options>,
+    /// The size of `/dev/shm` in bytes, if it is written.
+    pub shm_size: Option<u64>,
     /// Extensions that are made where they are missing; never removed.
     pub extensions: Vec<Extension>,
+    /// Logical replication.
+    pub logical: Logical,
+    /// The connection pool.
+    pub pool: Option<Pool>,
 }
 
-/// An extension of a database.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Extension {
-    /// Its name, as the server knows it.
-    pub name: String,
-    /// The database that has it.
-    pub database: String,
+/// What the other settings are judged against.
+pub struct Target<'a> {
+    /// The generation of Muster's configuration.
+    pub defaults: Defaults,
+    /// Image and version.
+    pub engine: &'a Engine,
+}
+
+impl Target<'_> {
+    fn major(&self) -> Option<u32> {
+        self.engine.version?.name.parse().ok()
+    }
+
+    /// The major version, if the image is Muster's. Another image's server judges extensions, locales and parameters.
+    pub fn known_major(&self) -> Option<u32> {
+        self.major().filter(|_| self.engine.is_ours)
+    }
+
+    /// Whether the server is known to be older than this major version.
+    pub fn is_before(&self, major: u32) -> bool {
+        self.major().is_some_and(|own| own < major)
+    }
+
+    /// Refuses those of these fields that are written, in the first generation.
+    pub fn needs_newer_defaults(&self, fields: &mut Fields<'_>, keys: &[&str]) {
+        for key in keys {
+            if self.defaults < Defaults::V2 && fields.has(key) {
+                fields.problem(key, format!("`{key}` needs `defaults: 2`"), "set `defaults: 2` for this service");
+            }
+        }
+    }
 }
 
 impl Settings {
@@ -220,11 +214,16 @@ impl Settings {
         let tls = tls::setting(fields);
         let publish = publish::setting(fields, tls, if mode == Mode::Ha { WRITE_PORT } else { PORT });
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
-        let parameters = read_parameters(fields, &engine);
-        let mut users = accounts::users(fields, &RESERVED);
-        let mut databases = accounts::databases(fields, &users, &RESERVED);
+        let target = Target { defaults, engine: &engine };
+        let parameters = read_parameters(fields, &target);
+        let shm_size = memory::read_shm(fields);
+        let (mut users, roles) = accounts::users_with(fields, &RESERVED, |user| Role::read(user, &target));
+        let (mut databases, database_options) =
+            accounts::databases_with(fields, &users, &RESERVED, |entry| Options::read(entry, &users, &target));
         accounts::add_claims(fields, &mut users, &mut databases, &RESERVED);
-        let extensions = read_extensions(fields, &databases);
+        let extensions = extensions::read(fields, &databases, &target);
+        let logical = Logical::read(fields, (defaults, &engine, members), &parameters, &databases);
+        let pool = super::pool::read(fields, mode, &parameters);
         Self {
             mode,
             members,
@@ -240,8 +239,13 @@ impl Settings {
             publish,
             metrics,
             users,
+            roles,
             databases,
+            database_options,
+            shm_size,
             extensions,
+            logical,
+            pool,
         }
     }
 }
@@ -255,27 +259,7 @@ pub fn judge_name(name: &Name) -> Option<Problem> {
     })
 }
 
-fn read_extensions(fields: &mut Fields<'_>, databases: &[Database]) -> Vec<Extension> {
-    let mut seen = BTreeSet::new();
-    let help = "use a list of `- {name: NAME, database: DATABASE}`";
-    fields.list("extensions", EXTENSIONS_MAX, help, |extension| {
-        let name: String = extension.required("name", "specify the extension's name, for example pg_trgm")?;
-        let database: Option<String> = extension.get("database", "use a name from `databases:`");
-        let database = database.or_else(|| Some(databases.first()?.name.clone()))?;
-        if !EXTENSIONS.contains(&name.as_str()) {
-            let help = format!("use one of {}", EXTENSIONS.join(", "));
-            extension.problem("name", "unsupported extension", help);
-        } else if !databases.iter().any(|known| known.name == database) {
-            let help = "add it to `databases:`, or use a database listed there";
-            extension.problem("database", "no such database in this service", help);
-        } else if !seen.insert((name.clone(), database.clone())) {
-            extension.problem("name", format!("`{name}` is listed twice"), "remove one of them");
-        }
-        Some(Extension { name, database })
-    })
-}
-
-fn read_parameters(fields: &mut Fields<'_>, engine: &Engine) -> BTreeMap<String, Value> {
+fn read_parameters(fields: &mut Fields<'_>, target: &Target<'_>) -> BTreeMap<String, Value> {
     let help = "use a mapping of PostgreSQL parameters, for example work_mem: 8MB";
     let Some(parameters) = fields.get::<BTreeMap<String, Value>>("parameters", help) else {
         return BTreeMap::new();
@@ -284,8 +268,6 @@ fn read_parameters(fields: &mut Fields<'_>, engine: &Engine) -> BTreeMap<String,
         fields.problem("parameters", format!("more than {PARAMETERS_MAX} parameters"), help);
         return BTreeMap::new();
     }
-    let ours = engine.is_ours;
-    let known = |value: &Value| value.as_str().is_some_and(|locale| LOCALES.contains(&locale));
     for (name, value) in &parameters {
         let short: String = name.chars().take(80).collect();
         let path = format!("parameters.{short}");
@@ -302,12 +284,15 @@ fn read_parameters(fields: &mut Fields<'_>, engine: &Engine) -> BTreeMap<String,
             || name.starts_with("ssl_")
         {
             fields.problem(&path, "this parameter is managed by Muster", "remove it");
-        } else if ours && name.starts_with("lc_") && !known(value) {
-            let help = format!("use one of {}, or remove the parameter", LOCALES.join(", "));
+        } else if let Some(help) = missing_locale(name, value, target) {
             fields.problem(&path, "the image has no such locale, so PostgreSQL would not start", help);
-        } else if let Some((message, help)) = parameters::judge(name, value) {
+        } else if let Some((message, help)) = parameters::judge(name, value, target.known_major()) {
             fields.problem(&path, message, help);
         }
     }
     parameters
+}
+
+fn missing_locale(name: &str, value: &Value, target: &Target<'_>) -> Option<String> {
+    name.starts_with("lc_").then(|| databases::missing_locale(value.as_str().unwrap_or_default(), target))?
 }

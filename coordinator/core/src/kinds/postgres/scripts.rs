@@ -1,0 +1,68 @@
+//! The script that creates users, databases and extensions on the primary, and its input `/muster/converge.json`.
+
+use std::collections::BTreeMap;
+
+use muster_model::plan::{FileSpec, OnChange, hash_of};
+use serde_json::{Value, json};
+
+use super::extensions;
+use super::roles::Role;
+use super::settings::Settings;
+use crate::kind::defaults::Defaults;
+use crate::kind::parts;
+
+/// The command that runs the script.
+pub const COMMAND: [&str; 2] = ["/opt/patroni/bin/python", "/muster/converge.py"];
+
+/// The whole script of the first generation. The second imports it as a module.
+const FIRST: &str = include_str!("converge.py");
+const MODULES: [(&str, &str); 5] = [
+    ("converge_common", include_str!("converge/converge_common.py")),
+    ("converge_databases", include_str!("converge/converge_databases.py")),
+    ("converge_extensions", include_str!("converge/converge_extensions.py")),
+    ("converge_roles", include_str!("converge/converge_roles.py")),
+    ("converge", include_str!("converge/main.py")),
+];
+
+/// The script's files.
+pub fn files(settings: &Settings) -> Vec<FileSpec> {
+    let file = |(name, text): (&str, &str)| {
+        parts::file(&format!("/muster/{name}.py"), text.to_owned(), 0o444, OnChange::None)
+    };
+    if settings.defaults < Defaults::V2 {
+        return vec![file(("converge", FIRST))];
+    }
+    let base = ("converge_base", FIRST.trim_end_matches("main()\n"));
+    std::iter::once(base).chain(MODULES).map(file).collect()
+}
+
+/// The script's input, except for Patroni's dynamic settings.
+pub fn wanted(settings: &Settings) -> Value {
+    let mut wanted = json!({ "users": settings.users, "databases": settings.databases });
+    if !settings.extensions.is_empty() {
+        wanted["extensions"] = json!(settings.extensions);
+    }
+    if settings.metrics.is_some() {
+        wanted["metrics"] = json!(true);
+    }
+    if settings.defaults < Defaults::V2 {
+        return wanted;
+    }
+    let mut roles: BTreeMap<String, Role> = settings.roles.clone();
+    for (index, database) in settings.databases.iter().enumerate() {
+        let Some(options) = settings.database_options.get(&database.name) else { continue };
+        let entry = &mut wanted["databases"][index];
+        entry["locale"] = json!(options.locale);
+        entry["icu_locale"] = json!(options.icu_locale);
+        for (access, group, users) in options.groups(&database.name) {
+            entry["groups"][access] = json!(group);
+            for user in users {
+                roles.entry(user.clone()).or_default().roles.push(group.clone());
+            }
+        }
+    }
+    wanted["roles"] = json!(roles);
+    wanted["trusted"] = json!(extensions::trusted(settings));
+    wanted["id"] = json!(hash_of(&(&wanted, &settings.parameters, &settings.engine.image)));
+    wanted
+}
