@@ -62,7 +62,7 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child>
     if settings.arbitrators() == 0 {
         return None;
     }
-    let own = json!({ "network": settings.network, "image": settings.image, "owner": name });
+    let own = json!({ "network": settings.network, "image": settings.engine.image, "owner": name });
     let spec = ServiceSpec {
         kind: parts::known_name("garbd"),
         place: spec.place.clone(),

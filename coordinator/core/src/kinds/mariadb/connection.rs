@@ -6,9 +6,10 @@ use muster_model::ids::Name;
 
 use super::settings::{Mode, Settings};
 use super::{PORT, READ_PORT};
+use crate::kind::Peer;
 use crate::kind::connection::{Connection, Entrance, Login, ServiceAddress, proxies, select_user};
 use crate::kind::tls::{self, Tls};
-use crate::kind::{Peer, accounts};
+
 
 /// All routers listen on the same two ports.
 pub fn addresses(
@@ -41,7 +42,7 @@ pub fn connection(
     entrance: Option<Entrance<'_>>,
 ) -> Option<Connection> {
     let user = select_user(&settings.users, user)?;
-    let database = accounts::database_of(&settings.databases, user)?;
+    let database = settings.database_of(user)?;
     let login = Login::new(name, PORT, entrance, user, settings.tls);
     let options = match settings.tls {
         Tls::None => String::new(),

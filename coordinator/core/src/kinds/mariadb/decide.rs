@@ -9,7 +9,7 @@ use muster_model::view::{Health, HealthWord};
 
 use super::observe::{JOINING, LEADER, SEES, gives_a_copy, takes_a_copy};
 use super::settings::Settings;
-use super::{arbitrator, reason};
+use super::{arbitrator, conditions, reason};
 use crate::kind::parts::slots;
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
 
@@ -43,6 +43,23 @@ fn votes(service: &ServiceFacts<'_>) -> usize {
     Settings::of(service.spec).arbitrators() as usize + service.slots as usize
 }
 
+/// Ready by its own report, and in the writer's view.
+fn is_synced(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    parts::is_ready(member) && conditions::is_confirmed(service, member)
+}
+
+/// The votes of the members and the arbitrator, as far as the size of the writer's view confirms them.
+fn present_votes(service: &ServiceFacts<'_>) -> usize {
+    let members = service.members.iter().filter(|member| is_synced(service, member)).count();
+    let claimed = members + arbitrators(service).filter(|member| parts::is_ready(member)).count();
+    claimed.min(leader(service).and_then(view_size).unwrap_or(claimed))
+}
+
+/// The size of a member's view, if a vote is missing from it.
+fn view_size(member: &MemberFacts) -> Option<usize> {
+    member.seen.as_ref()?.facts.get(SEES)?.parse().ok()
+}
+
 /// The histories that members in step belong to: one, or something is badly wrong.
 fn histories<'a>(service: &'a ServiceFacts<'_>) -> BTreeSet<&'a str> {
     let ready = service.members.iter().filter(|member| parts::is_ready(member));
@@ -58,8 +75,7 @@ fn different_clusters(histories: BTreeSet<&str>) -> Reason {
 fn apart(service: &ServiceFacts<'_>) -> Option<Reason> {
     let serves = |m: &&MemberFacts| parts::is_ready(m) && service.now.since(m.seen_since) >= STEADY;
     let there: Vec<&MemberFacts> = service.members.iter().filter(serves).collect();
-    let sees = |m: &MemberFacts| m.seen.as_ref()?.facts.get(SEES)?.parse::<usize>().ok();
-    let alone = there.iter().find(|m| sees(m).is_some_and(|size| size < there.len()))?;
+    let alone = there.iter().find(|m| view_size(m).is_some_and(|size| size < there.len()))?;
     Some(reason::split_brain(&parts::title(service, alone), there.len()))
 }
 
@@ -96,10 +112,10 @@ pub fn detail(service: &ServiceFacts<'_>) -> Vec<String> {
     if votes == 1 {
         return Vec::new();
     }
-    let there = service.members.iter().chain(arbitrators(service)).filter(|m| parts::is_ready(m)).count();
+    let there = present_votes(service);
     let behind = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.running && !seen.caught_up);
     let (ready, late) = (
-        slots(service.members.iter().filter(|m| parts::is_ready(m) && !behind(m))),
+        slots(service.members.iter().filter(|m| is_synced(service, m) && !behind(m))),
         slots(service.members.iter().filter(behind)),
     );
     let mut lines = vec![format!("quorum: {there} of {votes} votes, {} needed", parts::majority(votes))];
@@ -135,6 +151,7 @@ pub fn health(service: &ServiceFacts<'_>) -> Health {
             HealthWord::Down
         }
         Some(leader) if leader.seen.as_ref().is_some_and(|seen| seen.writes == Some(false)) => {
+            reasons.extend(conditions::degrading(service));
             HealthWord::Down
         }
         Some(_) => serving(service, &mut reasons),
@@ -145,8 +162,7 @@ pub fn health(service: &ServiceFacts<'_>) -> Health {
 /// The word while somebody takes writes: the worst that any of its conditions asks for.
 fn serving(service: &ServiceFacts<'_>, reasons: &mut Vec<Reason>) -> HealthWord {
     let slots = service.slots as usize;
-    let ready = service.members.iter().filter(|member| parts::is_ready(member)).count();
-    let voting = ready + arbitrators(service).filter(|member| parts::is_ready(member)).count();
+    let voting = present_votes(service);
     let votes = votes(service);
     let there = voting + service.outgoing.iter().filter(|member| parts::is_ready(member)).count();
     let mut word = if voting < votes { HealthWord::Degraded } else { HealthWord::Healthy };
@@ -157,6 +173,9 @@ fn serving(service: &ServiceFacts<'_>, reasons: &mut Vec<Reason>) -> HealthWord 
     if slots > 1 && there <= parts::majority(votes) && there < votes {
         let at_quorum = if votes > slots { reason::votes_at_quorum } else { reason::members_at_quorum };
         at_least(HealthWord::Critical, at_quorum(there, votes));
+    }
+    for why in conditions::degrading(service) {
+        at_least(HealthWord::Degraded, why);
     }
     let histories = histories(service);
     if histories.len() > 1 {

@@ -1,21 +1,30 @@
 //! The `mariadb` kind: MariaDB with Galera. Implements the kind traits by delegating to its submodules.
 
 pub mod arbitrator;
+mod check;
 mod cold_start;
 #[cfg(test)]
 mod cold_start_tests;
+mod collation;
+mod conditions;
 mod connection;
 mod decide;
+#[cfg(test)]
+mod defaults_tests;
+mod front;
 mod grow;
 mod guard;
 mod metrics;
 mod observe;
 mod reason;
 mod render;
+mod rights;
 pub mod router;
 mod settings;
+mod supervisor;
 #[cfg(test)]
 mod tests;
+mod tuning;
 
 use std::collections::BTreeMap;
 
@@ -29,8 +38,10 @@ use serde_json::Value;
 
 use self::router::choice::Router;
 use self::settings::{Mode, Settings};
+use crate::kind::check::SettingsCheck;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
-use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Server, Vital};
+use crate::kind::engine_version::Versions;
+use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::{self, Rotation};
@@ -93,7 +104,10 @@ impl Kind for Mariadb {
     fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
         let settings = Settings::of(spec);
         let proxies = || {
-            let mut proxy = front::child(spec, &settings.network, PROXIES, &settings.proxy_image);
+            let mut proxy = crate::kind::front::child(spec, &settings.network, PROXIES, &settings.proxy_image);
+            if settings.router == Router::Haproxy {
+                front::size(&mut proxy.spec.settings, settings);
+            }
             proxy.spec.kind = parts::known_name(settings.router.name());
             publish::on_proxies(settings.publish.as_ref(), proxy)
         };
@@ -144,7 +158,7 @@ impl Kind for Mariadb {
     }
 
     fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
-        decide::detail(service)
+        [decide::detail(service), conditions::notes(service)].concat()
     }
 
     fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
@@ -177,6 +191,10 @@ impl Kind for Mariadb {
 }
 
 impl Lifecycle for Mariadb {
+    fn settings_check(&self) -> Option<&'static dyn SettingsCheck> {
+        Some(&check::Check)
+    }
+
     fn account_action(&self) -> Option<&'static str> {
         Some("converge")
     }
@@ -224,6 +242,26 @@ impl Configurable for Mariadb {
         describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
+    fn versions(&self, _spec: &ServiceSpec) -> Option<&'static Versions> {
+        Some(&settings::VERSIONS)
+    }
+
+    fn newer_defaults(&self, spec: &ServiceSpec) -> Option<Vec<&'static str>> {
+        let mut changes = vec![
+            "owners can create triggers, and scheduled events run",
+            "status reports exhausted connections",
+            "time zone tables are loaded, and new databases get the server's collation",
+        ];
+        if Settings::of(spec).mode == Mode::Ha {
+            changes.extend([
+                "the read port refuses writes",
+                "new tables need a primary key, unless `require_primary_key` is false",
+                "a transaction is limited to a size that fits a member's memory",
+            ]);
+        }
+        Some(changes)
+    }
+
     fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
         if (Settings::of(present).mode, Settings::of(written).mode) == (Mode::Ha, Mode::Single) {
             return Err(growth::no_way_back(name, NEW_SERVICE));
@@ -235,7 +273,7 @@ impl Configurable for Mariadb {
                 NEW_SERVICE,
             ));
         }
-        LINE.judge("image", &Settings::of(present).image, &Settings::of(written).image)
+        LINE.judge("image", &Settings::of(present).engine.image, &Settings::of(written).engine.image)
     }
 
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
@@ -376,8 +414,7 @@ impl Provider for Mariadb {
         if !settings.users.iter().any(|known| known == user) {
             return Vec::new();
         }
-        let owned = settings.databases.iter().find(|database| database.owner == user);
-        let Some(database) = owned.or_else(|| settings.databases.first()) else { return Vec::new() };
+        let Some(database) = settings.database_of(user) else { return Vec::new() };
         let password = format!("${{secret:{}}}", render::secret(name, &format!("user-{user}")));
         // The words of MySQL's own strings: the certificate must be of this CA, and for the address that is dialled.
         let secured = match tls::offered(settings.tls, peers) {
@@ -389,7 +426,7 @@ impl Provider for Mariadb {
                 .iter()
                 .map(|peer| format!("{}:{port}", parts::address(peer, &settings.network)))
                 .collect();
-            format!("mysql://{user}:{password}@{}/{}{secured}", servers.join(","), database.name)
+            format!("mysql://{user}:{password}@{}/{database}{secured}", servers.join(","))
         };
         let endpoint = |role: &str, url: String| Endpoint { role: role.to_owned(), url };
         match children.get(&parts::known_name("proxy")) {
@@ -425,45 +462,7 @@ impl Provider for Mariadb {
     }
 
     fn front(&self, name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
-        let Settings { network, metrics, .. } = Settings::of(spec);
-        let server = |peer: &Peer| Server {
-            name: parts::member_name(name, peer.slot, peer.member),
-            address: parts::address(peer, network),
-            port: PORT,
-            check_port: Some(CHECK_PORT),
-            options: "",
-        };
-        let listener = |name, port, note, options: &[&str], uri| Listener {
-            name,
-            ports: vec![Port::Plain(port)],
-            only: None,
-            mode: ProxyMode::Tcp,
-            note,
-            options: options.iter().map(|line| (*line).to_owned()).collect(),
-            check: Check::Http { method: "GET", uri },
-            servers: members.iter().map(server).collect(),
-        };
-        Front {
-            listeners: vec![
-                listener(
-                    "write",
-                    PORT,
-                    "One member answers 200 here: the one whose name is in a row that Galera replicates.",
-                    &[],
-                    "/write",
-                ),
-                listener(
-                    "read",
-                    READ_PORT,
-                    "Every member in step; a moment behind the writer unless a session sets wsrep_sync_wait.",
-                    &["balance leastconn"],
-                    "/read",
-                ),
-            ],
-            vital: Some(Vital { listener: "write", stands: "writer", fails: "no writer" }),
-            holds: false,
-            metrics: metrics.is_some(),
-        }
+        front::front(name, spec, Settings::of(spec), members)
     }
 
     fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {

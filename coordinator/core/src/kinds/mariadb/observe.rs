@@ -5,6 +5,7 @@ use muster_model::reason::MemberFlag;
 use muster_model::spec::ServiceSpec;
 use serde_json::Value;
 
+use super::conditions;
 use super::settings::{Mode, Settings};
 use crate::kind::versions::VERSION;
 use crate::kind::{MemberFacts, parts};
@@ -96,7 +97,8 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
             seen.facts.insert(fact.to_owned(), "yes".to_owned());
         }
     }
-    seen.detail = detail(&said, settings, synced, has_history).join(", ");
+    let conditions = conditions::record(&mut seen, &said);
+    seen.detail = [detail(&said, settings, synced, has_history), conditions].concat().join(", ");
     seen
 }
 
@@ -137,7 +139,7 @@ fn displayed(why: &str) -> String {
 fn detail(said: &Value, settings: &Settings, synced: bool, has_history: bool) -> Vec<String> {
     let mut detail = Vec::new();
     let why = said["why"].as_str().unwrap_or_default();
-    if !synced && !why.is_empty() {
+    if !synced && !why.is_empty() && said["transfer"].is_null() {
         detail.push(displayed(why));
     }
     if synced && !has_history {

@@ -20,6 +20,16 @@ muster_model::reasons! {
          independently; keep the partition that clients write to, save the data that only the other one has, then \
          quarantine its volumes on their hosts; see docs/troubleshooting/full-outage.md";
     "mariadb-lagging" fn lagging(member: &str) => "{member} is lagging: replicated writes are queued";
+    "mariadb-not-in-writers-view" fn not_in_writers_view(member: &str) =>
+        "{member} reports that it is synced, but the writer does not see it";
+    "mariadb-connections-exhausted" fn connections_exhausted(member: &str, limit: &str) =>
+        "all {limit} connections of {member} are in use, and new clients get error 1040; reduce the clients' pools, or \
+         raise `parameters.max_connections` and `resources.memory`";
+    "mariadb-flow-control" fn flow_control() =>
+        "flow control pauses writes for more than half of the time, because a member applies them too slowly; check its \
+         disk, large transactions and tables without a primary key, or raise `parameters.wsrep_slave_threads`";
+    "mariadb-unknown-collations" fn unknown_collations(databases: &str) =>
+        "the server does not have the character set or collation of {databases}; correct it in `databases`";
     "mariadb-proxies-not-ready" fn proxies_not_ready(proxy: &Name, ready: usize, members: usize) =>
         "{ready} of {members} members of {proxy} are ready";
 }

@@ -13,7 +13,8 @@ use serde_json::{Map, Value, json};
 
 use super::router::choice::Router;
 use super::settings::{Mode, Settings};
-use super::{CHECK_PORT, MONITOR, PORT};
+use super::{CHECK_PORT, MONITOR, PORT, supervisor, tuning};
+use crate::kind::defaults::Defaults;
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
 use crate::kind::{RenderContext, parts, publish};
@@ -66,6 +67,11 @@ pub fn program(words: &[&str]) -> Vec<String> {
     [PROGRAM].iter().chain(words).map(|word| (*word).to_owned()).collect()
 }
 
+/// A call of the supervisor of the service's generation. Tasks use [`program`], which every container has.
+fn supervise(settings: &Settings, words: &[&str]) -> Vec<String> {
+    if settings.defaults >= Defaults::V2 { supervisor::command(words) } else { program(words) }
+}
+
 pub fn render(context: &RenderContext<'_>) -> Rendered {
     let settings = Settings::of(context.spec);
     let get = |path: &str| Ask::Http(parts::http("GET", CHECK_PORT, path));
@@ -78,11 +84,11 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         ports.extend(replication.map(|port| parts::port(port, Audience::Members)));
     }
     Rendered {
-        image: settings.image.clone(),
+        image: settings.engine.image.clone(),
         content: None,
-        command: program(&["run"]),
-        first_command: forms.then(|| program(&["run", "--form"])),
-        env: BTreeMap::new(),
+        command: supervise(settings, &["run"]),
+        first_command: forms.then(|| supervise(settings, &["run", "--form"])),
+        env: if settings.defaults >= Defaults::V2 { supervisor::env() } else { BTreeMap::new() },
         user: USER,
         files: files(context, settings),
         volumes: vec![VolumeSpec {
@@ -106,7 +112,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
 
 fn actions(settings: &Settings) -> BTreeMap<String, ActionSpec> {
     let action =
-        |verb| ActionSpec { guard: None, run: Act::Exec { argv: program(&[verb]) }, timeout_ms: CONVERGE_MS };
+        |verb| ActionSpec { guard: None, run: Act::Exec { argv: supervise(settings, &[verb]) }, timeout_ms: CONVERGE_MS };
     let words = ["converge", TLS];
     let all = if settings.tls == Tls::None { &words[..1] } else { &words[..] };
     all.iter().map(|verb| ((*verb).to_owned(), action(*verb))).collect()
@@ -136,11 +142,17 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     if settings.metrics.is_some() {
         member["metrics"] = json!(true);
     }
+    if settings.defaults >= Defaults::V2 {
+        supervisor::configure(&mut member, settings);
+    }
     let converge = || OnChange::Reload("converge".to_owned());
     let mut files = vec![
         parts::file("/muster/mariadb.cnf", config(context, settings, &me), 0o444, OnChange::Restart),
         parts::file("/muster/member.json", format!("{member:#}\n"), 0o444, converge()),
     ];
+    if settings.defaults >= Defaults::V2 {
+        files.extend(supervisor::files());
+    }
     if ha {
         files.push(parts::file(PEERS_FILE, addresses(&peers), 0o444, OnChange::None));
     }
@@ -176,8 +188,12 @@ fn must(tls: Tls) -> String {
     format!("[mysqld]\nrequire-secure-transport={on}\n")
 }
 
-fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String {
-    let memory_mib = parts::limits(context.spec, &LIMITS).memory_bytes / parts::MIB;
+fn variables(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, Value> {
+    let memory_bytes = parts::limits(spec, &LIMITS).memory_bytes;
+    if settings.defaults >= Defaults::V2 {
+        return tuning::variables(settings, memory_bytes);
+    }
+    let memory_mib = memory_bytes / parts::MIB;
     let ours = [
         ("innodb_buffer_pool_size", json!(format!("{}M", memory_mib / 4))),
         ("innodb_log_file_size", json!("64M")),
@@ -187,6 +203,15 @@ fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String 
     let mut all: BTreeMap<String, Value> =
         ours.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     all.extend(settings.parameters.clone());
+    all
+}
+
+fn template(text: &str, settings: &Settings) -> String {
+    if settings.defaults >= Defaults::V2 { tuning::without_fixed(text) } else { text.to_owned() }
+}
+
+fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String {
+    let all = variables(context.spec, settings);
     let line = |(name, value): (&String, &Value)| match value {
         Value::String(text) => format!("{name}={text}"),
         Value::Bool(on) => format!("{name}={}", if *on { "ON" } else { "OFF" }),
@@ -197,7 +222,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String 
         if settings.mode == Mode::Ha { cluster(context, settings, me) } else { "wsrep-on=OFF".to_owned() };
     let tls = if settings.tls == Tls::None { "" } else { SERVER_TLS };
     // The operator's texts come last: what looks like a place of the template in them stays a text.
-    TEMPLATE
+    template(TEMPLATE, settings)
         .replace("@CLUSTER@", cluster.trim_end())
         .replace("@PARAMETERS@", &format!("{}{tls}", lines.join("\n")))
 }
@@ -217,7 +242,7 @@ pub const fn timeouts(detection: Detection) -> &'static str {
 }
 
 fn cluster(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String {
-    CLUSTER
+    template(CLUSTER, settings)
         .replace("@CLUSTER_NAME@", &group(context.platform_id, context.service))
         .replace("@NAME@", me)
         .replace("@ADDRESS@", &parts::address(context.me, &settings.network).to_string())

@@ -8,8 +8,12 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::collation::Collation;
+use super::rights::{self, Grant, Rights};
 use super::router::choice::Router;
 use crate::kind::accounts::{self, Database, Reserved};
+use crate::kind::defaults::Defaults;
+use crate::kind::engine_version::{Engine, Version, Versions};
 use crate::kind::metrics::{self, Metrics};
 use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
@@ -17,8 +21,17 @@ use crate::kind::tls::{self, Tls};
 use crate::kind::{Problem, parts};
 use crate::kinds::haproxy;
 
-/// The image if the spec names none.
+/// The image if the spec names neither an image nor a version.
 pub const IMAGE: &str = "muster/mariadb:10.11";
+/// The versions that Muster has images for.
+pub static VERSIONS: Versions = Versions {
+    engine: "MariaDB",
+    all: &[
+        Version { name: "10.11", image: IMAGE, preview: false },
+        Version { name: "11.8", image: "muster/mariadb:11.8", preview: false },
+    ],
+    default: "11.8",
+};
 /// Names of members are cut by the server at 64 bytes and must stay different.
 const SERVICE_NAME_MAX: usize = 40;
 const PARAMETERS_MAX: usize = 200;
@@ -71,6 +84,21 @@ const FORBIDDEN: [&str; 31] = [
     "user",
 ];
 
+/// The Galera variables that may differ between members, and cannot lose or split data.
+const TUNABLE: [&str; 9] = [
+    "wsrep_auto_increment_control",
+    "wsrep_log_conflicts",
+    "wsrep_max_ws_rows",
+    "wsrep_max_ws_size",
+    "wsrep_retry_autocommit",
+    "wsrep_slave_threads",
+    "wsrep_sync_wait",
+    "wsrep_trx_fragment_size",
+    "wsrep_trx_fragment_unit",
+];
+/// The server accepts these before the name of any option.
+const MODIFIERS: [&str; 6] = ["loose_", "skip_", "enable_", "disable_", "maximum_", "autoset_"];
+
 /// How many members, and what for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -91,8 +119,10 @@ pub struct Settings {
     pub members: u32,
     /// The network that clients and members are in.
     pub network: Name,
-    /// Image of the members.
-    pub image: String,
+    /// The generation of the configuration.
+    pub defaults: Defaults,
+    /// Version and image of the members.
+    pub engine: Engine,
     /// The program in front of the members.
     pub router: Router,
     /// ProxySQL sends plain `SELECT`s to the members other than the writer.
@@ -101,6 +131,10 @@ pub struct Settings {
     pub proxy_image: String,
     /// How many bytes of writes a member may miss and still catch up without copying everything.
     pub gcache: u64,
+    /// `gcache` is not written, so it is a lower bound that grows with the data.
+    pub gcache_grows: bool,
+    /// Galera refuses to create a table without a primary key.
+    pub require_primary_key: bool,
     /// Whether clients are served over TLS.
     pub tls: Tls,
     /// The port for clients outside the platform.
@@ -113,6 +147,12 @@ pub struct Settings {
     pub users: Vec<String>,
     /// Databases, at least one.
     pub databases: Vec<Database>,
+    /// The rights of the users that are written.
+    pub rights: BTreeMap<String, Rights>,
+    /// The grants that follow from the rights.
+    pub grants: Vec<Grant>,
+    /// The collations of the databases that are written.
+    pub collations: BTreeMap<String, Collation>,
 }
 
 impl Settings {
@@ -129,6 +169,13 @@ impl Settings {
     /// Votes of a whole cluster.
     pub const fn votes(&self) -> u32 {
         self.members + self.arbitrators()
+    }
+
+    /// The database that a user's connections lead to: its own, else one that it has `access` to, else the first.
+    pub fn database_of(&self, user: &str) -> Option<&str> {
+        let owns = self.databases.iter().any(|database| database.owner == user);
+        let accessible = self.rights.get(user).filter(|_| !owns).and_then(Rights::first_database);
+        accessible.or_else(|| accounts::database_of(&self.databases, user))
     }
 
     /// Reads and judges.
@@ -155,10 +202,12 @@ impl Settings {
             fields.problem("members", "an even number of members can split into halves without quorum", help);
         }
         let network = parts::network(fields, "dbnet", platform);
-        let image = parts::image(fields, "image", IMAGE);
+        let defaults = Defaults::read(fields);
+        let engine = VERSIONS.read(fields);
         let router = read_router(fields, mode);
         let read_write_split = read_split(fields, router, members);
-        let proxy_image = parts::image(fields, "proxy_image", haproxy::IMAGE);
+        let proxy_image = if defaults >= Defaults::V2 { "muster/haproxy:3.0" } else { haproxy::IMAGE };
+        let proxy_image = parts::image(fields, "proxy_image", proxy_image);
         let gcache = read_gcache(fields);
         let tls = read_tls(fields, router);
         let publish = match router {
@@ -166,25 +215,34 @@ impl Settings {
             _ => publish::unsupported(fields, &format!("`router: {}` does not support TLS", router.name())),
         };
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
-        let parameters = read_parameters(fields);
-        let mut users = accounts::users(fields, &RESERVED);
-        let mut databases = accounts::databases(fields, &users, &RESERVED);
+        let parameters = read_parameters(fields, defaults);
+        let require_primary_key = read_require_primary_key(fields, mode, defaults);
+        let (mut users, rights) = accounts::users_with(fields, &RESERVED, |user| Rights::read(user, defaults));
+        let (mut databases, collations) =
+            accounts::databases_with(fields, &users, &RESERVED, |entry| Collation::read(entry, defaults));
         accounts::add_claims(fields, &mut users, &mut databases, &RESERVED);
+        let grants = rights::grants(fields, &users, &rights, &databases, RESERVED.databases);
         Self {
             mode,
             members,
             network,
-            image,
+            defaults,
+            engine,
             router,
             read_write_split,
             proxy_image,
             gcache,
+            gcache_grows: !fields.has("gcache"),
+            require_primary_key,
             tls,
             publish,
             metrics,
             parameters,
             users,
             databases,
+            rights,
+            grants,
+            collations,
         }
     }
 }
@@ -196,6 +254,25 @@ pub fn judge_name(name: &Name) -> Option<Problem> {
         message: format!("the name of a mariadb service cannot exceed {SERVICE_NAME_MAX} characters"),
         help: "use a shorter name".to_owned(),
     })
+}
+
+/// Refuses `key` in generation 1, whose supervisor would ignore it.
+pub fn require_v2(fields: &mut Fields<'_>, key: &str, defaults: Defaults) {
+    if defaults < Defaults::V2 && fields.has(key) {
+        fields.problem(key, "needs `defaults: 2`", "set `defaults: 2`, which restarts the members one at a time");
+    }
+}
+
+fn read_require_primary_key(fields: &mut Fields<'_>, mode: Mode, defaults: Defaults) -> bool {
+    let key = "require_primary_key";
+    let written = fields.get(key, "use true or false");
+    if written == Some(true) {
+        require_v2(fields, key, defaults);
+        if mode == Mode::Single {
+            fields.problem(key, "only Galera enforces it, and `mode: single` has none", "remove it");
+        }
+    }
+    written.unwrap_or(mode == Mode::Ha && defaults >= Defaults::V2)
 }
 
 fn read_router(fields: &mut Fields<'_>, mode: Mode) -> Router {
@@ -252,7 +329,7 @@ fn read_gcache(fields: &mut Fields<'_>) -> u64 {
     size.0
 }
 
-fn read_parameters(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
+fn read_parameters(fields: &mut Fields<'_>, defaults: Defaults) -> BTreeMap<String, Value> {
     let help = "use a mapping of server variables, for example max_connections: 400";
     let Some(parameters) = fields.get::<BTreeMap<String, Value>>("parameters", help) else {
         return BTreeMap::new();
@@ -267,10 +344,8 @@ fn read_parameters(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
         let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
         if name.is_empty() || name.len() > 63 || !name.chars().all(good) {
             fields.problem(&path, "invalid variable name", "use a-z, 0-9 and `_`");
-        } else if FORBIDDEN.contains(&name.as_str()) || name.starts_with("wsrep") {
-            fields.problem(&path, "is managed by Muster", "remove it");
-        } else if name.starts_with("ssl") {
-            fields.problem(&path, "is managed by Muster", "remove it and use the service's `tls:` setting");
+        } else if let Some((message, help)) = objection(name, defaults) {
+            fields.problem(&path, message, help);
         } else if !is_value(value) {
             fields.problem(
                 &path,
@@ -280,6 +355,30 @@ fn read_parameters(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
         }
     }
     parameters
+}
+
+/// Why a variable cannot be set, and what to do instead.
+fn objection(name: &str, defaults: Defaults) -> Option<(&'static str, String)> {
+    const MANAGED: &str = "is managed by Muster";
+    let current = defaults >= Defaults::V2;
+    if TUNABLE.contains(&name) {
+        return (!current).then(|| ("needs `defaults: 2`", "set `defaults: 2`, or remove it".to_owned()));
+    }
+    if name.starts_with("wsrep") {
+        return Some((MANAGED, format!("remove it; the Galera variables that you can set are {}", TUNABLE.join(", "))));
+    }
+    if FORBIDDEN.contains(&name) {
+        return Some((MANAGED, "remove it".to_owned()));
+    }
+    if name.starts_with("ssl") {
+        return Some((MANAGED, "remove it and use the service's `tls:` setting".to_owned()));
+    }
+    // Muster 0.1 accepted the following, so a stored spec of generation 1 may contain them.
+    if current && name == "innodb_force_primary_key" {
+        let message = "a member on which it differs during an update is evicted from the cluster";
+        return Some((message, "use the service's `require_primary_key:` setting".to_owned()));
+    }
+    objection(MODIFIERS.iter().find_map(|prefix| name.strip_prefix(prefix)).filter(|_| current)?, defaults)
 }
 
 /// One line of a configuration file that cannot become two, and into which no agent fills a secret.

@@ -307,7 +307,7 @@ fn members_that_serve_apart_from_each_other_are_told() {
         )
     };
     assert_eq!(told(["2", "2", "1"], 10), (true, true));
-    assert_eq!(told(["2", "2", "1"], 5), (false, false), "a view that is just changing");
+    assert_eq!(told(["2", "2", "1"], 5), (true, false), "the view may be changing, but has no spare vote");
     assert_eq!(told(["3", "3", "3"], 10), (false, false), "a fourth one is missing");
 }
 

@@ -82,7 +82,7 @@ impl Galera {
 
     /// A program in a running container.
     pub fn exec(&mut self, member: MemberId, argv: &[String]) -> Said {
-        let verb = argv.get(1).map_or("", String::as_str);
+        let verb = argv.last().map_or("", String::as_str);
         let process = self.processes.get(&member).filter(|process| process.stage == Stage::Synced);
         let view = process.and_then(|process| process.view);
         match (verb, view.and_then(|id| self.views.get_mut(&id))) {
@@ -102,7 +102,7 @@ impl Galera {
             }
             ("take", _) => no("this member is not in step"),
             ("converge", _) => yes(""),
-            _ if argv.last().is_some_and(|verb| verb == "check") => yes(r#"{"engines":"","keyless":""}"#),
+            ("check", _) => yes(r#"{"engines":"","keyless":""}"#),
             _ => no("no such verb"),
         }
     }
