@@ -47,6 +47,16 @@ pub trait Provider: Sync {
         Vec::new()
     }
 
+    /// Ports of its own name that lead to other members than the ports of [`Self::addresses`].
+    fn pool_address(
+        &self,
+        _name: &Name,
+        _spec: &ServiceSpec,
+        _children: &BTreeMap<Name, Vec<Peer>>,
+    ) -> Option<ServiceAddress> {
+        None
+    }
+
     /// The single-host connection of a user, by default the first one; `None` if there is no such user.
     fn connection(
         &self,

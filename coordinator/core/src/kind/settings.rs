@@ -73,6 +73,13 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Notes in the schema that the mapping `key` may also be `true` or `false`.
+    pub fn also_boolean(&mut self, key: &str) {
+        if let Some(notes) = &mut self.notes {
+            notes.also_boolean(key);
+        }
+    }
+
     /// Notes a mistake in the field `key`.
     pub fn problem(&mut self, key: &str, message: impl Into<String>, help: impl Into<String>) {
         self.problems.push(Problem { path: self.path(key), message: message.into(), help: help.into() });

@@ -46,6 +46,13 @@ impl Notes {
         }
     }
 
+    /// A mapping that may also be `true` or `false`.
+    pub fn also_boolean(&mut self, key: &str) {
+        if let Some(schema) = self.properties.get_mut(key) {
+            schema["type"] = json!(["object", "boolean"]);
+        }
+    }
+
     /// A field that must be there.
     pub fn require(&mut self, key: &'static str) {
         self.required.insert(key);

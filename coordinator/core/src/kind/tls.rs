@@ -3,7 +3,7 @@
 use muster_model::ids::Name;
 use muster_model::plan::{FileSpec, OnChange};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::settings::Fields;
 use super::{Peer, parts};
@@ -19,7 +19,7 @@ pub const CA_SECRET: &str = "/ca";
 pub const CA_FILE: &str = "/muster/ca.pem";
 
 /// Whether clients are served over TLS, with a certificate of the platform's CA.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Tls {
     /// Without only.

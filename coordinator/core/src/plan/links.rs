@@ -82,6 +82,9 @@ fn of_service(state: &State, service: &Name, revision: Revision) -> Links {
             provider.addresses(name, addressed_spec(state, name).unwrap_or(&used.spec), &peers, &children);
         let offered = offered.into_iter().filter(|address| !taken(&address.name));
         addresses.extend(offered.map(|address| with_targets(state, name, address)));
+        // A pooler's own ports would lead back to itself.
+        let pool = provider.pool_address(name, &used.spec, &children).filter(|_| state.root(service) != name);
+        addresses.extend(pool.map(|address| with_targets(state, name, address)));
         if let Some(mut connection) =
             provider.connection(name, &used.spec, &peers, &children, user.as_deref())
         {
@@ -155,12 +158,19 @@ fn numbered(mut links: Vec<VirtualAddress>) -> Vec<VirtualAddress> {
     links.sort_by(|one, other| one.name.cmp(&other.name));
     let (first, mask) = (VIRTUAL_ADDRESSES.network().to_bits(), VIRTUAL_ADDRESSES.hostmask().to_bits());
     let mut taken = BTreeSet::new();
+    let mut previous: Option<(String, Ipv4Addr)> = None;
     for link in &mut links {
+        // The ports of one name can lead to different targets.
+        if let Some((_, address)) = previous.as_ref().filter(|(name, _)| *name == link.name) {
+            link.address = *address;
+            continue;
+        }
         let start = u32::try_from(mark_of(&link.name) & u64::from(mask)).unwrap_or_default();
         let mut candidates = (0..=mask).map(|step| Ipv4Addr::from_bits(first | ((start + step) & mask)));
         let free =
             candidates.find(|address| !matches!(address.octets()[3], 0 | 255) && taken.insert(*address));
         link.address = free.unwrap_or(link.address);
+        previous = Some((link.name.clone(), link.address));
     }
     links
 }
@@ -170,8 +180,9 @@ fn renamed(hosts: &str, links: &[VirtualAddress]) -> String {
     let linked =
         |line: &str| line.split(' ').nth(1).is_some_and(|name| links.iter().any(|link| link.name == name));
     let kept = hosts.lines().filter(|line| !linked(line)).map(str::to_owned);
-    let lines: Vec<String> =
-        kept.chain(links.iter().map(|link| format!("{} {}", link.address, link.name))).collect();
+    let mut own: Vec<String> = links.iter().map(|link| format!("{} {}", link.address, link.name)).collect();
+    own.dedup();
+    let lines: Vec<String> = kept.chain(own).collect();
     lines.join("\n") + "\n"
 }
 

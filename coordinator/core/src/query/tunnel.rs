@@ -34,7 +34,12 @@ pub struct Route {
 pub fn route(state: &State, name: &Name, port: Option<u16>, read: bool) -> Result<Route, Reason> {
     let (peers, children) = (peers_of(state, name), child_peers(state, name));
     let addresses = state.services.get(name).and_then(|service| {
-        Some(kind_of(service)?.provider()?.addresses(name, &service.spec, &peers, &children))
+        let provider = kind_of(service)?.provider()?;
+        let pool = provider.pool_address(name, &service.spec, &children);
+        Some(match pool.filter(|pool| !read && pool.ports.iter().any(|(own, _)| Some(*own) == port)) {
+            Some(pool) => vec![pool],
+            None => provider.addresses(name, &service.spec, &peers, &children),
+        })
     });
     let (ports, members): (Vec<(u16, u16)>, Vec<_>) =
         match addresses.unwrap_or_default().get(usize::from(read)) {

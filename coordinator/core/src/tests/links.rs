@@ -148,3 +148,20 @@ fn an_allow_list_reaches_the_rules_and_needs_an_agent_that_enforces_it() {
     assert_eq!(plan.unsupported_feature(&[]), Some(ALLOW_LISTS_FEATURE));
     assert_eq!(plan.unsupported_feature(&[ALLOW_LISTS_FEATURE.to_owned()]), None);
 }
+
+#[test]
+fn a_pool_is_a_port_of_the_services_name() {
+    let mut services = services(&["pg-main"]);
+    services["pg-main"]["pool"] = json!(true);
+    let mut world = world_of(3, services);
+    upgrade_agents(&mut world);
+    world.must(CommandKind::RaiseFormat { to: PINS_FORMAT });
+    let (_, member) = web(&mut world);
+    let leads_to = |port: u16| {
+        let has_port = |link: &&VirtualAddress| link.name == "pg-main" && link.ports.iter().any(|(own, _)| *own == port);
+        member.links.addresses.iter().filter(has_port).map(|link| (link.address, link.targets.clone())).collect::<Vec<_>>()
+    };
+    let [address] = resolved(&member, "pg-main")[..] else { panic!("one address") };
+    assert_eq!(leads_to(5432), [(address, addresses_of(&world, "pg-main-proxy"))]);
+    assert_eq!(leads_to(6432), [(address, addresses_of(&world, "pg-main-pool"))]);
+}

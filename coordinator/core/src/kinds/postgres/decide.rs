@@ -7,9 +7,9 @@ use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::observe::{ASKS_FOR_RESTART, LEADER, REPLICA, SYNC_STANDBY, takes_a_copy};
+use super::observe::{ASKS_FOR_RESTART, FULL, LEADER, REPLAY_PAUSED, REPLICA, SYNC_STANDBY, takes_a_copy};
 use super::settings::Settings;
-use super::{lower, reason};
+use super::{confirm, logical_state, lower, pool, reason};
 use crate::kind::parts::slots;
 use crate::kind::reason::slots_unfilled;
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
@@ -104,7 +104,7 @@ pub fn asks_for_restart(service: &ServiceFacts<'_>) -> Vec<u32> {
 pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     let of = |fits: &dyn Fn(&MemberFacts) -> bool| slots(service.members.iter().filter(|m| fits(m)));
     let mut lines = Vec::new();
-    let standby = of(&|m| parts::has_role(m, SYNC_STANDBY) && parts::is_ready(m));
+    let standby = of(&|m| confirm::is_sync_standby(service, m) && parts::is_ready(m));
     lines.push(match (settings.synchronous, standby.as_str()) {
         (false, _) => "asynchronous replication: a failover can lose the latest writes".to_owned(),
         (true, "") if settings.strict => "no synchronous standby: writes are blocked".to_owned(),
@@ -119,6 +119,7 @@ pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     if !waits.is_empty() {
         lines.push(format!("pending restart for a parameter change: slot {waits}"));
     }
+    lines.extend(logical_state::detail(service, settings));
     lines
 }
 
@@ -160,7 +161,7 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
 fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Reason>) -> HealthWord {
     let slots = service.slots as usize;
     let members = &service.members;
-    let replicas = members.iter().filter(|m| parts::is_ready(m) && !parts::has_role(m, LEADER)).count();
+    let replicas = members.iter().filter(|m| confirm::streams(service, m)).count();
     let missing = ready_of(service) < slots;
     let mut word = if missing { HealthWord::Degraded } else { HealthWord::Healthy };
     let mut at_least = |worse: HealthWord, reason: Reason| {
@@ -173,15 +174,13 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Re
     if slots > 1 && replicas == 0 {
         at_least(HealthWord::Critical, reason::no_streaming_replica());
     } else if settings.synchronous
-        && !members.iter().any(|m| parts::is_ready(m) && parts::has_role(m, SYNC_STANDBY))
+        && !members.iter().any(|m| parts::is_ready(m) && confirm::is_sync_standby(service, m))
     {
         at_least(HealthWord::Degraded, reason::no_sync_standby());
     }
-    let behind = |m: &&MemberFacts| parts::is_ready(m) && m.seen.as_ref().is_some_and(|seen| !seen.caught_up);
-    if let Some(member) = members.iter().find(behind) {
-        at_least(HealthWord::Degraded, reason::replica_lagging(service.name, member.slot));
-    }
-    for warning in super::slots::warnings(service) {
+    let of_members = members.iter().filter_map(|member| warning(service, member));
+    let of_slots = super::slots::warnings(service).into_iter().chain(logical_state::warnings(service, settings));
+    for warning in of_members.chain(of_slots) {
         at_least(HealthWord::Degraded, warning);
     }
     if not_paused(service).is_err() {
@@ -203,7 +202,29 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Re
             at_least(worse, reason::child_degraded(proxy.name, ready, all));
         }
     }
+    if let Some(pool) = child(service, pool::ROLE) {
+        let (ready, all) = (ready_of(pool), pool.slots as usize);
+        if ready < all {
+            let worse = if ready == 0 { HealthWord::Critical } else { HealthWord::Degraded };
+            at_least(worse, reason::child_degraded(pool.name, ready, all));
+        }
+    }
     word
+}
+
+/// What is wrong with a member although it is ready.
+fn warning(service: &ServiceFacts<'_>, member: &MemberFacts) -> Option<Reason> {
+    let seen = member.seen.as_ref().filter(|seen| seen.ready)?;
+    let (name, slot) = (service.name, member.slot);
+    if seen.facts.contains_key(REPLAY_PAUSED) {
+        Some(reason::replay_paused(name, slot))
+    } else if !seen.caught_up {
+        Some(reason::replica_lagging(name, slot))
+    } else if seen.facts.contains_key(FULL) {
+        Some(reason::connections_full(name, slot))
+    } else {
+        confirm::doubt(service, member)
+    }
 }
 
 /// A step that takes `member` away for a moment is safe: everything else stands, and it does not lead.
@@ -222,7 +243,11 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
         return Err(reason::is_primary(service.name));
     }
     parts::others_ready(service, member)?;
-    let protected = |m: &MemberFacts| parts::has_role(m, SYNC_STANDBY);
+    let mut others = service.members.iter().filter(|other| other.member != member);
+    if let Some(doubt) = others.find_map(|other| confirm::doubt(service, other)) {
+        return Err(doubt);
+    }
+    let protected = |m: &MemberFacts| confirm::is_sync_standby(service, m);
     if settings.synchronous && service.slots > 1 && !service.members.iter().any(protected) {
         return Err(reason::awaiting_sync_standby());
     }
@@ -280,18 +305,20 @@ pub fn candidate<'a>(
     settings: &Settings,
     to: Option<u32>,
 ) -> Result<&'a MemberFacts, Reason> {
-    let role = if settings.synchronous { SYNC_STANDBY } else { REPLICA };
     let fits = |m: &&MemberFacts| {
-        parts::has_role(m, role) && m.seen.as_ref().is_some_and(|s| s.ready && s.caught_up)
+        let has_role = if settings.synchronous { confirm::is_sync_standby(service, m) } else { parts::has_role(m, REPLICA) };
+        has_role && confirm::streams(service, m) && m.seen.as_ref().is_some_and(|s| s.caught_up)
     };
     let asked = |m: &&MemberFacts| to.is_none_or(|slot| m.slot == slot);
     let mut good: Vec<&MemberFacts> = service.members.iter().filter(asked).filter(fits).collect();
-    good.sort_by_key(|m| (!m.current, m.slot));
+    let has_slots = |m: &MemberFacts| logical_state::may_promote(service, settings, m);
+    good.sort_by_key(|m| (has_slots(m).is_err(), !m.current, m.slot));
     let role = if settings.synchronous { "synchronous standby" } else { "replica" };
-    good.first().copied().ok_or_else(|| match to {
+    let best = good.first().copied().ok_or_else(|| match to {
         Some(slot) => reason::not_a_candidate(service.name, slot, role),
         None => reason::no_candidate(service.name, role),
-    })
+    })?;
+    has_slots(best).map(|()| best)
 }
 
 /// The host with the leader and all who confirm its writes: only one that stands for several, which are lost together.
@@ -319,7 +346,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
         }
     }
     // Without the lock nobody leads; whoever is left answers reads, since Patroni 4.1 does not look at `replication_state`.
-    for (role, keeps, reads) in [("etcd", "quorum", false), ("proxy", "last member", true)] {
+    for (role, keeps, reads) in [("etcd", "quorum", false), ("proxy", "last member", true), (pool::ROLE, "last member", false)] {
         let Some(child) = child(service, role) else { continue };
         let need = if role == "etcd" { parts::majority(child.slots as usize) } else { 1 };
         for (host, left) in parts::left_without_host(child.members.iter()) {

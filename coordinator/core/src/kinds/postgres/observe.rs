@@ -6,10 +6,11 @@ use muster_model::spec::ServiceSpec;
 use serde_json::Value;
 
 use super::lower::BOUND;
+use super::replication::Report;
 use super::settings::Settings;
-use super::slots;
+use super::{confirm, logical_state, slots};
 use crate::kind::versions::VERSION;
-use crate::kind::{MemberFacts, parts};
+use crate::kind::{MemberFacts, parts, progress};
 use crate::model::observed::Observed;
 
 /// Holds the lock and takes writes.
@@ -28,6 +29,10 @@ pub const ASKS_FOR_RESTART: &str = "asks-for-restart";
 pub const RAISED: &str = "raised";
 /// None of these is raised, and one is lowered: a server takes that only where it starts as the leader, or after it has.
 pub const LOWERED: &str = "lowered";
+/// The fact that the server refuses new connections because all are in use.
+pub const FULL: &str = "connections-full";
+/// The fact that a replica receives WAL and does not replay it.
+pub const REPLAY_PAUSED: &str = "replay-paused";
 /// The fact that a member copies its leader's data.
 const TAKES: &str = "takes-a-copy";
 /// What a log segment is long, in bytes.
@@ -36,6 +41,8 @@ const SEGMENT: u64 = 16 * parts::MIB;
 const REPLAYED: u64 = 64 * parts::MIB;
 /// A replica that is behind by more is not caught up, in bytes.
 const LAG_MAX: u64 = 16 * parts::MIB;
+/// The same for replay, which a burst of writes delays more.
+const REPLAY_LAG_MAX: u64 = 64 * parts::MIB;
 
 pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
     let mut seen = parts::observed(status);
@@ -57,49 +64,39 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         seen.system_id = text("/database_system_identifier").map(str::to_owned);
     }
     let state = text("/state").unwrap_or("unknown");
-    let streaming = text("/replication_state") == Some("streaming");
     let role = match text("/role") {
         Some("primary" | "master") => LEADER,
         _ if body["sync_standby"] == true => SYNC_STANDBY,
         _ => REPLICA,
     };
     let mut detail = Vec::new();
+    let report = Report::of(status);
+    logical_state::record(&mut seen, &report);
+    let full = parts::answer(status, "write").is_some_and(has_no_connection_left);
+    if full {
+        seen.facts.insert(FULL.to_owned(), "yes".to_owned());
+        detail.push("too many connections: increase max_connections".to_owned());
+    }
     if role == LEADER {
-        let full = parts::answer(status, "write").is_some_and(has_no_connection_left);
         // It serves whoever has one. Otherwise a higher `max_connections`, which needs a restart, would wait for ever.
         seen.writes = parts::answer(status, "write").map(|answer| beats(answer) || full);
         seen.ready = state == "running" && seen.writes == Some(true);
         seen.caught_up = seen.ready;
-        if full {
-            detail.push("too many connections: increase max_connections".to_owned());
-        }
         if state == "running" && seen.writes == Some(false) {
             detail.push("write check failed".to_owned());
         }
         seen.facts.extend(slots::seen(status));
+        seen.facts.extend(confirm::seen(&body));
     } else {
-        seen.ready = state == "running" && streaming;
-        seen.caught_up = seen.ready && lag(status).is_some_and(|lag| lag <= LAG_MAX);
-        if state == "running" && !streaming {
-            // Whoever still reads what it has is on its way, however long that takes.
-            let at = body["xlog"]["replayed_location"].as_u64().unwrap_or_default() / REPLAYED;
-            seen.facts.insert("replayed".to_owned(), at.to_string());
-        }
-        if state == "creating replica" {
-            seen.facts.insert(TAKES.to_owned(), "yes".to_owned());
-        }
-        if !streaming && !has_streamed(&body) && Settings::of(spec).holds_newcomers() {
-            seen.system_id = None;
-        }
-        // A server that was rewound, or copied, and cannot read on to where that ended, never gets as far as running.
-        let waits = state == "starting" && parts::answer(status, "recovery").is_some_and(|answer| answer.ok);
-        if waits || (state == "running" && !streaming) {
-            seen.flag(MemberFlag::NotStreaming);
-            detail.push("not streaming".to_owned());
-        } else if state == "running" && !seen.caught_up {
-            detail.push("high replication lag".to_owned());
+        detail.extend(replica(spec, status, &body, &mut seen).map(str::to_owned));
+        if let Some(current) = report.progress.filter(|_| !seen.caught_up) {
+            detail.push(current.to_string());
+            if current.advancing {
+                progress::record(&mut seen, current.left);
+            }
         }
     }
+    seen.facts.extend(super::check::seen(state));
     if state != "running" {
         detail.push(state.to_owned());
     } else if let Some(timeline) = body["timeline"].as_u64() {
@@ -116,6 +113,36 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
     seen.role = Some(role.to_owned());
     seen.detail = detail.join(", ");
     seen
+}
+
+/// Fills in a replica's readiness, and returns what is wrong with it.
+fn replica(spec: &ServiceSpec, status: &MemberStatus, body: &Value, seen: &mut Observed) -> Option<&'static str> {
+    let (state, streaming) = (&body["state"], body["replication_state"] == "streaming");
+    let paused = body["xlog"]["paused"] == true;
+    seen.ready = state == "running" && streaming;
+    seen.caught_up = seen.ready && !paused && is_close(status, body) == Some(true);
+    if state == "running" && !streaming {
+        // Whoever still reads what it has is on its way, however long that takes.
+        let at = body["xlog"]["replayed_location"].as_u64().unwrap_or_default() / REPLAYED;
+        seen.facts.insert("replayed".to_owned(), at.to_string());
+    }
+    if state == "creating replica" {
+        seen.facts.insert(TAKES.to_owned(), "yes".to_owned());
+    }
+    if paused {
+        seen.facts.insert(REPLAY_PAUSED.to_owned(), "yes".to_owned());
+    }
+    if !streaming && !has_streamed(body) && Settings::of(spec).holds_newcomers() {
+        seen.system_id = None;
+    }
+    // A server that was rewound, or copied, and cannot read on to where that ended, never gets as far as running.
+    let waits = state == "starting" && parts::answer(status, "recovery").is_some_and(|answer| answer.ok);
+    if waits || (state == "running" && !streaming) {
+        seen.flag(MemberFlag::NotStreaming);
+        return Some("not streaming");
+    }
+    let lags = if paused { "replay is paused" } else { "high replication lag" };
+    (state == "running" && !seen.caught_up).then_some(lags)
 }
 
 /// Ended now, it would need another copy from the beginning. One whose copies fail says `stopped` between two attempts.
@@ -157,10 +184,24 @@ fn has_no_connection_left(answer: &muster_model::observed::Answer) -> bool {
     !answer.ok && answer.body.contains(TOO_MANY_CONNECTIONS) && !answer.body.contains(ROLE_LIMIT)
 }
 
-/// How far this member is behind, as the cluster's own view says; the name is the only link to it.
-fn lag(status: &MemberStatus) -> Option<u64> {
+/// Whether a replica is close to the primary; absent if that is unknown.
+///
+/// The lag in Patroni's `/cluster` compares two positions that were taken up to a loop apart, so under load it reports
+/// seconds of WAL for a replica that has everything. Only the primary's position is taken from it.
+fn is_close(status: &MemberStatus, body: &Value) -> Option<bool> {
     let me = parts::member_name(&status.slot.service, status.slot.index, status.member);
     let cluster = parts::answer_json(status, "cluster")?;
-    let members = cluster["members"].as_array()?;
-    members.iter().find(|member| member["name"] == me.as_str())?["lag"].as_u64()
+    let listed = cluster["members"].as_array()?.iter().find(|member| member["name"] == me.as_str())?;
+    let lag = listed["lag"].as_u64()?;
+    let own = |position: &str| body["xlog"][position].as_u64();
+    let positions = listed["lsn"].as_str().and_then(lsn).zip(own("received_location").zip(own("replayed_location")));
+    let Some((then, (received, replayed))) = positions else { return Some(lag <= LAG_MAX) };
+    let (primary, received) = (then.saturating_add(lag), received.max(replayed));
+    Some(primary.saturating_sub(received) <= LAG_MAX && received - replayed <= REPLAY_LAG_MAX)
+}
+
+/// A WAL position such as `1/A0000028`.
+fn lsn(text: &str) -> Option<u64> {
+    let (high, low) = text.split_once('/')?;
+    Some(u64::from(u32::from_str_radix(high, 16).ok()?) << 32 | u64::from(u32::from_str_radix(low, 16).ok()?))
 }

@@ -25,6 +25,36 @@ muster_model::reasons! {
          limit, its consumer must be resynchronized";
 }
 
+// What the primary confirms, and connections.
+muster_model::reasons! {
+    "postgres-replica-unconfirmed" fn replica_unconfirmed(service: &Name, slot: u32) =>
+        "{service}/{slot} reports that it is streaming, but the primary does not list it";
+    "postgres-replica-catching-up" fn replica_catching_up(service: &Name, slot: u32) =>
+        "{service}/{slot} is still catching up with the primary";
+    "postgres-replay-paused" fn replay_paused(service: &Name, slot: u32) =>
+        "replay is paused on {service}/{slot}, which serves old data; run `SELECT pg_wal_replay_resume()` there, or \
+         `muster service restart {service}/{slot}`";
+    "postgres-connections-full" fn connections_full(service: &Name, slot: u32) =>
+        "{service}/{slot} refuses new clients because all connections are in use; increase \
+         `parameters.max_connections`, or use `pool`";
+}
+
+// Logical slots.
+muster_model::reasons! {
+    "postgres-slot-pending" fn slot_pending(replication_slot: &str) =>
+        "replication slot {replication_slot} is not ready yet; its creation waits for open transactions";
+    "postgres-slot-not-copied" fn slot_not_copied(replication_slot: &str, service: &Name, slot: u32) =>
+        "{service}/{slot} has no copy of replication slot {replication_slot} yet; its promotion would lose the slot";
+    "postgres-slot-invalidated" fn slot_invalidated(replication_slot: &str) =>
+        "replication slot {replication_slot} fell too far behind and was invalidated; drop it, create it again and \
+         resynchronize its consumer (docs/guides/logical-replication.md)";
+    "postgres-slot-missing" fn slot_missing(replication_slot: &str) =>
+        "replication slot {replication_slot} was dropped or lost; create it again and resynchronize its consumer, or \
+         remove it from `slots` (docs/guides/logical-replication.md)";
+    "postgres-slot-failed" fn slot_failed(replication_slot: &str, error: &str) =>
+        "cannot set up replication slot {replication_slot}: {error}";
+}
+
 // Why a member cannot be started, stopped, replaced or promoted.
 muster_model::reasons! {
     "postgres-awaiting-etcd" fn awaiting_etcd(etcd: &Name, ready: usize, members: u32) =>

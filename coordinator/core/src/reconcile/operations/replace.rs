@@ -13,15 +13,15 @@ use super::step::Turn;
 use super::{redundancy, surge, switchover};
 use crate::facts::{brake, kind_of, layout_of, prerequisites, service_facts};
 use crate::kind::parts::title;
-use crate::kind::{Kind, Layout, MemberFacts, ServiceFacts, rotate};
+use crate::kind::{Kind, Layout, MemberFacts, ServiceFacts, progress, rotate};
 use crate::placement::scheduler::choose;
 use crate::reconcile::members::place::filled;
 use crate::reconcile::members::retire::{give_up, relieved};
 use crate::reconcile::reason::unplaceable;
 use crate::state::command::{Act, Advance};
-use crate::state::{Host, Member, Outcome, Phase, State, Step};
+use crate::state::{Host, Member, OperationKind, Outcome, Phase, State, Step};
 
-/// Time for a new member to copy its data and to catch up.
+/// Time for a new member to copy its data and to catch up, counted from its latest progress if it reports any.
 pub(crate) const COPY_SPAN: Millis = Millis::seconds(3_600);
 
 /// Time for its agent to look whether the others bear it.
@@ -187,6 +187,15 @@ fn refilled(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u3
     Some(turn.to(step, Some(COPY_SPAN), status))
 }
 
+/// Moves a deadline that has passed, if the member that the operation waits for has advanced within its span.
+pub fn extended(turn: &Turn<'_>, member: &MemberFacts) -> Option<Advance> {
+    turn.operation.deadline.filter(|deadline| turn.now >= *deadline)?;
+    let copies = matches!(turn.operation.kind, OperationKind::Replace { .. });
+    let span = if copies { COPY_SPAN } else { turn.policy().deadline.0 };
+    let deadline = progress::last(member)?.after(span);
+    (deadline > turn.now).then(|| Advance { deadline: Some(deadline), ..turn.same() })
+}
+
 /// A new member serves in the slot, and whoever it replaces is away, or may go now.
 pub fn is_refilled(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u32) -> bool {
     let new = facts.members.iter().find(|member| member.slot == slot);
@@ -323,4 +332,39 @@ fn has_room(
     after.members.remove(id);
     let after = filled(&after, facts.now).unwrap_or(after);
     if after.members_of(facts.name).contains_key(&slot) { Ok(()) } else { fits(&after) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::state::command::CommandKind;
+    use crate::tests::{World, all_ready, name, spec};
+
+    #[test]
+    fn the_deadline_of_a_copy_counts_from_its_latest_progress() {
+        let mut world = World::new(4);
+        world.apply_spec(&spec(json!({ "db": { "kind": "postgres" } })));
+        let service = name("db");
+        world.run_until("ready", |s| s.members_of(&service).len() == 3 && all_ready(s));
+        world.run_for(Millis::seconds(30));
+        let kind = OperationKind::Replace { slot: 3, confirm_lost: false };
+        let start = CommandKind::StartOperation { service: service.clone(), kind, seen: None };
+        let id = world.must(start).operation.unwrap();
+        let mut operation = world.operation(id.0).clone();
+        let deadline = world.now.after(COPY_SPAN);
+        operation.deadline = Some(deadline);
+        let mut member = service_facts(&world.state, &service, world.now).unwrap().members.remove(2);
+        member.seen_since = world.now.after(Millis::seconds(3_000));
+        let moved_to = |member: &MemberFacts, now| {
+            extended(&Turn { state: &world.state, id, operation: &operation, now }, member)?.deadline
+        };
+        assert_eq!(moved_to(&member, deadline), None, "it reports no progress");
+        progress::record(member.seen.as_mut().unwrap(), 1);
+        let later = member.seen_since.after(COPY_SPAN);
+        assert_eq!(moved_to(&member, world.now), None, "the deadline has not passed");
+        assert_eq!(moved_to(&member, deadline), Some(later));
+        assert_eq!(moved_to(&member, later), None, "it has stalled");
+    }
 }

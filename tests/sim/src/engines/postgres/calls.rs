@@ -89,7 +89,7 @@ impl Database {
         let bodies: Vec<(&str, bool, Value)> = if is_etcd(container) {
             self.locks.probes(hosts, host, container, now)
         } else {
-            self.patroni(member, container, ready, host.volumes.get(&member).is_some_and(|v| v.data))
+            self.patroni(hosts, container, ready, host.volumes.get(&member).is_some_and(|v| v.data))
         };
         let result = |(name, ok, body): (&str, bool, Value)| ProbeResult {
             name: name.to_owned(),
@@ -118,11 +118,12 @@ impl Database {
 
     fn patroni(
         &self,
-        member: MemberId,
+        hosts: &[FakeHost],
         container: &Container,
         ready: bool,
         has_data: bool,
     ) -> Vec<(&'static str, bool, Value)> {
+        let member = container.seen.member;
         let process = self.processes.get(&member).cloned().unwrap_or_default();
         let beats = self.mode != Mode::Strict || self.commits;
         let role = if process.acting { "primary" } else { "replica" };
@@ -143,6 +144,10 @@ impl Database {
             // Not the beginning of a segment.
             body["xlog"] = json!({ "received_location": 1 });
         }
+        if process.acting {
+            body["xlog"] = json!({ "location": 1 });
+            body["replication"] = self.senders(hosts);
+        }
         if self.keys.standby == Some(member) {
             body["sync_standby"] = json!(true);
         }
@@ -151,6 +156,22 @@ impl Database {
             ("cluster", true, json!({ "members": [{ "name": name, "lag": 0 }] })),
             ("write", !process.acting || beats, json!([if process.acting { "7" } else { "replica" }])),
         ]
+    }
+
+    /// The leader's `pg_stat_replication`.
+    fn senders(&self, hosts: &[FakeHost]) -> Value {
+        let streams = |id: &MemberId| self.processes.get(id).is_some_and(|process| process.streaming);
+        let replicas = hosts.iter().flat_map(|host| &host.containers).filter(|(id, _)| streams(id));
+        let sender = |(id, container): (&MemberId, &Container)| {
+            let slot = &container.seen.slot;
+            json!({
+                "usename": "muster_replication",
+                "application_name": format!("{}-{}-{id}", slot.service, slot.index),
+                "state": "streaming",
+                "sync_state": if self.keys.standby == Some(*id) { "sync" } else { "async" },
+            })
+        };
+        replicas.map(sender).collect()
     }
 
     /// Whether the data of this member is on others too, by the promise of the synchronous mode.

@@ -215,6 +215,11 @@ impl Database {
         Ok(())
     }
 
+    /// The member that takes writes.
+    pub(super) fn primary(&self) -> Option<MemberId> {
+        self.processes.iter().find(|(_, process)| process.acting).map(|(id, _)| *id)
+    }
+
     /// The member that acts as leader, and the host that it is on.
     fn leader(&self, hosts: &[FakeHost]) -> Option<(MemberId, usize)> {
         let (id, _) = self.processes.iter().find(|(_, process)| process.acting)?;
