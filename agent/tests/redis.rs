@@ -233,6 +233,7 @@ impl World {
             successor: None,
             finished: None,
             hint: None,
+            failures: Vec::new(),
             probes,
         };
         self.kind().interpret(&self.spec, &status)

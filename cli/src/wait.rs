@@ -10,7 +10,7 @@ use muster_model::ids::{LogIndex, Name, OperationId};
 use muster_model::reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{
-    EventView, HealthWord, MemberView, OperationState, OperationView, PlatformView, ServiceView,
+    EventView, HealthWord, MemberFailure, MemberView, OperationState, OperationView, PlatformView, ServiceView,
 };
 use muster_proto::control::{EventsRequest, OperationsRequest};
 
@@ -18,7 +18,7 @@ use crate::client::{Client, PATIENCE, WATCHING, collect, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
-use crate::pages::{health_word, operation_title, operation_word};
+use crate::pages::{failures, health_word, operation_title, operation_word};
 
 const POLL: Duration = Duration::from_millis(500);
 /// A platform counts as settled when nothing is to be done for this long: the coordinator may be about to begin.
@@ -70,7 +70,10 @@ pub fn judge(view: &OperationView) -> Result<()> {
         return Ok(());
     }
     let word = operation_word(view.state);
-    let message = format!("{} {word}: {}", operation_title(view), view.step);
+    let mut message = format!("{} {word}: {}", operation_title(view), view.step);
+    for line in view.failure.iter().flat_map(|member| failures::failure(&member.slot, &member.failure)) {
+        message.push_str(&format!("\n  {line}"));
+    }
     let hint = match (&view.remedy, view.state) {
         (Some(remedy), _) => remedy.clone(),
         (None, OperationState::NeedsOperator) => {
@@ -161,7 +164,7 @@ pub async fn settled(
         // One that went on since counts like any other from then on.
         paused = still.iter().map(|one| one.id).collect();
         for one in &moving {
-            judge(one)?;
+            judge(&with_failure(one, &view))?;
         }
         display.show(&view, services);
         if moving.is_empty() && unhealthy(&view, &without(services, &still, &view)).is_empty() {
@@ -183,6 +186,14 @@ pub async fn settled(
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// An operation that paused for a job, or before any member was seen to fail, has no failure of its own.
+fn with_failure(operation: &OperationView, view: &PlatformView) -> OperationView {
+    let family = view.services.iter().filter(|one| root(&one.name, &view.services) == &operation.service);
+    let mut failing = family.flat_map(|one| &one.members).filter(|member| !member.ready);
+    let present = failing.find_map(|it| Some(MemberFailure { slot: it.slot.clone(), failure: it.failure.clone()? }));
+    OperationView { failure: operation.failure.clone().or(present), ..operation.clone() }
 }
 
 async fn events_from(client: &Client, from: u64) -> Result<Vec<EventView>> {
@@ -238,6 +249,7 @@ fn unhealthy(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
                 reason::join(&one.health.reasons)
             ));
         }
+        lines.extend(one.pending.iter().map(|what| format!("{}: {}", one.name, clean(what))));
     }
     lines
 }
@@ -279,12 +291,14 @@ fn judge_revisions(view: &PlatformView, services: &BTreeSet<Name>) -> Result<()>
 fn too_late(view: &PlatformView, services: &BTreeSet<Name>, timeout: Duration) -> anyhow::Error {
     let mut lines = waiting_for(view, services);
     let ours = view.services.iter().filter(|one| belongs(&one.name, services, &view.services));
+    let failed = failures::first_of_each(ours.clone());
     let stuck = ours.flat_map(|one| &one.members).filter(|member| !member.ready && !member.detail.is_empty());
     lines
         .extend(stuck.map(|member| format!("{} on {}: {}", member.slot, member.host, clean(&member.detail))));
     for one in &view.operations {
         lines.push(format!("{}: {}", operation_title(one), one.step));
     }
+    lines.extend(failed);
     let message = format!(
         "timed out after {timeout:?}; the change continues in the background. Still waiting for:\n  {}",
         lines.join("\n  ")
@@ -312,8 +326,11 @@ fn judge_last(mut ended: Vec<OperationView>) -> Result<()> {
     ended.retain(|one| !matches!(one.kind.as_str(), "drill" | "rollback"));
     ended.sort_by_key(|one| one.id);
     for name in ended.iter().map(|one| &one.service).collect::<BTreeSet<_>>() {
-        let last = ended.iter().rev().find(|one| one.service == *name);
-        last.map_or(Ok(()), judge)?;
+        let newest_first = || ended.iter().rev().filter(|one| one.service == *name);
+        // Restarts can follow a rollback, and mend nothing.
+        let decisive = newest_first().find(|one| one.kind == "update" || one.state == OperationState::RolledBack);
+        decisive.filter(|one| one.state == OperationState::RolledBack).map_or(Ok(()), judge)?;
+        newest_first().next().map_or(Ok(()), judge)?;
     }
     Ok(())
 }
@@ -406,6 +423,9 @@ mod tests {
         let undone =
             [ended(3, "update", OperationState::RolledBack), ended(4, "rollback", OperationState::Done)];
         assert_eq!(exit::of(&judge_last(undone.to_vec()).unwrap_err()), Exit::Paused);
+        let taken_back =
+            [ended(3, "restart", OperationState::RolledBack), ended(5, "restart", OperationState::Done)];
+        assert!(judge_last(taken_back.to_vec()).is_err());
         let mended = [ended(4, "update", OperationState::Done), ended(3, "update", OperationState::Failed)];
         assert!(judge_last(mended.to_vec()).is_ok());
     }

@@ -53,6 +53,7 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
             details: Vec::new(),
             name: name("web"),
             kind: name("app"),
+            version: None,
             owner: None,
             revision: Revision(1),
             health: Health { word, reasons },
@@ -60,6 +61,7 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
             stopped: false,
             job: None,
             per_host: None,
+            pending: None,
             members: Vec::new(),
             promises: Vec::new(),
             operation: None,
@@ -85,6 +87,7 @@ fn operation(kind: &str, state: OperationState, step: &str) -> OperationView {
         ended: None,
         log: vec![(Timestamp(1_000), format!("begins {step}"))],
         result: None,
+        failure: None,
     }
 }
 

@@ -5,7 +5,9 @@ pub mod host_mounts;
 #[cfg(test)]
 mod host_mounts_tests;
 pub mod image_reader;
+pub mod last_lines;
 pub mod launcher;
+pub mod open_files;
 pub mod options;
 pub mod profile;
 pub mod runtime;

@@ -2,6 +2,7 @@
 
 mod crashes;
 pub mod diff;
+pub mod failures;
 mod provision;
 pub mod release;
 pub mod report;

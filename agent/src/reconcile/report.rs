@@ -42,6 +42,7 @@ pub fn status(
                 successor: successor(member.member, container, steps),
                 finished: facts.ledger.runs.get(&member.member).and_then(RunRecord::finished),
                 hint: hint.map(|(_, hint)| hint.clone()),
+                failures: memory.zip(container).map(|(it, c)| it.failures.reported(&c.hash)).unwrap_or_default(),
                 probes: probes(member.member),
             }
         })
@@ -62,6 +63,7 @@ pub fn status(
                 successor: None,
                 finished: None,
                 hint: None,
+                failures: Vec::new(),
                 probes: Vec::new(),
             });
         }

@@ -6,6 +6,7 @@ use muster_model::observed::{CrashHint, Refusal};
 use muster_model::time::{Millis, Timestamp};
 
 use crate::container::status::Setup;
+use crate::reconcile::failures::Failures;
 use crate::reconcile::release::Episode;
 
 /// Wait before the second restart; it doubles with each further one.
@@ -55,6 +56,8 @@ pub struct Memory {
     pub next_examination: Timestamp,
     /// The probable cause of its last failure, with the hash of the container that failed.
     pub hint: Option<(String, CrashHint)>,
+    /// Its exit code and log lines for the report.
+    pub failures: Failures,
 }
 
 /// What a member's container does, in the agent's memory.

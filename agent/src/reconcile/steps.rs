@@ -8,10 +8,10 @@ use muster_model::observed::Refusal;
 use muster_model::plan::MemberPlan;
 use muster_runtime::simulated;
 
-use crate::container::profile;
+use crate::container::{last_lines, profile};
 use crate::container::runtime::EngineError;
 use crate::network;
-use crate::probes::action;
+use crate::probes::action::{self, NotDone};
 use crate::probes::request;
 use crate::reconcile::diff::{Step, StepKind};
 use crate::reconcile::provision;
@@ -101,18 +101,7 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
         }
         StepKind::Attach { network, address } => runtime.attach(container, network, *address).await?,
         StepKind::Reload { actions } => {
-            let (_, member) = planned()?;
-            let mut failed = BTreeSet::new();
-            for name in actions {
-                let Some(action) = member.rendered.actions.get(name) else { continue };
-                if let Err(why) = action::action(runtime, &shared.target(step.member), action).await {
-                    tracing::warn!(member = %step.member, action = name, ?why, "reload failed");
-                    // It may do so for good, and the next one has nothing to do with it.
-                    failed.insert(name.clone());
-                }
-            }
-            shared.files.reloaded(step.member, &failed);
-            if !failed.is_empty() {
+            if !reload(shared, &planned()?.1, actions).await {
                 return Ok(Outcome::Unknown);
             }
         }
@@ -138,6 +127,26 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
         StepKind::Wait { .. } => {}
     }
     Ok(Outcome::Done)
+}
+
+/// Runs the actions that changed files ask for. False if one failed.
+async fn reload(shared: &Shared, member: &MemberPlan, actions: &BTreeSet<String>) -> bool {
+    let (id, mut failed, mut first) = (member.member, BTreeSet::new(), None);
+    for name in actions {
+        let Some(action) = member.rendered.actions.get(name) else { continue };
+        if let Err(why) = action::action(shared.runtime.as_ref(), &shared.target(id), action).await {
+            tracing::warn!(member = %id, action = name, ?why, "reload failed");
+            // It may do so for good, and the next one has nothing to do with it.
+            failed.insert(name.clone());
+            let (NotDone::Refused(output) | NotDone::Failed(output)) = why;
+            first.get_or_insert((name.clone(), output));
+        }
+    }
+    shared.files.reloaded(id, &failed);
+    let mut state = shared.state();
+    let first = first.map(|(name, output)| (name, last_lines::select(&output, &state.secrets)));
+    state.host.memory.entry(id).or_default().failures.reloaded(first);
+    failed.is_empty()
 }
 
 /// The name of the member's guard, if it does not hold at this moment.

@@ -11,6 +11,7 @@ use muster_model::plan::{Ask, HostPlan, MemberPlan, Probe, Task, TaskKind};
 use muster_model::time::Millis;
 use muster_runtime::tasks::{OnError, TaskGroup};
 
+use crate::container::last_lines::without_secrets;
 use crate::container::profile;
 use crate::container::runtime::{ContainerRuntime, NewContainer};
 use crate::faults::injector;
@@ -84,7 +85,10 @@ async fn finish(shared: &Shared, task: Task) {
     let outcome = match tokio::time::timeout(limit, attempt(shared, &task)).await {
         Ok(Ok(answer)) => TaskOutcome::Done { answer: cut(answer) },
         Ok(Err(NotDone::Refused(why))) => TaskOutcome::Refused { why: cut(why) },
-        Ok(Err(NotDone::Failed(why))) => TaskOutcome::Failed { why: cut(why) },
+        // Operations quote it.
+        Ok(Err(NotDone::Failed(why))) => {
+            TaskOutcome::Failed { why: cut(without_secrets(&why, &shared.state().secrets)) }
+        }
         Err(_) => TaskOutcome::Failed { why: format!("timed out after {limit:?}") },
     };
     tracing::info!(task = %task.id, member = %task.member, ?outcome, "task");

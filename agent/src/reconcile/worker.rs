@@ -54,6 +54,10 @@ pub async fn watch_engine(shared: Arc<Shared>, group: TaskGroup) -> Result<(), I
             while let Some(change) = changes.next().await {
                 let news = match change {
                     Change::Died { container, code } => !died(&shared, &group, &container, code).await,
+                    Change::OutOfMemory { container } => {
+                        crashes::out_of_memory(&shared, &container);
+                        true
+                    }
                     Change::Network => {
                         shared.network_wake.notify_one();
                         true

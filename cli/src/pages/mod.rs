@@ -3,6 +3,7 @@
 pub mod catalog;
 mod drill;
 mod explain;
+pub mod failures;
 mod operations;
 mod plan;
 mod platform;

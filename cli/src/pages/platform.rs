@@ -4,7 +4,7 @@ use muster_model::spec::Size;
 use muster_model::time::Timestamp;
 use muster_model::view::{CoordinatorView, HostView, Liveness, PlatformView, Scheduling, ServiceView};
 
-use super::{health_word, operations, ready_members, section};
+use super::{failures, health_word, operations, ready_members, section};
 use crate::age::{age, utc};
 use crate::output::{Paint, Table, Tone, clean};
 
@@ -31,6 +31,7 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
         service.health.reasons.iter().map(move |reason| format!("{head}{}", clean(reason.text())))
     });
     section(&mut text, paint, "Reasons", reasons);
+    section(&mut text, paint, "Failures", failures::first_of_each(view.services.iter()));
     if !view.operations.is_empty() {
         text.push_str(&format!("\n{}\n", paint.tone(Tone::Strong, "Operations")));
         text.push_str(&indent(&operations(&view.operations, view.at, paint)));
@@ -80,7 +81,9 @@ fn host_line(all: &[HostView], paint: Paint) -> String {
 }
 
 fn services(view: &PlatformView) -> Table {
-    let mut table = Table::new(&["NAME", "KIND", "HEALTH", "MEMBERS", "PRIMARY", "REVISION"]);
+    let headers = ["NAME", "KIND", "HEALTH", "MEMBERS", "PRIMARY", "REVISION", "VERSION"];
+    let columns = headers.len() - usize::from(view.services.iter().all(|service| service.version.is_none()));
+    let mut table = Table::new(&headers[..columns]);
     for service in &view.services {
         let indent = if service.owner.is_some() { "  " } else { "" };
         let (health, tone) = health_word(service);
@@ -93,7 +96,10 @@ fn services(view: &PlatformView) -> Table {
                 ready_members(service),
                 leader(service),
                 service.revision.to_string(),
-            ],
+                service.version.clone().unwrap_or_default(),
+            ]
+            .into_iter()
+            .take(columns),
         );
     }
     table

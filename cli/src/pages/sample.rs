@@ -74,10 +74,12 @@ pub fn service(text: &str, kind: &str, members: u32, word: HealthWord, revision:
         running_since: ready(index).then_some(Timestamp(NOW.0 - 300_000)),
         restarts: 0,
         detail: String::new(),
+        failure: None,
     };
     ServiceView {
         name: name(text),
         kind: name(kind),
+        version: None,
         owner: None,
         revision: Revision(revision),
         health: Health { word, reasons: Vec::new() },
@@ -85,6 +87,7 @@ pub fn service(text: &str, kind: &str, members: u32, word: HealthWord, revision:
         stopped: false,
         job: None,
         per_host: None,
+        pending: None,
         members: (1..=members).map(member).collect(),
         promises: Vec::new(),
         details: Vec::new(),
@@ -130,6 +133,7 @@ pub fn operation() -> OperationView {
         ended: None,
         log: Vec::new(),
         result: None,
+        failure: None,
     }
 }
 

@@ -3,7 +3,7 @@
 use muster_model::time::Timestamp;
 use muster_model::view::{MemberView, PlatformView, ServiceView};
 
-use super::{health_word, member_state, operation_name, operation_word, section};
+use super::{failures, health_word, member_state, operation_name, operation_word, section};
 use crate::age::age;
 use crate::output::{Paint, Table, Tone, clean};
 
@@ -17,7 +17,7 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
     let mut text = format!(
         "{}   {}   {}   revision {}\n",
         paint.tone(Tone::Strong, &format!("service {}", one.name)),
-        one.kind,
+        one.version.as_ref().map_or_else(|| one.kind.to_string(), |it| format!("{} {}", one.kind, clean(it))),
         health(one),
         one.revision
     );
@@ -35,7 +35,10 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
         ));
         text.push_str(&members(&child.members, view.at, paint));
     }
-    section(&mut text, paint, "State", one.details.iter().map(|line| clean(line)));
+    let family = view.services.iter().filter(|it| it.name == one.name || it.owner.as_ref() == Some(&one.name));
+    section(&mut text, paint, "Failures", failures::of_members(family.flat_map(|it| &it.members)));
+    let pending = one.pending.iter().map(|what| format!("pending: {}", clean(what)));
+    section(&mut text, paint, "State", one.details.iter().map(|line| clean(line)).chain(pending));
     let endpoints = one.endpoints.iter().flat_map(|(role, all)| {
         let head = format!("{role:<6} ");
         all.iter().map(move |url| format!("{head}{}", without_password(url)))

@@ -1,5 +1,9 @@
 //! What agents see and say: written by agents, read by the coordinator's leader.
 
+mod failure;
+
+pub use failure::*;
+
 use std::fmt;
 use std::net::Ipv4Addr;
 
@@ -126,6 +130,9 @@ pub struct MemberStatus {
     /// The probable cause of the container's last failure. Cleared by a new container definition or a minute of running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<CrashHint>,
+    /// Its recent failures, at most one of each cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<Failure>,
     /// Last result of each probe.
     pub probes: Vec<ProbeResult>,
 }

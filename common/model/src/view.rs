@@ -1,7 +1,9 @@
 //! What operators are shown; also the stable keys of `-o json`. Made by the coordinator, printed by the CLI.
 
+mod failure;
 mod job;
 
+pub use failure::*;
 pub use job::*;
 
 mod per_host;
@@ -18,7 +20,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{HostId, LogIndex, MemberId, Name, OperationId, Revision, Slot};
-use crate::observed::{Condition, HostFacts};
+use crate::observed::{Condition, Failure, HostFacts};
 use crate::reason::{Reason, Signal, UNTYPED};
 use crate::time::Timestamp;
 
@@ -224,6 +226,9 @@ pub struct ServiceView {
     pub name: Name,
     /// Its kind.
     pub kind: Name,
+    /// The release series of its engine, such as `17`, if its spec determines one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
     /// The service that it is a child of.
     pub owner: Option<Name>,
     /// Revision of its spec.
@@ -242,6 +247,9 @@ pub struct ServiceView {
     /// Present if it has one member on every host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_host: Option<PerHostView>,
+    /// What still has to happen before its settings are in effect, such as restarts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<String>,
     /// Its members by slot.
     pub members: Vec<MemberView>,
     /// What it promises: what survives what, and what may be lost.
@@ -280,6 +288,9 @@ pub struct MemberView {
     pub restarts: u32,
     /// Lag, timeline, or what it waits for.
     pub detail: String,
+    /// Why its container does not work, or how it exited in the last minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
 }
 
 /// How an operation stands.
@@ -332,6 +343,9 @@ pub struct OperationView {
     pub log: Vec<(Timestamp, String)>,
     /// Its result, if it has one (a drill's report).
     pub result: Option<serde_json::Value>,
+    /// The failure of the member at which it paused or rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<MemberFailure>,
 }
 
 /// The kind of an operation for people. JSON keeps the released name.

@@ -124,7 +124,8 @@ impl Controls {
         let supplied = validate::supplied(&request.catalog)?;
         let read = |state: &State| {
             let present = state.spec().map(AsRef::as_ref);
-            judge_with(&request.yaml, &Options { present, supplied: Some(&supplied), read_only })
+            let upgrading = !state.pins_images();
+            judge_with(&request.yaml, &Options { present, supplied: Some(&supplied), read_only, upgrading })
         };
         Ok(self.plan_of(read).await)
     }
@@ -221,7 +222,7 @@ impl Control for Controls {
                 return Err(Status::not_found(format!("there is no service `{only}`")));
             }
         }
-        client.adapt_operations(&mut platform.operations);
+        client.adapt_platform(&mut platform);
         Ok(view(&platform))
     }
 

@@ -18,6 +18,7 @@ pub mod questions;
 pub mod rate;
 pub mod rng;
 pub mod scenario;
+pub mod settings;
 pub mod spec;
 pub mod uses;
 pub mod world;

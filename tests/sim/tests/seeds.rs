@@ -36,6 +36,17 @@ fn a_few_growth_seeds_hold_and_going_back_too_late_is_caught() {
     assert!([9, 13].into_iter().chain(0..100).any(loses_data));
 }
 
+#[test]
+fn a_few_seeds_with_rejected_settings_hold_and_a_missing_check_is_caught() {
+    for seed in 0..8 {
+        if let Err(failure) = muster_sim::settings::run(seed, true) {
+            panic!("seed {seed} at {} ms: {}\n{}", failure.at, failure.what, failure.history.join("\n"));
+        }
+    }
+    let unchecked = muster_sim::settings::run(1, false).map(drop).unwrap_err();
+    assert!(unchecked.what.contains("the server rejects"), "{}", unchecked.what);
+}
+
 /// Found once, and not met by the first thousand: a replicated Redis whose old master led again before the next one ever did; an update
 /// of S3 that stood still beside an older order; a Redis Cluster that lost a member while it was made; a forgotten master that took writes; a
 /// cold start of MariaDB that passed an emptied volume over; servers of NATS that were stopped too early, in a new service and by a

@@ -14,6 +14,7 @@ use muster_model::plan::Ulimit;
 use super::docker::endpoint;
 use super::docker_resolvers::resolvers;
 use super::{Bind, NewContainer};
+use crate::container::open_files;
 use crate::container::user::can_switch;
 pub(super) use crate::network::names::engine_network;
 
@@ -94,6 +95,7 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
 
 fn ulimits(container: &NewContainer) -> Vec<ResourcesUlimits> {
     let mut limits = container.deviations.ulimits.clone();
+    limits.entry("nofile".to_owned()).or_insert_with(open_files::limit);
     // A core dump is a member's memory, passwords included, in its data directory.
     limits.insert("core".to_owned(), Ulimit { soft: 0, hard: 0 });
     let limit = |(name, Ulimit { soft, hard })| ResourcesUlimits {

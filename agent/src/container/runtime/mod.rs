@@ -189,6 +189,11 @@ pub enum Change {
         /// Exit code.
         code: i64,
     },
+    /// The kernel killed a process of a container for lack of memory.
+    OutOfMemory {
+        /// The engine's id.
+        container: String,
+    },
     /// A container, or its place in a network, or an image.
     Container,
     /// A network was removed.

@@ -12,6 +12,7 @@ use muster_runtime::net;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, RedisConnectionInfo, RedisError, Value};
 use serde_json::{Map, json};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
 use super::Target;
 use crate::storage::files::{SecretMap, fill_in};
@@ -25,8 +26,7 @@ pub(super) async fn ask(target: &Target, ask: &RespAsk, limit: Duration) -> Resu
     let password = target.secrets.get(&ask.secret).ok_or_else(missing)?;
     let password =
         std::str::from_utf8(password.expose()).map_err(|_| "the password is not valid UTF-8".to_owned())?;
-    let login =
-        RedisConnectionInfo::default().set_username(&ask.user).set_password(password).set_skip_set_lib_name();
+    let login = redis::cmd("AUTH").arg(&ask.user).arg(password).get_packed_command();
     let mut by_address: BTreeMap<SocketAddr, Vec<&RespCall>> = BTreeMap::new();
     for call in &ask.calls {
         by_address.entry(target.at(call.address, ask.port)?).or_default().push(call);
@@ -52,15 +52,17 @@ pub(super) async fn ask(target: &Target, ask: &RespAsk, limit: Duration) -> Resu
 /// All commands for one server: whether each succeeded, and what is kept.
 async fn talk(
     address: SocketAddr,
-    login: &RedisConnectionInfo,
+    login: &[u8],
     secrets: &SecretMap,
     calls: &[&RespCall],
     limit: Duration,
 ) -> Result<Vec<(bool, serde_json::Value)>, String> {
-    let stream = net::connect(&address.to_string(), limit).await.map_err(|error| error.to_string())?;
+    let mut stream = net::connect(&address.to_string(), limit).await.map_err(|error| error.to_string())?;
+    log_in(&mut stream, login).await?;
+    let info = RedisConnectionInfo::default().set_skip_set_lib_name();
     // The whole question has its deadline. By default each command has half a second, and a busy server seems to hang.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
-    let connected = MultiplexedConnection::new_with_config(login, stream, config).await;
+    let connected = MultiplexedConnection::new_with_config(&info, stream, config).await;
     let (mut connection, driver) = connected.map_err(|error| told(&error))?;
     let exchange = pin!(async move {
         let mut answers = Vec::with_capacity(calls.len());
@@ -91,6 +93,20 @@ async fn talk(
         answers = &mut exchange => Ok(answers),
         () = driver => Ok(exchange.await),
     }
+}
+
+/// Sends `AUTH`. The library would report every refusal as a wrong password, even that of a server without free connections.
+async fn log_in(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), login: &[u8]) -> Result<(), String> {
+    // Such a server replies and closes before it reads anything, so its reply counts even if sending fails.
+    let sent = stream.write_all(login).await;
+    let mut reply = Vec::new();
+    let read = BufReader::new(stream.take(ERROR_MAX as u64)).read_until(b'\n', &mut reply).await;
+    let reply = String::from_utf8_lossy(&reply);
+    if let Some(error) = reply.strip_prefix('-') {
+        return Err(error.trim_end().to_owned());
+    }
+    sent.and(read).map_err(|error| error.to_string())?;
+    if reply == "+OK\r\n" { Ok(()) } else { Err("no valid reply to AUTH".to_owned()) }
 }
 
 /// The server's own words, cut.

@@ -31,6 +31,7 @@ fn member(state: ContainerState) -> MemberStatus {
         successor: None,
         finished: None,
         hint: None,
+        failures: Vec::new(),
         probes: vec![ProbeResult { name: "patroni".to_owned(), at: AT, took_ms: 3, answer }],
     }
 }

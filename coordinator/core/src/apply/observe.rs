@@ -49,6 +49,15 @@ fn note_member(
     if member.observed.as_ref() == observed && member.seen_under == under {
         return;
     }
+    // Timers count from `observed_at`: newer log lines must not reset them.
+    if let (Some(stored), Some(new)) = (&mut member.observed, observed)
+        && stored.failure != new.failure
+        && stored.differs_only_in_failure(new)
+    {
+        stored.failure.clone_from(&new.failure);
+        member.seen_under = under;
+        return;
+    }
     member.seen_under = under;
     let text = difference(member, observed);
     note_start(member, observed, meta.at);

@@ -40,6 +40,10 @@ pub fn start(
     if let Some((id, holder)) = state.holder(service) {
         let may_yield = match &holder.kind {
             OperationKind::Update | OperationKind::Procedure(_) => takes_place(state, service, kind),
+            // The platform restarts members for a change of the spec. A coordinator of 0.1 would refuse this.
+            OperationKind::Restart { .. } if holder.actor == PLATFORM && state.pins_images() => {
+                takes_place(state, service, kind)
+            }
             OperationKind::Restart { .. } | OperationKind::Switchover { .. } => {
                 replaces_lost(state, service, kind)
             }

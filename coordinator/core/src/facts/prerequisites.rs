@@ -2,7 +2,7 @@
 
 use muster_model::ids::{Name, Revision};
 
-use super::kind_of;
+use super::{kind_of, settings};
 use crate::kind::prerequisites::Prerequisites;
 use crate::state::{Service, State};
 
@@ -20,7 +20,7 @@ pub fn of(service: &Service) -> Option<&Prerequisites> {
 pub fn cleared_revision(state: &State, name: &Name) -> Option<Revision> {
     let service = state.services.get(name)?;
     if of(service).is_none() {
-        return Some(service.revision);
+        return settings::cleared_revision(state, name, service);
     }
     let started = state.members.of(name).filter(|(_, member)| member.started);
     let running = started.filter_map(|(_, member)| Some(member.rendering.as_ref()?.revision));
@@ -42,9 +42,11 @@ pub fn are_pending(state: &State, name: &Name) -> bool {
 /// The earlier revision that a running service gives its new members while the newest one waits.
 #[must_use]
 pub fn fallback_revision(state: &State, name: &Name) -> Option<Revision> {
-    let newest = state.services.get(name)?.revision;
-    let cleared = cleared_revision(state, name).filter(|cleared| *cleared != newest)?;
-    state.members.of(name).any(|(_, member)| member.started).then_some(cleared)
+    let service = state.services.get(name)?;
+    let cleared = cleared_revision(state, name).filter(|cleared| *cleared != service.revision)?;
+    // A cold start stops all members of a database for a moment.
+    let is_database = settings::check_of(service).is_some();
+    state.members.of(name).any(|(_, member)| member.started || is_database && member.has_data).then_some(cleared)
 }
 
 /// Whether nothing of the service runs, and nothing may start before the prerequisites are met.

@@ -5,6 +5,7 @@ use muster_model::plan::{Guard, Rendered};
 use muster_model::reason::Reason;
 use muster_model::spec::ServiceSpec;
 
+use super::check::SettingsCheck;
 use super::prerequisites::{JobPolicy, Prerequisites};
 use super::{RenderContext, ServiceFacts};
 
@@ -52,6 +53,11 @@ pub trait Lifecycle: Sync {
 
     /// What must hold before any member of a new revision starts, if anything.
     fn prerequisites<'a>(&self, _spec: &'a ServiceSpec) -> Option<&'a Prerequisites> {
+        None
+    }
+
+    /// How its settings are checked before a member gets them, if they can be.
+    fn settings_check(&self) -> Option<&'static dyn SettingsCheck> {
         None
     }
 

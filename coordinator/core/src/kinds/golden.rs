@@ -287,6 +287,7 @@ pub fn running(service: &str, slot: u32, member: u64, answers: &[(&str, bool, Va
         successor: None,
         finished: None,
         hint: None,
+        failures: Vec::new(),
         probes: answers.iter().map(result).collect(),
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::compat;
 use muster_model::ids::Revision;
+use muster_model::observed::Failure;
 use muster_model::reason::MemberFlag;
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -52,6 +53,9 @@ pub struct Observed {
     /// The conditions that decisions read, through [`Self::has`]; absent in state format 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flags: Option<BTreeSet<MemberFlag>>,
+    /// How its container fails. It has log lines, so no decision reads it and no reason quotes it. Absent in state format 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
 }
 
 impl Observed {
@@ -71,8 +75,14 @@ impl Observed {
     /// The same as state format 2 stores it.
     #[must_use]
     pub fn untyped(&self) -> Self {
-        let Some(flags) = &self.flags else { return self.clone() };
-        Self { detail: compat::member::detail(&self.detail, flags), flags: None, ..self.clone() }
+        let detail = self.flags.as_ref().map(|flags| compat::member::detail(&self.detail, flags));
+        Self { detail: detail.unwrap_or_else(|| self.detail.clone()), flags: None, failure: None, ..self.clone() }
+    }
+
+    /// Whether everything that decisions read is the same.
+    #[must_use]
+    pub fn differs_only_in_failure(&self, other: &Self) -> bool {
+        *self == Self { failure: self.failure.clone(), ..other.clone() }
     }
 
     /// Whether this stored observation says the same as `new`, in whichever format it was stored.

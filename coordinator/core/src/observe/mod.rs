@@ -1,4 +1,5 @@
 //! Turns agents' reports and heartbeats into commands.
 
+mod failures;
 pub mod liveness;
 pub mod reports;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use muster_model::ids::{Generation, HostId, MemberId};
 use muster_model::observed::{ContainerState, MemberStatus, Report, TaskAnswer};
 
+use super::failures::with_failure;
 use crate::kinds;
 use crate::model::observed::Observed;
 use crate::state::command::{Command, CommandKind, Observation};
@@ -81,6 +82,8 @@ fn observation(state: &State, id: &HostId, report: &Report) -> Option<Command> {
         .filter_map(|status| {
             let row = state.members.get(&status.member)?;
             let seen = interpret(state, row, status, report.engine.answering)?;
+            // A coordinator of 0.1 would not store it.
+            let seen = if state.pins_images() { with_failure(seen, status, row.observed.as_ref()) } else { seen };
             let changed = !row.observed.as_ref().is_some_and(|stored| stored.is_same(&seen))
                 || confirms(state, row, report.generation);
             changed.then_some((status.member, Some(seen)))
@@ -121,9 +124,10 @@ fn interpret(state: &State, row: &Member, status: &MemberStatus, engine: bool) -
     let revision = row.rendering.as_ref().map_or(service.revision, |r| r.revision);
     let spec = service.spec_at(revision).unwrap_or(&service.spec);
     let kind = kinds::kind(spec.kind.as_str())?;
-    let Some(last) = row.observed.as_ref().filter(|last| !engine && last.running) else {
-        return Some(kind.interpret(spec, status));
-    };
+    let Some(last) = row.observed.as_ref() else { return Some(kind.interpret(spec, status)) };
+    if engine || !last.running {
+        return Some(kind.carry_over(last, kind.interpret(spec, status)));
+    }
     let status = MemberStatus {
         state: ContainerState::Running { since: last.started_at.unwrap_or_default() },
         container_hash: last.container_hash.clone(),
@@ -131,7 +135,7 @@ fn interpret(state: &State, row: &Member, status: &MemberStatus, engine: bool) -
         restarts: last.restarts,
         ..status.clone()
     };
-    Some(kind.interpret(spec, &status))
+    Some(kind.carry_over(last, kind.interpret(spec, &status)))
 }
 
 /// Retiring members of which the host's own agent, acting on a plan without them, lists nothing any more.

@@ -23,6 +23,7 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
     let mut lines = Vec::new();
     let service_lines = kind.detail(&facts);
     lines.extend(versions(&facts));
+    lines.extend(super::engine_review::details(&row.spec));
     lines.extend(service_lines);
     lines.extend(super::routes::details(state, name, now));
     let written = kind.children(name, &row.spec);

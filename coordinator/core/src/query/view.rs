@@ -13,16 +13,17 @@ use muster_model::view::{
 };
 
 use crate::facts::secrets::not_set;
+use crate::facts::settings;
 use crate::facts::survivability::promises;
 use crate::facts::{brake, child_peers, kind_of, needed_secrets, peers_of, placed_layout, service_facts};
-use crate::kind::Endpoint;
+use crate::kind::{Endpoint, ServiceFacts};
 use crate::placement::scheduler::choose;
 use crate::placement::shared_volumes::separated;
 use crate::query::creating::is_creating;
 use crate::query::detail::details;
 use crate::query::reason;
 use crate::reconcile::{held_updates, may_start, rests, surplus_waits};
-use crate::state::{DrillReport, Host, Member, Operation, Phase, State};
+use crate::state::{DrillReport, FAILURE_KEY, Host, Member, Operation, Phase, Service, State};
 
 /// What only the leader knows, beside State.
 #[derive(Debug, Clone, Default)]
@@ -77,6 +78,7 @@ fn of_report(drill: &DrillReport) -> OperationView {
         ended: Some(drill.at),
         log: Vec::new(),
         result: Some(drill.report.clone()),
+        failure: None,
     };
     compat::view::read_operation(&mut view);
     view
@@ -87,6 +89,8 @@ fn of_report(drill: &DrillReport) -> OperationView {
 pub fn operation(id: OperationId, op: &Operation) -> OperationView {
     let needs = op.needs_operator.as_ref();
     let step = needs.map_or(&op.status, |needs| &needs.reason);
+    let evidence = op.result.as_ref().and_then(|result| result.get(FAILURE_KEY));
+    let has_stopped = matches!(op.state(), OperationState::NeedsOperator | OperationState::RolledBack);
     let mut view = OperationView {
         id,
         kind: op.kind.name().to_owned(),
@@ -100,7 +104,8 @@ pub fn operation(id: OperationId, op: &Operation) -> OperationView {
         started: op.started,
         ended: op.outcome.map(|(at, _)| at),
         log: op.log.clone(),
-        result: op.result.clone(),
+        result: op.result.clone().filter(|_| evidence.is_none()),
+        failure: evidence.filter(|_| has_stopped).and_then(|it| serde_json::from_value(it.clone()).ok()),
     };
     compat::view::read_operation(&mut view);
     let failure = op.outcome.and(op.drill.as_ref()).and_then(|drill| drill.failure.as_ref());
@@ -161,6 +166,7 @@ fn services(state: &State, local: &Local) -> Vec<ServiceView> {
 pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView> {
     let row = state.services.get(name)?;
     let facts = service_facts(state, name, local.now);
+    let pending = facts.as_ref().and_then(|facts| pending(state, row, facts));
     let health = facts.zip(kind_of(row)).map(|(facts, kind)| kind.health(&facts));
     let unknown =
         || Health { word: HealthWord::Unknown, reasons: vec![reason::kind_not_supported(&row.spec.kind)] };
@@ -185,6 +191,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
     let view = ServiceView {
         name: name.clone(),
         kind: crate::model::program::kind_name(&row.spec),
+        version: super::engine_review::version(&row.spec),
         owner: row.parent.as_ref().map(|parent| parent.owner.clone()),
         revision: row.revision,
         health,
@@ -192,6 +199,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         stopped: false,
         job: None,
         per_host: super::host_access::coverage(state, name),
+        pending,
         members,
         promises: if row.parent.is_none() { promises(state, name, local.now) } else { Vec::new() },
         details: details(state, name, local.now),
@@ -199,6 +207,18 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         endpoints: endpoint_map(endpoints(state, name, None)),
     };
     Some(super::jobs::complete(state, view, local.now))
+}
+
+/// What has to happen before the settings of a database are in effect.
+fn pending(state: &State, service: &Service, facts: &ServiceFacts<'_>) -> Option<String> {
+    if settings::are_held(state, facts.name) {
+        return (!service.is_held()).then(|| "check of the new settings".to_owned());
+    }
+    let slots: Vec<String> = settings::awaiting_restart(service, facts).iter().map(u32::to_string).collect();
+    match slots.is_empty() {
+        false => Some(format!("restart of slot {} for a parameter change", slots.join(", "))),
+        true => settings::unconfirmed(service).map(|_| "confirmation of the new settings".to_owned()),
+    }
 }
 
 fn endpoint_map(endpoints: Vec<Endpoint>) -> BTreeMap<String, Vec<String>> {
@@ -241,6 +261,7 @@ fn member(state: &State, local: &Local, service: &Name, id: MemberId, row: &Memb
         running_since: seen.filter(|seen| seen.running).and_then(|seen| seen.started_at),
         restarts: seen.map_or(0, |seen| seen.restarts),
         detail,
+        failure: row.observed.as_ref().filter(|_| host_up).and_then(|seen| seen.failure.clone()),
     }
 }
 

@@ -605,6 +605,11 @@ pub enum Act {
     },
     /// The previous spec becomes the newest revision, also in the platform's spec.
     GoBack,
+    /// The same with an earlier revision. Only in state format 3.
+    GoBackTo {
+        /// The revision.
+        revision: Revision,
+    },
 }
 
 /// An operator's word to an operation.

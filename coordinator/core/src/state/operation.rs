@@ -16,6 +16,8 @@ use crate::model::procedure::{Procedure, ProcedureProgress};
 pub const ATTEMPTS_MAX: u32 = 5;
 /// Ended operations kept.
 pub const OPERATIONS_KEPT: usize = 100;
+/// The key of [`Operation::result`] under which the failure of a member is kept. A drill's report has a `failure` of its own.
+pub const FAILURE_KEY: &str = "member_failure";
 /// Lines kept of an operation's log.
 const LOG_KEPT: usize = 200;
 
@@ -116,6 +118,16 @@ pub enum Step {
     /// Waits for the tasks that create the users and databases of the service's dependencies.
     Accounts {
         /// The revision that needs them.
+        revision: Revision,
+    },
+    /// Waits for the task that checks a database's new settings. Only in state format 3.
+    Check {
+        /// The revision that has them.
+        revision: Revision,
+    },
+    /// Waits until a database's servers have loaded the new settings. Only in state format 3.
+    Confirm {
+        /// The revision that has them.
         revision: Revision,
     },
     /// Waits for the end of a job that runs before the rollout.

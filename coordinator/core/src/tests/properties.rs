@@ -129,6 +129,7 @@ fn status(probes: Vec<ProbeResult>, slot: Slot, restarts: u32) -> MemberStatus {
         successor: None,
         finished: None,
         hint: None,
+        failures: Vec::new(),
         probes,
     }
 }

@@ -25,6 +25,7 @@ pub fn status(member: u64, slot: &str) -> MemberStatus {
         successor: None,
         finished: None,
         hint: None,
+        failures: Vec::new(),
         probes: Vec::new(),
     }
 }

@@ -68,6 +68,7 @@ fn report_with(world: &mut World, counter: u64, state: ContainerState, change: i
             successor: None,
             finished: None,
             hint: None,
+            failures: Vec::new(),
             probes: Vec::new(),
         }],
         answers: Vec::new(),

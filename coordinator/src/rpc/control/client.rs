@@ -1,20 +1,25 @@
-//! Adapts views to the client: one that does not announce typed reasons also gets the phrases of 0.1.
+//! Adapts views to the client: one that does not announce typed reasons also gets the phrases of 0.1, and one
+//! that may not read logs gets no log lines.
 
 use muster_model::compat::view as compat;
-use muster_model::view::{ExplainView, OperationView};
-use muster_runtime::rpc;
+use muster_model::view::{ExplainView, OperationView, PlatformView};
+use muster_runtime::identity::Role;
+use muster_runtime::{access, rpc};
 use tonic::Request;
 
 /// What the sender of a request can read.
 #[derive(Debug, Clone, Copy)]
 pub struct Client {
     typed_reasons: bool,
+    /// Its role may call `Logs`.
+    reads_logs: bool,
 }
 
 impl Client {
     /// The sender of this request.
     pub fn of<T>(request: &Request<T>) -> Self {
-        Self { typed_reasons: rpc::reads_typed_reasons(request.metadata()) }
+        let reads_logs = access::identity(request).is_ok_and(|it| matches!(it.role, Role::Operator | Role::Admin));
+        Self { typed_reasons: rpc::reads_typed_reasons(request.metadata()), reads_logs }
     }
 
     /// Whether it receives views unchanged.
@@ -24,9 +29,22 @@ impl Client {
 
     /// Prepares operations for this client.
     pub fn adapt_operations<'a>(self, views: impl IntoIterator<Item = &'a mut OperationView>) {
-        if !self.typed_reasons {
-            views.into_iter().for_each(compat::write_operation);
+        for view in views {
+            if !self.reads_logs {
+                view.withhold_logs();
+            }
+            if !self.typed_reasons {
+                compat::write_operation(view);
+            }
         }
+    }
+
+    /// Prepares the status for this client.
+    pub fn adapt_platform(self, view: &mut PlatformView) {
+        if !self.reads_logs {
+            view.withhold_logs();
+        }
+        self.adapt_operations(&mut view.operations);
     }
 
     /// An explanation, prepared for this client.

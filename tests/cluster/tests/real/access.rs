@@ -128,6 +128,7 @@ fn running(member: &MemberPlan) -> MemberStatus {
         successor: None,
         finished: None,
         hint: None,
+        failures: Vec::new(),
         probes: Vec::new(),
     }
 }

@@ -278,6 +278,7 @@ fn running(plan: &HostPlan) -> Vec<MemberStatus> {
         successor: None,
         finished: None,
         hint: None,
+        failures: Vec::new(),
         probes: Vec::new(),
     };
     plan.members.iter().map(status).collect()

@@ -9,6 +9,7 @@ mod postgres;
 mod redis;
 mod replicated;
 mod s3;
+pub mod settings;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{Answer, ProbeResult, TaskOutcome};
@@ -139,6 +140,8 @@ pub struct Engines {
     replicated: Replicated,
     nats: Nats,
     s3: Minio,
+    /// What the servers were started with.
+    pub settings: settings::Settings,
 }
 
 impl Engines {
@@ -152,6 +155,7 @@ impl Engines {
             replicated: Replicated::new(plant),
             nats: Nats::new(plant),
             s3: Minio::new(plant),
+            settings: settings::Settings::default(),
         }
     }
 
@@ -160,6 +164,7 @@ impl Engines {
     /// # Errors
     /// What must never happen, if it did.
     pub fn tick(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
+        self.settings.tick(moment.hosts, self.postgres.primary(), moment.now)?;
         self.postgres.tick(moment.hosts, moment.now)?;
         self.mariadb.tick(moment)?;
         self.redis.tick(moment)?;
@@ -215,10 +220,10 @@ impl Engines {
     pub fn probes(&self, hosts: &[FakeHost], at: usize, member: MemberId, now: u64) -> Vec<ProbeResult> {
         let host = &hosts[at];
         let Some(container) = host.containers.get(&member).filter(|c| serves(c, now)) else {
-            return Vec::new();
+            return self.settings.probes(member, host.stamp(now), Vec::new());
         };
         if which(&container.seen.slot.service) == Which::Postgres {
-            return self.postgres.probes(hosts, host, member, now);
+            return self.settings.probes(member, host.stamp(now), self.postgres.probes(hosts, host, member, now));
         }
         let planned = host.agent.member(member).unwrap_or(&container.made_of);
         let probes = planned.rendered.probes.iter().map(|probe| ProbeResult {
@@ -304,6 +309,8 @@ impl Engines {
                     false => yes("passed"),
                 }
             }
+            (_, TaskKind::OneShot { command, apart: true, .. }) => settings::check(command),
+            (Which::Replicated, TaskKind::Action { .. }) if serving => yes(""),
             (_, TaskKind::OneShot { .. }) if running => {
                 return TaskOutcome::Refused { why: "the member runs".to_owned() };
             }

@@ -7,7 +7,7 @@ use muster_model::view::HealthWord;
 
 use super::reason;
 use super::render::is_current;
-use crate::facts::{jobs, kind_of, policy_of, prerequisites, service_facts};
+use crate::facts::{jobs, kind_of, policy_of, prerequisites, service_facts, settings};
 use crate::kind::prerequisites::Dependency;
 use crate::kind::{parts, rotate};
 use crate::reconcile::reason::unknown_kind;
@@ -58,6 +58,7 @@ pub fn awaited_prerequisite(state: &State, name: &Name, now: Timestamp) -> Optio
         match (unmet(state, name, now), due_jobs(state, name).first()) {
             (Some((_, why)), _) => why,
             (None, Some(job)) => reason::awaiting_job(job),
+            (None, None) if settings::are_held(state, name) => reason::awaiting_settings_check(),
             (None, None) => reason::verifying_dependencies(),
         }
     })

@@ -23,6 +23,7 @@ muster_model::reasons! {
     "dependency-updating" fn dependency_updating() => "it is being updated";
     "dependency-without-accounts" fn dependency_without_accounts() => "its users have not been created yet";
     "verifying-dependencies" fn verifying_dependencies() => "checking its dependencies";
+    "awaiting-settings-check" fn awaiting_settings_check() => "its settings have not passed the server's check";
     "awaiting-job" fn awaiting_job(job: &Name) => "waiting for job {job} to succeed";
 
     "drain-leaving-gateways" fn leaving_gateways(member: &Slot) => "removing {member} from the gateways";

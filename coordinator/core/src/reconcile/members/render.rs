@@ -3,7 +3,7 @@
 use crate::facts::policy_of;
 use muster_model::ids::{MemberId, Name, Revision};
 
-use crate::facts::{has_secrets, jobs, prerequisites, secrets_of};
+use crate::facts::{has_secrets, jobs, prerequisites, secrets_of, settings};
 use crate::plan::draft::Source;
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
@@ -70,6 +70,11 @@ fn member(state: &State, service: &Service, newest: &Source<'_>, id: MemberId, r
     }
     let Some(rendering) = newest.render(inputs) else { return Vec::new() };
     let runs = present.filter(|_| row.started);
+    let is_reloaded = runs.is_some_and(|p| p.container_hash == rendering.container_hash);
+    if is_reloaded && settings::are_held(state, &row.slot.service) {
+        let withdrawn = row.pending.is_some().then_some(Act::Pend { member: id, rendering: None });
+        return withdrawn.into_iter().chain(refresh(state, id, row)).collect();
+    }
     if runs.is_none_or(|p| p.container_hash == rendering.container_hash) {
         // Nothing runs yet, or only files that are reloaded differ: no turn needed.
         return vec![Act::Render { member: id, rendering }];

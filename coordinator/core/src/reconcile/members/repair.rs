@@ -4,7 +4,7 @@
 use muster_model::ids::{MemberId, Name};
 use muster_model::time::{Millis, Timestamp};
 
-use crate::facts::{kind_of, layout_of, service_facts};
+use crate::facts::{kind_of, layout_of, service_facts, settings};
 use crate::kind::MemberFacts;
 use crate::model::observed::Observed;
 use crate::reconcile::fenced;
@@ -21,6 +21,7 @@ pub fn mend(state: &State, now: Timestamp) -> Vec<Command> {
     let free = |service: &Service| service.removing.is_none() && !service.is_held();
     let outdated = |name: &Name| state.members.of(name).any(|(_, row)| waits(row));
     let services = state.services.iter().filter(|(name, service)| free(service) && outdated(name));
+    let services = services.filter(|(name, _)| !settings::are_held(state, name));
     services
         .filter_map(|(name, service)| {
             let acts = of_a_part(state, name, service, now);

@@ -6,7 +6,7 @@ use muster_model::time::Timestamp;
 
 use super::dependencies::awaited_prerequisite;
 use super::reason;
-use crate::facts::{has_secrets, jobs, kind_of, prerequisites, service_facts};
+use crate::facts::{has_secrets, jobs, kind_of, prerequisites, service_facts, settings};
 use crate::plan::draft::Source;
 use crate::reconcile::fenced;
 use crate::reconcile::reason::{service_being_removed, unknown_kind};
@@ -80,7 +80,15 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
         return Err(reason::retiring());
     };
     let fallback = prerequisites::fallback_revision(state, name);
-    if let Some(why) = fallback.is_none().then(|| awaited_prerequisite(state, name, now)).flatten() {
+    // The spec of a single server does not say how another one joins it.
+    let is_single = |revision| {
+        let layout = kind_of(service).zip(service.spec_at(revision)).map(|(kind, spec)| kind.layout(name, spec));
+        layout.is_some_and(|layout| layout.slots == 1 && layout.has_data)
+    };
+    let must_wait = fallback.is_none_or(|revision| {
+        member.slot.index > 1 && settings::check_of(service).is_some() && is_single(revision)
+    });
+    if let Some(why) = must_wait.then(|| awaited_prerequisite(state, name, now)).flatten() {
         return Err(why);
     }
     let source = Source::new(state, name, fallback.unwrap_or(service.revision));

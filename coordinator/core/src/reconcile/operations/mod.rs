@@ -1,5 +1,7 @@
 //! Reconcilers that start and advance operations.
 
+mod check;
+mod confirm;
 pub(super) mod drill;
 pub(super) mod drill_report;
 pub(super) mod operate;

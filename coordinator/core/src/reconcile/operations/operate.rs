@@ -10,9 +10,9 @@ use muster_model::view::Scheduling;
 use super::reason::{step as reason, update};
 use super::replace::COPY_SPAN;
 use super::step::{Turn, gets_revision};
-use super::{drill, prepare, procedure, redundancy, replace, restart, rollout, stop, surge, switchover};
+use super::{check, confirm, drill, prepare, procedure, redundancy, replace, restart, rollout, stop, surge, switchover};
 use crate::apply::apply;
-use crate::facts::{jobs, kind_of, prerequisites, service_facts};
+use crate::facts::{jobs, kind_of, prerequisites, service_facts, settings};
 use crate::kind::parts::title;
 use crate::kind::reason::{host_down, host_in_maintenance, not_caught_up, not_ready, not_running};
 use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell};
@@ -51,10 +51,13 @@ fn next(turn: &Turn<'_>) -> Option<Advance> {
     if turn.operation.cancel {
         return turn_of(turn);
     }
+    if let Some(end) = confirm::superseded_restart(turn) {
+        return Some(end);
+    }
     let helped = procedure::interlude(turn);
     match turn.operation.needs_operator {
         Some(_) => helped.or_else(|| procedure::changed(turn)).or_else(|| resumed(turn)),
-        None => helped.or_else(|| turn_of(turn)),
+        None => helped.or_else(|| confirm::take_back(turn)).or_else(|| turn_of(turn)),
     }
 }
 
@@ -100,6 +103,10 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
         Step::Surge { member, .. } if surge::is_obsolete(turn.state, *member) => {
             surge::watch(turn, *member, None)
         }
+        Step::Check { revision } | Step::Confirm { revision } if *revision != facts.revision => {
+            Some(turn.to(Step::Choose, None, reason::resumed_spec_changed()))
+        }
+        Step::Check { .. } if asked.reason.has(Signal::UpdateRejected) => check::again(turn),
         Step::Choose
             if asked.reason.has(Signal::UpdateRejected)
                 && prerequisites::are_pending(turn.state, facts.name) =>
@@ -150,7 +157,7 @@ fn is_overtaken(turn: &Turn<'_>, facts: &ServiceFacts<'_>) -> bool {
     turn.operation.kind.is_rollout()
         && awaits_member
         && prerequisites::are_pending(turn.state, facts.name)
-        && rendered(turn.state, facts)
+        && (settings::are_held(turn.state, facts.name) || rendered(turn.state, facts))
 }
 
 /// It runs as it was ordered to, or not at all. That nothing is refused is not enough: an agent that has just
@@ -216,6 +223,8 @@ fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
         _ if is_overtaken(turn, &facts) => Some(turn.to(Step::Choose, None, update::prerequisites_changed())),
         (Step::Surge { member, good_since }, _) => surge::watch(turn, *member, *good_since),
         (Step::Accounts { revision }, _) => prepare::await_accounts(turn, *revision, facts.revision),
+        (Step::Check { revision }, _) => check::await_verdict(turn, *revision),
+        (Step::Confirm { revision }, _) => confirm::await_actions(turn, &facts, *revision),
         (Step::Job { service, revision }, _) => prepare::await_job(turn, service, *revision, facts.revision),
         (_, OperationKind::Stop) => stop::stop(turn),
         (_, OperationKind::Start) => Some(turn.end(Outcome::Done, update::started())),
@@ -279,6 +288,9 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
     if turn.state.services.get(facts.name).is_some_and(|service| service.stopped) {
         return Some(turn.end(Outcome::Done, update::service_is_stopped()));
     }
+    if settings::are_held(turn.state, facts.name) {
+        return check::begin(turn, facts, kind);
+    }
     if !rendered(turn.state, facts) {
         return turn.wait(policy.deadline.0, &update::awaiting_configuration());
     }
@@ -297,7 +309,7 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
         other => other,
     };
     match next {
-        UpdateStep::Done => Some(turn.end(Outcome::Done, update::done())),
+        UpdateStep::Done => confirm::finish(turn, facts, kind),
         UpdateStep::Wait(why) => held_up(turn, facts, &why),
         UpdateStep::Fail(why) => {
             let mut next = turn.fail(&why);
@@ -463,7 +475,7 @@ fn settle(
             let observed = turn.state.members.get(&member).and_then(|m| m.observed.as_ref());
             let successor = observed.map(|seen| seen.successor.as_str()).filter(|why| !why.is_empty());
             let kept = successor.map(|why| reason::waiting_for_new_container(&title, why));
-            turn.wait(policy.deadline.0, &kept.unwrap_or_else(|| waits_for(&title, row)))
+            replace::extended(turn, row).or_else(|| turn.wait(policy.deadline.0, &kept.unwrap_or_else(|| waits_for(&title, row))))
         }
     }
 }

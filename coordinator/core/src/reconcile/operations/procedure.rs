@@ -9,8 +9,8 @@ use muster_model::view::operation_name;
 use super::reason::procedure as reason;
 use super::reason::step::service_gone;
 use super::step::Turn;
-use crate::facts::{kind_of, service_facts};
-use crate::kind::{Kind, ProcedureStep, ServiceFacts, rotate};
+use crate::facts::{kind_of, service_facts, settings};
+use crate::kind::{Kind, ProcedureStep, ServiceFacts, growth, rotate};
 use crate::model::drill::DrillStep;
 use crate::model::procedure::{OPERATORS_WORD, Procedure, ProcedureProgress};
 use crate::state::command::{Act, Advance, Command, CommandKind};
@@ -50,7 +50,9 @@ fn due_in_family<'a>(
     state.family(root).find_map(|(name, service)| {
         let facts = service_facts(state, name, now)?;
         let procedure = kind_of(service)?.procedures()?.due(&facts).filter(&fits)?;
-        (!just_ended(state, name, &procedure, now)).then_some((name, procedure))
+        // Growth gives a member the newest revision.
+        let is_early = procedure.name == growth::PROCEDURE && settings::are_held(state, name);
+        (!is_early && !just_ended(state, name, &procedure, now)).then_some((name, procedure))
     })
 }
 
@@ -76,7 +78,7 @@ pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
     let fits = match (&operation.kind, &operation.step) {
         (OperationKind::Remove | OperationKind::Procedure(_), _) | (_, Step::Procedure { .. }) => false,
         (_, Step::Drill(step)) => *step == DrillStep::Observe,
-        (_, Step::Choose | Step::Settle { .. }) => true,
+        (_, Step::Choose | Step::Settle { .. } | Step::Check { .. } | Step::Confirm { .. }) => true,
         // The role did not move in time, and whoever was to get it may be lost.
         (_, Step::Switching { .. }) => operation.needs_operator.is_some(),
         (_, Step::Removing | Step::Surge { .. } | Step::Accounts { .. } | Step::Job { .. }) => false,

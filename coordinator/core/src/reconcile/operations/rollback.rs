@@ -3,7 +3,7 @@
 use muster_model::ids::{Name, Revision};
 use muster_model::spec::{RouteSpec, ServiceSpec};
 
-use crate::facts::{growth, kind_of};
+use crate::facts::{growth, kind_of, settings};
 use crate::kind::Problem;
 use crate::kinds::gateway::routes;
 use crate::model::claims;
@@ -22,8 +22,8 @@ pub fn rollback_of(state: &State, service: &Name) -> OperationKind {
         return usual;
     }
     // Claims belong to other services, so revisions that changed only those are skipped.
-    let own_change =
-        row.previous.iter().rev().find(|(_, spec)| !claims::differ_only_in_claims(spec, &row.spec));
+    let mut accepted = row.previous.iter().rev().filter(|(revision, _)| !settings::is_rejected(row, **revision));
+    let own_change = accepted.find(|(_, spec)| !claims::differ_only_in_claims(spec, &row.spec));
     let usual = match own_change {
         Some((&revision, _)) if Some(&revision) != row.previous.keys().next_back() => {
             OperationKind::RollbackTo { revision }

@@ -2,11 +2,11 @@
 
 use muster_model::ids::Name;
 
-use crate::facts::{per_host, prerequisites};
+use crate::facts::{per_host, prerequisites, settings};
 use crate::reconcile::members::dependencies::unmet;
 use crate::state::ChildOrder;
 use crate::state::command::{Command, CommandKind};
-use crate::state::{OperationKind, Service, State};
+use crate::state::{Member, OperationKind, Service, State};
 
 /// At most one command per family.
 pub fn rollout(state: &State) -> Vec<Command> {
@@ -56,9 +56,10 @@ fn has_new(state: &State, name: &Name, service: &Service) -> bool {
     }
     let members = state.members_of(name);
     if !prerequisites::block_start(state, name) {
-        return members
-            .values()
-            .any(|(_, member)| member.pending.is_some() && !per_host::is_absent(state, member));
+        let is_outdated = |member: &Member| member.pending.is_some() && !per_host::is_absent(state, member);
+        return members.values().any(|(_, member)| is_outdated(member))
+            || settings::are_held(state, name)
+            || settings::need_update(state, name, service);
     }
     // A first start waits for its dependencies without an operation, and so without a deadline.
     let is_rendered = !members.is_empty() && members.values().all(|(_, member)| member.rendering.is_some());

@@ -1,17 +1,20 @@
 //! What all operations share: how a step waits, fails, is tried again, and ends.
 
-use muster_model::ids::{Name, OperationId};
+use muster_model::ids::{MemberId, Name, OperationId};
 use muster_model::observed::TaskOutcome;
 use muster_model::reason::{Reason, Signal};
 use muster_model::spec::{OnFailure, UpdateSpec};
 use muster_model::time::{Millis, Timestamp};
+use muster_model::view::MemberFailure;
+use serde_json::{Value, json};
 
 use super::reason::{step as reason, update};
 use super::rollback::{rollback_of, rollback_refusal};
+use crate::facts::settings;
 use crate::reconcile::members::retire::only_hosts_miss;
 use crate::state::command::{Act, Advance, Command, CommandKind, TaskDraft};
 use crate::state::{
-    ATTEMPTS_MAX, Member, NeedsOperator, Operation, OperationKind, Outcome, Rendering, State, Step,
+    ATTEMPTS_MAX, FAILURE_KEY, Member, NeedsOperator, Operation, OperationKind, Outcome, Rendering, State, Step,
 };
 
 /// Pause before a refused step is tried again, times the tries so far.
@@ -134,7 +137,7 @@ impl<'a> Turn<'a> {
             && !only_hosts_miss(self.state, self.root());
         if may_go_back {
             let acts = vec![(self.root().clone(), vec![Act::GoBack])];
-            return Advance { acts, ..self.end(Outcome::RolledBack, update::rolling_back(why)) };
+            return Advance { acts, result: self.evidence(), ..self.end(Outcome::RolledBack, update::rolling_back(why)) };
         }
         self.pause(why)
     }
@@ -154,9 +157,27 @@ impl<'a> Turn<'a> {
             needs_operator: Some(paused),
             note: Some(reason::paused(why)),
             status: why.clone(),
+            result: self.evidence(),
             clear_tasks: true,
             ..self.same()
         }
+    }
+
+    /// The failure of the member that the step waits for, as the operation's result.
+    fn evidence(&self) -> Option<Value> {
+        self.evidence_of(match &self.operation.step {
+            Step::Settle { member, .. } | Step::Surge { member, .. } => Some(*member),
+            _ => None,
+        })
+    }
+
+    /// The result that records this member's failure, or that removes an earlier one. It outlives the member's container.
+    pub fn evidence_of(&self, member: Option<MemberId>) -> Option<Value> {
+        let failure = member.and_then(|id| self.state.members.get(&id)).and_then(|row| {
+            Some(MemberFailure { slot: row.slot.clone(), failure: row.observed.as_ref()?.failure.clone()? })
+        });
+        let had_one = self.operation.result.as_ref().is_some_and(|result| result.get(FAILURE_KEY).is_some());
+        (failure.is_some() || had_one).then(|| json!({ FAILURE_KEY: failure }))
     }
 
     /// What an operator can do about a step that failed.
@@ -212,7 +233,10 @@ impl<'a> Turn<'a> {
     fn brings_revision(&self) -> bool {
         let family = self.state.family(self.root());
         let mut members = family.flat_map(|(name, _)| self.state.members_of(name).into_values());
-        !self.operation.todo.is_empty() || members.any(|(_, member)| gets_revision(member))
+        let name = &self.operation.service;
+        let has_new_settings = settings::are_held(self.state, name)
+            || self.state.services.get(name).is_some_and(|row| settings::unconfirmed(row).is_some());
+        has_new_settings || !self.operation.todo.is_empty() || members.any(|(_, member)| gets_revision(member))
     }
 
     fn root_has_previous(&self) -> bool {

@@ -3,6 +3,7 @@
 pub mod drill;
 pub mod procedure;
 pub mod replace;
+pub mod settings;
 pub mod step;
 pub mod switchover;
 pub mod update;
