@@ -1,5 +1,6 @@
 //! Muster's own programs are exchanged for newer ones, host by host, while every engine is written to.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use muster_model::ids::Name;
-use muster_model::view::{GroupView, HostView};
+use muster_model::view::{GroupView, HostView, PlanView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
@@ -18,6 +19,7 @@ use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
+use crate::scenarios::all_engines::members::version;
 use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::leader_loss_per_step::{beside, update};
 use crate::scenarios::control_plane::recovery::all_starts;
@@ -47,7 +49,7 @@ pub const SCENARIOS: &[Scenario] = &[
 /// On hosts with sshd.
 pub const OVER_SSH: &[Scenario] = &[Scenario {
     name: "upgrade-ssh",
-    what: "`muster upgrade --ssh` upgrades a manually installed platform of an earlier version under writes to every engine: nothing restarts",
+    what: "`muster upgrade --ssh` upgrades a manually installed platform of an earlier version under writes to every engine: nothing restarts until the services take `defaults: 2`",
     runs: 3,
     in_ci: false,
     medians: &[],
@@ -196,7 +198,45 @@ fn upgrade_over_ssh(platform: &Platform) -> Result<Value> {
     let after = all_starts(&hosts)?;
     ensure!(after == before, "apply restarted containers: {before:?} became {after:?}");
     platform.cli.run(&["--yes", "service", "remove", CLIENT, "--destroy-data"])?;
-    Ok(json!({ "all_s": all_s, "writes": writes, "restarted_after": change(platform)? }))
+    let newer = step("take `defaults: 2`", || take_newer_defaults(platform))?;
+    Ok(json!({ "all_s": all_s, "writes": writes, "newer_defaults": newer }))
+}
+
+/// The services that a plan without changes offers `defaults: 2` for.
+fn offered(platform: &Platform, yaml: &str) -> Result<BTreeSet<String>> {
+    let path = platform.write_spec("offers.yaml", yaml)?;
+    let plan: PlanView = platform.cli.json(&["plan", &path.to_string_lossy()])?;
+    ensure!(plan.changes.is_empty(), "{:?}", plan.changes);
+    let lines = plan.sections.iter().filter(|it| it.code == "newer-defaults").flat_map(|it| &it.lines);
+    Ok(lines.filter_map(|line| Some(line.split_once(':')?.0.to_owned())).collect())
+}
+
+/// The services still run the versions of 0.1, and take the offered fixes under writes.
+fn take_newer_defaults(platform: &Platform) -> Result<Value> {
+    let old = spec(platform)?;
+    let (mut new, _) = muster_spec::parse_document::<Value>(&old).ok().context("invalid YAML")?;
+    let offers = offered(platform, &old)?;
+    let services = new["services"].as_object_mut().context("no services")?;
+    ensure!(offers.iter().eq(services.keys().collect::<BTreeSet<_>>()), "offered for {offers:?}");
+    services.values_mut().for_each(|service| service["defaults"] = json!(2));
+    load(&platform.testbed, &["haproxy-3"])?;
+    let writers = writers(platform, platform.hosts()?.first().context("no host")?)?;
+    let path = platform.write_spec("newer.yaml", &new.to_string())?;
+    platform.cli.run(&["--yes", "apply", &path.to_string_lossy(), "--timeout", "15m"])?;
+    let status = wait_whole(platform)?;
+    let writes = end(writers, &[])?;
+    let engines = [("postgres", "postgres", "15"), ("mariadb", "mariadbd", "10.11"), ("redis", "redis-server", "7.0")];
+    for (kind, program, series) in engines {
+        for service in status.services.iter().filter(|service| service.kind.as_str() == kind) {
+            let release = version(platform, service, program)?;
+            let is_kept = release.contains(&format!("{series}.")) && service.version.as_deref() == Some(series);
+            ensure!(is_kept, "{} runs {release}, and status shows {:?}", service.name, service.version);
+        }
+    }
+    // The file without the setting keeps the generation that the services have now.
+    let left = offered(platform, &old)?;
+    ensure!(left.is_empty(), "still offered for {left:?}");
+    Ok(writes)
 }
 
 pub fn all_answer(platform: &Platform) -> Result<()> {

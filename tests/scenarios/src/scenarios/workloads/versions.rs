@@ -1,0 +1,85 @@
+//! Each current engine version is created, loses its primary and its primary's host, and is updated, under writes.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::clock::step;
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::all_engines::members::version;
+use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
+use crate::scenarios::postgres::drills;
+use crate::specs;
+
+const SERVICE: &str = "db";
+const SOON: Duration = Duration::from_secs(300);
+
+struct Engine {
+    /// Without `version` for the default one.
+    settings: &'static str,
+    version: &'static str,
+    program: &'static str,
+}
+
+const fn scenario(name: &'static str, act: fn(&Platform) -> Result<Value>) -> Scenario {
+    let what = "this version is created, loses its primary and then a host, and is updated; no acknowledged write is lost";
+    Scenario { name, what, runs: 3, in_ci: false, medians: &[], act }
+}
+
+pub const POSTGRES_17: &[Scenario] = &[scenario("version-postgres-17", |platform| {
+    run(platform, &Engine { settings: "kind: postgres", version: "17", program: "postgres" })
+})];
+pub const POSTGRES_18: &[Scenario] = &[scenario("version-postgres-18", |platform| {
+    run(platform, &Engine { settings: "kind: postgres, version: 18", version: "18", program: "postgres" })
+})];
+pub const MARIADB_11: &[Scenario] = &[scenario("version-mariadb-11", |platform| {
+    run(platform, &Engine { settings: "kind: mariadb", version: "11.8", program: "mariadbd" })
+})];
+pub const REDIS_8: &[Scenario] = &[scenario("version-redis-8", |platform| {
+    let settings = "kind: redis, mode: cluster, network: dbnet, tls: required";
+    run(platform, &Engine { settings, version: "8.0", program: "redis-server" })
+})];
+
+fn apply(platform: &Platform, engine: &Engine, memory: &str) -> Result<()> {
+    let service =
+        format!("  {SERVICE}: {{ {}, resources: {{ memory: {memory} }}, update: {{ soak: 1s }} }}\n", engine.settings);
+    platform.apply(&specs::platform(&platform.settings, &[service]))?;
+    wait_whole(platform).map(drop)
+}
+
+fn drill(platform: &Platform, fault: &str, options: &[&str], rto_max_ms: u64) -> Result<Value> {
+    let body = format!(
+        "target: leader\nfault: {fault}\nwrites_per_second: 50\nwarmup: 5s\nobserve: 180s\nthresholds: {{ lost: 0 }}\n"
+    );
+    let file = drills::file_for(platform, SERVICE, fault, &body)?;
+    let report: Value = platform.cli.json(&[&["--yes", "drill", "run", &file], options].concat())?;
+    wait_whole(platform)?;
+    drills::judge(&report, rto_max_ms, 150)
+}
+
+fn run(platform: &Platform, engine: &Engine) -> Result<Value> {
+    step("create", || apply(platform, engine, "512MiB"))?;
+    let created = platform.wait_healthy(SERVICE, SOON)?;
+    let release = version(platform, &created, engine.program)?;
+    ensure!(release.contains(&format!("{}.", engine.version)), "the members run {release}");
+    ensure!(created.version.as_deref() == Some(engine.version), "status shows {:?}", created.version);
+
+    let killed = step("the primary is killed", || drill(platform, "kill-container", &[], 20_000))?;
+    let testbed = platform.testbed.config().bin_dir.join("testbed");
+    let [cut, power] = ["kill", "start"].map(|verb| format!("{} {verb} {{host}}", testbed.display()));
+    let commands = ["--fault-command", &cut, "--undo-command", &power];
+    let lost = step("the primary's host is lost", || drill(platform, "kill-host", &commands, 60_000))?;
+
+    let before = platform.service(SERVICE)?.members;
+    let writers = writers(platform, platform.hosts()?.first().context("no host")?)?;
+    step("rolling update", || apply(platform, engine, "576MiB"))?;
+    let updated = end(writers, &[])?;
+    let after = platform.service(SERVICE)?.members;
+    let is_new = after.iter().zip(&before).all(|(now, was)| now.running_since > was.running_since);
+    ensure!(is_new, "not every member was restarted: {before:?} became {after:?}");
+
+    platform.cli.run(&["--yes", "service", "remove", SERVICE, "--destroy-data"])?;
+    Ok(json!({ "release": release, "primary_killed": killed, "host_lost": lost, "update": updated[SERVICE] }))
+}
