@@ -100,6 +100,14 @@ local function end_sessions(backend, server, why)
   end
 end
 
+local function admit(handle, admitted)
+  handle:set_weight(admitted and "1" or "0")
+  -- A new weight does not make a server take requests from the queue, but setting its limit does.
+  if admitted and handle:get_maxconn() > 0 then
+    handle:set_maxconn(tostring(handle:get_maxconn()))
+  end
+end
+
 -- Applies what the checks of `checked` found to `backend`, which is the same one or tracks it.
 local function enforce(backend, checked, now)
   backend.available, backend.stalled = false, false
@@ -111,7 +119,7 @@ local function enforce(backend, checked, now)
     end
     local admitted = (seen.up and not server.verdict) or false
     if admitted ~= server.admitted then
-      server.handle:set_weight(admitted and "1" or "0")
+      admit(server.handle, admitted)
     end
     server.admitted, server.was_admitted = admitted, admitted or server.was_admitted
     backend.available = backend.available or admitted
