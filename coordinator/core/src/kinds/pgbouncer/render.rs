@@ -101,7 +101,7 @@ fn config(settings: &Settings) -> String {
         // hba.conf enforces `tls: required`, except for the health check.
         Tls::Optional | Tls::Required => format!(
             "client_tls_sslmode = allow\nclient_tls_cert_file = {file}\nclient_tls_key_file = {file}\n\
-             server_tls_sslmode = verify-full\nserver_tls_ca_file = {ca}"
+             client_tls_ca_file = {ca}\nserver_tls_sslmode = verify-full\nserver_tls_ca_file = {ca}"
         ),
     };
     let mode = match settings.pool.mode {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use muster_model::view::MemberView;
 use serde_json::{Value, json};
 
@@ -111,16 +111,24 @@ fn pool(platform: &Platform) -> Result<String> {
     let old = password()?;
     platform.cli.run(&["--yes", "secret", "rotate", "db/user-app"])?;
     ensure!(password()? != old, "the password is unchanged");
+    let update = "psql -XAtq -h /tmp -c \"ALTER SUBSCRIPTION reports CONNECTION '$(cat /muster/db/url)'\"";
+    shell(platform, "subscriber/1", update, "")?;
     insert_and_compare(platform)
 }
 
-fn kill_primary(platform: &Platform) -> Result<()> {
+/// Runs a script in the primary, kills it, and waits for recovery. False if it was restarted in place.
+fn kill_primary(platform: &Platform, script: &str) -> Result<bool> {
+    platform.wait_healthy("db", SOON)?;
     let (member, host) = platform.leader("db")?;
-    host.docker(&["kill", &container(&host, &member)?], SOON)?;
-    wait("another primary", SOON, || {
-        ensure!(platform.leader("db")?.0.slot != member.slot, "{} is still the primary", member.slot);
+    let id = container(&host, &member)?;
+    host.docker(&["exec", &id, "sh", "-c", script], SOON)?;
+    host.docker(&["kill", &id], SOON)?;
+    let has_replica = "SELECT 1 FROM pg_stat_replication HAVING count(*) > 0";
+    wait("a primary with a replica", SOON, || {
+        ensure!(owner(platform, "url", has_replica)? == "1", "no replica");
         Ok(())
-    })
+    })?;
+    Ok(with_role(platform, "leader")?.slot != member.slot)
 }
 
 /// The promoted replica is newer than the slot's position, so it must have been given older WAL.
@@ -131,22 +139,23 @@ fn behind(platform: &Platform) -> Result<String> {
         let standby = with_role(platform, "sync_standby")?;
         platform.cli.run(&["--yes", "service", "replace", &standby.slot.to_string()])?;
     }
-    platform.wait_healthy("db", SOON)?;
-    kill_primary(platform)?;
+    ensure!(kill_primary(platform, "true")?, "there was no failover");
     subscriber(platform, "ALTER SUBSCRIPTION reports ENABLE")?;
     insert_and_compare(platform)
 }
 
 /// The primary dies with a commit that no replica has. A subscriber that got it would skip the next commits.
 fn ahead(platform: &Platform) -> Result<String> {
-    let primary = with_role(platform, "leader")?;
-    let script = "psql -XAtq -h /run/postgresql -c \"$1\" | while read -r pid; do kill -STOP $pid; done; \
-                  timeout 1.5 psql -X -h /run/postgresql app -c 'INSERT INTO orders SELECT FROM generate_series(1, 9999)'; \
-                  exit 0";
-    let senders = "SELECT pid FROM pg_stat_replication WHERE usename = 'muster_replication'";
-    shell(platform, &primary.slot.to_string(), script, senders)?;
-    kill_primary(platform)?;
-    insert_and_compare(platform)
+    let script = "export PGHOST=/run/postgresql; \
+                  kill -STOP $(psql -XAtc \"SELECT pid FROM pg_stat_replication WHERE usename = 'muster_replication'\") || exit; \
+                  timeout 1.5 psql -X app -c 'INSERT INTO orders SELECT FROM generate_series(1, 9999)'; [ $? = 124 ]";
+    // On a slow machine the standby disconnects first, and the primary is then restarted in place.
+    for _ in 0..3 {
+        if kill_primary(platform, script)? {
+            return insert_and_compare(platform);
+        }
+    }
+    bail!("there was no failover")
 }
 
 fn paused_replay(platform: &Platform) -> Result<()> {
