@@ -69,7 +69,7 @@ impl Parameters {
             return Err(refusal("invalid parameter name", "use a-z, 0-9, `-`, `_` and `.`"));
         }
         if let Some(instead) = parameter_names::managed(name) {
-            return Err(refusal("is managed by Muster", instead));
+            return Err(refusal(&format!("`{name}` is managed by Muster"), instead));
         }
         if let Some((_, values, _)) = LIVE.iter().find(|(known, ..)| *known == name) {
             self.live.insert(name.to_owned(), checked(*values, value)?);

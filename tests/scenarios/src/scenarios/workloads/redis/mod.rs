@@ -39,7 +39,7 @@ services:
   cache:
     kind: redis
     mode: replicated
-    parameters: {{ {parameters} }}
+    parameters: {{ maxclients: 100{parameters} }}
     users:
       - {{ name: app, commands: [flushdb] }}
       - {{ name: reports, read_only: true, keys: ['report:*'] }}
@@ -124,11 +124,10 @@ fn scripts(platform: &Platform, cache: &Tunnel) -> Result<()> {
     let (mut runner, mut idle, mut subscriber) = (cache.session()?, cache.session()?, cache.session()?);
     subscriber.expect(&[("SUBSCRIBE news", "subscribe news 1")])?;
     let (slot, operations_before) = (primary(platform)?.slot, operations(platform)?);
-    for seconds in [3, 8] {
-        runner.send(&format!(
-            "EVAL \"local function now() local t = redis.call('TIME') return t[1] + t[2] / 1e6 end \
-             local stop = now() + {seconds} while now() < stop do end return 'done'\" 0"
-        ))?;
+    // Redis 8 freezes TIME until a script is reported as busy, but the replica's lag follows the clock in whole seconds.
+    let lag = "tonumber(redis.call('INFO', 'replication'):match('lag=(%d+)'))";
+    for (seconds, clock, ticks) in [(3, lag, 4), (8, "redis.call('TIME')[1] + 0", 9)] {
+        runner.send(&format!("EVAL \"local stop = {clock} + {ticks} while {clock} < stop do end return 'done'\" 0"))?;
         sleep(Duration::from_millis(500));
         idle.send("PING")?;
         let (start, mut named) = (Instant::now(), false);
@@ -152,9 +151,9 @@ fn scripts(platform: &Platform, cache: &Tunnel) -> Result<()> {
 fn parameters(platform: &Platform, cache: &Tunnel) -> Result<()> {
     let (mut writer, mut subscriber) = (cache.session()?, cache.session()?);
     subscriber.expect(&[("SUBSCRIBE __keyevent@0__:expired", "subscribe")])?;
-    let refused = platform.apply(&spec(platform, "appendonly: false")).err().context("`appendonly` was accepted")?;
+    let refused = platform.apply(&spec(platform, ", appendonly: false")).err().context("`appendonly` was accepted")?;
     ensure!(refused.to_string().contains("is managed by Muster"), "{refused}");
-    platform.apply(&spec(platform, "notify-keyspace-events: Ex, maxclients: 100"))?;
+    platform.apply(&spec(platform, ", notify-keyspace-events: Ex"))?;
     writer.expect(&[("SET session 1 PX 50", "OK")])?;
     let event = subscriber.reply()?;
     ensure!(event == "message __keyevent@0__:expired session", "{event}");
@@ -183,11 +182,10 @@ fn slow_subscribers(cache: &Tunnel) -> Result<()> {
 }
 
 fn connections(platform: &Platform, cache: &Tunnel) -> Result<()> {
-    primary(platform)?;
     let operations_before = operations(platform)?;
     let mut session = cache.session()?;
-    // The proxies' and the agent's checks take and free connections too, so the last ones need several attempts.
     let direct = format!("cache/{}", primary(platform)?.slot.index);
+    // Health checks take and free connections too, so the last ones need several attempts.
     let hold = "for i in $(seq 110); do exec {fd}<>/dev/tcp/127.0.0.1/6379; done; \
                 for i in $(seq 100); do exec {fd}<>/dev/tcp/127.0.0.1/6379; sleep 0.25; done";
     let mut holder = platform.cli.command(&["exec", &direct, "--", "bash", "-c", hold]).spawn()?;
