@@ -72,6 +72,15 @@ pub fn shm_bytes(spec: &ServiceSpec, settings: &Settings) -> u64 {
     settings.shm_size.unwrap_or(if settings.defaults >= Defaults::V2 { first.max(left) } else { first })
 }
 
+/// Lines for the member's own parameters in `patroni.yml`, which take precedence over the dynamic ones. A container with a
+/// new memory limit then starts with the matching buffers, and needs no second restart.
+pub fn local_parameters(spec: &ServiceSpec, settings: &Settings) -> String {
+    if settings.defaults < Defaults::V2 || settings.parameters.contains_key("shared_buffers") {
+        return String::new();
+    }
+    format!("\n    shared_buffers: {}MB", Budget::of(spec, settings).shared_buffers() / MIB)
+}
+
 /// Settings with which the kernel is likely to kill a backend, which ends all sessions.
 pub fn warnings(spec: &ServiceSpec, settings: &Settings) -> Vec<String> {
     let budget = Budget::of(spec, settings);

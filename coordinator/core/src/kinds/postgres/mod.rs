@@ -277,7 +277,7 @@ impl Configurable for Postgres {
             "proxies keep the sessions of a slow or lagging member, and follow `max_connections`",
             "parallel queries may use all memory that `shared_buffers` leaves",
             "the WAL kept for replicas grows with the disk, and copies get longer timeouts",
-            "database owners own their extensions, and can create `vector` and `pg_stat_statements`",
+            "database owners own their extensions, and users can be given rights such as `createdb`",
         ])
     }
 

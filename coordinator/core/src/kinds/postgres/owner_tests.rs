@@ -134,6 +134,13 @@ fn shared_memory_is_what_the_buffers_leave() {
 }
 
 #[test]
+fn a_container_starts_with_the_buffers_of_its_own_memory_limit() {
+    let config = |fields: Value| postgres_ha(&with(fields)).render(0).files.remove(0).content;
+    assert!(config(json!({ "resources": { "memory": "2GiB" } })).contains("\n    shared_buffers: 512MB\n"));
+    assert!(!config(json!({ "parameters": { "shared_buffers": "64MB" } })).contains("\n    shared_buffers:"));
+}
+
+#[test]
 fn plan_warns_of_settings_that_do_not_fit_into_the_memory() {
     let warnings = |memory: &str, parameters: Value| {
         Postgres.warnings(&spec(&with(json!({ "resources": { "memory": memory }, "parameters": parameters })))).concat()

@@ -230,7 +230,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         // A single member has the only copy there is.
         .replace("@RECLONE@", if settings.mode == Mode::Ha { "true" } else { "false" })
         .replace("@TAGS@", if context.newcomer { "\ntags:\n  nofailover: true" } else { "" })
-        .replace("@TLS@", &server_tls(settings))
+        .replace("@TLS@", &(server_tls(settings) + &memory::local_parameters(context.spec, settings)))
         .replace("@HBA@", &hba(context, settings))
         // It has the operator's texts: last, so that what looks like a place of the template in them stays a text.
         .replace("@BOOTSTRAP@", &bootstrap(context, settings))

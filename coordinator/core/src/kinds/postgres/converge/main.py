@@ -12,7 +12,16 @@ import time
 import converge_databases as databases
 import converge_extensions as extensions
 import converge_roles as roles
-from converge_common import Connection, Entry, Problems, Refused, base, connect, psycopg, value
+from converge_common import (
+    Connection,
+    Entry,
+    Problems,
+    Refused,
+    base,
+    connect,
+    psycopg,
+    value,
+)
 
 
 def accounts(db: Connection, wanted: Entry, problems: Problems) -> None:
