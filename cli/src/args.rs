@@ -33,7 +33,7 @@ pub use conn::{ConnArgs, ConnFormat, LoginArgs, TunnelArgs};
 pub use drill::{DrillArgs, DrillCommand};
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
 pub use image::{BuildArgs, ImageCommand, PushArgs, RegistryCommand};
-pub use import::{ComposeArgs, ImportCommand};
+pub use import::{ComposeArgs, ImportCommand, RdbArgs};
 pub use init::{InitArgs, Part, Profile};
 pub use logs::LogsArgs;
 pub use net::NetCommand;
@@ -53,7 +53,7 @@ Usage: muster [OPTIONS] COMMAND
 Define
   platform     Create a platform from empty servers, over SSH
   init         Print a commented spec to start from
-  import       Print a spec for a Docker Compose project
+  import       Convert a Docker Compose project or a Redis dump
   catalog      List or describe the programs that a spec can name as a kind
   plan         Show what a spec would change, without changing anything
   apply        Apply a spec and wait until all services are healthy
@@ -158,7 +158,7 @@ pub enum Command {
     Platform(PlatformCommand),
     /// Print a commented spec to start from
     Init(InitArgs),
-    /// Print a spec for a Docker Compose project
+    /// Convert a Docker Compose project or a Redis dump
     #[command(subcommand)]
     Import(ImportCommand),
     /// List and describe the programs of the catalog

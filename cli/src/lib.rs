@@ -21,6 +21,7 @@ pub mod pages;
 pub mod profiles;
 mod progress;
 pub mod provision;
+mod rdb;
 mod shell;
 pub mod spec_file;
 pub mod terminal;

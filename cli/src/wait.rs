@@ -10,7 +10,8 @@ use muster_model::ids::{LogIndex, Name, OperationId};
 use muster_model::reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{
-    EventView, HealthWord, MemberFailure, MemberView, OperationState, OperationView, PlatformView, ServiceView,
+    EventView, HealthWord, MemberFailure, MemberView, OperationState, OperationView, PlatformView,
+    ServiceView,
 };
 use muster_proto::control::{EventsRequest, OperationsRequest};
 
@@ -192,7 +193,8 @@ pub async fn settled(
 fn with_failure(operation: &OperationView, view: &PlatformView) -> OperationView {
     let family = view.services.iter().filter(|one| root(&one.name, &view.services) == &operation.service);
     let mut failing = family.flat_map(|one| &one.members).filter(|member| !member.ready);
-    let present = failing.find_map(|it| Some(MemberFailure { slot: it.slot.clone(), failure: it.failure.clone()? }));
+    let present =
+        failing.find_map(|it| Some(MemberFailure { slot: it.slot.clone(), failure: it.failure.clone()? }));
     OperationView { failure: operation.failure.clone().or(present), ..operation.clone() }
 }
 
@@ -328,7 +330,8 @@ fn judge_last(mut ended: Vec<OperationView>) -> Result<()> {
     for name in ended.iter().map(|one| &one.service).collect::<BTreeSet<_>>() {
         let newest_first = || ended.iter().rev().filter(|one| one.service == *name);
         // Restarts can follow a rollback, and mend nothing.
-        let decisive = newest_first().find(|one| one.kind == "update" || one.state == OperationState::RolledBack);
+        let decisive =
+            newest_first().find(|one| one.kind == "update" || one.state == OperationState::RolledBack);
         decisive.filter(|one| one.state == OperationState::RolledBack).map_or(Ok(()), judge)?;
         newest_first().next().map_or(Ok(()), judge)?;
     }

@@ -19,9 +19,12 @@ pub fn limit() -> Ulimit {
 /// A container fails to start with a limit that root cannot set, as in an unprivileged system container. The agent runs as
 /// root too, so it tries the limit on itself.
 fn allowed() -> u64 {
-    let kernel = std::fs::read_to_string("/proc/sys/fs/nr_open").ok().and_then(|text| text.trim().parse().ok());
+    let kernel =
+        std::fs::read_to_string("/proc/sys/fs/nr_open").ok().and_then(|text| text.trim().parse().ok());
     let own = getrlimit(Resource::Nofile);
-    highest(kernel, own.maximum, |files| setrlimit(Resource::Nofile, Rlimit { maximum: Some(files), ..own }).is_ok())
+    highest(kernel, own.maximum, |files| {
+        setrlimit(Resource::Nofile, Rlimit { maximum: Some(files), ..own }).is_ok()
+    })
 }
 
 fn highest(kernel: Option<u64>, own_hard: Option<u64>, raise: impl FnOnce(u64) -> bool) -> u64 {

@@ -103,7 +103,9 @@ impl Failures {
     /// The log of the container was read, while it ran or after its exit.
     pub fn read(&mut self, running: bool, log: Vec<String>) {
         match (running, &mut self.failing, &mut self.exit) {
-            (true, Some(failing), _) if failing.is_read => (failing.is_read, failing.log) = (false, Some(log)),
+            (true, Some(failing), _) if failing.is_read => {
+                (failing.is_read, failing.log) = (false, Some(log))
+            }
             (false, _, Some(exit)) => exit.log = Some(log),
             _ => {}
         }
@@ -157,7 +159,8 @@ mod tests {
     fn the_log_of_a_container_that_stays_unready_is_read_less_and_less_often() {
         let mut failures = Failures::default();
         let mut fails = |second: &u64, probes: &[&str]| {
-            failures.running(Timestamp(second * 1_000), probes.iter().map(|name| (*name).to_owned()).collect())
+            failures
+                .running(Timestamp(second * 1_000), probes.iter().map(|name| (*name).to_owned()).collect())
         };
         let reads: Vec<u64> = (0..3_600).filter(|second| fails(second, &["write"])).collect();
         assert_eq!((&reads[..4], reads.len()), (&[8, 12, 18, 27][..], 17));

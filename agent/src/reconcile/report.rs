@@ -42,7 +42,10 @@ pub fn status(
                 successor: successor(member.member, container, steps),
                 finished: facts.ledger.runs.get(&member.member).and_then(RunRecord::finished),
                 hint: hint.map(|(_, hint)| hint.clone()),
-                failures: memory.zip(container).map(|(it, c)| it.failures.reported(&c.hash)).unwrap_or_default(),
+                failures: memory
+                    .zip(container)
+                    .map(|(it, c)| it.failures.reported(&c.hash))
+                    .unwrap_or_default(),
                 probes: probes(member.member),
             }
         })

@@ -8,8 +8,8 @@ use muster_model::observed::Refusal;
 use muster_model::plan::MemberPlan;
 use muster_runtime::simulated;
 
-use crate::container::{last_lines, profile};
 use crate::container::runtime::EngineError;
+use crate::container::{last_lines, profile};
 use crate::network;
 use crate::probes::action::{self, NotDone};
 use crate::probes::request;

@@ -17,6 +17,7 @@ mod host_add;
 mod image;
 mod image_build;
 mod import;
+mod import_rdb;
 mod init;
 mod logs;
 mod maintenance;

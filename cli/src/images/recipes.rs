@@ -50,7 +50,8 @@ macro_rules! recipe {
 }
 
 /// Every recipe.
-pub static ALL: LazyLock<Vec<Recipe>> = LazyLock::new(|| DIRECTORIES.iter().flat_map(Directory::recipes).collect());
+pub static ALL: LazyLock<Vec<Recipe>> =
+    LazyLock::new(|| DIRECTORIES.iter().flat_map(Directory::recipes).collect());
 
 static DIRECTORIES: &[Directory] = &[
     recipe!("busybox"),
@@ -107,7 +108,12 @@ impl Directory {
                 return Some(Recipe { name: self.name, image, defaults: Vec::new(), directory: self });
             }
             let mut words = line.strip_prefix(VARIANT_LINE)?.split(' ');
-            Some(Recipe { name: words.next()?, image: words.next()?, defaults: words.collect(), directory: self })
+            Some(Recipe {
+                name: words.next()?,
+                image: words.next()?,
+                defaults: words.collect(),
+                directory: self,
+            })
         })
     }
 }
@@ -125,7 +131,12 @@ impl Recipe {
             None if line.starts_with(IMAGE_LINE) => format!("{IMAGE_LINE}{}\n", self.image),
             None => format!("{line}\n"),
         };
-        self.directory.dockerfile.lines().filter(|line| !line.starts_with(VARIANT_LINE)).map(adapted).collect()
+        self.directory
+            .dockerfile
+            .lines()
+            .filter(|line| !line.starts_with(VARIANT_LINE))
+            .map(adapted)
+            .collect()
     }
 
     /// The `name:tag` of the result.
@@ -209,31 +220,48 @@ mod tests {
         assert_eq!(of_image(muster_core::kinds::WRITER_IMAGE).unwrap().name, WRITER);
         assert_eq!(of_image("docker.io/muster/postgres:15").unwrap().name, "postgres");
         assert!(of_image("muster/postgres:14").is_none() && of_image("postgres:15").is_none());
-        assert!(ALL.iter().all(|recipe| recipe.image().starts_with(&format!("muster/{}:", recipe.directory.name))));
+        assert!(
+            ALL.iter()
+                .all(|recipe| recipe.image().starts_with(&format!("muster/{}:", recipe.directory.name)))
+        );
     }
 
     #[test]
     fn every_version_has_a_recipe() {
         let engines = [("postgres", ""), ("mariadb", ""), ("redis", "redis"), ("redis", "valkey")];
         for (kind, flavour) in engines {
-            let spec = serde_json::from_value(serde_json::json!({ "kind": kind, "flavour": flavour })).unwrap();
+            let spec =
+                serde_json::from_value(serde_json::json!({ "kind": kind, "flavour": flavour })).unwrap();
             let kind = muster_core::kinds::kind(kind).unwrap().configurable().unwrap();
             for version in kind.versions(&spec).unwrap().all {
-                assert_eq!(of_image(version.image).map(Recipe::is_preview), Some(version.preview), "{version:?}");
+                assert_eq!(
+                    of_image(version.image).map(Recipe::is_preview),
+                    Some(version.preview),
+                    "{version:?}"
+                );
             }
         }
     }
 
     #[test]
     fn a_variant_differs_in_its_name_and_its_defaults() {
-        let (old, new) = (named("postgres").unwrap().dockerfile(), named("postgres-17").unwrap().dockerfile());
-        let changed: Vec<&str> = new.lines().zip(old.lines()).filter(|(a, b)| a != b).map(|(a, _)| a).collect();
-        let expected =
-            ["# image: muster/postgres:17", "ARG POSTGRES=17", "ARG BASE=${DEBIAN_13_IMAGE}", "ARG EXTRAS=yes"];
+        let (old, new) =
+            (named("postgres").unwrap().dockerfile(), named("postgres-17").unwrap().dockerfile());
+        let changed: Vec<&str> =
+            new.lines().zip(old.lines()).filter(|(a, b)| a != b).map(|(a, _)| a).collect();
+        let expected = [
+            "# image: muster/postgres:17",
+            "ARG POSTGRES=17",
+            "ARG BASE=${DEBIAN_13_IMAGE}",
+            "ARG EXTRAS=yes",
+        ];
         assert_eq!(changed, expected);
         for recipe in ALL.iter() {
             let text = recipe.dockerfile();
-            assert!(recipe.defaults.iter().all(|default| text.contains(&format!("ARG {default}\n"))), "{text}");
+            assert!(
+                recipe.defaults.iter().all(|default| text.contains(&format!("ARG {default}\n"))),
+                "{text}"
+            );
         }
     }
 

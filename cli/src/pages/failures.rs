@@ -56,6 +56,8 @@ mod tests {
         assert!(whole.contains(&format!("\nFailures\n{failing}\n")), "{whole}");
         let one = service(&view, &view.services[0], Paint::new(false));
         assert!(one.contains(failing), "{one}");
-        assert!(one.contains("pg-main/1: exited with code 137 (out of memory); restarted, and ready again\n"));
+        assert!(
+            one.contains("pg-main/1: exited with code 137 (out of memory); restarted, and ready again\n")
+        );
     }
 }

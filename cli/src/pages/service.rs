@@ -35,7 +35,8 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
         ));
         text.push_str(&members(&child.members, view.at, paint));
     }
-    let family = view.services.iter().filter(|it| it.name == one.name || it.owner.as_ref() == Some(&one.name));
+    let family =
+        view.services.iter().filter(|it| it.name == one.name || it.owner.as_ref() == Some(&one.name));
     section(&mut text, paint, "Failures", failures::of_members(family.flat_map(|it| &it.members)));
     let pending = one.pending.iter().map(|what| format!("pending: {}", clean(what)));
     section(&mut text, paint, "State", one.details.iter().map(|line| clean(line)).chain(pending));

@@ -100,7 +100,9 @@ impl<R: Read> Input<R> {
         match self.stored()? {
             Stored::Plain(bytes) => Ok(bytes.to_vec()),
             Stored::Integer(number) => Ok(number.to_string().into_bytes()),
-            Stored::Compressed { data, length } => decompress(data, length).context("invalid compressed string"),
+            Stored::Compressed { data, length } => {
+                decompress(data, length).context("invalid compressed string")
+            }
         }
     }
 }

@@ -47,14 +47,19 @@ pub struct Contents {
 ///
 /// # Errors
 /// The dump is damaged or unsupported, or `emit` fails. The checksum is at the end, so commands may have been emitted.
-pub fn convert(dump: impl Read, only: Option<u64>, mut emit: impl FnMut(&[u8]) -> Result<()>) -> Result<Contents> {
+pub fn convert(
+    dump: impl Read,
+    only: Option<u64>,
+    mut emit: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<Contents> {
     let mut input = Input::new(dump);
     let format = header(&mut input)?;
     let mut contents = Contents::default();
     let mut place = Place::default();
     loop {
         let start = input.position;
-        let record = record(&mut input, format, &mut place).with_context(|| format!("in the record at byte {start}"))?;
+        let record = record(&mut input, format, &mut place)
+            .with_context(|| format!("in the record at byte {start}"))?;
         match record {
             Record::End => return Ok(contents),
             Record::Other => {}
@@ -105,7 +110,11 @@ struct Place {
 
 enum Record {
     /// Its value is in [`Input::recent`]. The expiry is a Unix time in milliseconds.
-    Key { name: Vec<u8>, kind: u8, expiry: Option<i64> },
+    Key {
+        name: Vec<u8>,
+        kind: u8,
+        expiry: Option<i64>,
+    },
     Library(Vec<u8>),
     Other,
     End,

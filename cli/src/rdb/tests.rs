@@ -26,9 +26,11 @@ fn a_payload_is_what_dump_returns() {
 
 #[test]
 fn keys_keep_their_database_and_expiry() {
-    let file = dump(b"\xfe\x00\xfc\xe8\x03\0\0\0\0\0\0\x00\x01a\x01x\x00\xc1\x39\x30\x01y\xfe\x03\x00\x01c\x01z");
+    let file =
+        dump(b"\xfe\x00\xfc\xe8\x03\0\0\0\0\0\0\x00\x01a\x01x\x00\xc1\x39\x30\x01y\xfe\x03\x00\x01c\x01z");
     let value = |text: &[u8]| payload(0, text);
-    let first = [restore(0, b"a", Some(1_000), &value(b"\x01x")), restore(0, b"12345", None, &value(b"\x01y"))];
+    let first =
+        [restore(0, b"a", Some(1_000), &value(b"\x01x")), restore(0, b"12345", None, &value(b"\x01y"))];
     let all = commands(&file, None).unwrap();
     assert_eq!(all[..2], first);
     assert!(all[2].starts_with(b"*7\r\n$4\r\nEVAL\r\n"));

@@ -178,7 +178,10 @@ fn a_database_keeps_its_version_if_muster_has_it() {
         ("redis:8", json!("8.0"), None),
         ("valkey/valkey:8", json!("8.1"), None),
     ] {
-        let done = import(&[("compose.yaml", &format!("services:\n  db: {{ image: '{image}' }}\n"))], "compose.yaml");
+        let done = import(
+            &[("compose.yaml", &format!("services:\n  db: {{ image: '{image}' }}\n"))],
+            "compose.yaml",
+        );
         assert_eq!(done.at("db/version"), &version, "{image}");
         assert_eq!(done.at("db")["extensions"][0]["name"].as_str(), extension, "{image}");
     }

@@ -23,6 +23,24 @@ fn stored(yaml: &str) -> PlatformSpec {
     judge(yaml).unwrap_or_else(|found| panic!("{yaml}{found:?}")).spec
 }
 
+/// Adds the settings that every new service of an engine is stored with.
+fn add_pins(document: &mut Value) {
+    let Some(services) = document.get_mut("services").and_then(Value::as_object_mut) else { return };
+    for service in services.values_mut() {
+        let version = match service["kind"].as_str() {
+            Some("postgres") => Some("17"),
+            Some("mariadb") => Some("11.8"),
+            Some("redis") => Some("8.0"),
+            Some("s3") => None,
+            _ => continue,
+        };
+        service["defaults"] = json!(2);
+        if let Some(version) = version {
+            service["version"] = json!(version);
+        }
+    }
+}
+
 /// Kind, another spelling, and the canonical one.
 const SAME: &[(&str, &str, &str)] = &[
     ("", "mesh: {port: '51821', mtu: 1380.0}", "mesh: {port: 51821, mtu: 1380}"),
@@ -142,7 +160,8 @@ fn another_spelling_is_stored_like_the_canonical_one_and_fits_the_schema() {
     for (kind, other, canonical) in SAME {
         let (other, canonical) = (file(kind, other), file(kind, canonical));
         // Without any respelling, as a coordinator reads a stored spec.
-        let (document, _) = muster_spec::parse_document::<Value>(&canonical).unwrap();
+        let (mut document, _) = muster_spec::parse_document::<Value>(&canonical).unwrap();
+        add_pins(&mut document);
         let wanted: PlatformSpec = serde_json::from_value(document).unwrap();
         for yaml in [other, canonical] {
             match judge(&yaml) {
@@ -202,7 +221,8 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("redis", "shards: 010", "octal"),
     ("redis", "shards:", "has no value"),
     ("redis", "place: {hosts: 3}", "expected a list"),
-    ("postgres", "version: 16", "with `image`"),
+    ("postgres", "version: 16", "set `image`"),
+    ("nats", "version: 2", "with `image`"),
     ("postgres", "replicas: 3", "`members`"),
     ("postgres", "environment: {POSTGRES_USER: a}", "such as `users`"),
     ("postgres", "users:\n  - app\n  - Web", "invalid user name"),

@@ -6,10 +6,12 @@ use std::sync::{Mutex, PoisonError};
 use crate::run::Scenario;
 
 /// PostgreSQL, the demo application and the drills' writer.
-const COMMON: &[&str] = &["busybox", "etcd", "haproxy", "postgres", "writer"];
+const COMMON: &[&str] = &["busybox", "etcd", "haproxy-3", "postgres", "writer"];
 const OTHERS: &[&str] = &[
     "exporters",
+    "haproxy",
     "mariadb",
+    "mariadb-11",
     "mariadb-before",
     "mariadb-broken",
     "minio",
@@ -17,9 +19,12 @@ const OTHERS: &[&str] = &[
     "minio-next",
     "nats",
     "nats-exporter",
+    "pgbouncer",
+    "postgres-17",
     "postgres-before",
     "postgres-broken",
     "redis",
+    "redis-8",
     "redis-broken",
     "redis-next",
     "valkey",
@@ -35,17 +40,28 @@ const USES: &[(&str, &[&str])] = &[
     ("redis-broken-image", &["redis-broken"]),
     ("s3-", &["minio", "minio-next"]),
     ("s3-broken-image", &["minio-broken"]),
+    ("redis-workloads", &["haproxy-3", "redis-8"]),
+    ("logical-replication", &["pgbouncer", "postgres-17"]),
+    ("rejected-settings", &["mariadb-11", "postgres-17", "redis-next"]),
+    ("postgres-owner", &["postgres-17"]),
+    ("s3-owner", &["haproxy-3", "traefik"]),
+    ("pgbench-load", &["haproxy-3", "postgres-17"]),
+    ("sysbench-load", &["haproxy-3", "mariadb-11"]),
+    ("proxy-sessions-redis-postgres", &["drivers", "haproxy", "postgres-17", "redis-8"]),
+    ("proxy-sessions-mariadb-s3", &["drivers", "mariadb-11", "minio"]),
     ("s3-grow", &["rclone"]),
-    ("redis-grow", &["valkey"]),
+    ("redis-grow", &["redis-8", "valkey"]),
+    ("mariadb-grow", &["mariadb-11"]),
+    ("version-postgres-18", &["postgres-18"]),
     ("nats", &["nats"]),
     ("gateway", &["traefik"]),
-    ("sso", &["keycloak", "minio", "oauth2-proxy", "traefik"]),
+    ("sso", &["keycloak", "minio", "oauth2-proxy", "postgres-17", "traefik"]),
     (
         "profile-",
         &["alertmanager", "exporters", "grafana-stand-in", "jaeger", "keycloak", "minio", "node-exporter"],
     ),
-    ("profile-", &["oauth2-proxy", "prometheus", "redis", "traefik", "victoria-logs"]),
-    ("profile-ha", &["mariadb"]),
+    ("profile-", &["oauth2-proxy", "postgres-17", "prometheus", "redis-8", "traefik", "victoria-logs"]),
+    ("profile-ha", &["mariadb-11"]),
     ("profile-standard", &["jenkins-stand-in"]),
     ("drivers", &["drivers"]),
     ("logs", &["victoria-logs"]),
@@ -59,6 +75,7 @@ const USES: &[(&str, &[&str])] = &[
             "grafana-stand-in",
             "jaeger",
             "node-exporter",
+            "postgres-17",
             "prometheus",
             "traefik",
             "victoria-logs",
@@ -107,8 +124,13 @@ mod tests {
         let entries = ["deploy/images", "tests/images"].map(|dir| root.join(dir).read_dir().unwrap());
         let recipes =
             entries.into_iter().flatten().flatten().filter(|entry| entry.path().join("Dockerfile").exists());
-        let recipes: BTreeSet<String> =
-            recipes.map(|entry| entry.file_name().into_string().unwrap()).collect();
+        let with_variants = |entry: std::fs::DirEntry| {
+            let text = std::fs::read_to_string(entry.path().join("Dockerfile")).unwrap();
+            let variants =
+                text.lines().filter_map(|line| line.strip_prefix("# variant: ")?.split(' ').next());
+            variants.map(str::to_owned).chain(entry.file_name().into_string()).collect::<Vec<_>>()
+        };
+        let recipes: BTreeSet<String> = recipes.flat_map(with_variants).collect();
         let listed: Vec<_> =
             [COMMON, OTHERS].into_iter().chain(USES.iter().map(|(_, images)| *images)).flatten().collect();
         assert_eq!(recipes, listed.iter().map(|name| (**name).to_owned()).collect());

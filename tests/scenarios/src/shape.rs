@@ -20,6 +20,13 @@ use crate::run::Scenario;
 const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("down", "nothing of it is left"),
     ("monitoring", "its services stay, and Prometheus remembers the alerts"),
+    ("redis-workloads", "its services stay"),
+    ("logical-replication", "its services stay"),
+    ("proxy-sessions-redis-postgres", "its services stay"),
+    ("proxy-sessions-mariadb-s3", "its services stay"),
+    ("s3-owner", "its services stay"),
+    ("pgbench-load", "its services stay"),
+    ("sysbench-load", "its services stay"),
     ("profile-standard", "it has one host"),
     ("profile-ha", "its services stay"),
     ("postgres-hosts-lost", "it is taken down"),

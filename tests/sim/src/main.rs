@@ -95,7 +95,8 @@ fn main() -> ExitCode {
         _ if settings => muster_sim::settings::run(seed, !unguarded),
         _ => scenario::run(seed, plant),
     };
-    let flags = [(" --apps", apps), (" --growth", growth), (" --settings", settings), (" --unguarded", unguarded)];
+    let flags =
+        [(" --apps", apps), (" --growth", growth), (" --settings", settings), (" --unguarded", unguarded)];
     let flags: String = flags.into_iter().filter_map(|(flag, given)| given.then_some(flag)).collect();
     let (tally, failures) = run_all(&seeds, run, arguments.all);
     for (seed, failure) in &failures {

@@ -78,7 +78,8 @@ impl Run {
 
     fn meddle_under_faults(&mut self) -> Result<(), String> {
         let rng = &mut self.world.rng;
-        self.world.weather = Weather { lost: rng.below(200), doubled: rng.below(200), delay: rng.between(50, 1_000) };
+        self.world.weather =
+            Weather { lost: rng.below(200), doubled: rng.below(200), delay: rng.between(50, 1_000) };
         let (faults, meddling) = (self.world.rng.between(0, 100), self.world.rng.between(20, 120));
         self.apply(REJECTED);
         let end = self.world.now + FAULTS;
@@ -134,7 +135,8 @@ impl Run {
             "update": { "deadline": "30s", "soak": "1s", "on_failure": on_failure },
             "replace_after": if self.seed % 16 < 8 { "15s" } else { "15m" },
         });
-        let spec = json!({ "muster": 1, "platform": "demo", "services": { self.service().as_str(): service } });
+        let spec =
+            json!({ "muster": 1, "platform": "demo", "services": { self.service().as_str(): service } });
         self.world.apply_spec(serde_json::from_value::<PlatformSpec>(spec).expect("a literal spec"));
     }
 

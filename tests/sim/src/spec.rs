@@ -273,7 +273,8 @@ impl Platform {
     pub fn spec(&self, tag: &str, replicas: u32) -> PlatformSpec {
         let update = json!({ "deadline": "20s", "soak": "1s" });
         let mut services = Map::new();
-        let is_second = self.defaults == Generations::Second || self.defaults == Generations::Both && tag != "good-0";
+        let is_second =
+            self.defaults == Generations::Second || self.defaults == Generations::Both && tag != "good-0";
         let mut put = |service: &str, mut value: Value| {
             if is_second && value["kind"] != "app" && value["kind"] != "nats" {
                 value["defaults"] = json!(2);

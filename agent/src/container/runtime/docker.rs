@@ -421,7 +421,8 @@ fn kind_of(event: &EventMessage) -> Change {
         let code = actor.attributes.as_ref().and_then(|all| all.get("exitCode")?.parse().ok());
         return Change::Died { container: actor.id.clone().unwrap_or_default(), code: code.unwrap_or(-1) };
     }
-    if let Some(actor) = event.actor.as_ref().filter(|_| container && event.action.as_deref() == Some("oom")) {
+    if let Some(actor) = event.actor.as_ref().filter(|_| container && event.action.as_deref() == Some("oom"))
+    {
         return Change::OutOfMemory { container: actor.id.clone().unwrap_or_default() };
     }
     let network = event.typ == Some(EventMessageTypeEnum::NETWORK);

@@ -342,8 +342,9 @@ fn volumes(cx: &mut Context<'_>, service: &Node, database: &mut Database) {
             };
             let texts = scripts.iter().chain([&path]).filter_map(|script| input::read_text(script).ok());
             let created: Vec<String> = texts.flat_map(|text| extensions_in(&text)).collect();
-            let (known, missing): (Vec<_>, Vec<_>) =
-                created.into_iter().partition(|name| EXTENSIONS.contains(&name.as_str()) || database.extensions.contains(name));
+            let (known, missing): (Vec<_>, Vec<_>) = created
+                .into_iter()
+                .partition(|name| EXTENSIONS.contains(&name.as_str()) || database.extensions.contains(name));
             database.extensions.extend(known.into_iter().filter(|_| database.engine == Engine::Postgres));
             let mut message = format!(
                 "init scripts are not run. The users and databases that the apps name are created; run anything else once, through `muster tunnel {}`",

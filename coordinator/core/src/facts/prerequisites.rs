@@ -46,7 +46,11 @@ pub fn fallback_revision(state: &State, name: &Name) -> Option<Revision> {
     let cleared = cleared_revision(state, name).filter(|cleared| *cleared != service.revision)?;
     // A cold start stops all members of a database for a moment.
     let is_database = settings::check_of(service).is_some();
-    state.members.of(name).any(|(_, member)| member.started || is_database && member.has_data).then_some(cleared)
+    state
+        .members
+        .of(name)
+        .any(|(_, member)| member.started || is_database && member.has_data)
+        .then_some(cleared)
 }
 
 /// Whether nothing of the service runs, and nothing may start before the prerequisites are met.

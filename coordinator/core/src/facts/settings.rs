@@ -61,7 +61,9 @@ pub fn are_held(state: &State, name: &Name) -> bool {
 #[must_use]
 pub fn passed_before(service: &Service) -> bool {
     let is_same = |revision: &Revision| {
-        service.spec_at(*revision).is_some_and(|spec| *spec == service.spec && has_same_image(service, *revision, spec))
+        service
+            .spec_at(*revision)
+            .is_some_and(|spec| *spec == service.spec && has_same_image(service, *revision, spec))
     };
     service.rolled_back == Some(service.revision) && service.cleared.iter().any(is_same)
 }
@@ -76,7 +78,11 @@ pub fn is_rejected(service: &Service, revision: Revision) -> bool {
 /// The value of [`UNCONFIRMED`], unless it is empty or an operator has cancelled the update.
 #[must_use]
 pub fn unconfirmed(service: &Service) -> Option<&str> {
-    service.records.get(UNCONFIRMED).map(String::as_str).filter(|value| !value.is_empty() && !service.is_held())
+    service
+        .records
+        .get(UNCONFIRMED)
+        .map(String::as_str)
+        .filter(|value| !value.is_empty() && !service.is_held())
 }
 
 /// The slots that the platform is still going to restart for a change of shared settings.

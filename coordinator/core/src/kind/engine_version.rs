@@ -93,7 +93,11 @@ impl Versions {
                 self.engine,
                 tag(&image)
             );
-            fields.problem(KEY, message, "remove `version` to follow the tag, or use an image of that version");
+            fields.problem(
+                KEY,
+                message,
+                "remove `version` to follow the tag, or use an image of that version",
+            );
         }
         let named = Reference::parse(&image);
         let is_ours = self.all.iter().any(|version| {
@@ -170,7 +174,8 @@ mod tests {
     fn read(settings: &Value) -> (Engine, String) {
         let mut fields = Fields::new(settings.as_object().unwrap());
         let engine = THING.read(&mut fields);
-        let problems = fields.finish().into_iter().map(|it| format!("{}: {}; {}", it.path, it.message, it.help));
+        let problems =
+            fields.finish().into_iter().map(|it| format!("{}: {}; {}", it.path, it.message, it.help));
         (engine, problems.collect())
     }
 
@@ -178,7 +183,10 @@ mod tests {
     fn a_version_is_accepted_as_people_type_it() {
         for written in [json!(8), json!(8.0), json!("8"), json!("8.0")] {
             let (engine, problems) = read(&json!({ "version": written }));
-            assert_eq!((engine.image.as_str(), engine.is_ours, problems.as_str()), ("muster/thing:8.0", true, ""));
+            assert_eq!(
+                (engine.image.as_str(), engine.is_ours, problems.as_str()),
+                ("muster/thing:8.0", true, "")
+            );
         }
         assert_eq!(read(&json!({})).0.image, "muster/thing:7.0");
     }

@@ -6,6 +6,7 @@
 //! A kind chooses no hosts. All methods are pure: the same facts give the same result on every coordinator.
 
 pub(crate) mod accounts;
+pub mod check;
 pub(crate) mod claims;
 mod configurable;
 pub mod connection;
@@ -27,6 +28,7 @@ pub(crate) mod parts;
 mod policy;
 pub mod prerequisites;
 mod procedure;
+pub(crate) mod progress;
 mod provider;
 pub mod publish;
 pub(crate) mod quorum;
@@ -144,6 +146,11 @@ pub trait Kind: Lifecycle {
 
     /// Derives a member's role and readiness from its container state and probe results.
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed;
+
+    /// Completes a new observation from the last one, for a member that responds but cannot report its role at present.
+    fn carry_over(&self, _last: &Observed, new: Observed) -> Observed {
+        new
+    }
 
     /// The health of the service, and the reasons if it is not healthy.
     fn health(&self, service: &ServiceFacts<'_>) -> Health;

@@ -15,6 +15,7 @@ mod injection;
 mod job;
 mod mariadb;
 mod nats;
+mod pgbouncer;
 mod postgres;
 mod redis;
 mod s3;
@@ -27,7 +28,7 @@ pub use writer::IMAGE as WRITER_IMAGE;
 use crate::kind::Kind;
 
 /// Every kind, by name.
-pub static ALL: [&dyn Kind; 17] = [
+pub static ALL: [&dyn Kind; 18] = [
     &app::App,
     &catalog::Catalog,
     &etcd::Etcd,
@@ -40,6 +41,7 @@ pub static ALL: [&dyn Kind; 17] = [
     &mariadb::router::MAXSCALE,
     &mariadb::router::PROXYSQL,
     &nats::Nats,
+    &pgbouncer::Pgbouncer,
     &postgres::Postgres,
     &redis::Redis,
     &s3::S3,

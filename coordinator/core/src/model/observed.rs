@@ -76,7 +76,12 @@ impl Observed {
     #[must_use]
     pub fn untyped(&self) -> Self {
         let detail = self.flags.as_ref().map(|flags| compat::member::detail(&self.detail, flags));
-        Self { detail: detail.unwrap_or_else(|| self.detail.clone()), flags: None, failure: None, ..self.clone() }
+        Self {
+            detail: detail.unwrap_or_else(|| self.detail.clone()),
+            flags: None,
+            failure: None,
+            ..self.clone()
+        }
     }
 
     /// Whether everything that decisions read is the same.

@@ -46,7 +46,8 @@ mod tests {
 
     fn status(state: ContainerState, line: &str) -> MemberStatus {
         let exited = FailureCause::Exited { exit_code: 137, out_of_memory: true };
-        let failures = [exited, FailureCause::NotReady].map(|cause| Failure { cause, log: vec![line.to_owned()] });
+        let failures =
+            [exited, FailureCause::NotReady].map(|cause| Failure { cause, log: vec![line.to_owned()] });
         let container_hash = "hash".to_owned();
         MemberStatus { state, container_hash, failures: failures.to_vec(), ..running("web", 1, 1, &[]) }
     }
@@ -68,7 +69,9 @@ mod tests {
     #[test]
     fn failing_health_checks_count_only_while_the_kind_finds_the_member_not_ready() {
         let status = status(running("web", 1, 1, &[]).state, "line");
-        let cause = |ready| with_failure(Observed { ready, ..observed(&status) }, &status, None).failure.unwrap().cause;
+        let cause = |ready| {
+            with_failure(Observed { ready, ..observed(&status) }, &status, None).failure.unwrap().cause
+        };
         assert_eq!(cause(false), FailureCause::NotReady);
         assert!(matches!(cause(true), FailureCause::Exited { .. }));
     }

@@ -83,7 +83,8 @@ fn observation(state: &State, id: &HostId, report: &Report) -> Option<Command> {
             let row = state.members.get(&status.member)?;
             let seen = interpret(state, row, status, report.engine.answering)?;
             // A coordinator of 0.1 would not store it.
-            let seen = if state.pins_images() { with_failure(seen, status, row.observed.as_ref()) } else { seen };
+            let seen =
+                if state.pins_images() { with_failure(seen, status, row.observed.as_ref()) } else { seen };
             let changed = !row.observed.as_ref().is_some_and(|stored| stored.is_same(&seen))
                 || confirms(state, row, report.generation);
             changed.then_some((status.member, Some(seen)))

@@ -45,8 +45,9 @@ pub(super) fn version(spec: &ServiceSpec) -> Option<String> {
 pub(super) fn details(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let preview = engine(spec).filter(|(_, engine)| is_preview(engine));
     let preview = preview.map(|_| format!("this version is a preview: {PREVIEW}"));
-    let older = has_older_defaults(spec)
-        .then(|| "it has the defaults of Muster 0.1; `muster plan` lists what `defaults: 2` fixes".to_owned());
+    let older = has_older_defaults(spec).then(|| {
+        "it has the defaults of Muster 0.1; `muster plan` lists what `defaults: 2` fixes".to_owned()
+    });
     preview.into_iter().chain(older)
 }
 
@@ -117,7 +118,8 @@ fn cost(after: &State, taken: &State, name: &Name) -> String {
         member.pending.as_ref().or(member.rendering.as_ref()).map(|it| it.container_hash.clone())
     };
     let restarted = after.members.iter().filter(|(id, member)| {
-        after.root(&member.slot.service) == name && taken.members.get(id).and_then(container) != container(member)
+        after.root(&member.slot.service) == name
+            && taken.members.get(id).and_then(container) != container(member)
     });
     let services: BTreeSet<&str> = restarted.map(|(_, member)| member.slot.service.as_str()).collect();
     let list = services.iter().copied().collect::<Vec<_>>().join(", ");
@@ -158,7 +160,8 @@ pub(super) fn leaves_unknown_version(
         spec.settings.insert("image".to_owned(), format!("engine:{release}").into());
         spec
     };
-    let path = if image(written).is_some_and(|it| versions.is_in_tag(it)) { "image" } else { engine_version::KEY };
+    let path =
+        if image(written).is_some_and(|it| versions.is_in_tag(it)) { "image" } else { engine_version::KEY };
     let kind = kind_of(row)?;
     let refused = reported.iter().find_map(|reported| {
         let release = reported.split(|c: char| !c.is_ascii_digit() && c != '.').next()?;

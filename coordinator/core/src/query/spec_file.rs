@@ -70,7 +70,8 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
         return Err(found);
     }
     let pins = Pins { present: options.present, upgrading: options.upgrading };
-    let expand = |parsed| wiring::expand(parsed, &library, &|name, kind| schema_of(&library, name, kind), pins);
+    let expand =
+        |parsed| wiring::expand(parsed, &library, &|name, kind| schema_of(&library, name, kind), pins);
     if let Some(phase) = options.supplied.and_then(|supplied| supplied.phase) {
         let deferred = phases::deferred(&expand(parsed.clone())?.spec, options.present, phase);
         parsed.spec.services.retain(|name, _| !deferred.contains_key(name));

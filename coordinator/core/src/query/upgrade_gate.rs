@@ -100,14 +100,18 @@ fn first_new(service: &ServiceSpec) -> Option<String> {
             "env" | "files" if has_reference(service, value) => false,
             _ if is_app => APP.get(key).is_some_and(|shape| fits(value, shape)),
             _ if !was_known(service.kind.as_str(), key, value) => false,
-            "extensions" => value.as_array().into_iter().flatten().all(|extension| {
-                EXTENSIONS.split(' ').any(|known| extension["name"] == known)
-            }),
+            "extensions" => value
+                .as_array()
+                .into_iter()
+                .flatten()
+                .all(|extension| EXTENSIONS.split(' ').any(|known| extension["name"] == known)),
             "parameters" => value.as_object().into_iter().flatten().all(|(name, _)| {
                 let name = name.to_ascii_lowercase();
                 name != "wal_level" && !name.starts_with("wsrep")
             }),
-            "eviction" => !matches!(value.as_str(), Some("volatile-lfu" | "allkeys-random" | "volatile-random")),
+            "eviction" => {
+                !matches!(value.as_str(), Some("volatile-lfu" | "allkeys-random" | "volatile-random"))
+            }
             "gcache" | "maxmemory" | "storage" => fits(value, &"SIZE".into()),
             "node_timeout" => fits(value, &"DURATION".into()),
             _ => true,
@@ -120,7 +124,8 @@ fn first_new(service: &ServiceSpec) -> Option<String> {
 fn was_known(kind: &str, key: &str, value: &Value) -> bool {
     let own = ENGINES.iter().filter(|(name, _)| *name == kind).flat_map(|(_, paths)| paths.split(' '));
     let paths: Vec<&str> = own.chain(EVERY_ENGINE.split(' ')).collect();
-    let fields: Vec<&str> = paths.iter().filter_map(|path| path.strip_prefix(key)?.strip_prefix('.')).collect();
+    let fields: Vec<&str> =
+        paths.iter().filter_map(|path| path.strip_prefix(key)?.strip_prefix('.')).collect();
     let is_old = |entry: &Value| {
         entry.as_object().is_some_and(|entry| entry.keys().all(|field| fields.contains(&field.as_str())))
     };

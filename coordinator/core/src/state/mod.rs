@@ -37,8 +37,8 @@ pub use job::{JobChange, JobResult, JobRun, JobState, NextRun, RunEnd, Trigger};
 pub use member::{Drain, DrainChange, Member, Phase, Rendering, Start};
 pub use members::Members;
 pub use operation::{
-    ATTEMPTS_MAX, DrillReport, NeedsOperator, OPERATIONS_KEPT, Operation, OperationKind, Outcome, Step,
-    TaskRow,
+    ATTEMPTS_MAX, DrillReport, FAILURE_KEY, NeedsOperator, OPERATIONS_KEPT, Operation, OperationKind,
+    Outcome, Step, TaskRow,
 };
 pub use pins::{PinRow, Pins};
 pub use primaries::{Primaries, PrimaryChange};

@@ -82,7 +82,10 @@ fn a_new_service_gets_the_default_version_and_the_newest_defaults() {
 #[test]
 fn a_plan_names_new_versions_and_labels_the_preview() {
     let mut world = upgraded(World::new(3));
-    let plan = apply(&mut world, "auth: { kind: keycloak, host: a.example }\n  edge: { kind: gateway }\n  next: { kind: postgres, version: 18 }");
+    let plan = apply(
+        &mut world,
+        "auth: { kind: keycloak, host: a.example }\n  edge: { kind: gateway }\n  next: { kind: postgres, version: 18 }",
+    );
     assert_eq!(section(&plan, "versions"), ["auth-db: PostgreSQL 17", "next: PostgreSQL 18 (preview)"]);
     assert!(plan.warnings.iter().any(|line| line.starts_with("next: PostgreSQL 18 is a preview")));
     assert_eq!(stored(&world, "auth-db"), json!(["17", 2]));
@@ -100,7 +103,10 @@ fn a_service_of_0_1_is_unchanged_until_it_takes_the_offer() {
     let plan = apply(&mut world, "pg-main: { kind: postgres, mode: ha }");
     assert_eq!((&plan.changes, stored(&world, "pg-main")), (&Vec::new(), json!([null, null])));
     let offer = section(&plan, "newer-defaults");
-    assert!(offer[0].starts_with("pg-main: `defaults: 2` restarts the members of pg-main") && offer.len() > 1, "{offer:?}");
+    assert!(
+        offer[0].starts_with("pg-main: `defaults: 2` restarts the members of pg-main") && offer.len() > 1,
+        "{offer:?}"
+    );
 
     let plan = apply(&mut world, "pg-main: { kind: postgres, mode: ha, defaults: 2 }");
     assert_eq!((plan.changes.len(), section(&plan, "newer-defaults")), (1, Vec::new()));
@@ -126,7 +132,9 @@ fn removing_version_or_image_keeps_the_version() {
 
 #[test]
 fn another_major_version_is_refused() {
-    for (before, after) in [("mode: ha", "version: 18"), ("version: 15", "version: 17"), ("image: 'acme/pg:16'", "mode: ha")] {
+    for (before, after) in
+        [("mode: ha", "version: 18"), ("version: 15", "version: 17"), ("image: 'acme/pg:16'", "mode: ha")]
+    {
         let mut world = with_database(upgraded(World::new(3)), before);
         let said = refusal(&mut world, &format!("pg-main: {{ kind: postgres, {after} }}"));
         assert!(said.contains("version: PostgreSQL") && said.contains("different major versions"), "{said}");
@@ -145,8 +153,12 @@ fn the_members_tell_the_version_that_a_tag_hides() {
         world
     };
     let (plain, stated) = ("pg-main: { kind: postgres }", "pg-main: { kind: postgres, version: 17 }");
-    assert!(refusal(&mut reporting(Some("17.2")), plain).contains("17.2 and 15 are different major versions"));
-    assert!(refusal(&mut reporting(Some("16.4")), stated).contains("16.4 and 17 are different major versions"));
+    assert!(
+        refusal(&mut reporting(Some("17.2")), plain).contains("17.2 and 15 are different major versions")
+    );
+    assert!(
+        refusal(&mut reporting(Some("16.4")), stated).contains("16.4 and 17 are different major versions")
+    );
     assert_eq!(refusal(&mut reporting(Some("17.2")), stated), "");
     assert!(refusal(&mut reporting(None), plain).contains("its data is from acme/pg:stable"));
     assert_eq!(refusal(&mut reporting(None), stated), "");
@@ -156,7 +168,8 @@ fn the_members_tell_the_version_that_a_tag_hides() {
 fn an_image_that_a_command_sets_decides_the_version_only_if_its_tag_names_one() {
     let world = with_database(upgraded(World::new(3)), "mode: ha");
     let version = |image: &str| {
-        let spec = spec_file::with_setting(world.state.spec().unwrap(), &name("pg-main"), "image", image.into());
+        let spec =
+            spec_file::with_setting(world.state.spec().unwrap(), &name("pg-main"), "image", image.into());
         json!(spec.unwrap().spec.services[&name("pg-main")].settings.get("version"))
     };
     assert_eq!([version("acme/pg:stable"), version("acme/pg:17.3")], [json!("17"), json!(null)]);
@@ -179,7 +192,10 @@ fn what_0_1_would_misread_waits_for_format_3() {
         );
         let (world, Parsed { spec, places }) = (World::new(3), spec.unwrap());
         let found = crate::query::refusals::before(&world.state, &spec, &places);
-        assert!(found[0].message.starts_with(&format!("`{key}`, as written here, needs Muster 0.2.0")), "{found:?}");
+        assert!(
+            found[0].message.starts_with(&format!("`{key}`, as written here, needs Muster 0.2.0")),
+            "{found:?}"
+        );
     }
     let old = "it: { kind: postgres, users: [app], extensions: [pg_trgm], parameters: { work_mem: 8MB } }";
     assert_eq!(refusal(&mut World::new(3), old), "");

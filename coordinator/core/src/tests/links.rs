@@ -158,8 +158,15 @@ fn a_pool_is_a_port_of_the_services_name() {
     world.must(CommandKind::RaiseFormat { to: PINS_FORMAT });
     let (_, member) = web(&mut world);
     let leads_to = |port: u16| {
-        let has_port = |link: &&VirtualAddress| link.name == "pg-main" && link.ports.iter().any(|(own, _)| *own == port);
-        member.links.addresses.iter().filter(has_port).map(|link| (link.address, link.targets.clone())).collect::<Vec<_>>()
+        let has_port =
+            |link: &&VirtualAddress| link.name == "pg-main" && link.ports.iter().any(|(own, _)| *own == port);
+        member
+            .links
+            .addresses
+            .iter()
+            .filter(has_port)
+            .map(|link| (link.address, link.targets.clone()))
+            .collect::<Vec<_>>()
     };
     let [address] = resolved(&member, "pg-main")[..] else { panic!("one address") };
     assert_eq!(leads_to(5432), [(address, addresses_of(&world, "pg-main-proxy"))]);

@@ -17,6 +17,7 @@ mod drills;
 mod dry;
 mod due;
 mod emptied_hosts;
+mod engine_versions;
 mod entries;
 mod explaining;
 mod exporters;
@@ -64,6 +65,7 @@ mod scale;
 mod scraping;
 mod secret_entries;
 mod service_entries;
+mod settings_checks;
 mod shared_volumes;
 mod shut_out;
 mod spares;
@@ -372,10 +374,15 @@ impl World {
             (TaskKind::Action { name }, None) if name == "converge" || name == "reload" => {
                 TaskOutcome::Done { answer: String::new() }
             }
-            (TaskKind::OneShot { image: Some(image), .. }, _) => match image.contains(&self.bad_image) {
-                true => TaskOutcome::Failed { why: "image missing".to_owned() },
-                false => TaskOutcome::Done { answer: String::new() },
-            },
+            (TaskKind::OneShot { image: Some(image), command, .. }, _) => {
+                match image.contains(&self.bad_image) {
+                    true => TaskOutcome::Failed { why: "image missing".to_owned() },
+                    false if command.concat().contains("value_rejected") => {
+                        TaskOutcome::Done { answer: "rejected\nFATAL: no such value".to_owned() }
+                    }
+                    false => TaskOutcome::Done { answer: "accepted".to_owned() },
+                }
+            }
             (TaskKind::FreeSpace, _) if self.refusing => {
                 TaskOutcome::Refused { why: "another member leads: does not hold".to_owned() }
             }

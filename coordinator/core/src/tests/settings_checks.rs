@@ -19,7 +19,9 @@ fn apply(world: &mut World, image: &str, library: &str) {
 }
 
 fn is_calm(state: &State) -> bool {
-    state.members_of(&name("pg-main")).len() == 3 && all_ready(state) && state.holder(&name("pg-main")).is_none()
+    state.members_of(&name("pg-main")).len() == 3
+        && all_ready(state)
+        && state.holder(&name("pg-main")).is_none()
 }
 
 fn running() -> World {
@@ -37,7 +39,8 @@ fn pause(state: &State) -> Option<String> {
 
 /// How many members have the text in a file.
 fn having(state: &State, text: &str) -> usize {
-    let renderings = state.members.values().filter(|row| row.is_planned()).filter_map(|row| row.rendering.as_ref());
+    let renderings =
+        state.members.values().filter(|row| row.is_planned()).filter_map(|row| row.rendering.as_ref());
     renderings.filter(|it| it.rendered.files.iter().any(|file| file.content.contains(text))).count()
 }
 
@@ -67,7 +70,10 @@ fn a_corrected_spec_resumes_the_update_and_a_rollback_skips_the_rejected_revisio
         world.command(&command).unwrap();
     }
     world.run_until("it is in effect", |state| is_calm(state) && having(state, "value_third") == 3);
-    assert_eq!(rollback_of(&world.state, &name("pg-main")), OperationKind::RollbackTo { revision: revision(1) });
+    assert_eq!(
+        rollback_of(&world.state, &name("pg-main")),
+        OperationKind::RollbackTo { revision: revision(1) }
+    );
 }
 
 #[test]
@@ -97,7 +103,10 @@ fn new_log_lines_reset_no_timer() {
         gone: Vec::new(),
         answers: Vec::new(),
     }));
-    assert_eq!((world.state.members[&id].observed_at, &world.state.members[&id].observed), (since, &Some(seen)));
+    assert_eq!(
+        (world.state.members[&id].observed_at, &world.state.members[&id].observed),
+        (since, &Some(seen))
+    );
 }
 
 /// `MUSTER_BLESS=1` writes the file if it is missing.

@@ -58,7 +58,8 @@ impl Controls {
         } else {
             let supplied = supplied(&request.catalog)?;
             let read_only = role != Role::Admin;
-            let options = Options { present: Some(current), supplied: Some(&supplied), read_only, upgrading: false };
+            let options =
+                Options { present: Some(current), supplied: Some(&supplied), read_only, upgrading: false };
             let _turn = self.judging.lock().await;
             let judged = simulated::in_place(|| {
                 let Parsed { spec, places } = judge_with(&request.yaml, &options).ok()?;

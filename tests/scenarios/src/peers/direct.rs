@@ -72,14 +72,20 @@ impl<'a> Bench<'a> {
         let (primary, primary_host) = platform.leader(SERVICE)?;
         let hosts = platform.hosts()?;
         let home = hosts.iter().rfind(|host| host.name() != primary_host.name()).context("only one host")?;
-        platform.apply(&specs::platform(&platform.settings, &[service, Client::app(SERVICE, "dbnet", home)]))?;
+        platform
+            .apply(&specs::platform(&platform.settings, &[service, Client::app(SERVICE, "dbnet", home)]))?;
         let mut client = Client::find(platform, SERVICE)?;
         log_in(platform, SERVICE, &mut client)?;
         client.run(&["pgbench", "--initialize", "--init-steps=dtGvp", SCALE], SOON)?;
         platform.wait_healthy(SERVICE, SOON)?;
         let proxies = platform.service(&format!("{SERVICE}-proxy"))?.members;
         let proxy_hosts: Vec<&str> = proxies.iter().map(|proxy| proxy.host.as_str()).collect();
-        println!("client on {}, primary on {}, proxies on {}", home.name(), primary.host, proxy_hosts.join(" and "));
+        println!(
+            "client on {}, primary on {}, proxies on {}",
+            home.name(),
+            primary.host,
+            proxy_hosts.join(" and ")
+        );
         let (primary, replicas) = members.into_iter().partition(|member| member.member == primary.member);
         Ok(Self { platform, client, groups: [proxies, primary, replicas] })
     }
@@ -98,10 +104,12 @@ impl<'a> Bench<'a> {
                     sides[side].push(self.sample(script, addresses[side], load.seconds)?);
                 }
             }
-            let pairs = sides[0].iter().zip(&sides[1]).map(|(ours, direct)| (ours.per_second, direct.per_second));
+            let pairs =
+                sides[0].iter().zip(&sides[1]).map(|(ours, direct)| (ours.per_second, direct.per_second));
             measures.push(Measure { pairs: pairs.collect(), ..Measure::new(what, 0.9, true) });
             for (side, samples) in ["Muster", "direct"].into_iter().zip(&sides) {
-                let part = |index: usize| format!("{:.0}", median(samples.iter().map(|sample| sample.cpu[index])));
+                let part =
+                    |index: usize| format!("{:.0}", median(samples.iter().map(|sample| sample.cpu[index])));
                 profile.add_row(std::iter::once(format!("{script}, {side}")).chain((0..6).map(part)));
             }
         }
@@ -150,7 +158,8 @@ impl<'a> Bench<'a> {
 /// The seconds that the machine's CPUs have been busy, and idle.
 fn machine_cpu() -> Result<[f64; 2]> {
     let stat = fs::read_to_string("/proc/stat")?;
-    let ticks: Vec<f64> = stat.split_whitespace().skip(1).take(7).map(str::parse).collect::<Result<_, _>>()?;
+    let ticks: Vec<f64> =
+        stat.split_whitespace().skip(1).take(7).map(str::parse).collect::<Result<_, _>>()?;
     let idle = ticks[3] + ticks[4];
     Ok([(ticks.iter().sum::<f64>() - idle) / 100.0, idle / 100.0])
 }

@@ -14,3 +14,4 @@ pub mod postgres;
 pub mod redis;
 pub mod s3;
 pub mod security;
+pub mod workloads;

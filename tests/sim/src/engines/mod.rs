@@ -223,7 +223,11 @@ impl Engines {
             return self.settings.probes(member, host.stamp(now), Vec::new());
         };
         if which(&container.seen.slot.service) == Which::Postgres {
-            return self.settings.probes(member, host.stamp(now), self.postgres.probes(hosts, host, member, now));
+            return self.settings.probes(
+                member,
+                host.stamp(now),
+                self.postgres.probes(hosts, host, member, now),
+            );
         }
         let planned = host.agent.member(member).unwrap_or(&container.made_of);
         let probes = planned.rendered.probes.iter().map(|probe| ProbeResult {

@@ -42,7 +42,8 @@ fn has(rendered: &Rendered, word: &str) -> bool {
 
 /// The value in the member's file.
 fn written(host: &FakeHost, member: MemberId) -> String {
-    let after = file(host, member, "/muster/converge.json").split_once(PARAMETER).map_or("", |(_, rest)| rest);
+    let after =
+        file(host, member, "/muster/converge.json").split_once(PARAMETER).map_or("", |(_, rest)| rest);
     after.split('"').nth(2).unwrap_or_default().to_owned()
 }
 
@@ -64,7 +65,9 @@ impl Settings {
         for host in hosts.iter_mut().filter(|host| host.on(now)) {
             let mut planned = host.agent.plan().into_iter().flat_map(|plan| &plan.members);
             let is_checked = now.is_multiple_of(1_000);
-            if let Some(member) = planned.find(|it| is_checked && it.run == Run::Running && has(&it.rendered, REJECTED)) {
+            if let Some(member) =
+                planned.find(|it| is_checked && it.run == Run::Running && has(&it.rendered, REJECTED))
+            {
                 return Err(format!("{} got a setting that the server rejects", member.slot));
             }
             let ids: Vec<MemberId> = host.containers.keys().copied().collect();
@@ -80,7 +83,9 @@ impl Settings {
                     }
                     self.start(id, since, starts, failed.contains(&id))
                 } else {
-                    starts && container.seen.slot.service.as_str() == super::MARIADB && has(&container.made_of.rendered, FATAL)
+                    starts
+                        && container.seen.slot.service.as_str() == super::MARIADB
+                        && has(&container.made_of.rendered, FATAL)
                 };
                 if let Some(container) = host.containers.get_mut(&id).filter(|_| fails && starts) {
                     container.serves_at = now + AGAIN;
@@ -109,10 +114,12 @@ impl Settings {
     #[must_use]
     pub fn probes(&self, member: MemberId, at: Timestamp, mut probes: Vec<ProbeResult>) -> Vec<ProbeResult> {
         if self.failed.contains(&member) {
-            let answer = Answer { ok: true, code: Some(200), body: json!({ "state": "start failed" }).to_string() };
+            let answer =
+                Answer { ok: true, code: Some(200), body: json!({ "state": "start failed" }).to_string() };
             return vec![ProbeResult { name: "patroni".to_owned(), at, took_ms: 1, answer }];
         }
-        let is_behind = self.loaded.get(&member).is_some_and(|(_, value)| Some(value) != self.published.as_ref());
+        let is_behind =
+            self.loaded.get(&member).is_some_and(|(_, value)| Some(value) != self.published.as_ref());
         for probe in probes.iter_mut().filter(|probe| is_behind && probe.name == "patroni") {
             let mut body: Value = serde_json::from_str(&probe.answer.body).unwrap_or_default();
             body["pending_restart"] = json!(true);

@@ -66,7 +66,11 @@ fn generation_2_is_rendered_as_the_golden_files_say() {
     ] {
         let mut rendered = child_of(&format!(r#"{{"defaults":2,{settings}}}"#), "proxy").render(0);
         // The scripts are the same for every service.
-        rendered.files.iter_mut().filter(|file| file.path.ends_with(".lua")).for_each(|it| it.content.clear());
+        rendered
+            .files
+            .iter_mut()
+            .filter(|file| file.path.ends_with(".lua"))
+            .for_each(|it| it.content.clear());
         compare(&format!("haproxy/defaults-2-{case}"), &rendered);
     }
 }

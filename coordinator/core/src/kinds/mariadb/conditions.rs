@@ -42,7 +42,8 @@ pub fn record(seen: &mut Observed, status: &Value) -> Vec<String> {
         seen.facts.insert(THROTTLED.to_owned(), "yes".to_owned());
     }
     let mut list = |fact: &str, key: &str, most: usize, entry: fn(&Value) -> String| {
-        let entries: Vec<String> = status[key].as_array().into_iter().flatten().take(most).map(entry).collect();
+        let entries: Vec<String> =
+            status[key].as_array().into_iter().flatten().take(most).map(entry).collect();
         if !entries.is_empty() {
             seen.facts.insert(fact.to_owned(), entries.join(", "));
         }

@@ -10,7 +10,6 @@ use crate::kind::Peer;
 use crate::kind::connection::{Connection, Entrance, Login, ServiceAddress, proxies, select_user};
 use crate::kind::tls::{self, Tls};
 
-
 /// All routers listen on the same two ports.
 pub fn addresses(
     name: &Name,

@@ -48,7 +48,9 @@ fn limits_follow_the_memory_unless_the_owner_sets_them() {
 #[test]
 fn the_server_collation_fits_its_character_set() {
     assert!(!config(r#","parameters":{"character_set_server":"latin1"}"#).contains("collation"));
-    assert!(config(r#","parameters":{"collation_server":"latin1_bin"}"#).contains("character_set_server=latin1"));
+    assert!(
+        config(r#","parameters":{"collation_server":"latin1_bin"}"#).contains("character_set_server=latin1")
+    );
     assert!(config(r#","parameters":{"collation_server":"utf8mb4_bin"}"#).contains("=utf8mb4=utf8mb4_bin"));
 }
 
@@ -94,7 +96,10 @@ fn invalid_settings_are_refused() {
         (r#""users":[{"name":"a","access":{"mysql":"read"}}]"#, "users.0.access.mysql"),
         (r#""users":[{"name":"a","access":{"a":"read"}}]"#, "users.0.access.a"),
         (r#""databases":[{"name":"a","collation":"x'y"}]"#, "databases.0.collation"),
-        (r#""databases":[{"name":"a","charset":"latin1","collation":"utf8mb4_bin"}]"#, "databases.0.collation"),
+        (
+            r#""databases":[{"name":"a","charset":"latin1","collation":"utf8mb4_bin"}]"#,
+            "databases.0.collation",
+        ),
         (r#""parameters":{"wsrep_provider_options":"x"}"#, "parameters.wsrep_provider_options"),
         (r#""parameters":{"loose_wsrep_on":false}"#, "parameters.loose_wsrep_on"),
         (r#""parameters":{"skip_innodb_doublewrite":true}"#, "parameters.skip_innodb_doublewrite"),
@@ -120,7 +125,8 @@ fn reporting<T>(more: &Value, read: impl FnOnce(&ServiceFacts<'_>) -> T) -> T {
     let mut status = json!({ "synced": true, "writer": true, "writes": true, "uuid": UUID, "size": 3 });
     status.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     let mut facts = cluster(&service, &spec, ["leader", "replica", "replica"]);
-    facts.members[0].seen = Some(Mariadb.interpret(&spec, &running("orders", 1, 1, &[("status", true, status)])));
+    facts.members[0].seen =
+        Some(Mariadb.interpret(&spec, &running("orders", 1, 1, &[("status", true, status)])));
     read(&facts)
 }
 
@@ -130,7 +136,11 @@ fn health_is_no_better_than_what_the_writer_reports() {
     assert_eq!(reporting(&all, |facts| Mariadb.health(facts).word), HealthWord::Healthy);
     let partial = json!({ "members": ["orders-1-1", "orders-2-2"], "size": 2 });
     for (more, word, code) in [
-        (&json!({ "full": true, "max_connections": 200 }), HealthWord::Degraded, "mariadb-connections-exhausted"),
+        (
+            &json!({ "full": true, "max_connections": 200 }),
+            HealthWord::Degraded,
+            "mariadb-connections-exhausted",
+        ),
         (&json!({ "throttled": true }), HealthWord::Degraded, "mariadb-flow-control"),
         (&json!({ "unknown_collations": [["a", "b"]] }), HealthWord::Degraded, "mariadb-unknown-collations"),
         (&partial, HealthWord::Critical, "mariadb-not-in-writers-view"),
@@ -139,13 +149,17 @@ fn health_is_no_better_than_what_the_writer_reports() {
         assert!(health.word == word && health.reasons.iter().any(|why| why.code() == code), "{health:?}");
     }
     let detail = reporting(&partial, |facts| Mariadb.detail(facts));
-    assert_eq!(detail[..2], ["quorum: 2 of 3 votes, 2 needed", "synchronous: every acknowledged write is in slot 1, 2"]);
+    assert_eq!(
+        detail[..2],
+        ["quorum: 2 of 3 votes, 2 needed", "synchronous: every acknowledged write is in slot 1, 2"]
+    );
 }
 
 #[test]
 fn differing_objects_are_reported_without_degrading_the_service() {
     let more = json!({ "other_collations": [["app", "x_ci", "y_ci"]], "keyless": ["app.log"] });
-    let (word, detail) = reporting(&more, |facts| (Mariadb.health(facts).word, Mariadb.detail(facts).join("\n")));
+    let (word, detail) =
+        reporting(&more, |facts| (Mariadb.health(facts).word, Mariadb.detail(facts).join("\n")));
     assert_eq!(word, HealthWord::Healthy);
     assert!(detail.contains("app has x_ci instead of y_ci") && detail.contains("app.log"), "{detail}");
 }

@@ -104,7 +104,8 @@ impl Kind for Mariadb {
     fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
         let settings = Settings::of(spec);
         let proxies = || {
-            let mut proxy = crate::kind::front::child(spec, &settings.network, PROXIES, &settings.proxy_image);
+            let mut proxy =
+                crate::kind::front::child(spec, &settings.network, PROXIES, &settings.proxy_image);
             if settings.router == Router::Haproxy {
                 front::size(&mut proxy.spec.settings, settings);
             }

@@ -111,8 +111,11 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
 }
 
 fn actions(settings: &Settings) -> BTreeMap<String, ActionSpec> {
-    let action =
-        |verb| ActionSpec { guard: None, run: Act::Exec { argv: supervise(settings, &[verb]) }, timeout_ms: CONVERGE_MS };
+    let action = |verb| ActionSpec {
+        guard: None,
+        run: Act::Exec { argv: supervise(settings, &[verb]) },
+        timeout_ms: CONVERGE_MS,
+    };
     let words = ["converge", TLS];
     let all = if settings.tls == Tls::None { &words[..1] } else { &words[..] };
     all.iter().map(|verb| ((*verb).to_owned(), action(*verb))).collect()

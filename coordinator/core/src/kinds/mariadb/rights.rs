@@ -90,7 +90,12 @@ impl Rights {
 
     fn creatable(&self, user: &str, databases: &[Database]) -> Vec<String> {
         let scratch = |Database { name, .. }: &Database| {
-            [format!("test_{name}"), format!("test_{name}_*"), format!("{name}_test*"), format!("{name}_shadow")]
+            [
+                format!("test_{name}"),
+                format!("test_{name}_*"),
+                format!("{name}_test*"),
+                format!("{name}_shadow"),
+            ]
         };
         match &self.createdb {
             Some(CreateDb::Scratch(true)) => {
@@ -124,7 +129,8 @@ fn objection(pattern: &str, user: &str, databases: &[Database], reserved: &[&str
     if let Some(name) = reserved.iter().find(|name| covers(pattern, name)) {
         return Some(format!("`{pattern}` includes the reserved database `{name}`"));
     }
-    let other = databases.iter().find(|database| database.owner != user && covers(pattern, &database.name))?;
+    let other =
+        databases.iter().find(|database| database.owner != user && covers(pattern, &database.name))?;
     Some(format!("`{pattern}` includes the database `{}` of user `{}`", other.name, other.owner))
 }
 
@@ -148,7 +154,9 @@ pub fn grants(
         }
         for pattern in rights.creatable(user, databases) {
             match objection(&pattern, user, databases, reserved) {
-                Some(why) => fields.problem(&path, why, "list other names, for example [shop_test, \"tenant_*\"]"),
+                Some(why) => {
+                    fields.problem(&path, why, "list other names, for example [shop_test, \"tenant_*\"]")
+                }
                 None if owner(&pattern).is_none() => grant(like(&pattern), ALL),
                 None => {}
             }
@@ -157,7 +165,9 @@ pub fn grants(
             let path = format!("users.{index}.access.{name:.80}");
             match owner(name) {
                 None => fields.problem(&path, "no such database in this service", "add it to `databases:`"),
-                Some(owner) if owner == user => fields.problem(&path, "the user owns this database", "remove it"),
+                Some(owner) if owner == user => {
+                    fields.problem(&path, "the user owns this database", "remove it")
+                }
                 Some(_) => grant(like(name), access.privileges()),
             }
         }

@@ -217,7 +217,8 @@ impl Settings {
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
         let parameters = read_parameters(fields, defaults);
         let require_primary_key = read_require_primary_key(fields, mode, defaults);
-        let (mut users, rights) = accounts::users_with(fields, &RESERVED, |user| Rights::read(user, defaults));
+        let (mut users, rights) =
+            accounts::users_with(fields, &RESERVED, |user| Rights::read(user, defaults));
         let (mut databases, collations) =
             accounts::databases_with(fields, &users, &RESERVED, |entry| Collation::read(entry, defaults));
         accounts::add_claims(fields, &mut users, &mut databases, &RESERVED);
@@ -259,7 +260,11 @@ pub fn judge_name(name: &Name) -> Option<Problem> {
 /// Refuses `key` in generation 1, whose supervisor would ignore it.
 pub fn require_v2(fields: &mut Fields<'_>, key: &str, defaults: Defaults) {
     if defaults < Defaults::V2 && fields.has(key) {
-        fields.problem(key, "needs `defaults: 2`", "set `defaults: 2`, which restarts the members one at a time");
+        fields.problem(
+            key,
+            "needs `defaults: 2`",
+            "set `defaults: 2`, which restarts the members one at a time",
+        );
     }
 }
 
@@ -365,7 +370,10 @@ fn objection(name: &str, defaults: Defaults) -> Option<(&'static str, String)> {
         return (!current).then(|| ("needs `defaults: 2`", "set `defaults: 2`, or remove it".to_owned()));
     }
     if name.starts_with("wsrep") {
-        return Some((MANAGED, format!("remove it; the Galera variables that you can set are {}", TUNABLE.join(", "))));
+        return Some((
+            MANAGED,
+            format!("remove it; the Galera variables that you can set are {}", TUNABLE.join(", ")),
+        ));
     }
     if FORBIDDEN.contains(&name) {
         return Some((MANAGED, "remove it".to_owned()));

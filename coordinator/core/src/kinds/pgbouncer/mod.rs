@@ -100,7 +100,12 @@ impl Kind for Pgbouncer {
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
         problems.extend(parts::judge_resources(spec, 32 * parts::MIB));
-        problems.extend(parts::refuse_alone(name, platform, "pgbouncer", "set `pool: true` in a postgres service"));
+        problems.extend(parts::refuse_alone(
+            name,
+            platform,
+            "pgbouncer",
+            "set `pool: true` in a postgres service",
+        ));
         problems
     }
 

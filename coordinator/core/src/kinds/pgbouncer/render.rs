@@ -24,7 +24,8 @@ const CLIENT_BYTES: u64 = 64 * 1_024;
 
 pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
     // Rounded up, so that most changes of `max_clients` need only a reload.
-    let memory_bytes = (64 * parts::MIB + settings.pool.max_clients * CLIENT_BYTES).next_multiple_of(128 * parts::MIB);
+    let memory_bytes =
+        (64 * parts::MIB + settings.pool.max_clients * CLIENT_BYTES).next_multiple_of(128 * parts::MIB);
     parts::limits(spec, &Limits { memory_bytes, cpu_millis: 0, pids: 100, shm_bytes: 16 * parts::MIB })
 }
 
@@ -57,7 +58,11 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
         stop: StopSpec { signal: "SIGINT".to_owned(), timeout_ms: 10_000 },
         ports: vec![parts::port(PORT, Audience::Network)],
         probes: vec![parts::probe(ALIVE, 2_000, 2_000, Ask::Sql(console))],
-        actions: BTreeMap::from([signal("reload", "SIGHUP"), signal("pause", "SIGUSR1"), signal("resume", "SIGUSR2")]),
+        actions: BTreeMap::from([
+            signal("reload", "SIGHUP"),
+            signal("pause", "SIGUSR1"),
+            signal("resume", "SIGUSR2"),
+        ]),
         release: None,
         system_id: None,
         options: Default::default(),

@@ -8,7 +8,7 @@ import sys
 import time
 from typing import Any, NoReturn
 
-import psycopg
+import psycopg  # type: ignore[import-not-found]
 from psycopg import sql
 
 DATA, LOG = "/data/check", "/tmp/check.log"

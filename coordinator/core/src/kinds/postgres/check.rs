@@ -24,7 +24,8 @@ pub struct Check;
 
 /// The fact that belongs to this state of Patroni, if it is a failed start.
 pub fn seen(state: &str) -> Option<(String, String)> {
-    (state == "start failed" || state.starts_with("restart failed")).then(|| (START_FAILED.to_owned(), "yes".to_owned()))
+    (state == "start failed" || state.starts_with("restart failed"))
+        .then(|| (START_FAILED.to_owned(), "yes".to_owned()))
 }
 
 /// The `locale` and `icu_locale` of each database that has either.
@@ -48,7 +49,9 @@ impl SettingsCheck for Check {
     }
 
     fn is_needed(&self, spec: &ServiceSpec) -> bool {
-        check::has_entries(spec, "parameters") || check::has_entries(spec, "extensions") || !locales(spec).is_empty()
+        check::has_entries(spec, "parameters")
+            || check::has_entries(spec, "extensions")
+            || !locales(spec).is_empty()
     }
 
     fn command(&self, spec: &ServiceSpec, rendered: &Rendered) -> Vec<String> {
@@ -91,7 +94,12 @@ impl SharedSettings for Check {
         if decide::is_whole(service) && was_lowered() {
             return Vec::new();
         }
-        service.members.iter().filter(|member| has_fact(member, ASKS_FOR_RESTART)).map(|member| member.slot).collect()
+        service
+            .members
+            .iter()
+            .filter(|member| has_fact(member, ASKS_FOR_RESTART))
+            .map(|member| member.slot)
+            .collect()
     }
 
     fn failed_to_start(&self, member: &MemberFacts) -> bool {

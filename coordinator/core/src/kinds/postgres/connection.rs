@@ -50,5 +50,6 @@ pub fn connection(
     let jdbc =
         format!("jdbc:postgresql://{host}:{port}/{database}?user={user}&password={password}&{options}");
     let connection = login.connection("postgresql", &format!("/{database}?{options}"), encrypts);
+    let connection = super::pool::with_parts(connection, settings, &login, &format!("/{database}?{options}"));
     Some(connection.with("database", database).with("sslmode", sslmode).with("jdbc-url", jdbc))
 }

@@ -10,9 +10,9 @@ use crate::kind::settings::Fields;
 const BUILT_IN: [&str; 3] = ["C", "POSIX", "C.utf8"];
 /// Those that Muster's images have from PostgreSQL 17 on, each with the suffix `.utf8`.
 const GENERATED: [&str; 28] = [
-    "cs_CZ", "da_DK", "de_AT", "de_CH", "de_DE", "en_AU", "en_CA", "en_GB", "en_IN", "en_US", "es_ES", "es_MX",
-    "fi_FI", "fr_CA", "fr_FR", "it_IT", "ja_JP", "ko_KR", "nb_NO", "nl_NL", "pl_PL", "pt_BR", "pt_PT", "ru_RU",
-    "sv_SE", "tr_TR", "uk_UA", "zh_CN",
+    "cs_CZ", "da_DK", "de_AT", "de_CH", "de_DE", "en_AU", "en_CA", "en_GB", "en_IN", "en_US", "es_ES",
+    "es_MX", "fi_FI", "fr_CA", "fr_FR", "it_IT", "ja_JP", "ko_KR", "nb_NO", "nl_NL", "pl_PL", "pt_BR",
+    "pt_PT", "ru_RU", "sv_SE", "tr_TR", "uk_UA", "zh_CN",
 ];
 const LOCALE_LEN_MAX: usize = 63;
 /// The longest database name that fits into the name of a group.

@@ -179,7 +179,8 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Re
         at_least(HealthWord::Degraded, reason::no_sync_standby());
     }
     let of_members = members.iter().filter_map(|member| warning(service, member));
-    let of_slots = super::slots::warnings(service).into_iter().chain(logical_state::warnings(service, settings));
+    let of_slots =
+        super::slots::warnings(service).into_iter().chain(logical_state::warnings(service, settings));
     for warning in of_members.chain(of_slots) {
         at_least(HealthWord::Degraded, warning);
     }
@@ -306,7 +307,11 @@ pub fn candidate<'a>(
     to: Option<u32>,
 ) -> Result<&'a MemberFacts, Reason> {
     let fits = |m: &&MemberFacts| {
-        let has_role = if settings.synchronous { confirm::is_sync_standby(service, m) } else { parts::has_role(m, REPLICA) };
+        let has_role = if settings.synchronous {
+            confirm::is_sync_standby(service, m)
+        } else {
+            parts::has_role(m, REPLICA)
+        };
         has_role && confirm::streams(service, m) && m.seen.as_ref().is_some_and(|s| s.caught_up)
     };
     let asked = |m: &&MemberFacts| to.is_none_or(|slot| m.slot == slot);
@@ -346,7 +351,9 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
         }
     }
     // Without the lock nobody leads; whoever is left answers reads, since Patroni 4.1 does not look at `replication_state`.
-    for (role, keeps, reads) in [("etcd", "quorum", false), ("proxy", "last member", true), (pool::ROLE, "last member", false)] {
+    for (role, keeps, reads) in
+        [("etcd", "quorum", false), ("proxy", "last member", true), (pool::ROLE, "last member", false)]
+    {
         let Some(child) = child(service, role) else { continue };
         let need = if role == "etcd" { parts::majority(child.slots as usize) } else { 1 };
         for (host, left) in parts::left_without_host(child.members.iter()) {

@@ -40,7 +40,8 @@ muster_model::reasons! {
 
 /// The probe, from the second generation on.
 pub fn probe(service: &Name, settings: &Settings) -> Option<ProbeSpec> {
-    (settings.defaults >= Defaults::V2).then(|| parts::probe(DECLARED, 2_000, 2_000, Ask::Sql(render::sql(service, ASK))))
+    (settings.defaults >= Defaults::V2)
+        .then(|| parts::probe(DECLARED, 2_000, 2_000, Ask::Sql(render::sql(service, ASK))))
 }
 
 /// Records the probe's answer. A server that is too busy to answer changes nothing.
@@ -112,7 +113,11 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
 }
 
 /// Pauses until the spec changes, or until a retry succeeds.
-pub fn proceed(service: &ServiceFacts<'_>, procedure: &Procedure, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
+pub fn proceed(
+    service: &ServiceFacts<'_>,
+    procedure: &Procedure,
+    answers: &[(String, TaskOutcome)],
+) -> ProcedureStep {
     let revision = service.revision.to_string();
     if procedure.arguments.get(REVISION) != Some(&revision) {
         return ProcedureStep::Done(superseded());
@@ -125,10 +130,13 @@ pub fn proceed(service: &ServiceFacts<'_>, procedure: &Procedure, answers: &[(St
         (Some(Report::Refused(leader, _)), Some((label, _))) if label == OPERATORS_WORD => {
             let argv = scripts::COMMAND.into_iter().chain(["--strict"]).map(str::to_owned).collect();
             let what = TaskKind::Act { act: Act::Exec { argv } };
-            let task = TaskDraft { member: leader.member, guard: None, what, timeout_ms: render::CONVERGE_MS };
+            let task =
+                TaskDraft { member: leader.member, guard: None, what, timeout_ms: render::CONVERGE_MS };
             ProcedureStep::Task { label: "retry".to_owned(), status: pending(), task: Box::new(task) }
         }
-        (_, Some((label, TaskOutcome::Done { .. }))) if label != OPERATORS_WORD => ProcedureStep::Done(done()),
+        (_, Some((label, TaskOutcome::Done { .. }))) if label != OPERATORS_WORD => {
+            ProcedureStep::Done(done())
+        }
         (Some(Report::Refused(_, error)), _) => ProcedureStep::NeedsOperator {
             reason: refused(error),
             remedy: "correct the spec and apply it, or remove the cause on the server".to_owned(),

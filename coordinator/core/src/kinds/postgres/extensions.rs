@@ -107,12 +107,13 @@ fn judge(name: &str, target: &Target<'_>) -> Option<(String, String)> {
         return None;
     }
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
-    let is_valid = name.starts_with(|c: char| c.is_ascii_alphabetic())
-        && name.len() <= 63
-        && name.chars().all(is_plain);
+    let is_valid =
+        name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.len() <= 63 && name.chars().all(is_plain);
     let is_added = ADDED.contains(&name);
     let (message, help) = match target.known_major() {
-        _ if !is_valid => ("invalid extension name", "use at most 63 letters, digits, `_` and `-`".to_owned()),
+        _ if !is_valid => {
+            ("invalid extension name", "use at most 63 letters, digits, `_` and `-`".to_owned())
+        }
         Some(..17) if is_added => (
             "Muster's image of this version does not have this extension",
             "use a service with `version: 17`, or an `image` that has it".to_owned(),
@@ -126,7 +127,9 @@ fn judge(name: &str, target: &Target<'_>) -> Option<(String, String)> {
             ("unsupported extension", help)
         }
         // The first generation would not report that the server lacks it.
-        _ if target.defaults < Defaults::V2 => ("this extension needs `defaults: 2`", "set `defaults: 2`".to_owned()),
+        _ if target.defaults < Defaults::V2 => {
+            ("this extension needs `defaults: 2`", "set `defaults: 2`".to_owned())
+        }
         _ => return None,
     };
     Some((message.to_owned(), help))

@@ -104,7 +104,8 @@ fn read_slots(fields: &mut Fields<'_>, engine: &Engine, databases: &[Database]) 
         let name: String = slot.required("name", "specify the slot's name, for example debezium")?;
         let database: Option<String> = slot.get("database", "use a name from `databases:`");
         let plugin: Option<String> = slot.get("plugin", "use the name of an output plugin, such as pgoutput");
-        let publication: Option<String> = slot.get("publication", "name a publication of all tables to create");
+        let publication: Option<String> =
+            slot.get("publication", "name a publication of all tables to create");
         let database = database.or_else(|| Some(databases.first()?.name.clone()))?;
         let plugin = plugin.unwrap_or_else(|| PLUGINS[0].to_owned());
         if !is_name(&name) {
@@ -158,13 +159,16 @@ pub fn costs(name: &Name, old: &Settings, new: &Settings) -> Vec<String> {
         let slots = of.logical.slots.iter().map(|slot| slot.name.clone());
         slots.filter(|name| from.logical.slots.iter().all(|other| other.name != *name)).collect()
     };
-    let dropped = |slot| format!("{name}: slot `{slot}` is dropped, with the changes that its consumer has not read");
+    let dropped =
+        |slot| format!("{name}: slot `{slot}` is dropped, with the changes that its consumer has not read");
     let mut lines: Vec<String> = absent(old, new).into_iter().map(dropped).collect();
     if old.logical.enabled && !new.logical.enabled {
         lines.push(format!("{name}: without `wal_level: logical`, every logical slot is dropped"));
     }
     if new.mode == Mode::Ha && !absent(new, old).is_empty() {
-        lines.push(format!("{name}: each replica restarts once to load a new slot, which ends its read sessions"));
+        lines.push(format!(
+            "{name}: each replica restarts once to load a new slot, which ends its read sessions"
+        ));
     }
     lines
 }

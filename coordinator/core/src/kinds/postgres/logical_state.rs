@@ -38,7 +38,11 @@ fn state<'a>(member: &'a MemberFacts, slot: &str) -> Option<&'a str> {
 }
 
 /// Whether a member has every slot that the primary has, so that a switchover to it loses none.
-pub fn may_promote(service: &ServiceFacts<'_>, settings: &Settings, member: &MemberFacts) -> Result<(), Reason> {
+pub fn may_promote(
+    service: &ServiceFacts<'_>,
+    settings: &Settings,
+    member: &MemberFacts,
+) -> Result<(), Reason> {
     let Some(leader) = decide::leader(service) else { return Ok(()) };
     // A primary that reports nothing about a slot may still have it, unless it has not been given the spec yet.
     let on_primary = |slot: &str| state(leader, slot).map_or(leader.current, |state| state == READY);
@@ -57,14 +61,19 @@ pub fn warnings(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Reason> 
         let name = slot.name.as_str();
         match state(leader, name) {
             Some(READY) => {
-                let replicas = service.members.iter().filter(|m| parts::is_ready(m) && !parts::has_role(m, LEADER));
+                let replicas =
+                    service.members.iter().filter(|m| parts::is_ready(m) && !parts::has_role(m, LEADER));
                 let lacking = replicas.filter(|member| state(member, name) != Some(READY));
-                warnings.extend(lacking.map(|member| reason::slot_not_copied(name, service.name, member.slot)));
+                warnings
+                    .extend(lacking.map(|member| reason::slot_not_copied(name, service.name, member.slot)));
             }
             Some("invalidated") => warnings.push(reason::slot_invalidated(name)),
             Some("missing") => warnings.push(reason::slot_missing(name)),
             Some("failed") => {
-                warnings.push(reason::slot_failed(name, fact(leader, &format!("{ERROR}{name}")).unwrap_or_default()));
+                warnings.push(reason::slot_failed(
+                    name,
+                    fact(leader, &format!("{ERROR}{name}")).unwrap_or_default(),
+                ));
             }
             _ => warnings.push(reason::slot_pending(name)),
         }

@@ -90,7 +90,11 @@ pub fn warnings(spec: &ServiceSpec, settings: &Settings) -> Vec<String> {
     let sessions = connections.saturating_mul(SESSION.saturating_add(budget.whole("work_mem", 4 * MIB) / 4));
     let maintenance = budget.whole("maintenance_work_mem", 0);
     let needs = [
-        (budget.one_join(), is_written(&["work_mem"]), "one parallel hash join with this `work_mem`".to_owned()),
+        (
+            budget.one_join(),
+            is_written(&["work_mem"]),
+            "one parallel hash join with this `work_mem`".to_owned(),
+        ),
         (
             sessions,
             is_written(&["work_mem", "max_connections"]),
@@ -102,11 +106,17 @@ pub fn warnings(spec: &ServiceSpec, settings: &Settings) -> Vec<String> {
     let limit = Size(budget.limit);
     let remedy = "a backend that is killed for memory ends all sessions, so lower the setting or raise `resources.memory`";
     if left == 0 {
-        return vec![format!("`shared_buffers` leaves nothing of the {limit} of memory for sessions; {remedy}")];
+        return vec![format!(
+            "`shared_buffers` leaves nothing of the {limit} of memory for sessions; {remedy}"
+        )];
     }
     let worst = needs.into_iter().filter(|(bytes, written, _)| *written && *bytes > left).max();
     let line = |(bytes, _, what): (u64, bool, String)| {
-        format!("{what} can take {} MiB, but {} MiB of {limit} are left for sessions; {remedy}", bytes / MIB, left / MIB)
+        format!(
+            "{what} can take {} MiB, but {} MiB of {limit} are left for sessions; {remedy}",
+            bytes / MIB,
+            left / MIB
+        )
     };
     worst.map(line).into_iter().collect()
 }

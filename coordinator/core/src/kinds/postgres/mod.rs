@@ -314,7 +314,12 @@ impl Configurable for Postgres {
             )
         });
         let published = publish::remark(name, settings.publish.as_ref(), settings.mode == Mode::Ha);
-        strict.into_iter().chain(published).chain(logical::remark(name, settings)).chain(pool::remark(name, settings)).collect()
+        strict
+            .into_iter()
+            .chain(published)
+            .chain(logical::remark(name, settings))
+            .chain(pool::remark(name, settings))
+            .collect()
     }
 
     fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
@@ -355,7 +360,10 @@ impl Procedures for Postgres {
         let settings = Settings::of(service.spec);
         let orphaned = (settings.mode == Mode::Ha).then(|| takeover::due(service)).flatten();
         let stuck = orphaned.or_else(|| reclone::due(service, settings));
-        stuck.or_else(|| lower::due(service)).or_else(|| declared::due(service)).or_else(|| apart::due(service))
+        stuck
+            .or_else(|| lower::due(service))
+            .or_else(|| declared::due(service))
+            .or_else(|| apart::due(service))
     }
 
     fn proceed(

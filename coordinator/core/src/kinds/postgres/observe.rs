@@ -116,7 +116,12 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
 }
 
 /// Fills in a replica's readiness, and returns what is wrong with it.
-fn replica(spec: &ServiceSpec, status: &MemberStatus, body: &Value, seen: &mut Observed) -> Option<&'static str> {
+fn replica(
+    spec: &ServiceSpec,
+    status: &MemberStatus,
+    body: &Value,
+    seen: &mut Observed,
+) -> Option<&'static str> {
     let (state, streaming) = (&body["state"], body["replication_state"] == "streaming");
     let paused = body["xlog"]["paused"] == true;
     seen.ready = state == "running" && streaming;
@@ -194,7 +199,8 @@ fn is_close(status: &MemberStatus, body: &Value) -> Option<bool> {
     let listed = cluster["members"].as_array()?.iter().find(|member| member["name"] == me.as_str())?;
     let lag = listed["lag"].as_u64()?;
     let own = |position: &str| body["xlog"][position].as_u64();
-    let positions = listed["lsn"].as_str().and_then(lsn).zip(own("received_location").zip(own("replayed_location")));
+    let positions =
+        listed["lsn"].as_str().and_then(lsn).zip(own("received_location").zip(own("replayed_location")));
     let Some((then, (received, replayed))) = positions else { return Some(lag <= LAG_MAX) };
     let (primary, received) = (then.saturating_add(lag), received.max(replayed));
     Some(primary.saturating_sub(received) <= LAG_MAX && received - replayed <= REPLAY_LAG_MAX)

@@ -32,7 +32,8 @@ fn rights_that_lead_to_a_superuser_are_refused() {
         fields["name"] = json!("app");
         with(json!({ "version": version, "users": [fields] }))
     };
-    let all = json!({ "createdb": true, "createrole": true, "bypassrls": true, "roles": ["pg_maintain", "anon"] });
+    let all =
+        json!({ "createdb": true, "createrole": true, "bypassrls": true, "roles": ["pg_maintain", "anon"] });
     assert_eq!(problems(&user("17", all), &[]), []);
     refused(&user("15", json!({ "createrole": true })), "users.0.createrole");
     refused(&user("15", json!({ "roles": ["pg_maintain"] })), "users.0.roles.0");
@@ -57,11 +58,13 @@ fn the_first_generation_refuses_what_its_script_would_ignore() {
 
 #[test]
 fn our_lists_apply_only_to_our_images() {
-    let extension = |name: &str| (json!({ "extensions": [{ "name": name }] }), "extensions.0.name".to_owned());
+    let extension =
+        |name: &str| (json!({ "extensions": [{ "name": name }] }), "extensions.0.name".to_owned());
     let locale = |name: &str| {
         (json!({ "databases": [{ "name": "app", "locale": name }] }), "databases.0.locale".to_owned())
     };
-    let parameter = |name: &str, value: &str| (json!({ "parameters": { name: value } }), format!("parameters.{name}"));
+    let parameter =
+        |name: &str, value: &str| (json!({ "parameters": { name: value } }), format!("parameters.{name}"));
     for ((fields, path), accepted) in [
         (extension("postgis"), "17 18 own"),
         (extension("timescaledb"), "own"),
@@ -143,11 +146,15 @@ fn a_container_starts_with_the_buffers_of_its_own_memory_limit() {
 #[test]
 fn plan_warns_of_settings_that_do_not_fit_into_the_memory() {
     let warnings = |memory: &str, parameters: Value| {
-        Postgres.warnings(&spec(&with(json!({ "resources": { "memory": memory }, "parameters": parameters })))).concat()
+        Postgres
+            .warnings(&spec(&with(json!({ "resources": { "memory": memory }, "parameters": parameters }))))
+            .concat()
     };
     assert_eq!(warnings("256MiB", json!({})), "");
     assert_eq!(warnings("1GiB", json!({ "max_connections": 200, "work_mem": "8MB" })), "");
-    assert!(warnings("512MiB", json!({ "max_connections": 1000 })).contains("can take 2000 MiB, but 288 MiB"));
+    assert!(
+        warnings("512MiB", json!({ "max_connections": 1000 })).contains("can take 2000 MiB, but 288 MiB")
+    );
     assert!(warnings("512MiB", json!({ "work_mem": "1GB" })).contains("`work_mem`"));
     assert!(warnings("512MiB", json!({ "shared_buffers": "1GB" })).contains("`shared_buffers`"));
     assert!(warnings("512MiB", json!({ "maintenance_work_mem": 1_048_576 })).contains("1024 MiB"));
@@ -162,10 +169,13 @@ fn what_the_server_refuses_degrades_the_service_and_pauses_once() {
         let patroni = json!({ "state": "running", "role": "primary" });
         let answers = [("patroni", true, patroni), ("write", true, json!(["1"])), ("declared", true, row)];
         let mut members = trio();
-        members[0].seen.as_mut().unwrap().facts = Postgres.interpret(&parts.1, &running("it", 1, 1, &answers)).facts;
+        members[0].seen.as_mut().unwrap().facts =
+            Postgres.interpret(&parts.1, &running("it", 1, 1, &answers)).facts;
         service(&parts, members)
     };
-    let codes = |row: Value| Vec::from_iter(Postgres.health(&reporting(row)).reasons.iter().map(|it| it.code().to_owned()));
+    let codes = |row: Value| {
+        Vec::from_iter(Postgres.health(&reporting(row)).reasons.iter().map(|it| it.code().to_owned()))
+    };
     assert!(!codes(json!([id, ""])).iter().any(|code| code.starts_with("postgres-declare")));
     assert!(codes(json!(["older", "an old error"])).contains(&"postgres-declare-pending".to_owned()));
 
@@ -176,7 +186,9 @@ fn what_the_server_refuses_degrades_the_service_and_pauses_once() {
     let records = [(key, value)].into();
     it.records = &records;
     assert_eq!(super::declared::due(&it), None);
-    let ProcedureStep::NeedsOperator { reason, .. } = Postgres.proceed(&it, &procedure, &[]) else { panic!() };
+    let ProcedureStep::NeedsOperator { reason, .. } = Postgres.proceed(&it, &procedure, &[]) else {
+        panic!()
+    };
     assert!(reason.to_string().contains("is not available"), "{reason}");
     let resumed = [(OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: String::new() })];
     assert!(matches!(Postgres.proceed(&it, &procedure, &resumed), ProcedureStep::Task { .. }));

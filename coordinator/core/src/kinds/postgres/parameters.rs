@@ -7,7 +7,8 @@ use serde_json::Value;
 /// with Patroni's least where that is higher: it takes its own default instead of a smaller value.
 const KNOWN: &str = include_str!("parameters.txt");
 /// What later versions add or change, in the same form, newest first. The type `removed` marks a parameter that is gone.
-const CHANGES: [(u32, &str); 2] = [(18, include_str!("parameters-18.txt")), (17, include_str!("parameters-17.txt"))];
+const CHANGES: [(u32, &str); 2] =
+    [(18, include_str!("parameters-18.txt")), (17, include_str!("parameters-17.txt"))];
 /// The version of [`KNOWN`].
 const OLDEST: u32 = 15;
 /// Patroni replaces an invalid value of these by its own default, so no server ever sees it.
@@ -77,7 +78,9 @@ pub fn judge(name: &str, value: &Value, major: Option<u32>) -> Option<(String, S
 
 fn unknown(name: &str, major: u32) -> (String, String) {
     let exists = |major: &u32| find(name, *major).is_some();
-    let names = known(major).map(|(name, _)| name).filter(|name| find(name, major).is_some());
+    let removed: Vec<&str> =
+        known(major).filter(|(_, rest)| *rest == "removed").map(|(name, _)| name).collect();
+    let names = known(major).map(|(name, _)| name).filter(|name| !removed.contains(name));
     let mut versions = CHANGES.iter().rev().map(|(since, _)| *since).chain([OLDEST]);
     let help = match (versions.find(exists), muster_spec::nearest(name, names)) {
         (Some(other), _) if other > major => format!("remove it: it needs `version: {other}`"),
@@ -111,7 +114,9 @@ fn stops(name: &str, text: &str, is_ours: bool) -> Option<(String, String)> {
         "datestyle" if !is_order_of_dates(&text) => {
             ("invalid date style; PostgreSQL would not start", "use ISO with DMY, MDY or YMD")
         }
-        "timezone" | "log_timezone" if is_ours && !TIME_ZONES.lines().any(|zone| zone.eq_ignore_ascii_case(&text)) => {
+        "timezone" | "log_timezone"
+            if is_ours && !TIME_ZONES.lines().any(|zone| zone.eq_ignore_ascii_case(&text)) =>
+        {
             ("unknown time zone; PostgreSQL would not start", "use a time zone name such as Europe/Berlin")
         }
         "default_transaction_isolation" if text == "serializable" => (

@@ -34,7 +34,8 @@ pub fn read(fields: &mut Fields<'_>, mode: Mode, parameters: &BTreeMap<String, V
     let read = |fields: &mut Fields<'_>| {
         let pool = Pool::read(fields, most.min(20));
         if pool.size > most {
-            let message = format!("{} server connections do not fit `max_connections`", pool.size * poolers(mode));
+            let message =
+                format!("{} server connections do not fit `max_connections`", pool.size * poolers(mode));
             fields.problem("size", message, format!("use {most} or less, or increase `max_connections`"));
         }
         pool
@@ -77,7 +78,11 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Option<Chi
 }
 
 /// The pool's port at the service's name.
-pub fn address(name: &Name, settings: &Settings, children: &BTreeMap<Name, Vec<Peer>>) -> Option<ServiceAddress> {
+pub fn address(
+    name: &Name,
+    settings: &Settings,
+    children: &BTreeMap<Name, Vec<Peer>>,
+) -> Option<ServiceAddress> {
     settings.pool.as_ref()?;
     let poolers = children.get(&parts::known_name(ROLE)).map_or(&[][..], Vec::as_slice);
     Some(ServiceAddress::new(name, &settings.network, vec![(pgbouncer::PORT, pgbouncer::PORT)], poolers))

@@ -43,7 +43,8 @@ fn primary(senders: &[(u32, &str, &str)], report: Value) -> MemberFacts {
     };
     let mut senders: Vec<Value> = senders.iter().map(sender).collect();
     senders.push(json!({ "usename": "app", "application_name": "it-3-3", "state": "streaming" }));
-    let body = json!({ "state": "running", "role": "primary", "xlog": { "location": 1 }, "replication": senders });
+    let body =
+        json!({ "state": "running", "role": "primary", "xlog": { "location": 1 }, "replication": senders });
     observed(1, &[("patroni", true, body), ("write", true, json!(["7"])), ("replication", true, report)])
 }
 
@@ -51,7 +52,8 @@ fn primary(senders: &[(u32, &str, &str)], report: Value) -> MemberFacts {
 fn replica(slot: u32, xlog: Value, report: Value) -> MemberFacts {
     let body = json!({ "state": "running", "role": "replica", "replication_state": "streaming",
         "sync_standby": slot == 2, "xlog": xlog });
-    let cluster = json!({ "members": [{ "name": format!("it-{slot}-{slot}"), "lsn": "0/6400000", "lag": 40 * MIB }] });
+    let cluster =
+        json!({ "members": [{ "name": format!("it-{slot}-{slot}"), "lsn": "0/6400000", "lag": 40 * MIB }] });
     observed(slot, &[("patroni", true, body), ("cluster", true, cluster), ("replication", true, report)])
 }
 
@@ -114,7 +116,10 @@ fn lag_is_measured_from_the_replicas_present_position() {
 fn a_server_without_a_free_connection_is_degraded() {
     let body = json!({ "state": "running", "role": "primary" });
     let refusal = json!("53300 sorry, too many clients already");
-    let full = observed(1, &[("patroni", true, body), ("write", false, refusal), ("replication", true, slot_is("ready"))]);
+    let full = observed(
+        1,
+        &[("patroni", true, body), ("write", false, refusal), ("replication", true, slot_is("ready"))],
+    );
     assert_eq!(judged(replaced(0, full)), degraded("connections-full", true, true));
 }
 
@@ -137,8 +142,10 @@ fn a_copy_shows_its_progress_and_counts_only_while_it_advances() {
         let body = json!({ "state": "creating replica", "role": "uninitialized" });
         observed(2, &[("patroni", true, body), ("replication", true, json!({ "progress": progress }))])
     };
-    let detail = |member: &MemberFacts| member.seen.as_ref().map(|seen: &Observed| seen.detail.clone()).unwrap();
-    let half = copying(json!({ "left": 1_280 * MIB, "total": 2_560 * MIB, "seconds": 170, "advancing": true }));
+    let detail =
+        |member: &MemberFacts| member.seen.as_ref().map(|seen: &Observed| seen.detail.clone()).unwrap();
+    let half =
+        copying(json!({ "left": 1_280 * MIB, "total": 2_560 * MIB, "seconds": 170, "advancing": true }));
     assert_eq!(detail(&half), "copied 50% of 2.5 GiB (about 3 min left), creating replica");
     assert!(progress::last(&half).is_some());
     let losing = copying(json!({ "left": 300 * MIB, "total": null, "seconds": null, "advancing": false }));
@@ -172,8 +179,14 @@ fn bad_slots_and_pools_are_refused() {
         (r#""slots":[{"name":"a","plugin":"wal2json"}]"#, "slots.0.plugin"),
         (r#""slots":[{"name":"a","publication":"x\"y"}]"#, "slots.0.publication"),
         (r#""slots":[{"name":"a"}],"parameters":{"wal_level":"replica"}"#, "parameters.wal_level"),
-        (r#""slots":[{"name":"a"}],"parameters":{"hot_standby_feedback":false}"#, "parameters.hot_standby_feedback"),
-        (r#""slots":[{"name":"a"}],"parameters":{"max_replication_slots":5}"#, "parameters.max_replication_slots"),
+        (
+            r#""slots":[{"name":"a"}],"parameters":{"hot_standby_feedback":false}"#,
+            "parameters.hot_standby_feedback",
+        ),
+        (
+            r#""slots":[{"name":"a"}],"parameters":{"max_replication_slots":5}"#,
+            "parameters.max_replication_slots",
+        ),
         (r#""pool":"yes""#, "pool"),
         (r#""pool":{"mode":"statement"}"#, "pool.mode"),
         (r#""pool":{"size":46}"#, "pool.size"),
@@ -181,7 +194,11 @@ fn bad_slots_and_pools_are_refused() {
         refused(&with(settings), path);
     }
     refused(r#"{"kind":"postgres","parameters":{"wal_level":"logical"}}"#, "parameters.wal_level");
-    for good in [r#""pool":false"#, r#""pool":{"size":45}"#, r#""image":"own/pg:17","slots":[{"name":"a","plugin":"wal2json"}]"#] {
+    for good in [
+        r#""pool":false"#,
+        r#""pool":{"size":45}"#,
+        r#""image":"own/pg:17","slots":[{"name":"a","plugin":"wal2json"}]"#,
+    ] {
         assert_eq!(problems(&with(good), &[]), [], "{good}");
     }
 }
@@ -189,25 +206,34 @@ fn bad_slots_and_pools_are_refused() {
 #[test]
 fn a_slot_keeps_its_plugin_and_is_not_dropped_silently() {
     let (it, slots) = (name("it"), spec(&with(r#""slots":[{"name":"cdc"}]"#)));
-    let refusal = |new: &str| Configurable::may_become(&Postgres, &it, &slots, &spec(new)).err().map(|p| p.path);
+    let refusal =
+        |new: &str| Configurable::may_become(&Postgres, &it, &slots, &spec(new)).err().map(|p| p.path);
     assert_eq!(refusal(&with(r#""slots":[{"name":"cdc","plugin":"test_decoding"}]"#)).unwrap(), "slots.0");
     assert_eq!(refusal(r#"{"kind":"postgres"}"#).unwrap(), "defaults");
     assert_eq!(refusal(PLAIN), None);
-    assert!(Postgres.costs(&it, &slots, &spec(PLAIN)).iter().any(|line| line.contains("slot `cdc` is dropped")));
+    assert!(
+        Postgres.costs(&it, &slots, &spec(PLAIN)).iter().any(|line| line.contains("slot `cdc` is dropped"))
+    );
 }
 
 #[test]
 fn a_pool_has_its_own_members_and_connection_parts() {
     let json = r#"{"kind":"postgres","tls":"required","pool":{"mode":"session","size":5},"users":[{"name":"shop"}]}"#;
     let mut scene = child_of_postgres(json, "proxy");
-    let child = Postgres.children(&name("orders"), &spec(json)).into_iter().find(|c| c.role.as_str() == "pool");
-    (scene.service, scene.spec, scene.peers) = (name("orders-pool"), child.unwrap().spec, vec![peer(1, 9, 20)]);
+    let child =
+        Postgres.children(&name("orders"), &spec(json)).into_iter().find(|c| c.role.as_str() == "pool");
+    (scene.service, scene.spec, scene.peers) =
+        (name("orders-pool"), child.unwrap().spec, vec![peer(1, 9, 20)]);
     assert_eq!(kind("pgbouncer").unwrap().validate(&scene.service, &scene.spec, &scene.platform), []);
     compare("pgbouncer/required", &scene.render(0));
     let url = |json: &str| {
         let connection = Postgres.connection_at(&name("orders"), &spec(json), None, None).unwrap();
         connection.part("pool-url").map(str::to_owned)
     };
-    assert!(url(json).unwrap().starts_with("postgresql://shop:${secret:orders/user-shop}@orders:6432/shop?sslmode=verify-full"));
+    assert!(
+        url(json)
+            .unwrap()
+            .starts_with("postgresql://shop:${secret:orders/user-shop}@orders:6432/shop?sslmode=verify-full")
+    );
     assert_eq!(url(PLAIN), None);
 }

@@ -100,6 +100,7 @@ fn judge(role: &str, target: &Target<'_>) -> Option<(String, String)> {
     }
     let is_reserved =
         RESERVED.users.contains(&role) || RESERVED.prefixes.iter().any(|prefix| role.starts_with(prefix));
-    is_reserved
-        .then(|| (format!("`{role}` is reserved by the server or by Muster"), "choose another name".to_owned()))
+    is_reserved.then(|| {
+        (format!("`{role}` is reserved by the server or by Muster"), "choose another name".to_owned())
+    })
 }

@@ -6,7 +6,9 @@ use muster_model::reason::Reason;
 
 use super::decide;
 use super::render::{self, CONVERGE_MS, RELOAD_MS};
+use super::settings::Settings;
 use crate::kind::rotate::{CONFIRMED_MAX, Rotation, action, check, what};
+use crate::kind::tls::Tls;
 use crate::kind::{ServiceFacts, metrics};
 use crate::state::command::TaskDraft;
 
@@ -42,6 +44,8 @@ pub fn confirm(service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, T
         let user = match what(name) {
             "probe" => render::PROBE_USER,
             metrics::WHAT => metrics::USER,
+            // The agent connects without TLS, which the server then allows only for Muster's own users.
+            _ if Settings::of(service.spec).tls == Tls::Required => return None,
             what => what.strip_prefix(USER)?,
         };
         let ask = Ask::Sql(SqlAsk {

@@ -10,10 +10,9 @@ use serde_json::Value;
 
 use super::databases::{self, Options};
 use super::extensions::{self, Extension};
+use super::logical::Logical;
 use super::roles::Role;
 use super::{PORT, WRITE_PORT, memory, parameters};
-use super::logical::Logical;
-use crate::kinds::pgbouncer::Pool;
 use crate::kind::accounts::{self, Database, Reserved};
 use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::{Engine, Version, Versions};
@@ -22,6 +21,7 @@ use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
 use crate::kind::tls::{self, Tls};
 use crate::kind::{Problem, parts};
+use crate::kinds::pgbouncer::Pool;
 use crate::kinds::{etcd, haproxy};
 
 /// The major versions that Muster has images for.
@@ -162,7 +162,11 @@ impl Target<'_> {
     pub fn needs_newer_defaults(&self, fields: &mut Fields<'_>, keys: &[&str]) {
         for key in keys {
             if self.defaults < Defaults::V2 && fields.has(key) {
-                fields.problem(key, format!("`{key}` needs `defaults: 2`"), "set `defaults: 2` for this service");
+                fields.problem(
+                    key,
+                    format!("`{key}` needs `defaults: 2`"),
+                    "set `defaults: 2` for this service",
+                );
             }
         }
     }
@@ -219,7 +223,9 @@ impl Settings {
         let shm_size = memory::read_shm(fields);
         let (mut users, roles) = accounts::users_with(fields, &RESERVED, |user| Role::read(user, &target));
         let (mut databases, database_options) =
-            accounts::databases_with(fields, &users, &RESERVED, |entry| Options::read(entry, &users, &target));
+            accounts::databases_with(fields, &users, &RESERVED, |entry| {
+                Options::read(entry, &users, &target)
+            });
         accounts::add_claims(fields, &mut users, &mut databases, &RESERVED);
         let extensions = extensions::read(fields, &databases, &target);
         let logical = Logical::read(fields, (defaults, &engine, members), &parameters, &databases);

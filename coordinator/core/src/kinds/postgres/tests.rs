@@ -381,7 +381,7 @@ fn a_switchover_names_both_and_is_guarded() {
         paused,
         view("replica", "streaming", json!(0)),
         view("sync_standby", "running", json!(0)),
-        view("sync_standby", "streaming", json!(2 << 20)),
+        view("sync_standby", "streaming", json!(2_u64 << 30)),
         view("sync_standby", "streaming", json!("unknown")),
     ] {
         assert!(!accept.holds(&answer(bad.clone())), "{bad}");

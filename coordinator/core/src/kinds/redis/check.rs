@@ -31,7 +31,8 @@ impl SettingsCheck for Check {
             content.lines().filter(|line| !is_for_tls(line)).flat_map(|line| [line, "\n"]).collect()
         };
         let flavour = Settings::of(spec).flavour;
-        let program = ["/bin/sh", "-c", SCRIPT, "check", flavour.server(), flavour.client()].map(str::to_owned);
+        let program =
+            ["/bin/sh", "-c", SCRIPT, "check", flavour.server(), flavour.client()].map(str::to_owned);
         program.into_iter().chain(["redis.conf", "parameters.conf", "users.acl"].map(file)).collect()
     }
 

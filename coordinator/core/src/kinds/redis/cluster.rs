@@ -96,7 +96,9 @@ impl Node<'_> {
 
     /// Could take its master's place without a loss.
     pub fn in_sync(&self) -> bool {
-        !self.master && !self.denied && self.fact.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up)
+        !self.master
+            && !self.denied
+            && self.fact.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up)
     }
 }
 
@@ -114,7 +116,11 @@ pub fn nodes<'a>(service: &'a ServiceFacts<'_>) -> Vec<Node<'a>> {
             fact,
             id: seen.system_id.as_deref()?,
             at,
-            denied: service.members.iter().find(is_followed).is_some_and(|master| replicas::denies(master, at)),
+            denied: service
+                .members
+                .iter()
+                .find(is_followed)
+                .is_some_and(|master| replicas::denies(master, at)),
             slots: text(SLOT_COUNT)?.parse().ok()?,
             master: parts::has_role(fact, MASTER),
             follows: text(FOLLOWS),

@@ -28,7 +28,10 @@ pub fn add(health: &mut Health, service: &ServiceFacts<'_>, settings: &Settings)
         let who = parts::title(service, member);
         if occupied::runs_script(member) {
             let is_down = parts::has_role(member, MASTER) && occupied::is_blocked(service, member);
-            at_least(if is_down { HealthWord::Down } else { HealthWord::Degraded }, reason::script_running(&who));
+            at_least(
+                if is_down { HealthWord::Down } else { HealthWord::Degraded },
+                reason::script_running(&who),
+            );
         }
         if occupied::lacks_connections(member) {
             at_least(HealthWord::Critical, reason::connections_exhausted(&who, settings.max_clients()));
@@ -36,7 +39,10 @@ pub fn add(health: &mut Health, service: &ServiceFacts<'_>, settings: &Settings)
             at_least(HealthWord::Degraded, reason::connections_low(&who, settings.max_clients()));
         }
         if let Some(limit) = fact(member, LIMITED) {
-            at_least(HealthWord::Degraded, reason::max_clients_not_applied(&who, limit, settings.max_clients()));
+            at_least(
+                HealthWord::Degraded,
+                reason::max_clients_not_applied(&who, limit, settings.max_clients()),
+            );
         }
         if let Some(progress) = fact(member, replicas::COPY) {
             at_least(HealthWord::Degraded, reason::sending_full_sync(&who, progress));

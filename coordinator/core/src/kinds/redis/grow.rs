@@ -79,7 +79,8 @@ fn prepare(
         let value = growth::record(founder, &service.revision.to_string());
         return record(growth::RECORD, value, reason::term_written(term.epoch));
     }
-    let task = commands(service, founder.member, None, master::written_alone(Settings::of(service.spec), term));
+    let task =
+        commands(service, founder.member, None, master::written_alone(Settings::of(service.spec), term));
     Some(Need::task(growth::PROCEDURE, label, reason::writing_term(term.epoch), task))
 }
 

@@ -371,8 +371,11 @@ fn written(settings: &Settings, recorded: Term, lead: Option<RespCall>) -> Vec<R
     let least =
         |count: u32| (settings.min_replicas > 0).then(|| set("min-replicas-to-write", &count.to_string()));
     let before = [Some(set("appendfsync", "always")), least(0), lead];
-    let after =
-        [Some(set_term(recorded)), least(settings.min_replicas), Some(set("appendfsync", settings.appendfsync()))];
+    let after = [
+        Some(set_term(recorded)),
+        least(settings.min_replicas),
+        Some(set("appendfsync", settings.appendfsync())),
+    ];
     before.into_iter().chain(after).flatten().collect()
 }
 

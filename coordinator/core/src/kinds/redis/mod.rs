@@ -302,7 +302,8 @@ impl Configurable for Redis {
             return Err(Problem::new("flavour", message, MIGRATE_INSTEAD));
         }
         if written.databases() < present.databases() {
-            let message = format!("`{name}` cannot have fewer databases: its servers would not load their data");
+            let message =
+                format!("`{name}` cannot have fewer databases: its servers would not load their data");
             return Err(Problem::new("parameters.databases", message, MIGRATE_INSTEAD));
         }
         LINE.judge("image", &present.engine.image, &written.engine.image)

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use muster_model::ids::Name;
 use muster_model::network::Audience;
 use muster_model::plan::{
-    Act, ActionSpec, Ask, FileSpec, Limits, OnChange, PortSpec, ProbeSpec, Rendered, RespAsk, RespCall, RespKeep,
-    StopSpec, UserIds, VolumeSpec,
+    Act, ActionSpec, Ask, FileSpec, Limits, OnChange, PortSpec, ProbeSpec, Rendered, RespAsk, RespCall,
+    RespKeep, StopSpec, UserIds, VolumeSpec,
 };
 use muster_model::spec::ServiceSpec;
 
@@ -280,7 +280,12 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
         let limit = parts::limits(context.spec, &LIMITS).memory_bytes;
         let live = tuning::live(settings, Memory { limit, data: memory(context.spec, settings) });
         files.extend([
-            parts::file("/muster/parameters.conf", live, 0o444, OnChange::Reload(PARAMETERS_ACTION.to_owned())),
+            parts::file(
+                "/muster/parameters.conf",
+                live,
+                0o444,
+                OnChange::Reload(PARAMETERS_ACTION.to_owned()),
+            ),
             parts::file("/muster/parameters.sh", PARAMETERS.to_owned(), 0o444, OnChange::None),
             parts::file("/muster/cli.sh", script(CLI), 0o444, OnChange::None),
             parts::file("/muster/load.sh", script(LOAD), 0o444, OnChange::None),

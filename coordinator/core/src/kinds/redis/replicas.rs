@@ -65,7 +65,8 @@ pub fn observe_primary(seen: &mut Observed, info: &Value) {
 }
 
 fn sent(info: &Value) -> Option<String> {
-    let (done, all) = (number(info, "current_save_keys_processed")?, number(info, "current_save_keys_total")?);
+    let (done, all) =
+        (number(info, "current_save_keys_processed")?, number(info, "current_save_keys_total")?);
     let elapsed = number(info, "rdb_current_bgsave_time_sec")?;
     let percent = done.saturating_mul(100).checked_div(all)?;
     let left = elapsed.saturating_mul(all.saturating_sub(done)).checked_div(done);

@@ -20,7 +20,8 @@ const FULL: &str = "172.31.10.1:6379: ERR max number of clients reached";
 const IN_SYNC: &str = "ip=172.31.10.2,port=6379,state=online,offset=99999000,lag=0";
 
 fn observe(info: Value, beat: Value) -> Observed {
-    let answers = [("redis", true, json!({ "info": info, "term": "1 1" })), ("write", true, json!({ "beat": beat }))];
+    let answers =
+        [("redis", true, json!({ "info": info, "term": "1 1" })), ("write", true, json!({ "beat": beat }))];
     Redis.interpret(&spec(SPEC), &running("cache", 1, 1, &answers))
 }
 
@@ -67,7 +68,13 @@ impl Pair {
 
     fn after(&self, seconds: u64) -> ServiceFacts<'_> {
         let facts = facts(&self.name, &self.spec, self.members.clone());
-        ServiceFacts { records: &self.records, formed: true, slots: 2, now: Timestamp(seconds * 1_000), ..facts }
+        ServiceFacts {
+            records: &self.records,
+            formed: true,
+            slots: 2,
+            now: Timestamp(seconds * 1_000),
+            ..facts
+        }
     }
 
     fn health(&self, seconds: u64) -> (HealthWord, Vec<Reason>) {
@@ -96,7 +103,11 @@ fn a_primary_without_free_connections_is_named_and_never_replaced() {
     let full = Pair::of(Redis.carry_over(&primary(&json!({})), refusing(FULL)), replica(&json!({})));
     let why = reason::connections_exhausted("cache/1 on host-1", 10_000);
     assert_eq!((full.health(600), full.due(600)), ((HealthWord::Critical, vec![why]), None));
-    assert_eq!(Pair::of(refusing(FULL), replica(&json!({}))).due(600), None, "also if its role was never seen");
+    assert_eq!(
+        Pair::of(refusing(FULL), replica(&json!({}))).due(600),
+        None,
+        "also if its role was never seen"
+    );
     let crowded = Pair::of(primary(&json!({ "connected_clients": "9000" })), replica(&json!({})));
     assert_eq!(crowded.health(0).1, [reason::connections_low("cache/1 on host-1", 10_000)]);
 }
@@ -116,7 +127,8 @@ fn a_replica_is_in_sync_only_if_its_primary_confirms_it() {
     let listed = |line: &str| Pair::of(primary(&json!({ "slave0": line })), replica(&json!({})));
     assert_eq!(listed(IN_SYNC).health(0), (HealthWord::Healthy, Vec::new()));
     assert_eq!(Redis.heir(&listed(IN_SYNC).after(0), 1), Some(2));
-    for (from, to) in [("lag=0", "lag=11"), ("99999000", "5"), ("online", "wait_bgsave"), ("10.2,", "10.22,")] {
+    for (from, to) in [("lag=0", "lag=11"), ("99999000", "5"), ("online", "wait_bgsave"), ("10.2,", "10.22,")]
+    {
         let pair = listed(&IN_SYNC.replace(from, to));
         let reasons = vec![reason::single_copy(), reason::replica_unconfirmed("cache/2 on host-2")];
         assert_eq!(pair.health(0), (HealthWord::Critical, reasons), "{to}");
@@ -130,7 +142,9 @@ fn a_full_sync_shows_its_progress() {
         "current_save_keys_processed": "2500", "current_save_keys_total": "10000", "rdb_current_bgsave_time_sec": "50" });
     let receiving = json!({ "master_link_status": "down", "master_sync_in_progress": "1", "master_sync_read_bytes": "70000000" });
     let pair = Pair::of(primary(&sending), replica(&receiving));
-    assert!(pair.health(0).1.contains(&reason::sending_full_sync("cache/1 on host-1", "20%, about 3 min left")));
+    assert!(
+        pair.health(0).1.contains(&reason::sending_full_sync("cache/1 on host-1", "20%, about 3 min left"))
+    );
     assert_eq!(replica(&receiving).detail, "running a full sync from its primary: 64MiB received");
     assert!(progress::last(&pair.members[1]).is_some());
     let loading = json!({ "loading": "1", "loading_loaded_perc": "47.12", "loading_eta_seconds": "13" });

@@ -63,7 +63,9 @@ mod tests {
     fn the_limits_stay_below_the_servers_own() {
         let usual = Server { memory: 1024 * MIB / 10 * 9, drives: 3 };
         assert_eq!((usual.own_limit(), usual.uploads_beside(0), usual.uploads_beside(90)), (180, 66, 56));
-        for (memory, drives) in [512, 1024, 65_536].into_iter().flat_map(|mib| (1..=16).map(move |n| (mib, n))) {
+        for (memory, drives) in
+            [512, 1024, 65_536].into_iter().flat_map(|mib| (1..=16).map(move |n| (mib, n)))
+        {
             let server = Server { memory: memory * MIB / 10 * 9, drives };
             let (own, others) = (server.own_limit(), server.own_limit() / 2);
             let uploads = server.uploads_beside(others);

@@ -71,8 +71,10 @@ pub fn validate(name: &Name, target: &Settings, platform: &PlatformSpec) -> Vec<
     let buckets = source.buckets.iter().filter(|bucket| !target.buckets.contains(bucket)).map(|bucket| {
         let public = if bucket.public { ", public: true" } else { "" };
         let entry = format!("{{ name: {}, versioning: {}{public} }}", bucket.name, bucket.versioning);
-        let message =
-            format!("bucket `{}` of `{from}` is missing here, or differs in `versioning` or `public`", bucket.name);
+        let message = format!(
+            "bucket `{}` of `{from}` is missing here, or differs in `versioning` or `public`",
+            bucket.name
+        );
         Problem::new(SETTING, message, format!("list `{entry}` under `buckets:`"))
     });
     let users =

@@ -205,7 +205,8 @@ fn withdraw(
     settings: &Settings,
     answers: &[(String, TaskOutcome)],
 ) -> Option<ProcedureStep> {
-    let remember = |names: &BTreeSet<&str>| ProcedureStep::Record { key: PUBLIC.to_owned(), value: list(names) };
+    let remember =
+        |names: &BTreeSet<&str>| ProcedureStep::Record { key: PUBLIC.to_owned(), value: list(names) };
     let public = settings.buckets.iter().filter(|bucket| bucket.public);
     let named: BTreeSet<&str> = public.map(|bucket| bucket.name.as_str()).collect();
     let mut known = before(service, PUBLIC);
@@ -218,7 +219,11 @@ fn withdraw(
         known.remove(bucket);
         return Some(remember(&known));
     }
-    let what = S3What::Request { method: "DELETE".to_owned(), path: format!("/{bucket}?policy="), body: String::new() };
+    let what = S3What::Request {
+        method: "DELETE".to_owned(),
+        path: format!("/{bucket}?policy="),
+        body: String::new(),
+    };
     Some(attempt(service, Call { label, status: reason::making_private(bucket), what }, answers))
 }
 
@@ -236,13 +241,16 @@ pub fn proceed(
     if service.records.get(DECLARED).is_some_and(is_other) {
         return ProcedureStep::Record { key: DECLARED.to_owned(), value: String::new() };
     }
-    if let Some(step) = withdraw(service, settings, answers).or_else(|| announce(service, settings, answers)) {
+    if let Some(step) = withdraw(service, settings, answers).or_else(|| announce(service, settings, answers))
+    {
         return step;
     }
     let calls = calls(service, settings);
     let mut at = 0;
     // After an operator's word all calls are made anew.
-    let is_call = |label: &str| label != OPERATORS_WORD && !label.starts_with(GONE_FIRST) && !label.starts_with(PRIVATE);
+    let is_call = |label: &str| {
+        label != OPERATORS_WORD && !label.starts_with(GONE_FIRST) && !label.starts_with(PRIVATE)
+    };
     if let Some((label, outcome)) = answers.last().filter(|(label, _)| is_call(label)) {
         let last = match calls.iter().position(|call| call.label == *label) {
             Some(last) => last,

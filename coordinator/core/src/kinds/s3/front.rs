@@ -97,7 +97,12 @@ fn queue(requests: u32) -> Vec<String> {
 }
 
 /// A backend with the servers of `objects` and limits of its own.
-fn tracking(objects: &Listener, name: &'static str, note: &'static str, mut options: Vec<String>) -> Listener {
+fn tracking(
+    objects: &Listener,
+    name: &'static str,
+    note: &'static str,
+    mut options: Vec<String>,
+) -> Listener {
     options.insert(0, "balance leastconn".to_owned());
     Listener { name, ports: Vec::new(), note, options, check: Check::As(LISTENER), ..objects.clone() }
 }

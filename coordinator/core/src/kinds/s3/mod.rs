@@ -260,9 +260,12 @@ impl Configurable for S3 {
     }
 
     fn newer_defaults(&self, spec: &ServiceSpec) -> Option<Vec<&'static str>> {
-        let rights = "users may also list multipart uploads, tag objects, and read the settings of their buckets";
+        let rights =
+            "users may also list multipart uploads, tag objects, and read the settings of their buckets";
         let limits = match Settings::of(spec).mode {
-            Mode::Distributed => "a slow server no longer interrupts transfers, and excess requests wait in the proxies",
+            Mode::Distributed => {
+                "a slow server no longer interrupts transfers, and excess requests wait in the proxies"
+            }
             Mode::Single => "the server refuses excess requests before it runs out of memory",
         };
         Some(vec![rights, limits])

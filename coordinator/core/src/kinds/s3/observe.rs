@@ -95,7 +95,8 @@ fn unreachable(status: &MemberStatus) -> Option<String> {
     let servers = all("servers").filter(|server| server[1] == "offline").map(|server| &server[0]);
     let drives = all("drives").filter(|drive| drive["state"] == "offline").map(|drive| &drive["server"]);
     let slot = |server: &Value| server.as_str()?.rsplit_once(':')?.0.rsplit_once('-')?.1.parse::<u32>().ok();
-    let slots: BTreeSet<u32> = servers.chain(drives).filter_map(slot).filter(|slot| *slot != status.slot.index).collect();
+    let slots: BTreeSet<u32> =
+        servers.chain(drives).filter_map(slot).filter(|slot| *slot != status.slot.index).collect();
     (!slots.is_empty()).then(|| slots.iter().map(u32::to_string).collect::<Vec<_>>().join(","))
 }
 

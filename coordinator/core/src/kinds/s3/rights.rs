@@ -79,7 +79,9 @@ impl Rights<'_> {
     fn statements(&self, buckets: &[String], more: &[&str]) -> [Value; 2] {
         let mut on_bucket = [&["s3:GetBucketLocation", "s3:ListBucket"], more].concat();
         let mut on_object = match self.access {
-            Access::ReadWrite => vec!["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"],
+            Access::ReadWrite => {
+                vec!["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
+            }
             Access::ReadOnly => vec!["s3:GetObject"],
             Access::WriteOnly => vec!["s3:PutObject", "s3:AbortMultipartUpload"],
         };
@@ -103,7 +105,8 @@ impl Rights<'_> {
             on_object.extend(MANAGE_OBJECT);
         }
         [(on_bucket, ""), (on_object, "/*")].map(|(actions, below)| {
-            let resources: Vec<String> = buckets.iter().map(|name| format!("arn:aws:s3:::{name}{below}")).collect();
+            let resources: Vec<String> =
+                buckets.iter().map(|name| format!("arn:aws:s3:::{name}{below}")).collect();
             json!({ "Effect": "Allow", "Action": actions, "Resource": resources })
         })
     }

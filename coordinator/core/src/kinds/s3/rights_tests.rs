@@ -17,7 +17,8 @@ const PUBLIC: &str = r#"{"kind":"s3","buckets":[{"name":"assets","public":true},
 #[test]
 fn a_bucket_becomes_private_first_however_far_it_got_and_even_if_it_is_no_longer_listed() {
     let private = PUBLIC.replace(r#","public":true"#, "");
-    for (until, next) in [(None, private.as_str()), (Some("public assets"), private.as_str()), (None, THREE)] {
+    for (until, next) in [(None, private.as_str()), (Some("public assets"), private.as_str()), (None, THREE)]
+    {
         let mut records = BTreeMap::new();
         let calls = declares(&mut records, &spec(PUBLIC), until);
         assert_eq!(calls[..2], ["bucket assets", "public assets"]);
@@ -30,7 +31,9 @@ fn a_bucket_becomes_private_first_however_far_it_got_and_even_if_it_is_no_longer
 
 #[test]
 fn the_plan_names_public_buckets() {
-    let public = |json| S3.remarks(&name("files"), &spec(json)).into_iter().filter(|line| line.contains("is public")).count();
+    let public = |json| {
+        S3.remarks(&name("files"), &spec(json)).into_iter().filter(|line| line.contains("is public")).count()
+    };
     assert_eq!((public(PUBLIC), public(THREE)), (1, 0));
 }
 
@@ -67,16 +70,23 @@ fn limited_users_stay_limited() {
     let has = |policy: String, words: &[&str]| words.iter().any(|word| policy.contains(word));
     assert!(!has(policy(r#""access":"readonly""#), &["s3:Put", "s3:Delete", "s3:Create", "s3:Abort"]));
     assert!(!has(policy(r#""access":"writeonly""#), &["s3:GetObject", "s3:Delete", "s3:Create"]));
-    assert!(!has(policy(r#""access":"readwrite""#), &["s3:PutBucket", "s3:DeleteBucket", "s3:PutObjectRetention"]));
+    assert!(!has(
+        policy(r#""access":"readwrite""#),
+        &["s3:PutBucket", "s3:DeleteBucket", "s3:PutObjectRetention"]
+    ));
     assert!(!has(policy(r#""buckets":[],"create_buckets":"web-""#), &["[]", ":::app"]));
 }
 
 #[test]
 fn rights_that_reach_too_far_are_refused() {
-    let users = |users: &str| format!(r#"{{"kind":"s3","buckets":[{{"name":"shop-logs"}}],"users":[{users}]}}"#);
+    let users =
+        |users: &str| format!(r#"{{"kind":"s3","buckets":[{{"name":"shop-logs"}}],"users":[{users}]}}"#);
     assert_eq!(problems(&users(r#"{"name":"web","manage_buckets":true,"create_buckets":"web-"}"#), &[]), []);
     for prefix in ["", "*", "a*", "Web", "-a", "mu", "muster-", "shop-"] {
-        refused(&users(&format!(r#"{{"name":"web","create_buckets":"{prefix}"}}"#)), "users.0.create_buckets");
+        refused(
+            &users(&format!(r#"{{"name":"web","create_buckets":"{prefix}"}}"#)),
+            "users.0.create_buckets",
+        );
     }
     let nested = r#"{"name":"web","create_buckets":"web-"},{"name":"api","create_buckets":"web-api-"}"#;
     refused(&users(nested), "users.0.create_buckets");
@@ -95,5 +105,8 @@ fn a_ready_member_that_another_cannot_reach_degrades_the_service() {
     let facts = facts(&service, &spec, members);
     let [first, third] = [0, 2].map(|index| parts::title(&facts, &facts.members[index]));
     let health = S3.health(&facts);
-    assert_eq!((health.word, health.reasons), (HealthWord::Degraded, vec![reason::peer_unreachable(&first, &third)]));
+    assert_eq!(
+        (health.word, health.reasons),
+        (HealthWord::Degraded, vec![reason::peer_unreachable(&first, &third)])
+    );
 }

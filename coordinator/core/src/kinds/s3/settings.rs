@@ -265,7 +265,11 @@ fn read_buckets(fields: &mut Fields<'_>) -> Vec<Bucket> {
         Some(Bucket { name, versioning, public })
     });
     if buckets.iter().filter(|bucket| bucket.public).count() > PUBLIC_MAX {
-        fields.problem("buckets", format!("more than {PUBLIC_MAX} buckets are public"), "use a second s3 service");
+        fields.problem(
+            "buckets",
+            format!("more than {PUBLIC_MAX} buckets are public"),
+            "use a second s3 service",
+        );
     }
     if buckets.is_empty() { vec![Bucket::plain(DEFAULT)] } else { buckets }
 }
@@ -350,7 +354,8 @@ fn read_users(
         let access = policy.is_none().then_some(granted);
         let policy = policy.unwrap_or_else(|| {
             let name = format!("muster-{name}");
-            let rights = Rights { defaults, buckets: &own, access: granted, manages, prefix: prefix.as_deref() };
+            let rights =
+                Rights { defaults, buckets: &own, access: granted, manages, prefix: prefix.as_deref() };
             made.insert(name.clone(), rights.policy());
             name
         });
@@ -392,10 +397,14 @@ fn read_owner_rights(user: &mut Fields<'_>, has_policy: bool, access: Access) ->
 fn judge_prefixes(fields: &mut Fields<'_>, buckets: &[Bucket], users: &[User]) {
     for (index, user) in users.iter().enumerate() {
         let Some(prefix) = user.prefix.as_deref() else { continue };
-        let covers = |other: &&User| other.name != user.name && other.prefix.as_ref().is_some_and(|its| its.starts_with(prefix));
+        let covers = |other: &&User| {
+            other.name != user.name && other.prefix.as_ref().is_some_and(|its| its.starts_with(prefix))
+        };
         let bucket = buckets.iter().find(|bucket| bucket.name.starts_with(prefix));
         let covered = bucket.map(|bucket| format!("bucket `{}`", bucket.name));
-        let covered = covered.or_else(|| users.iter().find(covers).map(|other| format!("the buckets of user `{}`", other.name)));
+        let covered = covered.or_else(|| {
+            users.iter().find(covers).map(|other| format!("the buckets of user `{}`", other.name))
+        });
         if let Some(covered) = covered {
             let message = format!("the prefix `{prefix}` also covers {covered}");
             fields.problem(&format!("users.{index}.create_buckets"), message, "use another prefix");

@@ -82,7 +82,8 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
     let fallback = prerequisites::fallback_revision(state, name);
     // The spec of a single server does not say how another one joins it.
     let is_single = |revision| {
-        let layout = kind_of(service).zip(service.spec_at(revision)).map(|(kind, spec)| kind.layout(name, spec));
+        let layout =
+            kind_of(service).zip(service.spec_at(revision)).map(|(kind, spec)| kind.layout(name, spec));
         layout.is_some_and(|layout| layout.slots == 1 && layout.has_data)
     };
     let must_wait = fallback.is_none_or(|revision| {

@@ -39,7 +39,8 @@ pub fn begin(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Opti
         return turn.show(&update::awaiting_configuration());
     };
     turn.rested().then(|| {
-        let (image, command) = (Some(newest.rendered.image.clone()), check.command(facts.spec, &newest.rendered));
+        let (image, command) =
+            (Some(newest.rendered.image.clone()), check.command(facts.spec, &newest.rendered));
         let what = TaskKind::OneShot { image, command, apart: true };
         let task = TaskDraft { member: member.member, guard: None, what, timeout_ms: TIMEOUT_MS };
         let step = Step::Check { revision: facts.revision };
@@ -72,7 +73,9 @@ pub fn await_verdict(turn: &Turn<'_>, revision: Revision) -> Option<Advance> {
         None if turn.operation.deadline.is_some_and(|deadline| turn.now < deadline) => return None,
         None => "no answer from its agent".to_owned(),
         Some(TaskOutcome::Done { answer }) => match Verdict::read(answer) {
-            Some(verdict) => return Some(judge(turn, service, turn.state.members.get(&task.task.member), verdict)),
+            Some(verdict) => {
+                return Some(judge(turn, service, turn.state.members.get(&task.task.member), verdict));
+            }
             None => quote(answer),
         },
         Some(outcome) => quote(&outcome.to_string()),
@@ -101,7 +104,10 @@ fn judge(turn: &Turn<'_>, service: &Service, member: Option<&Member>, verdict: V
     }
     let earlier = service.previous.keys().filter(|revision| settings::is_rejected(service, **revision));
     let all: Vec<String> = earlier.chain([&service.revision]).map(ToString::to_string).collect();
-    failed.with_acts(&turn.operation.service, vec![Act::Record { key: REJECTED.to_owned(), value: all.join(",") }])
+    failed.with_acts(
+        &turn.operation.service,
+        vec![Act::Record { key: REJECTED.to_owned(), value: all.join(",") }],
+    )
 }
 
 fn gets_more_memory(member: &Member) -> bool {
@@ -149,7 +155,8 @@ fn publish_first(turn: &Turn<'_>, service: &Service) -> Option<Vec<Act>> {
 pub fn again(turn: &Turn<'_>) -> Option<Advance> {
     let paused_at = turn.operation.log.last().map_or(turn.operation.step_since, |(at, _)| *at);
     let facts = service_facts(turn.state, &turn.operation.service, turn.now)?;
-    let is_due = turn.now.since(paused_at) >= AGAIN_AFTER && facts.members.iter().any(|member| member.host_up);
+    let is_due =
+        turn.now.since(paused_at) >= AGAIN_AFTER && facts.members.iter().any(|member| member.host_up);
     let next = || turn.to(Step::Choose, None, super::reason::step::resumed());
     is_due.then(|| Advance { attempts: ATTEMPTS_MAX - 1, ..next() })
 }

@@ -79,7 +79,8 @@ pub fn await_actions(turn: &Turn<'_>, facts: &ServiceFacts<'_>, revision: Revisi
     }
     let answered: Option<Vec<_>> = tasks.iter().map(|task| task.answer.as_ref().map(|(at, _)| *at)).collect();
     let loaded = answered?.into_iter().chain([turn.operation.step_since]).max()?;
-    let shared = settings::check_of(service)?.shared().filter(|_| settings::unconfirmed(service) == Some(CHANGED));
+    let shared =
+        settings::check_of(service)?.shared().filter(|_| settings::unconfirmed(service) == Some(CHANGED));
     shared.is_none_or(|shared| turn.now.since(loaded) >= shared.delay()).then(|| confirmed(turn))
 }
 

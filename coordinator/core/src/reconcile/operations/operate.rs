@@ -10,7 +10,9 @@ use muster_model::view::Scheduling;
 use super::reason::{step as reason, update};
 use super::replace::COPY_SPAN;
 use super::step::{Turn, gets_revision};
-use super::{check, confirm, drill, prepare, procedure, redundancy, replace, restart, rollout, stop, surge, switchover};
+use super::{
+    check, confirm, drill, prepare, procedure, redundancy, replace, restart, rollout, stop, surge, switchover,
+};
 use crate::apply::apply;
 use crate::facts::{jobs, kind_of, prerequisites, service_facts, settings};
 use crate::kind::parts::title;
@@ -475,7 +477,8 @@ fn settle(
             let observed = turn.state.members.get(&member).and_then(|m| m.observed.as_ref());
             let successor = observed.map(|seen| seen.successor.as_str()).filter(|why| !why.is_empty());
             let kept = successor.map(|why| reason::waiting_for_new_container(&title, why));
-            replace::extended(turn, row).or_else(|| turn.wait(policy.deadline.0, &kept.unwrap_or_else(|| waits_for(&title, row))))
+            replace::extended(turn, row)
+                .or_else(|| turn.wait(policy.deadline.0, &kept.unwrap_or_else(|| waits_for(&title, row))))
         }
     }
 }

@@ -22,7 +22,8 @@ pub fn rollback_of(state: &State, service: &Name) -> OperationKind {
         return usual;
     }
     // Claims belong to other services, so revisions that changed only those are skipped.
-    let mut accepted = row.previous.iter().rev().filter(|(revision, _)| !settings::is_rejected(row, **revision));
+    let mut accepted =
+        row.previous.iter().rev().filter(|(revision, _)| !settings::is_rejected(row, **revision));
     let own_change = accepted.find(|(_, spec)| !claims::differ_only_in_claims(spec, &row.spec));
     let usual = match own_change {
         Some((&revision, _)) if Some(&revision) != row.previous.keys().next_back() => {

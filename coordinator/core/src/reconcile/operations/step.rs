@@ -14,7 +14,8 @@ use crate::facts::settings;
 use crate::reconcile::members::retire::only_hosts_miss;
 use crate::state::command::{Act, Advance, Command, CommandKind, TaskDraft};
 use crate::state::{
-    ATTEMPTS_MAX, FAILURE_KEY, Member, NeedsOperator, Operation, OperationKind, Outcome, Rendering, State, Step,
+    ATTEMPTS_MAX, FAILURE_KEY, Member, NeedsOperator, Operation, OperationKind, Outcome, Rendering, State,
+    Step,
 };
 
 /// Pause before a refused step is tried again, times the tries so far.
@@ -137,7 +138,11 @@ impl<'a> Turn<'a> {
             && !only_hosts_miss(self.state, self.root());
         if may_go_back {
             let acts = vec![(self.root().clone(), vec![Act::GoBack])];
-            return Advance { acts, result: self.evidence(), ..self.end(Outcome::RolledBack, update::rolling_back(why)) };
+            return Advance {
+                acts,
+                result: self.evidence(),
+                ..self.end(Outcome::RolledBack, update::rolling_back(why))
+            };
         }
         self.pause(why)
     }
@@ -236,7 +241,9 @@ impl<'a> Turn<'a> {
         let name = &self.operation.service;
         let has_new_settings = settings::are_held(self.state, name)
             || self.state.services.get(name).is_some_and(|row| settings::unconfirmed(row).is_some());
-        has_new_settings || !self.operation.todo.is_empty() || members.any(|(_, member)| gets_revision(member))
+        has_new_settings
+            || !self.operation.todo.is_empty()
+            || members.any(|(_, member)| gets_revision(member))
     }
 
     fn root_has_previous(&self) -> bool {

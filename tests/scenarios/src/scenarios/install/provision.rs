@@ -301,7 +301,7 @@ fn local(platform: &Platform) -> Result<Value> {
     step("muster platform create --local", || muster("platform create --local"))?;
     require_size(&status()?, 1, 1)?;
     // A host has no route to the package mirrors, so it cannot build them.
-    for archive in archives(testbed.config(), &["busybox", "etcd", "postgres"])? {
+    for archive in archives(testbed.config(), &["busybox", "etcd", "postgres-17"])? {
         own.docker(&["load", "-q", "-i", &archive.to_string_lossy()], COMMAND)?;
     }
     muster("init --profile standard > platform.yaml")?;

@@ -225,11 +225,13 @@ fn take_newer_defaults(platform: &Platform) -> Result<Value> {
     platform.cli.run(&["--yes", "apply", &path.to_string_lossy(), "--timeout", "15m"])?;
     let status = wait_whole(platform)?;
     let writes = end(writers, &[])?;
-    let engines = [("postgres", "postgres", "15"), ("mariadb", "mariadbd", "10.11"), ("redis", "redis-server", "7.0")];
+    let engines =
+        [("postgres", "postgres", "15"), ("mariadb", "mariadbd", "10.11"), ("redis", "redis-server", "7.0")];
     for (kind, program, series) in engines {
         for service in status.services.iter().filter(|service| service.kind.as_str() == kind) {
             let release = version(platform, service, program)?;
-            let is_kept = release.contains(&format!("{series}.")) && service.version.as_deref() == Some(series);
+            let is_kept =
+                release.contains(&format!("{series}.")) && service.version.as_deref() == Some(series);
             ensure!(is_kept, "{} runs {release}, and status shows {:?}", service.name, service.version);
         }
     }

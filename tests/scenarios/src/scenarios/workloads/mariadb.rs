@@ -80,7 +80,8 @@ fn shell(platform: &Platform, script: &str) -> Result<String> {
 
 /// The checks that fail, one line each.
 fn failures(platform: &Platform, service: &str, checks: &[&str]) -> Result<String> {
-    let logins = login(platform, "target.cnf", service, "app")? + &login(platform, "reader.cnf", "shop", "report")?;
+    let logins =
+        login(platform, "target.cnf", service, "app")? + &login(platform, "reader.cnf", "shop", "report")?;
     shell(platform, &format!("{logins}set -- {}\n{ROWS}", checks.join(" ")))
 }
 
@@ -109,11 +110,13 @@ fn full_server(platform: &Platform) -> Result<()> {
 
 /// Runs the guide's commands, each method into another database, and compares that with the source.
 fn guide(platform: &Platform) -> Result<()> {
-    let blocks: Vec<&str> = GUIDE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let blocks: Vec<&str> =
+        GUIDE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     let [inventory, filter, dump, pipe, key] = blocks.as_slice() else {
         anyhow::bail!("the guide has {} blocks", blocks.len());
     };
-    let logins = login(platform, "source.cnf", "old", "app")? + &login(platform, "target.cnf", "shop", "app")?;
+    let logins =
+        login(platform, "source.cnf", "old", "app")? + &login(platform, "target.cnf", "shop", "app")?;
     let start = format!("set -e\nDB=legacy TABLE=visit\n{logins}");
     let admin = "--socket=/run/mysqld/mysqld.sock --user=mysql";
     let listed = shell(

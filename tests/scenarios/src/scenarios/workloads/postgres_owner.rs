@@ -26,7 +26,8 @@ const ROWS: &str = include_str!("postgres_rows.sh");
 const SOON: Duration = Duration::from_secs(240);
 
 /// Checks that fail with the configuration of Muster 0.1.
-const FIXED: [&str; 5] = ["shadow_database", "dump_with_locale", "sorting", "declared_extensions", "extension_comment"];
+const FIXED: [&str; 5] =
+    ["shadow_database", "dump_with_locale", "sorting", "declared_extensions", "extension_comment"];
 const OTHERS: [&str; 4] = ["roles", "further_users", "no_further_rights", "parallel_joins"];
 
 /// The guide's source. Its last rows arrive while the subscription runs.
@@ -39,7 +40,8 @@ const SUMMARY: &str = "SELECT count(*), md5(string_agg(i::text, '' ORDER BY id))
                        (SELECT last_value FROM sales.item_id_seq) FROM sales.item i";
 
 /// `old` with the configuration of Muster 0.1.
-const FIRST: &str = "defaults: 1, users: [{ name: app }, { name: dumper }], extensions: [{ name: earthdistance }]";
+const FIRST: &str =
+    "defaults: 1, users: [{ name: app }, { name: dumper }], extensions: [{ name: earthdistance }]";
 /// `old` as the guide's source.
 const SOURCE: &str = "defaults: 2, parameters: { wal_level: logical }, users: [{ name: app }, { name: dumper, replication: true }], \
                       databases: [{ name: app }, { name: shop, owner: dumper }], \
@@ -102,7 +104,8 @@ fn guide(platform: &Platform) -> Result<()> {
     shell(platform, &format!("{start}psql -v ON_ERROR_STOP=1 \"$SOURCE\" -c \"{DATA}\"\n{inventory}"))?;
     let replicated = format!("{publish}\n{subscribe}\npsql \"$SOURCE\" -c \"{LATE}\"\n{finish}");
     for (database, commands) in [("restored", dump), ("piped", pipe), ("replicated", &replicated)] {
-        let create = if database == "restored" { "SELECT".to_owned() } else { format!("CREATE DATABASE {database}") };
+        let create =
+            if database == "restored" { "SELECT".to_owned() } else { format!("CREATE DATABASE {database}") };
         let script = format!(
             "{start}psql '{target}/app' -c '{create}'\nexport TARGET='{target}/{database}'\n{commands}
             there=$(psql -At \"$SOURCE\" -c \"{SUMMARY}\"); here=$(psql -At \"$TARGET\" -c \"{SUMMARY}\")
@@ -118,7 +121,11 @@ fn refused_locale(platform: &Platform) -> Result<()> {
     let path = platform.write_spec("locale.yaml", &spec(platform, SOURCE, ", locale: de_DE.utf8"))?;
     let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
     let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
-    ensure!(out.status.code() == Some(4) && said.contains("it has the locale C.UTF-8"), "{}: {said}", out.status);
+    ensure!(
+        out.status.code() == Some(4) && said.contains("it has the locale C.UTF-8"),
+        "{}: {said}",
+        out.status
+    );
     let reasons = platform.service("orders")?.health.reasons;
     ensure!(reasons.iter().any(|reason| reason.code() == "postgres-declare-refused"), "{reasons:?}");
     platform.apply(&spec(platform, SOURCE, "")).map(drop)

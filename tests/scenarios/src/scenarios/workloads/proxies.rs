@@ -155,7 +155,12 @@ fn signal(platform: &Platform, member: &MemberView, program: &str, signal: &str)
 }
 
 /// Stops that process for [`STALL`], and calls `late` before it continues.
-fn stall(platform: &Platform, member: &MemberView, program: &str, late: impl FnOnce() -> Result<()>) -> Result<()> {
+fn stall(
+    platform: &Platform,
+    member: &MemberView,
+    program: &str,
+    late: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     signal(platform, member, program, "STOP")?;
     sleep(STALL);
     let result = late();
@@ -197,14 +202,17 @@ fn redis_and_postgres(platform: &Platform) -> Result<Value> {
     }
     step("one proxy takes 2,100 connections", || {
         let proxies = platform.service("cache-proxy")?.members;
-        let address = proxies.first().and_then(|proxy| proxy.addresses.get("cachenet")).context("no proxy")?;
+        let address =
+            proxies.first().and_then(|proxy| proxy.addresses.get("cachenet")).context("no proxy")?;
         ensure!(client.run("idle", &format!("crowd 2100 {address}"))? == "2100");
         Ok(())
     })?;
     step("a query outlasts a stalled Patroni, and a new client waits", || {
         client.open("write", "postgres", "db")?;
         client.send("write", "SELECT pg_sleep(12)")?;
-        stall(platform, &platform.leader("db")?.0, "patroni", || client.tell(&["open", "late", "postgres", "db"]))?;
+        stall(platform, &platform.leader("db")?.0, "patroni", || {
+            client.tell(&["open", "late", "postgres", "db"])
+        })?;
         client.result("late").and(client.result("write"))
     })?;
     step("a lagging replica keeps its reader, and gets no new one", || lag(platform, client))?;
@@ -237,7 +245,9 @@ fn long_script(client: &mut Client, seconds: u32) -> Result<()> {
 }
 
 fn lag(platform: &Platform, client: &mut Client) -> Result<()> {
-    let on_replica = |client: &mut Client, name| Ok::<_, anyhow::Error>(client.run(name, "SELECT pg_is_in_recovery()")? == "True");
+    let on_replica = |client: &mut Client, name| {
+        Ok::<_, anyhow::Error>(client.run(name, "SELECT pg_is_in_recovery()")? == "True")
+    };
     let replay = |name| on_replicas(platform, "db", |member| signal(platform, member, ": startup", name));
     client.open("reader", "postgres", "db-read")?;
     ensure!(on_replica(client, "reader")?, "the reader is on the primary");
@@ -270,7 +280,9 @@ fn mariadb_and_s3(platform: &Platform) -> Result<Value> {
     step("a query outlasts a writer that answers no check, and a new client waits", || {
         client.open("write", "mariadb", "sql")?;
         client.send("write", "SELECT SLEEP(7)")?;
-        stall(platform, &platform.leader("sql")?.0, "python3", || client.tell(&["open", "late", "mariadb", "sql"]))?;
+        stall(platform, &platform.leader("sql")?.0, "python3", || {
+            client.tell(&["open", "late", "mariadb", "sql"])
+        })?;
         client.result("late").and(client.result("write"))
     })?;
     step("a desynced member keeps its reader, and gets no new one", || {

@@ -73,7 +73,9 @@ fn with_role(platform: &Platform, role: &str) -> Result<MemberView> {
 
 /// Inserts through the pool, and waits until the subscriber has exactly the primary's rows.
 fn insert_and_compare(platform: &Platform) -> Result<String> {
-    wait("a write through the pool", SOON, || owner(platform, "pool-url", "INSERT INTO orders DEFAULT VALUES"))?;
+    wait("a write through the pool", SOON, || {
+        owner(platform, "pool-url", "INSERT INTO orders DEFAULT VALUES")
+    })?;
     wait("the same rows on the subscriber", Duration::from_secs(60), || {
         let (published, received) = (owner(platform, "url", SUMMARY)?, subscriber(platform, SUMMARY)?);
         ensure!(published == received, "the primary has {published}, the subscriber {received}");
@@ -109,7 +111,7 @@ fn pool(platform: &Platform) -> Result<String> {
     ensure!(shell(platform, "subscriber/1", plain, "").is_err(), "the pool accepts a client without TLS");
     let password = || shell(platform, "subscriber/1", "cat /muster/db/password", "");
     let old = password()?;
-    platform.cli.run(&["--yes", "secret", "rotate", "db/user-app"])?;
+    platform.cli.run(&["--yes", "secret", "rotate", "db/app"])?;
     ensure!(password()? != old, "the password is unchanged");
     let update = "psql -XAtq -h /tmp -c \"ALTER SUBSCRIPTION reports CONNECTION '$(cat /muster/db/url)'\"";
     shell(platform, "subscriber/1", update, "")?;
@@ -181,7 +183,10 @@ fn abandoned(platform: &Platform) -> Result<()> {
     };
     let has_room = "FROM pg_replication_slots WHERE slot_name = 'reports' AND safe_wal_size > 48 * 2 ^ 20";
     until("postgres-slot-wal-near-limit", has_room)?;
-    until("postgres-slot-invalidated", "FROM pg_replication_slots WHERE slot_name = 'reports' AND wal_status <> 'lost'")?;
+    until(
+        "postgres-slot-invalidated",
+        "FROM pg_replication_slots WHERE slot_name = 'reports' AND wal_status <> 'lost'",
+    )?;
     owner(platform, "url", "SELECT pg_drop_replication_slot('reports')")?;
     reports(platform, "postgres-slot-missing")?;
     owner(platform, "url", "SELECT pg_create_logical_replication_slot('reports', 'pgoutput')")?;

@@ -27,7 +27,8 @@ const SOON: Duration = Duration::from_secs(90);
 const DB: &str = "db: { kind: postgres, members: 2, tls: none";
 const SQL: &str = "sql: { kind: mariadb, mode: single, tls: none, network: dbnet";
 /// Not one of Muster's own tags, so that only the server can judge commands.
-const CACHE: &str = "cache: { kind: redis, image: 'muster/redis:7.0-next', mode: single, tls: none, network: dbnet";
+const CACHE: &str =
+    "cache: { kind: redis, image: 'muster/redis:7.0-next', mode: single, tls: none, network: dbnet";
 const APP: &str = "kind: app, image: 'muster/busybox:1.35', stop: { timeout: 1s }, update: { deadline: 15s }";
 
 /// What the spec says beyond the above.
@@ -63,7 +64,11 @@ fn fails(platform: &Platform, spec: Spec, words: &[&str]) -> Result<String> {
     let out = platform.cli.output(&["--yes", "apply", "--timeout", "4m", &path.to_string_lossy()])?;
     let said = String::from_utf8_lossy(&out.stderr).into_owned();
     let error = &said[said.find("error").unwrap_or(0)..];
-    ensure!(out.status.code() == Some(4) && words.iter().all(|word| error.contains(word)), "{}: {said}", out.status);
+    ensure!(
+        out.status.code() == Some(4) && words.iter().all(|word| error.contains(word)),
+        "{}: {said}",
+        out.status
+    );
     Ok(said)
 }
 
@@ -138,7 +143,8 @@ fn taken_back(platform: &Platform) -> Result<()> {
         exec(platform, slot, "chmod 500 /data/pgdata/pg_dynshmem")?;
     }
     let (primary, _) = platform.leader("db")?;
-    let members = || Ok::<Vec<_>, anyhow::Error>(platform.service("db")?.members.iter().map(|it| it.member).collect());
+    let members =
+        || Ok::<Vec<_>, anyhow::Error>(platform.service("db")?.members.iter().map(|it| it.member).collect());
     let before = members()?;
     let db = "parameters: { shared_preload_libraries: pg_stat_statements, dynamic_shared_memory_type: mmap }";
     fails(platform, Spec { db, ..GOOD }, &["rolling back", "FATAL", "pg_dynshmem"])?;
@@ -152,7 +158,11 @@ fn taken_back(platform: &Platform) -> Result<()> {
 
 fn failure(cli: &Cli) -> Result<Failure> {
     let view: PlatformView = cli.json(&["status", "web"])?;
-    view.services.into_iter().flat_map(|one| one.members).find_map(|it| it.failure).context("no failure is shown")
+    view.services
+        .into_iter()
+        .flat_map(|one| one.members)
+        .find_map(|it| it.failure)
+        .context("no failure is shown")
 }
 
 fn failing_app(platform: &Platform) -> Result<()> {
@@ -163,20 +173,35 @@ fn failing_app(platform: &Platform) -> Result<()> {
     let web = "echo cannot log in with $KEY; exit 3";
     let said = fails(platform, Spec { web, ..PRELOADED }, &["exited with code 3", "cannot log in with ***"])?;
     let page = platform.cli.run(&["status"])?;
-    ensure!(page.contains("cannot log in with ***") && !(page + &said).contains(key.trim()), "the secret is shown");
+    ensure!(
+        page.contains("cannot log in with ***") && !(page + &said).contains(key.trim()),
+        "the secret is shown"
+    );
 
     let context = platform.write_spec("viewer.json", "")?;
     std::fs::remove_file(&context)?;
-    platform.cli.run(&["operator", "add", "failure-viewer", "--role", "viewer", "--out", &context.to_string_lossy()])?;
+    platform.cli.run(&[
+        "operator",
+        "add",
+        "failure-viewer",
+        "--role",
+        "viewer",
+        "--out",
+        &context.to_string_lossy(),
+    ])?;
     let viewer = Cli::new(platform.cli.command(&[]).get_program().as_ref(), &context);
     let cause = FailureCause::Exited { exit_code: 3, out_of_memory: false };
-    ensure!(failure(&viewer)? == Failure { cause, log: Vec::new() }, "a viewer gets log lines, or no exit code");
+    ensure!(
+        failure(&viewer)? == Failure { cause, log: Vec::new() },
+        "a viewer gets log lines, or no exit code"
+    );
     for command in [&["status"][..], &["op", "ls"], &["events"], &["explain", "web"]] {
         let said: String = viewer.run(&[&["-o", "json"], command].concat())?;
         ensure!(!said.contains("log in with ***"), "a viewer gets log lines from {command:?}");
     }
 
-    let path = platform.write_spec("hog.yaml", &yaml(platform, Spec { web: "exec tail /dev/zero", ..PRELOADED }))?;
+    let path =
+        platform.write_spec("hog.yaml", &yaml(platform, Spec { web: "exec tail /dev/zero", ..PRELOADED }))?;
     platform.cli.run(&["--yes", "apply", "--detach", &path.to_string_lossy()])?;
     wait("the lack of memory is shown", SOON, || {
         let cause = failure(&platform.cli)?.cause;

@@ -30,7 +30,8 @@ const HOST: &str = "files.example.test";
 const SOON: Duration = Duration::from_secs(240);
 
 /// The data that the guide's commands find, and what follows each of its blocks.
-const BEFORE_GUIDE: &str = "mkdir -p assets/css; echo 'p {}' >assets/css/site.css; head -c 6000000 /dev/urandom >assets/film
+const BEFORE_GUIDE: &str =
+    "mkdir -p assets/css; echo 'p {}' >assets/css/site.css; head -c 6000000 /dev/urandom >assets/film
 old() { AWS_ACCESS_KEY_ID=$OLD_ACCESS_KEY AWS_SECRET_ACCESS_KEY=$OLD_SECRET_KEY \
   rclone --s3-no-check-bucket --s3-provider Minio --s3-env-auth --s3-endpoint \"$OLD_ENDPOINT\" \"$@\"; }
 old copy --header-upload 'Cache-Control: max-age=7' assets :s3:photos";
@@ -74,7 +75,8 @@ impl Tunnel {
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port().to_string();
         let mut command = platform.cli.command(&["tunnel", service, "--local-port", &port]);
         let child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let mut tunnel = Self { child, endpoint: format!("http://127.0.0.1:{port}"), user, key: key.trim().to_owned() };
+        let mut tunnel =
+            Self { child, endpoint: format!("http://127.0.0.1:{port}"), user, key: key.trim().to_owned() };
         BufReader::new(tunnel.child.stdout.as_mut().context("no output")?).read_line(&mut String::new())?;
         Ok(tunnel)
     }
@@ -126,7 +128,9 @@ fn run(platform: &Platform) -> Result<Value> {
         Ok(denied)
     })?;
     let admin = Tunnel::open(platform, "files", "admin")?;
-    for (tunnel, bucket, group) in [(&web, "tools", "user"), (&web, "tools", "tools"), (&admin, "managed", "owner")] {
+    for (tunnel, bucket, group) in
+        [(&web, "tools", "user"), (&web, "tools", "tools"), (&admin, "managed", "owner")]
+    {
         step(&format!("checks of the group `{group}`"), || {
             let failures = tunnel.failures(platform, bucket, group)?;
             ensure!(failures.is_empty(), "{failures:#?}");
@@ -139,10 +143,14 @@ fn run(platform: &Platform) -> Result<Value> {
 
 /// Runs the guide's shell blocks in order.
 fn guide(platform: &Platform, old: &Tunnel, new: &Tunnel) -> Result<()> {
-    let blocks: Vec<&str> = GUIDE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let blocks: Vec<&str> =
+        GUIDE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     ensure!(blocks.len() == AFTER_BLOCKS.len(), "the guide has {} shell blocks", blocks.len());
     let cli = platform.cli.command(&[]);
-    let muster: Vec<String> = std::iter::once(cli.get_program()).chain(cli.get_args()).map(|word| format!("'{}'", word.display())).collect();
+    let muster: Vec<String> = std::iter::once(cli.get_program())
+        .chain(cli.get_args())
+        .map(|word| format!("'{}'", word.display()))
+        .collect();
     let mut script = format!("muster() {{ {} \"$@\"; }}\n{BEFORE_GUIDE}\n", muster.join(" "));
     for (block, after) in blocks.iter().zip(AFTER_BLOCKS) {
         script += &format!("{}{after}\n", block.replace("http://127.0.0.1:9000", &new.endpoint));
@@ -153,13 +161,19 @@ fn guide(platform: &Platform, old: &Tunnel, new: &Tunnel) -> Result<()> {
 }
 
 fn public(platform: &Platform) -> Result<()> {
-    let (client, gateway) = (Client::of_platform(platform)?, platform.hosts()?.first().context("no host")?.address());
-    let expect = |status, path: &str, options: &[&str]| client.expect(status, gateway, &format!("https://{HOST}/{path}"), options);
+    let (client, gateway) =
+        (Client::of_platform(platform)?, platform.hosts()?.first().context("no host")?.address());
+    let expect = |status, path: &str, options: &[&str]| {
+        client.expect(status, gateway, &format!("https://{HOST}/{path}"), options)
+    };
     let page = "assets/css/site.css";
     ensure!(wait("the route", SOON, || expect(200, page, &[]))?.body == "p {}\n");
     let head = expect(200, page, &["--head"])?.body;
-    let version = head.lines().find_map(|line| line.strip_prefix("x-amz-version-id: ")).context("no version")?;
-    for path in ["assets/", "assets?versions", "photos/css/site.css", &format!("{page}?versionId={}", version.trim())] {
+    let version =
+        head.lines().find_map(|line| line.strip_prefix("x-amz-version-id: ")).context("no version")?;
+    for path in
+        ["assets/", "assets?versions", "photos/css/site.css", &format!("{page}?versionId={}", version.trim())]
+    {
         expect(403, path, &[])?;
     }
     expect(403, page, &["-X", "PUT", "--data", "x"])?;

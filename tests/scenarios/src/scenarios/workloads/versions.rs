@@ -43,8 +43,10 @@ pub const REDIS_8: &[Scenario] = &[scenario("version-redis-8", |platform| {
 })];
 
 fn apply(platform: &Platform, engine: &Engine, memory: &str) -> Result<()> {
-    let service =
-        format!("  {SERVICE}: {{ {}, resources: {{ memory: {memory} }}, update: {{ soak: 1s }} }}\n", engine.settings);
+    let service = format!(
+        "  {SERVICE}: {{ {}, resources: {{ memory: {memory} }}, update: {{ soak: 1s }} }}\n",
+        engine.settings
+    );
     platform.apply(&specs::platform(&platform.settings, &[service]))?;
     wait_whole(platform).map(drop)
 }

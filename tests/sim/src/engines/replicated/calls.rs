@@ -113,7 +113,10 @@ impl Replicated {
             for (line, replica) in self.processes.values().filter(follows).enumerate() {
                 let state = if replica.linked(now) { "online" } else { "wait_bgsave" };
                 let (at, offset, lag) = (replica.at, replica.offset, (now - replica.heard) / 1_000);
-                put(&format!("slave{line}"), format!("ip={at},port=6379,state={state},offset={offset},lag={lag}"));
+                put(
+                    &format!("slave{line}"),
+                    format!("ip={at},port=6379,state={state},offset={offset},lag={lag}"),
+                );
             }
             return info;
         };

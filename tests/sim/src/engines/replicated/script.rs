@@ -5,7 +5,8 @@ use std::ops::Range;
 use super::process::Process;
 
 /// Redis' reply meanwhile.
-pub const BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
+pub const BUSY: &str =
+    "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
 /// Scripts are started at the beginning of these times. They last longer than Muster waits for a hung server.
 const TIMES: [Range<u64>; 2] = [30_000..50_000, 90_000..110_000];
 

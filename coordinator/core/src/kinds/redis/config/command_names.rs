@@ -37,7 +37,8 @@ pub const REDIS_8: &str = "hexpire hexpireat hexpiretime hgetdel hgetex hpersist
                            hsetex httl vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrem vsetattr \
                            vsim";
 /// Those of Valkey 8 only.
-pub const VALKEY_8: &str = "client|capa cluster|slot-stats commandlog|get commandlog|len commandlog|reset script|show";
+pub const VALKEY_8: &str =
+    "client|capa cluster|slot-stats commandlog|get commandlog|len commandlog|reset script|show";
 
 const FAILOVER: &str = "it would interfere with replication or failover";
 
@@ -45,8 +46,11 @@ const FAILOVER: &str = "it would interfere with replication or failover";
 const REFUSED: [(&str, &str); 5] = [
     ("config", "it would reveal or change Muster's passwords and configuration"),
     ("acl", "it would reveal or change Muster's users"),
-    ("client|import-source client|pause client|unpause cluster failover psync replconf replicaof save shutdown \
-      slaveof sync", FAILOVER),
+    (
+        "client|import-source client|pause client|unpause cluster failover psync replconf replicaof save shutdown \
+      slaveof sync",
+        FAILOVER,
+    ),
     ("debug module pfdebug pfselftest", "it could crash the server or run arbitrary code in it"),
     ("migrate restore-asking", "it is reserved for moving hash slots between members"),
 ];

@@ -152,7 +152,8 @@ const MANAGED: [&str; 40] = [
 
 /// What to do instead of setting a parameter that Muster manages; absent if it does not manage it.
 pub fn managed(name: &str) -> Option<&'static str> {
-    let matches = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |it| name.starts_with(it));
+    let matches =
+        |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |it| name.starts_with(it));
     if AT_START.iter().any(|(known, _)| *known == name) {
         return None;
     }

@@ -116,11 +116,15 @@ fn unknown(name: &str, engine: &Engine) -> Refusal {
     if name.contains("-ziplist-") {
         return refusal("obsolete parameter name", "use the name with `listpack` in place of `ziplist`");
     }
-    let mut names = LIVE.iter().map(|(known, ..)| *known).chain(known_at_start(engine).map(|(known, _)| known));
+    let mut names =
+        LIVE.iter().map(|(known, ..)| *known).chain(known_at_start(engine).map(|(known, _)| known));
     let dashed = name.replace('_', "-");
     let near = names.find(|known| *known == dashed || muster_spec::meant_for(name, known).is_some());
     let listed = "use a parameter from the manual's page on Redis; with an `image` of your own, that server checks the name";
-    ("unknown parameter".to_owned(), near.map_or_else(|| listed.to_owned(), |near| format!("did you mean `{near}`?")))
+    (
+        "unknown parameter".to_owned(),
+        near.map_or_else(|| listed.to_owned(), |near| format!("did you mean `{near}`?")),
+    )
 }
 
 /// One line into which no agent fills a secret.
@@ -133,7 +137,8 @@ fn text(value: &Value) -> Result<String, Refusal> {
         Value::Bool(yes) => Ok(if *yes { "yes" } else { "no" }.to_owned()),
         Value::String(text) if is_plain(text) => Ok(text.clone()),
         _ => {
-            let help = format!("use a number, yes, no, or one line of at most {VALUE_LEN_MAX} bytes without `${{`");
+            let help =
+                format!("use a number, yes, no, or one line of at most {VALUE_LEN_MAX} bytes without `${{`");
             Err(refusal("invalid value", &help))
         }
     }
@@ -150,7 +155,9 @@ fn checked(values: Values, value: &Value) -> Result<String, Refusal> {
         }
         Values::Size(least, most) => {
             let size = bytes(&text).filter(|size| (least..=most).contains(size));
-            let help = format!("write a size from {least} to {most} bytes, with an optional unit such as kb, mb or MiB");
+            let help = format!(
+                "write a size from {least} to {most} bytes, with an optional unit such as kb, mb or MiB"
+            );
             (size.map(|size| size.to_string()), help)
         }
         Values::Share => {
@@ -160,7 +167,9 @@ fn checked(values: Values, value: &Value) -> Result<String, Refusal> {
             let help = "write a size of at least 1mb, a share of `maxmemory` such as 10%, or 0 for no limit";
             (percent.or_else(size), help.to_owned())
         }
-        Values::Flag => (["yes", "no"].contains(&text.as_str()).then_some(text), "write yes or no".to_owned()),
+        Values::Flag => {
+            (["yes", "no"].contains(&text.as_str()).then_some(text), "write yes or no".to_owned())
+        }
         Values::Choice(choices) => {
             (choices.contains(&text.as_str()).then_some(text), format!("use one of: {}", choices.join(", ")))
         }

@@ -38,7 +38,12 @@ impl Rights {
             commands: commands.unwrap_or_default(),
             read_only: user.get("read_only", "write true or false").unwrap_or(false),
             keys: entries(user, "keys", "use a list of key patterns, for example [\"cache:*\"]", pattern),
-            channels: entries(user, "channels", "use a list of channel patterns, for example [\"news.*\"]", pattern),
+            channels: entries(
+                user,
+                "channels",
+                "use a list of channel patterns, for example [\"news.*\"]",
+                pattern,
+            ),
         }
     }
 
@@ -93,7 +98,8 @@ fn entries(
 /// One word of an ACL rule, in a file and on the input of `redis-cli`, into which no agent fills a secret.
 fn pattern(written: &str) -> Result<String, (String, String)> {
     let allowed = |c: char| c.is_ascii_graphic() && !"\"'\\()".contains(c);
-    if (1..=ENTRY_LEN_MAX).contains(&written.len()) && written.chars().all(allowed) && !written.contains("${") {
+    if (1..=ENTRY_LEN_MAX).contains(&written.len()) && written.chars().all(allowed) && !written.contains("${")
+    {
         return Ok(written.to_owned());
     }
     let help = format!(
@@ -126,7 +132,10 @@ fn command(written: &str, flavour: Flavour, engine: &Engine) -> Result<String, (
     let prefix = format!("{name}|");
     let mut names = GRANTABLE.split(' ').chain(VALKEY_8.split(' '));
     if let Some(example) = names.find(|known| known.starts_with(&prefix)) {
-        return Err((format!("`{name}` has subcommands"), format!("list each of them, for example \"{example}\"")));
+        return Err((
+            format!("`{name}` has subcommands"),
+            format!("list each of them, for example \"{example}\""),
+        ));
     }
     let is_7_0 = engine.version.is_some_and(|version| version.name == "7.0");
     let own = if flavour == Flavour::Redis { REDIS_8 } else { VALKEY_8 };

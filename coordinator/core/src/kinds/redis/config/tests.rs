@@ -3,8 +3,8 @@
 use muster_model::plan::Rendered;
 use serde_json::{Value, json};
 
-use crate::kind::{Configurable, Kind};
 use crate::kind::tls::Tls;
+use crate::kind::{Configurable, Kind};
 use crate::kinds::golden::{alone, compare, name, peer, problems, refused, spec};
 use crate::kinds::redis::Redis;
 
@@ -101,14 +101,18 @@ fn wrong_parameters_are_refused() {
     refused(&with(&newer), "parameters.set-max-listpack-entries");
     for name in ["databases", "busy-reply-threshold"] {
         let value = if name == "databases" { 32 } else { 5_000 };
-        refused(&with(&json!({ "mode": "cluster", "parameters": { name: value } })), &format!("parameters.{name}"));
+        refused(
+            &with(&json!({ "mode": "cluster", "parameters": { name: value } })),
+            &format!("parameters.{name}"),
+        );
     }
 }
 
 #[test]
 fn the_server_of_an_own_image_checks_other_parameters_which_stay_text() {
     let own = |parameters: Value| json!({ "image": "team/redis:stable", "parameters": parameters });
-    let parameters = json!({ "search-on-timeout": "a\" \\ @PORT@", "loadmodule": ["/m/a.so X 1", "/m/b.so"] });
+    let parameters =
+        json!({ "search-on-timeout": "a\" \\ @PORT@", "loadmodule": ["/m/a.so X 1", "/m/b.so"] });
     let config = file(&own(parameters), "/muster/redis.conf");
     let end = "loadmodule \"/m/a.so\" \"X\" \"1\"\nloadmodule \"/m/b.so\"\nsearch-on-timeout \"a\\\" \\\\ @PORT@\"\n";
     assert!(config.ends_with(end), "{config}");
@@ -126,19 +130,36 @@ fn databases_can_only_be_added() {
 
 #[test]
 fn rights_become_acl_rules() {
-    assert!(rules(&json!({ "name": "a", "commands": ["FLUSHDB", "CLIENT KILL"] })).ends_with(" +flushdb +client|kill"));
+    assert!(
+        rules(&json!({ "name": "a", "commands": ["FLUSHDB", "CLIENT KILL"] }))
+            .ends_with(" +flushdb +client|kill")
+    );
     let narrow = rules(&json!({ "name": "a", "keys": ["a:*", "{b}?"], "channels": ["news"] }));
     assert!(narrow.starts_with("~a:* ~{b}? resetchannels &news +@all "), "{narrow}");
     assert!(narrow.contains(" -function|load "), "{narrow}");
     assert!(rules(&json!({ "name": "a", "keys": ["*", "a"] })).starts_with("~* &* "));
     let reader = rules(&json!({ "name": "a", "read_only": true, "commands": ["publish"] }));
     assert!(reader.ends_with(" -@write -publish -spublish +sort_ro +publish"), "{reader}");
-    assert_eq!(problems(&with(&json!({ "defaults": 1, "users": [{ "name": "a", "commands": ["flushdb"] }] })), &[]), []);
+    assert_eq!(
+        problems(&with(&json!({ "defaults": 1, "users": [{ "name": "a", "commands": ["flushdb"] }] })), &[]),
+        []
+    );
 }
 
 #[test]
 fn commands_that_endanger_the_service_are_never_granted() {
-    let dangerous = ["config|get", "CONFIG SET", "config", "acl|list", "replicaof", "client", "client|pause", "cluster|reset", "debug", "sync"];
+    let dangerous = [
+        "config|get",
+        "CONFIG SET",
+        "config",
+        "acl|list",
+        "replicaof",
+        "client",
+        "client|pause",
+        "cluster|reset",
+        "debug",
+        "sync",
+    ];
     let malformed = ["@all", "+flushdb", "get\nuser", "get >x y", ""];
     for image in ["muster/redis:8.0", "team/redis:stable"] {
         for command in dangerous.into_iter().chain(malformed) {
@@ -146,8 +167,19 @@ fn commands_that_endanger_the_service_are_never_granted() {
             refused(&with(&more), "users.0.commands.1");
         }
     }
-    refused(&with(&json!({ "version": "7.0", "users": [{ "name": "a", "commands": ["hexpire"] }] })), "users.0.commands.0");
-    assert_eq!(problems(&with(&json!({ "image": "team/redis:stable", "users": [{ "name": "a", "commands": ["ft.dropindex"] }] })), &[]), []);
+    refused(
+        &with(&json!({ "version": "7.0", "users": [{ "name": "a", "commands": ["hexpire"] }] })),
+        "users.0.commands.0",
+    );
+    assert_eq!(
+        problems(
+            &with(
+                &json!({ "image": "team/redis:stable", "users": [{ "name": "a", "commands": ["ft.dropindex"] }] })
+            ),
+            &[]
+        ),
+        []
+    );
     for pattern in ["", "a +@all", "a\"", "(a", "${secret:cache/admin}"] {
         refused(&with(&json!({ "users": [{ "name": "a", "keys": [pattern] }] })), "users.0.keys.0");
     }

@@ -66,7 +66,8 @@ pub fn live(settings: &Settings, memory: Memory) -> String {
             |percent| memory.data / 100 * percent.parse::<u64>().unwrap_or(100),
         ),
     };
-    let classes = format!("normal {one_client} 0 0 replica {replicas} 0 0 pubsub {} {} 60", 32 * MIB, 8 * MIB);
+    let classes =
+        format!("normal {one_client} 0 0 replica {replicas} 0 0 pubsub {} {} 60", 32 * MIB, 8 * MIB);
     // Of two groups for one class, the server takes the later.
     values
         .entry("client-output-buffer-limit")

@@ -63,7 +63,11 @@ pub struct Size {
 impl Size {
     fn with_env(self) -> Result<Self> {
         let read = |key: &str, default: u64| match std::env::var(key) {
-            Ok(text) => text.parse().ok().filter(|number| *number > 0).with_context(|| format!("{key} must be a positive number")),
+            Ok(text) => text
+                .parse()
+                .ok()
+                .filter(|number| *number > 0)
+                .with_context(|| format!("{key} must be a positive number")),
             Err(_) => Ok(default),
         };
         Ok(Self {
@@ -136,7 +140,8 @@ fn run(platform: &Platform, tool: &Tool) -> Result<Value> {
     samples["load"] = json!({
         "seconds": seconds, "rate": size.rate, "runs": runs, "acknowledged": total, "stored_unacknowledged": unacknowledged,
     });
-    samples["ledger"] = json!({ "acked": ledger["acked"], "acked_lost": ledger["acked_lost_count"], "gaps": ledger["gaps"] });
+    samples["ledger"] =
+        json!({ "acked": ledger["acked"], "acked_lost": ledger["acked_lost_count"], "gaps": ledger["gaps"] });
     println!("  {samples}");
     samples["switchover"] = judge_errors(&errors, switchover(platform, began)?)?;
     // A busy machine does not reach the rate.
@@ -152,14 +157,19 @@ fn change(platform: &Platform, tool: &Tool, size: Size) -> Result<Value> {
     let members = platform.service(SERVICE)?.members;
     // The synchronous standby if there is one, because commits wait for it.
     let replicas = members.iter().filter(|member| member.slot != primary.slot);
-    let old = replicas.max_by_key(|member| member.role.as_deref() == Some("sync_standby")).context("no replica")?;
+    let old =
+        replicas.max_by_key(|member| member.role.as_deref() == Some("sync_standby")).context("no replica")?;
     let began = Instant::now();
     let replaced = step("replace a replica", || {
         platform.cli.run(&["--yes", "service", "replace", &old.slot.to_string()])?;
         platform.wait_healthy(SERVICE, HEALTHY)
     })?;
     let replace_s = began.elapsed().as_secs();
-    ensure!(replaced.members.iter().all(|member| member.member != old.member), "{} was not replaced", old.slot);
+    ensure!(
+        replaced.members.iter().all(|member| member.member != old.member),
+        "{} was not replaced",
+        old.slot
+    );
     ensure!(platform.leader(SERVICE)?.0.member == primary.member, "the replacement moved the primary");
     sleep(pause);
     let began = Instant::now();

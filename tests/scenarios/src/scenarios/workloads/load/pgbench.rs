@@ -45,7 +45,10 @@ fn query(client: &Client, address: &str, sql: &str) -> Result<String> {
 
 fn fill(client: &Client, size: Size) -> Result<u64> {
     client.write(&format!("{FOLDER}/tpcb.sql"), include_str!("tpcb.sql"))?;
-    client.run(&["pgbench", "--initialize", "--init-steps=dtGvp", &format!("--scale={}", scale(size))], FILLED)?;
+    client.run(
+        &["pgbench", "--initialize", "--init-steps=dtGvp", &format!("--scale={}", scale(size))],
+        FILLED,
+    )?;
     Ok(query(client, &client.address, "SELECT pg_database_size(current_database())")?.trim().parse()?)
 }
 
@@ -64,7 +67,10 @@ fn history(client: &Client, address: &str) -> Result<String> {
                 (SELECT sum(tbalance) FROM pgbench_tellers), (SELECT sum(bbalance) FROM pgbench_branches)";
     let sums = query(client, address, sums)?;
     let all: Vec<&str> = sums.split_whitespace().collect();
-    ensure!(all.len() == 4 && all.iter().all(|sum| *sum == all[0]), "the history and the balances differ: {sums}");
+    ensure!(
+        all.len() == 4 && all.iter().all(|sum| *sum == all[0]),
+        "the history and the balances differ: {sums}"
+    );
     let counts = "SELECT tag[1], tag[2], count(*), max(tag[3]::int) \
                   FROM pgbench_history, string_to_array(filler::text, ' ') AS tag GROUP BY 1, 2";
     query(client, address, counts)

@@ -58,7 +58,12 @@ pub struct Control {
 }
 
 /// Starts the tool again whenever it ends, as its clients abort on an error. Returns the number of runs and the errors.
-pub fn keep_running(tool: &Tool, client: &Client, size: Size, control: &Control) -> Result<(usize, Vec<Error>)> {
+pub fn keep_running(
+    tool: &Tool,
+    client: &Client,
+    size: Size,
+    control: &Control,
+) -> Result<(usize, Vec<Error>)> {
     let (mut runs, mut errors) = (0, Vec::new());
     while !control.aborted.load(Ordering::Relaxed) {
         let seconds = match control.until.load(Ordering::Relaxed).saturating_sub(now_ms()).div_ceil(1000) {
@@ -103,12 +108,15 @@ fn run_once(mut command: Command, aborted: &AtomicBool) -> Result<Vec<Error>> {
 pub type Counts = BTreeMap<(u64, u64), u64>;
 
 fn numbers(line: &str) -> Result<Vec<u64>> {
-    line.split_whitespace().map(|word| word.parse().with_context(|| format!("unexpected line: {line}"))).collect()
+    line.split_whitespace()
+        .map(|word| word.parse().with_context(|| format!("unexpected line: {line}")))
+        .collect()
 }
 
 /// What the tool logged as committed.
 pub fn acknowledged(client: &Client) -> Result<Counts> {
-    let count = r#"{ split(FILENAME, name, /[-.]/); n[name[2] " " $1]++ } END { for (key in n) print key, n[key] }"#;
+    let count =
+        r#"{ split(FILENAME, name, /[-.]/); n[name[2] " " $1]++ } END { for (key in n) print key, n[key] }"#;
     let script = format!("cd {FOLDER} && awk '{count}' acknowledged-*");
     let lines = client.run(&["sh", "-c", &script], Duration::from_secs(60))?;
     let entry = |line| match numbers(line)?[..] {
@@ -128,7 +136,10 @@ pub fn compare(acknowledged: &Counts, history: &str) -> Result<u64> {
     }
     for key @ (run, client) in acknowledged.keys().chain(stored.keys()) {
         let [told, found] = [acknowledged, &stored].map(|counts| counts.get(key).copied().unwrap_or(0));
-        ensure!((told..=told + 1).contains(&found), "run {run}, client {client}: {told} acknowledged, {found} stored");
+        ensure!(
+            (told..=told + 1).contains(&found),
+            "run {run}, client {client}: {told} acknowledged, {found} stored"
+        );
     }
     Ok(stored.values().sum::<u64>() - acknowledged.values().sum::<u64>())
 }

@@ -22,7 +22,10 @@ const FILL: [(&str, &str); 11] = [
     ("XADD stream 1-1 job one", "1-1"),
     ("XGROUP CREATE stream workers 0", "OK"),
     ("XREADGROUP GROUP workers first STREAMS stream >", "stream"),
-    ("FUNCTION LOAD \"#!lua name=moved\\nredis.register_function('answer', function() return 42 end)\"", "moved"),
+    (
+        "FUNCTION LOAD \"#!lua name=moved\\nredis.register_function('answer', function() return 42 end)\"",
+        "moved",
+    ),
     ("EVAL \"redis.call('SELECT', 3) return redis.call('SET', 'other', 'three')\" 0", "OK"),
 ];
 const MOVED: [(&str, &str); 12] = [
@@ -44,7 +47,14 @@ pub fn run(platform: &Platform, cache: &Tunnel) -> Result<()> {
     let (port, folder) = (free_port()?, &platform.testbed.config().dir);
     // The package redis-tools has the server only under this name.
     let mut server = Command::new("redis-check-rdb");
-    server.arg0("redis-server").args(["--bind", "127.0.0.1", "--save", "", "--repl-diskless-sync-delay", "0"]);
+    server.arg0("redis-server").args([
+        "--bind",
+        "127.0.0.1",
+        "--save",
+        "",
+        "--repl-diskless-sync-delay",
+        "0",
+    ]);
     server.args(["--dbfilename", "unused.rdb", "--port", &port.to_string()]);
     let _server = Running(server.current_dir(folder).stdout(Stdio::null()).spawn()?);
     wait("the old server", Duration::from_secs(20), || Session::connect(port))?.expect(&FILL)?;

@@ -59,7 +59,9 @@ services:
 fn run(platform: &Platform) -> Result<Value> {
     step("create the services", || {
         platform.apply(&spec(platform, ""))?;
-        ["old", "cache", "shards", "client"].iter().try_for_each(|name| platform.wait_healthy(name, SOON).map(drop))
+        ["old", "cache", "shards", "client"]
+            .iter()
+            .try_for_each(|name| platform.wait_healthy(name, SOON).map(drop))
     })?;
     let cache = Tunnel::open(platform, "cache", "app")?;
     let before = primary(platform)?;
@@ -84,14 +86,17 @@ fn cluster_tls(platform: &Platform) -> Result<()> {
     let script = "printf 'GET %s\\n' key:1 key:2 key:3 key:4 other | REDISCLI_AUTH=$(cat /muster/shards/password) \
                   redis-cli -c --tls --cacert \"$(cat /muster/shards/ca)\" -h shards -p 6381 --user app";
     let replies = platform.cli.run(&["exec", "client/1", "--", "sh", "-c", script])?;
-    let (redirects, values): (Vec<&str>, Vec<&str>) = replies.lines().partition(|line| line.starts_with("->"));
+    let (redirects, values): (Vec<&str>, Vec<&str>) =
+        replies.lines().partition(|line| line.starts_with("->"));
     ensure!(values == ["1", "2", "3", "4", ""], "{replies}");
     ensure!(!redirects.is_empty() && redirects.iter().all(|line| line.ends_with(":6381")), "{replies}");
     Ok(())
 }
 
 fn rights(platform: &Platform, cache: &Tunnel) -> Result<()> {
-    Tunnel::open(platform, "old", "app")?.session()?.expect(&[("FLUSHDB", "-NOPERM"), ("CLIENT LIST", "-NOPERM")])?;
+    Tunnel::open(platform, "old", "app")?
+        .session()?
+        .expect(&[("FLUSHDB", "-NOPERM"), ("CLIENT LIST", "-NOPERM")])?;
     let mut app = cache.session()?;
     app.expect(&[
         ("CLIENT LIST", "id="),
@@ -127,7 +132,9 @@ fn scripts(platform: &Platform, cache: &Tunnel) -> Result<()> {
     // Redis 8 freezes TIME until a script is reported as busy, but the replica's lag follows the clock in whole seconds.
     let lag = "tonumber(redis.call('INFO', 'replication'):match('lag=(%d+)'))";
     for (seconds, clock, ticks) in [(3, lag, 4), (8, "redis.call('TIME')[1] + 0", 9)] {
-        runner.send(&format!("EVAL \"local stop = {clock} + {ticks} while {clock} < stop do end return 'done'\" 0"))?;
+        runner.send(&format!(
+            "EVAL \"local stop = {clock} + {ticks} while {clock} < stop do end return 'done'\" 0"
+        ))?;
         sleep(Duration::from_millis(500));
         idle.send("PING")?;
         let (start, mut named) = (Instant::now(), false);
@@ -140,7 +147,10 @@ fn scripts(platform: &Platform, cache: &Tunnel) -> Result<()> {
         }
         let waited = idle.reply()?;
         ensure!(waited.starts_with(if seconds == 3 { "PONG" } else { "-BUSY" }), "{seconds} s: {waited}");
-        ensure!(runner.reply()? == "done" && named == (seconds == 8), "{seconds} s: named in status: {named}");
+        ensure!(
+            runner.reply()? == "done" && named == (seconds == 8),
+            "{seconds} s: named in status: {named}"
+        );
         idle.expect(&[("PUBLISH news after", "1")])?;
         ensure!(subscriber.reply()? == "message news after");
     }
@@ -151,7 +161,8 @@ fn scripts(platform: &Platform, cache: &Tunnel) -> Result<()> {
 fn parameters(platform: &Platform, cache: &Tunnel) -> Result<()> {
     let (mut writer, mut subscriber) = (cache.session()?, cache.session()?);
     subscriber.expect(&[("SUBSCRIBE __keyevent@0__:expired", "subscribe")])?;
-    let refused = platform.apply(&spec(platform, ", appendonly: false")).err().context("`appendonly` was accepted")?;
+    let refused =
+        platform.apply(&spec(platform, ", appendonly: false")).err().context("`appendonly` was accepted")?;
     ensure!(refused.to_string().contains("is managed by Muster"), "{refused}");
     platform.apply(&spec(platform, ", notify-keyspace-events: Ex"))?;
     writer.expect(&[("SET session 1 PX 50", "OK")])?;
@@ -172,7 +183,8 @@ fn slow_subscribers(cache: &Tunnel) -> Result<()> {
     let _subscribers: Vec<Session> = (0..10).map(subscribe).collect::<Result<_>>()?;
     for round in 0..300 {
         // Refused with OOM while the buffers fill the memory, unless the script says otherwise.
-        let script = "#!lua flags=allow-oom\\nreturn redis.call('PUBLISH', ARGV[1], string.rep('x', 1000000))";
+        let script =
+            "#!lua flags=allow-oom\\nreturn redis.call('PUBLISH', ARGV[1], string.rep('x', 1000000))";
         let reply = app.ask(&format!("EVAL \"{script}\" 0 {}", round % 10))?;
         ensure!(!reply.starts_with('-'), "{reply}");
     }

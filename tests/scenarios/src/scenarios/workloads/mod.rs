@@ -1,0 +1,11 @@
+//! The engines under what applications and their tools ordinarily do.
+pub mod load;
+pub mod s3;
+
+pub mod mariadb;
+pub mod postgres_owner;
+pub mod proxies;
+pub mod redis;
+pub mod replication;
+pub mod rollout;
+pub mod versions;
