@@ -336,20 +336,16 @@ fn has_room(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::state::command::CommandKind;
-    use crate::tests::{World, all_ready, name, spec};
+    use crate::tests::{World, name};
 
     #[test]
     fn the_deadline_of_a_copy_counts_from_its_latest_progress() {
-        let mut world = World::new(4);
-        world.apply_spec(&spec(json!({ "db": { "kind": "postgres" } })));
-        let service = name("db");
-        world.run_until("ready", |s| s.members_of(&service).len() == 3 && all_ready(s));
-        world.run_for(Millis::seconds(30));
-        let kind = OperationKind::Replace { slot: 3, confirm_lost: false };
+        let mut world = World::with_postgres();
+        world.join(4);
+        let service = name("pg-main");
+        let kind = OperationKind::Replace { slot: 2, confirm_lost: false };
         let start = CommandKind::StartOperation { service: service.clone(), kind, seen: None };
         let id = world.must(start).operation.unwrap();
         let mut operation = world.operation(id.0).clone();

@@ -36,7 +36,9 @@ def drop_publication(db: Any, database: str, name: str) -> None:
     query = "SELECT 1 FROM pg_publication WHERE pubname = %s AND obj_description(oid, 'pg_publication') = %s"
     with server.connect(database) as own:
         if own.execute(query, (name, DECLARED)).fetchone():
-            own.execute(f'DROP PUBLICATION "{name}"')
+            # The name comes from muster.slots, which a user with pg_write_all_data can change.
+            escaped = name.replace('"', '""')
+            own.execute(f'DROP PUBLICATION "{escaped}"')
 
 
 def create(slot: dict[str, Any]) -> None:

@@ -16,7 +16,8 @@ SEGMENT = 16 << 20
 # The owner's parameters and objects must not affect these sessions, and they never wait for a standby.
 OPTIONS = (
     "-c search_path=pg_catalog -c synchronous_commit=local -c default_transaction_read_only=off"
-    " -c idle_session_timeout=0"
+    " -c idle_session_timeout=0 -c role=none -c client_encoding=UTF8"
+    r" -c default_transaction_isolation=read\ committed"
 )
 
 _logged: dict[str, str] = {}
