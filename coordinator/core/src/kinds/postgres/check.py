@@ -26,7 +26,9 @@ FIXED = {
     "log_min_messages": "warning",
     "lc_messages": "C",
 }
-SESSION = "-c synchronous_commit=local -c default_transaction_read_only=off -c statement_timeout=0"
+SESSION = "-c synchronous_commit=local -c default_transaction_read_only=off -c statement_timeout=0 -c search_path=public"
+# PostgreSQL 15 has no such parameter.
+NO_TIMEOUT = "SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'transaction_timeout'"
 PROGRESS = ("starting PostgreSQL", "listening on", "database system", "configuration file")
 
 
@@ -88,6 +90,7 @@ def is_ready() -> bool:
 
 def run(database: str, statement: str, *parts: sql.Composable) -> None:
     with psycopg.connect(SOCKET, dbname=database, autocommit=True, options=SESSION) as db:
+        db.execute(NO_TIMEOUT)
         db.execute(sql.SQL(statement).format(*parts))
 
 

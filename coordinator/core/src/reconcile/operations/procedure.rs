@@ -242,7 +242,11 @@ pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress
             Some(Advance { acts, ..go(reason::retiring()) })
         }
         ProcedureStep::Renew(member) => {
-            let Some(row) = turn.state.members.get(&member).filter(|row| row.pending.is_some()) else {
+            let owner = turn.state.services.get(service)?;
+            let is_usable = |row: &&Member| {
+                row.pending.as_ref().is_some_and(|it| !settings::is_rejected(owner, it.revision))
+            };
+            let Some(row) = turn.state.members.get(&member).filter(is_usable) else {
                 return wait(reason::awaiting_revision());
             };
             let acts = vec![Act::Stop { member }, Act::Adopt { member }];

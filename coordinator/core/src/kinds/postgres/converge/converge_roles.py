@@ -67,6 +67,9 @@ def group(db: Connection, name: str) -> None:
         run(db, "CREATE ROLE {} NOLOGIN", name)
     elif is_superuser:
         raise Refused(f"role {name} is a superuser")
+    elif name.startswith("muster_"):
+        # A user with `createrole` may have created it, with a password.
+        run(db, "ALTER ROLE {} NOLOGIN PASSWORD NULL", name)
 
 
 def revoke_administration(db: Connection, users: list[str]) -> None:
