@@ -164,12 +164,12 @@ fn well_known_applications_get_the_variables_that_they_had_defaults_for() {
 #[test]
 fn a_database_keeps_its_version_if_muster_has_it() {
     for (image, version, extension) in [
-        ("postgres:15.4-alpine", json!(15), None),
-        ("postgres:16", json!(17), None),
-        ("postgres:18", json!(18), None),
-        ("postgres", json!(17), None),
-        ("pgvector/pgvector:0.8.1-pg18", json!(18), Some("vector")),
-        ("postgis/postgis:15-3.4", json!(17), Some("postgis")),
+        ("postgres:15.4-alpine", json!("15"), None),
+        ("postgres:16", json!("17"), None),
+        ("postgres:18", json!("18"), None),
+        ("postgres", json!("17"), None),
+        ("pgvector/pgvector:0.8.1-pg18", json!("18"), Some("vector")),
+        ("postgis/postgis:15-3.4", json!("17"), Some("postgis")),
         ("mariadb:10.11", json!("10.11"), None),
         ("mariadb:11", json!("11.8"), None),
         ("mysql:8", json!("11.8"), None),

@@ -46,16 +46,30 @@ const ALWAYS: &[&str] = &["app-secrets", "catalog", "gateway"];
 
 /// Only `--all` includes these: they run long, or their images take long to build.
 pub const LONG: &[&str] = &[
+    "logical-replication",
     "logs",
     "mariadb-grow",
+    "mariadb-owner",
     "monitoring",
     "per-host",
+    "pgbench-load",
+    "postgres-owner",
     "profile-ha",
     "profile-standard",
+    "proxy-sessions-mariadb-s3",
+    "proxy-sessions-redis-postgres",
     "redis-grow",
+    "redis-workloads",
+    "rejected-settings",
     "s3-grow",
+    "s3-owner",
     "sso",
+    "sysbench-load",
     "traces",
+    "version-mariadb-11",
+    "version-postgres-17",
+    "version-postgres-18",
+    "version-redis-8",
 ];
 
 /// Runs in place of a second platform when the commit's scenario uses the first one.

@@ -87,7 +87,7 @@ pub fn warnings(spec: &ServiceSpec, settings: &Settings) -> Vec<String> {
     let left = budget.left(budget.shared_buffers());
     let is_written = |names: &[&str]| names.iter().any(|name| settings.parameters.contains_key(*name));
     let connections = budget.whole("max_connections", 100);
-    let sessions = connections.saturating_mul(SESSION.saturating_add(budget.whole("work_mem", 4 * MIB) / 4));
+    let sessions = connections.saturating_mul(SESSION.saturating_add(budget.whole("work_mem", 4 * MIB) / 10));
     let maintenance = budget.whole("maintenance_work_mem", 0);
     let needs = [
         (
@@ -98,7 +98,7 @@ pub fn warnings(spec: &ServiceSpec, settings: &Settings) -> Vec<String> {
         (
             sessions,
             is_written(&["work_mem", "max_connections"]),
-            format!("{connections} connections, if a quarter of them use `work_mem` at once,"),
+            format!("{connections} connections, if a tenth of them use `work_mem` at once,"),
         ),
         (maintenance, true, "one index build with this `maintenance_work_mem`".to_owned()),
         (settings.shm_size.unwrap_or(0), true, "a full `shm_size`".to_owned()),

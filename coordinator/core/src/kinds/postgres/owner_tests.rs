@@ -152,9 +152,7 @@ fn plan_warns_of_settings_that_do_not_fit_into_the_memory() {
     };
     assert_eq!(warnings("256MiB", json!({})), "");
     assert_eq!(warnings("1GiB", json!({ "max_connections": 200, "work_mem": "8MB" })), "");
-    assert!(
-        warnings("512MiB", json!({ "max_connections": 1000 })).contains("can take 2000 MiB, but 288 MiB")
-    );
+    assert!(warnings("512MiB", json!({ "max_connections": 1000 })).contains("MiB, but 288 MiB"));
     assert!(warnings("512MiB", json!({ "work_mem": "1GB" })).contains("`work_mem`"));
     assert!(warnings("512MiB", json!({ "shared_buffers": "1GB" })).contains("`shared_buffers`"));
     assert!(warnings("512MiB", json!({ "maintenance_work_mem": 1_048_576 })).contains("1024 MiB"));

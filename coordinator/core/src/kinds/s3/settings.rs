@@ -388,9 +388,11 @@ fn read_owner_rights(user: &mut Fields<'_>, has_policy: bool, access: Access) ->
             user.problem("create_buckets", "invalid prefix", help);
         } else if is_ours(prefix) || "muster".starts_with(prefix) {
             user.problem("create_buckets", "this prefix covers Muster's own buckets", "use another prefix");
+        } else {
+            return (manages, Some(prefix.clone()));
         }
     }
-    (manages, prefix)
+    (manages, None)
 }
 
 /// A prefix must not hand a user a bucket of the spec, which it could then delete, or the buckets of another user.

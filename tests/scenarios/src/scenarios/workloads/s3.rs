@@ -45,7 +45,7 @@ const AFTER_BLOCKS: [&str; 4] = [
 /// `old` has the rights of Muster 0.1, and is the guide's running server.
 fn spec(platform: &Platform, public: bool) -> Result<String> {
     let services = format!(
-        "  edge: {{ kind: gateway, place: {{ hosts: [{}] }} }}
+        "  edge: {{ kind: gateway, networks: [proxy, stornet], place: {{ hosts: [{}] }} }}
   old: {{ kind: s3, mode: single, defaults: 1, buckets: [{{ name: photos }}] }}
   files:
     kind: s3
