@@ -104,7 +104,7 @@ impl Failures {
     pub fn read(&mut self, running: bool, log: Vec<String>) {
         match (running, &mut self.failing, &mut self.exit) {
             (true, Some(failing), _) if failing.is_read => {
-                (failing.is_read, failing.log) = (false, Some(log))
+                (failing.is_read, failing.log) = (false, Some(log));
             }
             (false, _, Some(exit)) => exit.log = Some(log),
             _ => {}

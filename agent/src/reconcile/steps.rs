@@ -139,7 +139,7 @@ async fn reload(shared: &Shared, member: &MemberPlan, actions: &BTreeSet<String>
             // It may do so for good, and the next one has nothing to do with it.
             failed.insert(name.clone());
             let (NotDone::Refused(output) | NotDone::Failed(output)) = why;
-            first.get_or_insert((name.clone(), output));
+            first.get_or_insert_with(|| (name.clone(), output));
         }
     }
     shared.files.reloaded(id, &failed);

@@ -77,7 +77,7 @@ impl Settings {
                 let starts = container.serves_at > now && container.serves_at <= now + TICK;
                 let fails = if container.seen.slot.service.as_str() == POSTGRES {
                     // Without a primary, a member whose server does not start publishes its file.
-                    let publishes = leader.map_or(failed.contains(&id), |leader| leader == id);
+                    let publishes = leader.map_or_else(|| failed.contains(&id), |leader| leader == id);
                     if publishes || self.published.is_none() {
                         self.published = Some(written(host, id));
                     }

@@ -155,7 +155,7 @@ pub fn grants(
         for pattern in rights.creatable(user, databases) {
             match objection(&pattern, user, databases, reserved) {
                 Some(why) => {
-                    fields.problem(&path, why, "list other names, for example [shop_test, \"tenant_*\"]")
+                    fields.problem(&path, why, "list other names, for example [shop_test, \"tenant_*\"]");
                 }
                 None if owner(&pattern).is_none() => grant(like(&pattern), ALL),
                 None => {}
@@ -166,7 +166,7 @@ pub fn grants(
             match owner(name) {
                 None => fields.problem(&path, "no such database in this service", "add it to `databases:`"),
                 Some(owner) if owner == user => {
-                    fields.problem(&path, "the user owns this database", "remove it")
+                    fields.problem(&path, "the user owns this database", "remove it");
                 }
                 Some(_) => grant(like(name), access.privileges()),
             }

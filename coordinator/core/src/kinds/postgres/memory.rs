@@ -69,7 +69,8 @@ pub fn shm_bytes(spec: &ServiceSpec, settings: &Settings) -> u64 {
     let first = render::LIMITS.shm_bytes.max(budget.limit / 4);
     // Smaller buffers do not change the container.
     let left = budget.left(budget.shared_buffers().max(budget.limit / 4)) / MIB * MIB;
-    settings.shm_size.unwrap_or(if settings.defaults >= Defaults::V2 { first.max(left) } else { first })
+    let derived = if settings.defaults >= Defaults::V2 { first.max(left) } else { first };
+    settings.shm_size.unwrap_or(derived)
 }
 
 /// Lines for the member's own parameters in `patroni.yml`, which take precedence over the dynamic ones. A container with a

@@ -213,7 +213,8 @@ fn redis_and_postgres(platform: &Platform) -> Result<Value> {
         stall(platform, &platform.leader("db")?.0, "patroni", || {
             client.tell(&["open", "late", "postgres", "db"])
         })?;
-        client.result("late").and(client.result("write"))
+        client.result("late")?;
+        client.result("write")
     })?;
     step("a lagging replica keeps its reader, and gets no new one", || lag(platform, client))?;
     let ended = step("a session outlasts a reload, and ends when a frozen primary is replaced", || {
@@ -283,7 +284,8 @@ fn mariadb_and_s3(platform: &Platform) -> Result<Value> {
         stall(platform, &platform.leader("sql")?.0, "python3", || {
             client.tell(&["open", "late", "mariadb", "sql"])
         })?;
-        client.result("late").and(client.result("write"))
+        client.result("late")?;
+        client.result("write")
     })?;
     step("a desynced member keeps its reader, and gets no new one", || {
         let desync = |value| on_replicas(platform, "sql", |member| desync(platform, member, value));

@@ -76,7 +76,7 @@ impl Parameters {
             return Ok(());
         }
         if name == MODULES && !engine.is_ours {
-            let modules = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+            let modules = value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
             for module in modules {
                 let words = text(module)?.split_whitespace().map(str::to_owned).collect();
                 self.at_start.push((name.to_owned(), words));
