@@ -1,6 +1,9 @@
 //! What PostgreSQL takes as its parameters: names, types, ranges. A wrong one would keep the server from starting,
 //! or be dropped by Patroni with no more than a line in a log.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use serde_json::Value;
 
 /// One parameter a line: name, type, least, most, unit, words of an enum; `-` = none, `+` = a blank in a word. From `pg_settings`,
@@ -36,14 +39,29 @@ struct Parameter {
     words: &'static str,
 }
 
-/// The lines that apply to a version. The first one with a name counts.
-fn known(major: u32) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let changes = CHANGES.into_iter().filter(move |(since, _)| *since <= major).map(|(_, lines)| lines);
-    changes.chain([KNOWN]).flat_map(str::lines).filter_map(|line| line.split_once(' '))
+/// The rest of each parameter's line, by name.
+type Lines = BTreeMap<&'static str, &'static str>;
+
+fn lines_of(major: u32) -> Lines {
+    let changes = CHANGES.into_iter().rev().filter(|(since, _)| *since <= major).map(|(_, lines)| lines);
+    let mut all = Lines::new();
+    all.extend(
+        [KNOWN].into_iter().chain(changes).flat_map(str::lines).filter_map(|line| line.split_once(' ')),
+    );
+    all.retain(|_, rest| *rest != "removed");
+    all
+}
+
+/// The parameters of a version.
+fn known(major: u32) -> &'static Lines {
+    static FIRST: LazyLock<Lines> = LazyLock::new(|| lines_of(OLDEST));
+    static LATER: LazyLock<[(u32, Lines); CHANGES.len()]> =
+        LazyLock::new(|| CHANGES.map(|(since, _)| (since, lines_of(since))));
+    LATER.iter().find(|(since, _)| *since <= major).map_or_else(|| &*FIRST, |(_, lines)| lines)
 }
 
 fn find(name: &str, major: u32) -> Option<Parameter> {
-    let (_, rest) = known(major).find(|(known, _)| *known == name).filter(|(_, rest)| *rest != "removed")?;
+    let rest: &'static str = known(major).get(name)?;
     let mut rest = rest.split(' ');
     let mut next = || rest.next().unwrap_or("-");
     let (sort, least, most, unit, words) = (next(), next(), next(), next(), next());
@@ -78,9 +96,7 @@ pub fn judge(name: &str, value: &Value, major: Option<u32>) -> Option<(String, S
 
 fn unknown(name: &str, major: u32) -> (String, String) {
     let exists = |major: &u32| find(name, *major).is_some();
-    let removed: Vec<&str> =
-        known(major).filter(|(_, rest)| *rest == "removed").map(|(name, _)| name).collect();
-    let names = known(major).map(|(name, _)| name).filter(|name| !removed.contains(name));
+    let names = known(major).keys().copied();
     let mut versions = CHANGES.iter().rev().map(|(since, _)| *since).chain([OLDEST]);
     let help = match (versions.find(exists), muster_spec::nearest(name, names)) {
         (Some(other), _) if other > major => format!("remove it: it needs `version: {other}`"),

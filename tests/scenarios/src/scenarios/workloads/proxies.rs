@@ -227,6 +227,8 @@ fn redis_and_postgres(platform: &Platform) -> Result<Value> {
         let ended = frozen.elapsed();
         client.open("write", "postgres", "db")?;
         client.run("write", "CREATE TABLE after_failover ()")?;
+        // A frozen container would keep its host from being removed.
+        host.docker(&["rm", "--force", &id], DOCKER)?;
         Ok(ended)
     })?;
     Ok(json!({ "frozen_primary_session_ended_s": ended.as_secs_f64() }))
