@@ -412,7 +412,8 @@ fn spread(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -
     let quiet = service.members.iter().all(|member| member.current && parts::is_ready(member));
     // A master that takes a hash slot in from one that gives its role away takes no writes at all until it is told.
     let moves = nodes.iter().any(|node| node.master && !node.open.is_empty());
-    if !all || !quiet || moves || !nodes.iter().all(|node| node.ok) {
+    // A replica that its master has yet to confirm may be the one that needs the fewest switchovers.
+    if !all || !quiet || moves || !nodes.iter().all(|node| node.ok && !node.denied) {
         return None;
     }
     lead_elsewhere(service, nodes, SPREAD)
