@@ -1,5 +1,6 @@
 //! Pure types shared by every part: ids, spec, host plan, observations, network, views. No I/O, no clock.
 
+pub mod backup;
 pub mod ca;
 pub mod compat;
 pub mod connection;

@@ -3,12 +3,14 @@
 //! Fields that only one kind knows stay in [`ServiceSpec::settings`]; the kind's folder gives them types. So a new
 //! kind touches no file here. Reading YAML, with line and column, is `muster-spec`'s work.
 
+mod backup;
 mod route;
 mod secret;
 mod settings;
 mod sized_for;
 mod units;
 
+pub use backup::*;
 pub use route::*;
 pub use secret::*;
 pub use settings::KindSettings;
@@ -64,6 +66,9 @@ pub struct PlatformSpec {
     /// Host paths that services may mount read-only, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub host_mounts: BTreeMap<Name, String>,
+    /// Where and when every service with data is backed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupSpec>,
     /// The services by name.
     #[serde(default)]
     pub services: BTreeMap<Name, ServiceSpec>,
@@ -212,6 +217,9 @@ pub struct ServiceSpec {
     /// The HTTP requests that the gateway sends to this service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<RouteSpec>,
+    /// `false` excludes it from the platform's backups; a mapping replaces some of their settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<ServiceBackup>,
     /// Everything else, typed by the kind.
     #[serde(flatten)]
     #[schemars(with = "serde_json::Map<String, serde_json::Value>")]

@@ -26,6 +26,7 @@ pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(
         services: BTreeMap::new(),
         secrets: BTreeMap::new(),
         host_mounts: BTreeMap::new(),
+        backup: None,
         catalog: Vec::new(),
         companions: BTreeMap::new(),
         sized_for: None,

@@ -1,6 +1,7 @@
 //! Plain data that the state stores and that every other module may use.
 
 pub mod addresses;
+pub mod backup;
 pub mod claims;
 pub mod drill;
 pub mod host_mounts;

@@ -71,6 +71,7 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child>
         update: spec.update.clone(),
         replace_after: None,
         renamed_from: None,
+        backup: None,
         settings: own.as_object().cloned().unwrap_or_default().into(),
         routes: Vec::new(),
     };

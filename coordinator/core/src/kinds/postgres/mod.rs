@@ -123,6 +123,7 @@ impl Kind for Postgres {
                 update: spec.update.clone(),
                 replace_after: None,
                 renamed_from: None,
+                backup: None,
                 settings: map.into(),
                 routes: Vec::new(),
             };
