@@ -1,0 +1,24 @@
+//! `muster backup`: takes, verifies and lists backups.
+
+mod key;
+mod list;
+pub mod repository;
+mod request;
+
+use anyhow::Result;
+
+use crate::app::App;
+use crate::args::BackupCommand;
+use crate::exit::Exit;
+
+pub async fn run(app: &App, command: BackupCommand) -> Result<Exit> {
+    match command {
+        BackupCommand::Run { services, full, detach } => request::back_up(app, services, full, detach).await,
+        BackupCommand::Verify { service, backup, detach } => {
+            request::verify(app, &service, backup, detach).await
+        }
+        BackupCommand::Ls { service } => list::ls(app, service.as_ref()).await,
+        BackupCommand::Show { service, id } => list::show(app, &service, id.as_deref()).await,
+        BackupCommand::Key { service } => key::run(app, &service).await,
+    }
+}
