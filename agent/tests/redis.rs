@@ -185,6 +185,8 @@ impl World {
             secret_versions: &BTreeMap::new(),
             routing: &Default::default(),
             targets: &[],
+            assignment: &Default::default(),
+            backup_keys: &[],
         };
         let (rendered, guard) = (self.kind().render(&context), self.kind().stop_guard(&context));
         let slot = me.slot;

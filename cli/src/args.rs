@@ -1,6 +1,7 @@
 //! The command line's grammar. Decides nothing.
 
 mod audit;
+mod backup;
 mod ca;
 mod catalog;
 mod conn;
@@ -14,6 +15,7 @@ mod net;
 mod platform;
 #[cfg(test)]
 mod reference;
+mod restore;
 mod secret;
 mod service;
 
@@ -27,6 +29,7 @@ use muster_model::spec::Span;
 use crate::console::Format;
 
 pub use audit::{AuditArgs, AuditCommand, ExposureArgs};
+pub use backup::BackupCommand;
 pub use ca::CaCommand;
 pub use catalog::CatalogCommand;
 pub use conn::{ConnArgs, ConnFormat, LoginArgs, TunnelArgs};
@@ -38,6 +41,7 @@ pub use init::{InitArgs, Part, Profile};
 pub use logs::LogsArgs;
 pub use net::NetCommand;
 pub use platform::{AddArgs, CreateArgs, PlatformCommand, SetupArgs, SshArgs, UpgradeArgs};
+pub use restore::{DataCommand, RestoreArgs};
 pub use secret::{SecretCommand, SetSecretArgs};
 pub use service::{DataArgs, ServiceCommand};
 
@@ -86,6 +90,12 @@ Operate
   upgrade      Upgrade Muster itself: list the steps, or carry them out over SSH
   operator     List, add or revoke operators
   token        Create a join token for a host or coordinator
+
+Back up
+  backup       Take, list, show or verify backups
+  restore      Restore a service from a backup, in place or as a new service
+  data         List, bring back or delete data that was kept on hosts
+  recover      Bring a platform back from its backup repository
 
 Client
   context      Import, list or select credentials for platforms
@@ -247,6 +257,11 @@ The command is recorded in the audit log: keep secrets out of arguments.")]
     /// Switch over, restart, replace, scale, update, roll back or remove a service
     #[command(subcommand)]
     Service(ServiceCommand),
+    /// Restore a service from a backup, in place or as a new service
+    Restore(RestoreArgs),
+    /// List, bring back or delete data that was kept on hosts
+    #[command(subcommand)]
+    Data(DataCommand),
     /// Inject a fault and measure downtime and lost writes
     #[command(subcommand)]
     Drill(DrillCommand),
@@ -262,6 +277,9 @@ The command is recorded in the audit log: keep secrets out of arguments.")]
     /// Log in to private image registries
     #[command(subcommand)]
     Registry(RegistryCommand),
+    /// Take, list and verify backups
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Save a snapshot of the control plane
     #[command(subcommand)]
     Snapshot(SnapshotCommand),

@@ -15,6 +15,7 @@ pub mod exit;
 pub mod images;
 pub mod import;
 pub mod installed;
+mod instant;
 pub mod manifests;
 pub mod output;
 pub mod pages;

@@ -329,7 +329,7 @@ fn judge_last(mut ended: Vec<OperationView>) -> Result<()> {
     ended.sort_by_key(|one| one.id);
     for name in ended.iter().map(|one| &one.service).collect::<BTreeSet<_>>() {
         let newest_first = || ended.iter().rev().filter(|one| one.service == *name);
-        // Restarts can follow a rollback, and mend nothing.
+        // Restarts can follow a rollback, and repair nothing.
         let decisive =
             newest_first().find(|one| one.kind == "update" || one.state == OperationState::RolledBack);
         decisive.filter(|one| one.state == OperationState::RolledBack).map_or(Ok(()), judge)?;

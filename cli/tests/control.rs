@@ -60,6 +60,7 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
             creating: false,
             stopped: false,
             job: None,
+            backup: None,
             per_host: None,
             pending: None,
             members: Vec::new(),
@@ -68,6 +69,7 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
             endpoints: Default::default(),
         }],
         operations,
+        backup: None,
         notices: Vec::new(),
     }
 }

@@ -43,7 +43,7 @@ readers! {
         IssueOperatorRequest OperatorsRequest RevokeRequest Revoked Issued ExplainRequest WhatIfRequest
         CoordinatorsRequest CaRequest RotateCaRequest RemoveCoordinatorRequest SaveSnapshotRequest SnapshotData SettleHostRequest
         AdoptServiceRequest Adopted ReleaseBrakeRequest BeginImageRequest SendImageRequest ImagePushRequest ImageUpload
-        TunnelInput TunnelBegin TunnelOutput ImagesRequest NetRequest ImageBuild PlanImagesRequest ApplyPinnedRequest UpdateImageRequest
+        TunnelInput TunnelBegin TunnelOutput ImagesRequest NetRequest ImageBuild PlanImagesRequest ApplyPinnedRequest UpdateImageRequest UpgradeServiceRequest
         SetSecretRequest SecretRequest SecretValue RegistryLoginRequest RegistryLogoutRequest RegistriesRequest;
     identity: HelloRequest Checks HelloReply Findings JoinRequest JoinReply Endpoint RenewRequest RenewReply;
     raft: HelloRequest HelloReply Message SnapshotChunk ProposeRequest ProposeReply Applied NotLeader ReadIndexRequest

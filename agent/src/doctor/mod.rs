@@ -2,6 +2,7 @@
 //! that stays.
 
 mod care;
+mod encryption;
 mod engine;
 mod finding;
 mod firewall;
@@ -97,6 +98,7 @@ async fn findings(args: &DoctorArgs, state: &Path) -> Vec<Finding> {
     }
     findings.push(host::clock().await);
     findings.push(host::disk(state));
+    findings.push(encryption::check(state));
     findings.push(flush_time::flush_time(state));
     findings.extend(care::checks(Path::new("/")));
     let routes = run_program("ip", &["-j", "-4", "route", "show", "default"], "").await.unwrap_or_default();

@@ -139,6 +139,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
         cpu_millis: u64::try_from(cores).unwrap_or(1) * 1000,
         memory_bytes: info.totalram * u64::from(info.mem_unit),
         mesh_key: mesh_key(state)?,
+        encryption: Disk::new(state).encryption(),
         architecture: native_architecture().to_owned(),
         features: vec![
             PINS_FEATURE.to_owned(),

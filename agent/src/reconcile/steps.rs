@@ -136,7 +136,7 @@ async fn reload(shared: &Shared, member: &MemberPlan, actions: &BTreeSet<String>
         let Some(action) = member.rendered.actions.get(name) else { continue };
         if let Err(why) = action::action(shared.runtime.as_ref(), &shared.target(id), action).await {
             tracing::warn!(member = %id, action = name, ?why, "reload failed");
-            // It may do so for good, and the next one has nothing to do with it.
+            // The failure can be permanent, and does not concern the next container.
             failed.insert(name.clone());
             let (NotDone::Refused(output) | NotDone::Failed(output)) = why;
             first.get_or_insert_with(|| (name.clone(), output));

@@ -123,8 +123,9 @@ pub async fn keep_disk(shared: Arc<Shared>, disk: Disk, group: TaskGroup) -> Res
     while !token.is_cancelled() {
         match tokio::task::block_in_place(|| disk.look()) {
             Ok(fill) => {
-                let condition = disk.condition(fill);
+                let (condition, encryption) = (disk.condition(fill), disk.encryption());
                 let mut state = shared.state();
+                state.facts.encryption = encryption;
                 let changed = state.gates.disk_full != fill.full();
                 state.gates.disk_full = fill.full();
                 state.facts.disk_bytes = fill.bytes;

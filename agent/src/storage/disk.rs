@@ -97,6 +97,12 @@ impl Disk {
         })
     }
 
+    /// Whether the members' data on it is encrypted.
+    #[must_use]
+    pub fn encryption(&self) -> muster_model::observed::Encryption {
+        super::encryption::of_state_dir(&self.root)
+    }
+
     /// What an operator should know.
     #[must_use]
     pub fn condition(&self, fill: Fill) -> Option<Condition> {

@@ -1,6 +1,7 @@
 //! Members' data directories and files, and the disk that holds them.
 
 pub mod disk;
+pub mod encryption;
 pub mod files;
 mod unpack;
 pub mod volume_check;

@@ -87,6 +87,26 @@ Examples:
         #[command(flatten)]
         wait: WaitArgs,
     },
+    /// Upgrade a database to a new major version
+    ///
+    /// Takes a backup, and rehearses the upgrade on a restored copy. PostgreSQL and MariaDB are then stopped and upgraded,
+    /// and their old data is kept as a way back. Redis gets a rolling update.
+    #[command(after_help = "\
+Examples:
+  muster service upgrade db --to 17 --rehearse    changes nothing, and measures the pause
+  muster service upgrade db --to 17")]
+    Upgrade {
+        /// The service
+        service: Name,
+        /// The new version, such as 17 or 11.8
+        #[arg(long, value_name = "VERSION")]
+        to: String,
+        /// Stop after the rehearsal
+        #[arg(long)]
+        rehearse: bool,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
     /// Roll a service back to its previous revision
     Rollback {
         /// The service

@@ -2,11 +2,13 @@
 
 mod apply;
 mod audit;
+mod backup;
 mod ca;
 mod catalog;
 mod conn;
 mod context;
 pub(crate) mod coordinator;
+mod data;
 mod drill;
 mod events;
 mod exec;
@@ -29,6 +31,7 @@ mod operator;
 mod plan;
 mod platform;
 mod registry;
+mod restore;
 mod secret;
 mod service;
 mod snapshot;
@@ -63,6 +66,7 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Net(command) => net::run(app, command).await,
         Command::Image(command) => image::run(app, command).await,
         Command::Registry(command) => registry::run(app, command).await,
+        Command::Backup(command) => backup::run(app, command).await,
         Command::Snapshot(command) => snapshot::run(app, command).await,
         Command::Coordinator(command) => coordinator::run(app, command).await,
         Command::Upgrade(args) if args.ssh => upgrade_ssh::run(app, &args).await,
@@ -84,6 +88,8 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Metrics { service } => metrics::run(app, service.as_ref()).await,
         Command::Ca { command } => ca::run(app, command).await,
         Command::Secret(command) => secret::run(app, command).await,
+        Command::Restore(args) => restore::run(app, &args).await,
+        Command::Data(command) => data::run(app, command).await,
         Command::Drill(command) => drill::run(app, command).await,
         Command::Explain { about } => explain::run(app, &about).await,
         Command::Whatif(command) => explain::what_if(app, command).await,

@@ -3,6 +3,7 @@
 mod copy;
 mod job;
 mod start;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,6 +44,9 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
         }
         ServiceCommand::Copy { source, target, is_final, overwrite } => {
             return copy::run(app, &source, &target, is_final, overwrite).await;
+        }
+        ServiceCommand::Upgrade { service, to, rehearse, wait } => {
+            return upgrade::run(app, &service, to, rehearse, wait.detach).await;
         }
         ServiceCommand::Run { job, wait } => return job::run(app, &job, wait.detach).await,
         ServiceCommand::Start { service, wait } => return start::start(app, &service, wait.detach).await,

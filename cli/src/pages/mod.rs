@@ -1,5 +1,6 @@
 //! Views as text for people. Pure: a view and colours in, lines out.
 
+pub mod backups;
 pub mod catalog;
 mod drill;
 mod explain;

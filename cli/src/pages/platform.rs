@@ -1,5 +1,6 @@
 //! `muster status`: the whole platform on one page.
 
+use muster_model::observed::Encryption;
 use muster_model::spec::Size;
 use muster_model::time::Timestamp;
 use muster_model::view::{CoordinatorView, HostView, Liveness, PlatformView, Scheduling, ServiceView};
@@ -32,6 +33,10 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
     });
     section(&mut text, paint, "Reasons", reasons);
     section(&mut text, paint, "Failures", failures::first_of_each(view.services.iter()));
+    if let Some(backups) = super::backups::table(view) {
+        text.push_str(&format!("\n{}\n", paint.tone(Tone::Strong, "Backups")));
+        text.push_str(&indent(&backups.render(paint)));
+    }
     if !view.operations.is_empty() {
         text.push_str(&format!("\n{}\n", paint.tone(Tone::Strong, "Operations")));
         text.push_str(&indent(&operations(&view.operations, view.at, paint)));
@@ -62,8 +67,14 @@ fn host_line(all: &[HostView], paint: Paint) -> String {
     }
     let ready = all.iter().filter(|host| host.liveness == Liveness::Ready).count();
     let tone = if ready == all.len() { Tone::Plain } else { Tone::Bad };
-    let mut text =
-        format!("hosts         {}\n", paint.tone(tone, &format!("{ready} of {} ready", all.len())));
+    let encrypted = match all.iter().filter(|host| host.facts.encryption == Encryption::Encrypted).count() {
+        0 => String::new(),
+        count => format!(", {count} encrypted"),
+    };
+    let mut text = format!(
+        "hosts         {}{encrypted}\n",
+        paint.tone(tone, &format!("{ready} of {} ready", all.len()))
+    );
     for host in all {
         let mut words = Vec::new();
         if host.liveness != Liveness::Ready {
@@ -144,6 +155,7 @@ pub fn hosts(all: &[HostView], now: Timestamp, paint: Paint) -> String {
         "CPU",
         "MEMORY",
         "DISK FREE",
+        "ENCRYPTED",
         "ID",
     ]);
     for host in all {
@@ -166,6 +178,7 @@ pub fn hosts(all: &[HostView], now: Timestamp, paint: Paint) -> String {
                 format!("{}", facts.cpu_millis as f64 / 1000.0),
                 size(facts.memory_bytes),
                 format!("{}%", facts.disk_free_percent),
+                facts.encryption.to_string(),
                 host.id.to_string(),
             ],
         );

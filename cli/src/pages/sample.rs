@@ -33,6 +33,7 @@ pub fn platform() -> PlatformView {
         hosts: vec![host(1, Liveness::Ready), host(2, Liveness::Ready), host(3, Liveness::Down)],
         services: vec![database(), etcd(), service("web", "app", 2, HealthWord::Healthy, 7)],
         operations: vec![operation()],
+        backup: None,
         notices: vec!["host h3 is down: 1 more loss stops writes of pg-main".to_owned()],
     }
 }
@@ -86,6 +87,7 @@ pub fn service(text: &str, kind: &str, members: u32, word: HealthWord, revision:
         creating: false,
         stopped: false,
         job: None,
+        backup: None,
         per_host: None,
         pending: None,
         members: (1..=members).map(member).collect(),

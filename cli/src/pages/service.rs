@@ -40,6 +40,12 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
     section(&mut text, paint, "Failures", failures::of_members(family.flat_map(|it| &it.members)));
     let pending = one.pending.iter().map(|what| format!("pending: {}", clean(what)));
     section(&mut text, paint, "State", one.details.iter().map(|line| clean(line)).chain(pending));
+    section(
+        &mut text,
+        paint,
+        "Backups",
+        one.backup.iter().flat_map(|it| super::backups::lines(it, view.at, paint)),
+    );
     let endpoints = one.endpoints.iter().flat_map(|(role, all)| {
         let head = format!("{role:<6} ");
         all.iter().map(move |url| format!("{head}{}", without_password(url)))

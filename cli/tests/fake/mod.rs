@@ -501,6 +501,13 @@ impl Control for Fake {
         Ok(Response::new(Adopted { index: 9, made_anew: vec!["files/user-app".to_owned()] }))
     }
 
+    async fn request_backup(
+        &self,
+        _: Request<muster_proto::control::RequestBackupRequest>,
+    ) -> Answer<Changed> {
+        Err(Status::unimplemented("no test requests one"))
+    }
+
     async fn release_brake(&self, _: Request<ReleaseBrakeRequest>) -> Answer<Changed> {
         Err(Status::unimplemented("no test releases it"))
     }
@@ -555,11 +562,32 @@ impl Control for Fake {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
+    async fn plan_upgrade(
+        &self,
+        _: Request<muster_proto::control::UpgradeServiceRequest>,
+    ) -> Answer<muster_proto::control::View> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn upgrade_service(
+        &self,
+        _: Request<muster_proto::control::UpgradeServiceRequest>,
+    ) -> Answer<Started> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
     async fn set_secret(&self, _: Request<muster_proto::control::SetSecretRequest>) -> Answer<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
     async fn remove_secret(&self, _: Request<muster_proto::control::SecretRequest>) -> Answer<Changed> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn import_platform(
+        &self,
+        _: Request<muster_proto::control::ImportPlatformRequest>,
+    ) -> Answer<muster_proto::control::View> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 

@@ -1,7 +1,9 @@
 //! What agents see and say: written by agents, read by the coordinator's leader.
 
+mod encryption;
 mod failure;
 
+pub use encryption::Encryption;
 pub use failure::*;
 
 use std::fmt;
@@ -82,6 +84,9 @@ pub struct HostFacts {
     /// CPU architecture in Docker's spelling, such as `amd64`; empty for agents before 0.2.0.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub architecture: String,
+    /// Whether the members' data is encrypted at rest.
+    #[serde(default, skip_serializing_if = "Encryption::is_unknown")]
+    pub encryption: Encryption,
     /// Optional abilities of the agent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,

@@ -4,6 +4,7 @@
 //! kind touches no file here. Reading YAML, with line and column, is `muster-spec`'s work.
 
 mod backup;
+mod repository;
 mod route;
 mod secret;
 mod settings;
@@ -11,6 +12,7 @@ mod sized_for;
 mod units;
 
 pub use backup::*;
+pub use repository::*;
 pub use route::*;
 pub use secret::*;
 pub use settings::KindSettings;
@@ -236,6 +238,9 @@ pub struct PlaceSpec {
     pub hosts: Vec<Name>,
     /// Members of the service must be in different zones too.
     pub spread: FailureDomain,
+    /// Only hosts whose data directory is on an encrypted device.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
 }
 
 /// What may be lost at once.

@@ -1,15 +1,19 @@
 //! What operators are shown; also the stable keys of `-o json`. Made by the coordinator, printed by the CLI.
 
+mod backup;
 mod failure;
 mod job;
 
+pub use backup::*;
 pub use failure::*;
 pub use job::*;
 
+mod major_upgrade;
 mod per_host;
 mod plan_section;
 mod secret;
 
+pub use major_upgrade::*;
 pub use per_host::*;
 pub use plan_section::*;
 pub use secret::*;
@@ -131,6 +135,9 @@ pub struct PlatformView {
     pub services: Vec<ServiceView>,
     /// Operations that have not ended.
     pub operations: Vec<OperationView>,
+    /// The snapshots of its spec and secrets, if it has backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Box<PlatformBackupView>>,
     /// Things an operator should know, most serious first.
     pub notices: Vec<String>,
 }
@@ -244,6 +251,9 @@ pub struct ServiceView {
     /// Its runs, if it is a job. Its health is `healthy` whatever their results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobView>,
+    /// Its backups, if it is backed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Box<BackupView>>,
     /// Present if it has one member on every host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_host: Option<PerHostView>,

@@ -36,6 +36,7 @@ pub(crate) fn check(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     found.extend(crate::images::check(&spec.images, places));
     found.extend(crate::host_mounts::check(&spec.host_mounts, places));
     found.extend(crate::secrets::check(&spec.secrets, places));
+    found.extend(spec.backup.iter().flat_map(|backup| crate::backup::check(backup, places)));
     for (name, service) in &spec.services {
         check_service(name, service, places, &mut found);
     }
@@ -65,7 +66,7 @@ pub(crate) fn not_mappings(value: &Value, places: &Places) -> Vec<Diagnostic> {
             found.push(places.diagnostic(&path, "expected a mapping", help));
         }
     };
-    for key in ["host_mounts", "images", "sized_for"] {
+    for key in ["backup", "host_mounts", "images", "sized_for"] {
         value.get(key).into_iter().for_each(|section| judge(key.to_owned(), section));
     }
     for key in ["mesh", "networks", "secrets", "services"] {
@@ -217,6 +218,8 @@ pub(crate) fn check_service(
             "use its previous name",
         ));
     }
+    let retention = service.backup_overrides().and_then(|own| own.retention);
+    found.extend(crate::backup::check_retention(retention, places, &path("backup.retention")));
     check_place(name, service, places, found);
     check_labels(name, service, places, found);
 }
@@ -251,7 +254,8 @@ fn check_labels(name: &Name, service: &ServiceSpec, places: &Places, found: &mut
         }
     }
     // The names a mistyped common field is most often meant to be; kinds judge all others.
-    let common = ["kind", "place", "survive", "resources", "update", "replace_after", "renamed_from"];
+    let common =
+        ["kind", "place", "survive", "resources", "update", "replace_after", "renamed_from", "backup"];
     for key in service.settings.keys() {
         if let Some(known) = nearest(key, common).filter(|known| strsim::damerau_levenshtein(known, key) <= 1)
         {

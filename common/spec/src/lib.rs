@@ -1,5 +1,6 @@
 //! Reads the operator's YAML: strict, with line, column and a hint in every error. Independent of service kinds.
 
+mod backup;
 pub mod catalog;
 mod check;
 mod foreign;

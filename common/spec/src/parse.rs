@@ -45,7 +45,8 @@ pub fn parse_with_kinds(yaml: &str, kinds: SchemaOf<'_>) -> Result<Parsed, Vec<D
     }
     spelling::platform(&mut tree, kinds);
     let (value, places) = tree.into_value().map_err(first)?;
-    let flat = check::not_mappings(&value, &places);
+    let mut flat = check::not_mappings(&value, &places);
+    flat.extend(crate::backup::check_forms(&value, &places));
     if !flat.is_empty() {
         return Err(first(flat));
     }

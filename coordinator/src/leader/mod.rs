@@ -5,6 +5,7 @@
 
 pub mod ack;
 mod agents;
+mod backup_member;
 mod coordinators;
 mod copies;
 pub mod exec;
@@ -13,6 +14,7 @@ mod images;
 mod liveness;
 mod observe;
 mod pins;
+mod platform_snapshots;
 pub mod pushes;
 mod reconcile;
 mod route_secrets;
@@ -72,6 +74,7 @@ impl Leader {
             self.pin_images(),
             self.copy_images(),
             self.obtain_route_secrets(),
+            self.keep_platform_snapshots(),
             self.give_keepsakes()
         );
     }

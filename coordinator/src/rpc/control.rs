@@ -1,6 +1,7 @@
 //! What operators ask and tell. Reads are linearizable on every coordinator; changes are forwarded to the leader.
 
 mod adopt;
+mod backups;
 mod ca;
 mod changes;
 mod client;
@@ -9,7 +10,9 @@ mod coordinators;
 mod exec;
 mod host_access;
 mod images;
+mod import;
 mod jobs;
+mod major_upgrade;
 mod net;
 mod pins;
 mod registries;
@@ -273,6 +276,21 @@ impl Control for Controls {
         self.update_to_image(actor, request.into_inner()).await
     }
 
+    async fn plan_upgrade(
+        &self,
+        request: Request<pb::UpgradeServiceRequest>,
+    ) -> Result<Response<pb::View>, Status> {
+        self.preview_upgrade(request.into_inner()).await
+    }
+
+    async fn upgrade_service(
+        &self,
+        request: Request<pb::UpgradeServiceRequest>,
+    ) -> Result<Response<pb::Started>, Status> {
+        let actor = actor(&request)?;
+        self.start_upgrade(actor, request.into_inner()).await
+    }
+
     async fn registry_login(
         &self,
         request: Request<pb::RegistryLoginRequest>,
@@ -308,8 +326,8 @@ impl Control for Controls {
     }
 
     async fn exec(&self, request: Request<Streaming<pb::ExecInput>>) -> Result<Response<Outputs>, Status> {
-        let actor = actor(&request)?;
-        self.run_inside(actor, request.into_inner()).await
+        let (actor, role) = (actor(&request)?, access::identity(&request)?.role);
+        self.run_inside(actor, role, request.into_inner()).await
     }
 
     async fn tunnel(
@@ -342,6 +360,13 @@ impl Control for Controls {
     ) -> Result<Response<pb::Started>, Status> {
         let (actor, role) = (actor(&request)?, access::identity(&request)?.role);
         self.start(actor, role, request.into_inner()).await
+    }
+
+    async fn request_backup(
+        &self,
+        request: Request<pb::RequestBackupRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        self.back_up(actor(&request)?, request.into_inner()).await
     }
 
     async fn steer_operation(
@@ -413,6 +438,14 @@ impl Control for Controls {
     ) -> Result<Response<pb::Changed>, Status> {
         let actor = actor(&request)?;
         self.delete_secret(actor, request.into_inner()).await
+    }
+
+    async fn import_platform(
+        &self,
+        request: Request<pb::ImportPlatformRequest>,
+    ) -> Result<Response<pb::View>, Status> {
+        let actor = actor(&request)?;
+        Box::pin(self.import(actor, request.into_inner())).await
     }
 
     async fn read_secret(

@@ -47,7 +47,8 @@ settings:
     items:
       type: string
       enum:
-        [AgentUnreachable, CertificateExpiring, CoordinatorDown, CoordinatorQuorumAtRisk, CoordinatorQuorumLost, DiskFilling,
+        [AgentUnreachable, BackupArchiveGap, BackupArchiveLagging, BackupFailed, BackupLate, BackupUnverified, BackupVerificationFailed,
+         CertificateExpiring, CoordinatorDown, CoordinatorQuorumAtRisk, CoordinatorQuorumLost, DiskFilling,
          DiskFull, DockerDown, Failover, HostDown, HostInMaintenance, HostProblem, JobFailed, KeycloakClusterSplit, LogsDropped,
          MemberRestarting, NotificationsFailing, OperationNeedsOperator, ReplacementsHeld, ReplicationLag, ServiceAtRisk,
          ServiceDegraded, ServiceDown, ServiceNotStarting, ServiceQuorumLost, TargetDown]

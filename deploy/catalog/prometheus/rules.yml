@@ -157,6 +157,58 @@ groups:
           summary: "The {{ $labels.type }} certificate {{ $labels.name }} expires in {{ $value | humanizeDuration }}."
           runbook_url: "{{ $externalLabels.runbook }}#certificateexpiring"
 
+  # The coordinator applies the time limits, so that `muster status` reports the same problems.
+  - name: muster-backups
+    rules:
+      - alert: BackupFailed
+        expr: max by (service) (muster_backup_problem{problem="failed"}) == 1
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last backup of {{ $labels.service }} failed."
+          runbook_url: "{{ $externalLabels.runbook }}#backupfailed"
+
+      - alert: BackupLate
+        expr: max by (service) (muster_backup_problem{problem="late"}) == 1
+        keep_firing_for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The backup of {{ $labels.service }} is overdue."
+          runbook_url: "{{ $externalLabels.runbook }}#backuplate"
+
+      - alert: BackupUnverified
+        expr: max by (service) (muster_backup_problem{problem="unverified"}) == 1
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The verification of the backups of {{ $labels.service }} is overdue."
+          runbook_url: "{{ $externalLabels.runbook }}#backupunverified"
+
+      - alert: BackupVerificationFailed
+        expr: max by (service) (muster_backup_problem{problem="verification_failed"}) == 1
+        keep_firing_for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A backup of {{ $labels.service }} failed verification."
+          runbook_url: "{{ $externalLabels.runbook }}#backupverificationfailed"
+
+      - alert: BackupArchiveLagging
+        expr: max by (service) (muster_backup_problem{problem="archive_lagging"}) == 1
+        for: 5m
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The log archive of {{ $labels.service }} does not keep up."
+          runbook_url: "{{ $externalLabels.runbook }}#backuparchivelagging"
+
+      - alert: BackupArchiveGap
+        expr: max by (service) (muster_backup_problem{problem="archive_gap"}) == 1
+        keep_firing_for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The log archive of {{ $labels.service }} has a gap."
+          runbook_url: "{{ $externalLabels.runbook }}#backuparchivegap"
+
   - name: muster-hosts
     rules:
       - alert: HostDown

@@ -53,6 +53,7 @@ const USES: &[(&str, &[&str])] = &[
     ("redis-grow", &["redis-8", "valkey"]),
     ("mariadb-grow", &["mariadb-11"]),
     ("version-postgres-18", &["postgres-18"]),
+    ("read-only-root", &["nginx"]),
     ("nats", &["nats"]),
     ("gateway", &["traefik"]),
     ("sso", &["keycloak", "minio", "oauth2-proxy", "postgres-17", "traefik"]),

@@ -98,6 +98,7 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::workloads::mariadb::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::postgres_owner::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::proxies::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::workloads::read_only::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::rollout::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::s3::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::load::PGBENCH, prepare: s::apps::images::prepare },

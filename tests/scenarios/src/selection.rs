@@ -58,6 +58,7 @@ pub const LONG: &[&str] = &[
     "profile-standard",
     "proxy-sessions-mariadb-s3",
     "proxy-sessions-redis-postgres",
+    "read-only-root",
     "redis-grow",
     "redis-workloads",
     "rejected-settings",

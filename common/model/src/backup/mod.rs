@@ -3,9 +3,11 @@
 //! The container reads [`Assignment`] from a file, and serves [`Report`] over HTTP.
 
 mod order;
+mod platform;
 mod report;
 
 pub use order::*;
+pub use platform::*;
 pub use report::*;
 
 /// The file that holds the [`Assignment`].

@@ -13,6 +13,10 @@ pub struct Assignment {
     pub lineage: Option<String>,
     /// Its current order. It stays here until the coordinator has recorded the result.
     pub order: Option<Order>,
+    /// When the running restore of a live lineage began. The source's containers archive their log up to this instant at
+    /// once, and the restore waits for that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub flush: Option<Timestamp>,
 }
 
 /// A piece of work. It is started again if the container restarts before it ends, and stopped if it is withdrawn.

@@ -27,6 +27,10 @@ impl PlanSection {
     pub const SHORTAGE: Topic = ("shortage", "Shortages");
     /// New services that `--phase` leaves for later.
     pub const LATER_PHASES: Topic = ("later-phases", "Left for later phases");
+    /// Services with data that is in no backup.
+    pub const NOT_BACKED_UP: Topic = ("not-backed-up", "Data without a backup");
+    /// Apps whose members are stopped for the final pass over their volumes.
+    pub const STOPPED_FOR_BACKUP: Topic = ("stopped-for-backup", "Stopped briefly for each backup");
     /// Services that are held until an external secret is set.
     pub const SECRETS_NOT_SET: Topic = ("secrets-not-set", "Waiting for secrets");
 }

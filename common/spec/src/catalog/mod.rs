@@ -16,7 +16,7 @@ pub const MANIFESTS_MAX: usize = 32;
 pub const SUPPLIED_LEN_MAX: usize = 2 << 20;
 
 /// The fields that every catalog service takes, whatever its manifest says.
-pub const COMMON_FIELDS: [&str; 10] = [
+pub const COMMON_FIELDS: [&str; 11] = [
     "kind",
     "image",
     "env",
@@ -27,6 +27,7 @@ pub const COMMON_FIELDS: [&str; 10] = [
     "replace_after",
     "renamed_from",
     "routes",
+    "backup",
 ];
 
 type Files = &'static [(&'static str, &'static str)];

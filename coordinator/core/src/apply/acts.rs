@@ -48,7 +48,9 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Forget => forget(state, name, meta),
         Act::ForgetAll => {
             forget(state, name, meta)?;
-            state.secrets.retain(|secret, _| !secret_is_of(secret, name));
+            state.secrets.retain(|secret, _| {
+                !secret_is_of(secret, name) || crate::model::backup::key_owner(secret).is_some()
+            });
             Ok(())
         }
         Act::Place { slot, member, host, addresses, blocks, joins_existing } => {
@@ -62,6 +64,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Promote { member } => traffic::promote(state, name, *member, meta),
         Act::Drain { member, change } => traffic::drain(state, name, *member, *change, meta),
         Act::Clear { revision } => service(state, name).map(|row| row.clear(*revision)),
+        Act::Backup(change) => super::backups::change(state, name, change, meta),
         Act::Job(change) => job::change(state, name, change, meta),
         Act::Render { member, rendering } => render(state, name, *member, rendering),
         Act::Pend { member, rendering } => {
@@ -112,6 +115,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         }
         Act::HasData { member } => self::member(state, name, *member).map(|row| row.has_data = true),
         Act::Hold { revision } => service(state, name).map(|row| row.held = *revision),
+        Act::Upgrade { spec } => super::upgrade::set_spec(state, name, spec, meta),
         Act::GoBack => go_back(state, name, None, meta),
         Act::GoBackTo { revision } => go_back(state, name, Some(*revision), meta),
     }
@@ -190,7 +194,7 @@ fn forget(state: &mut State, name: &Name, meta: LogMeta) -> Result<(), Refusal> 
     if row.internal.is_none() {
         event(state, meta, name.as_str(), &reason::service_deleted());
     }
-    Ok(())
+    super::backups::service_removed(state, name, meta)
 }
 
 pub(super) fn take_blocks(state: &mut State, host: &HostId, blocks: &[NewBlock]) -> Result<(), Refusal> {

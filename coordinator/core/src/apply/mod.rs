@@ -6,6 +6,7 @@
 mod acts;
 mod adopt;
 mod audited_refusals;
+mod backups;
 mod ca;
 mod claims;
 mod coordinator;
@@ -15,6 +16,7 @@ mod job;
 mod observe;
 mod operation;
 mod platform;
+mod platform_backup;
 mod primaries;
 mod reason;
 mod refusals;
@@ -22,6 +24,7 @@ mod route_secrets;
 mod security;
 mod summary;
 mod traffic;
+mod upgrade;
 
 use std::sync::Arc;
 
@@ -138,6 +141,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         CommandKind::PutSecret { name, sealed, replaces, certificate } => {
             security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?;
         }
+        CommandKind::PlatformBackup(change) => platform_backup::change(state, change, meta)?,
         CommandKind::RemoveSecret { name } => security::remove_secret(state, name)?,
         CommandKind::RouteSecret { name, change } => route_secrets::change(state, name, change, meta)?,
         CommandKind::CreateToken { hash, role, expires } => {
@@ -158,6 +162,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
             let id = operation::remove_service(state, service, *destroy, actor, meta)?;
             return Ok(Reply { operation: Some(id), ..done });
         }
+        CommandKind::RequestBackup { service, change } => backups::change(state, service, change, meta)?,
         CommandKind::RunJob { service } => job::request(state, service, meta)?,
         CommandKind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
         CommandKind::GiveBlock { host, block } => host::give_block(state, host, block)?,

@@ -83,6 +83,7 @@ pub fn apply_spec(
         return Ok(());
     }
     platform.spec_index = meta.index;
+    super::platform_backup::follow_spec(state, &before);
     before
         .companions
         .keys()

@@ -50,6 +50,7 @@ pub fn of(what: &CommandKind) -> String {
         CommandKind::SteerOperation { operation, verb } => format!("{verb:?} operation {operation}"),
         CommandKind::AnswerOperation { operation, .. } => format!("Continue operation {operation}"),
         CommandKind::PutSecret { name, .. } => format!("put secret {name}"),
+        CommandKind::PlatformBackup(change) => super::platform_backup::summary(change),
         CommandKind::RemoveSecret { name } => format!("remove secret {name}"),
         CommandKind::RouteSecret { name, .. } => format!("change secret {name} of a gateway"),
         CommandKind::CreateToken { role, .. } => format!("create a join token for a {role:?}"),
@@ -70,6 +71,10 @@ pub fn of(what: &CommandKind) -> String {
                 if *destroy { "destroy its data" } else { "keep its data" }
             )
         }
+        CommandKind::RequestBackup { service, change: crate::state::BackupChange::Request { .. } } => {
+            format!("back up service {service}")
+        }
+        CommandKind::RequestBackup { service, .. } => format!("verify a backup of service {service}"),
         CommandKind::RunJob { service } => format!("run job {service}"),
         CommandKind::FreeBlocks { network, host } => {
             format!("free the blocks of host {host} in network {network}")

@@ -1,6 +1,7 @@
 //! Builds the facts that decisions read: the state as seen through one service and its kind.
 
 pub mod backends;
+pub mod backups;
 pub mod drill;
 pub(crate) mod fencing;
 pub mod growth;
@@ -11,6 +12,7 @@ mod reason;
 pub mod secrets;
 pub mod settings;
 pub mod survivability;
+pub mod upgrade;
 
 use crate::kind::Policy;
 use std::collections::BTreeMap;
@@ -157,11 +159,17 @@ pub fn peer(state: &State, id: MemberId, member: &Member) -> Option<Peer> {
     })
 }
 
-/// Placed members of a service's children, by role.
+/// A service's family without the [auxiliary](Policy::auxiliary) services, which nothing may wait for.
+pub fn serving_family<'a>(state: &'a State, name: &'a Name) -> impl Iterator<Item = (&'a Name, &'a Service)> {
+    state.family(name).filter(move |(other, row)| *other == name || !policy_of(row).auxiliary)
+}
+
+/// Placed members of a service's children, by role. Auxiliary ones are no input of any rendering.
 #[must_use]
 pub fn child_peers(state: &State, service: &Name) -> BTreeMap<Name, Vec<Peer>> {
     state
         .children(service)
+        .filter(|(_, row)| !policy_of(row).auxiliary)
         .filter_map(|(name, row)| Some((row.parent.as_ref()?.role.clone(), peers_of(state, name))))
         .collect()
 }
@@ -199,7 +207,7 @@ fn missing_secrets(state: &State, name: &Name, service: &Service) -> impl Iterat
 pub fn has_secrets(state: &State, name: &Name) -> bool {
     let has = |name: &Name, service: &Service| missing_secrets(state, name, service).next().is_none();
     let uses = state.services.get(name).and_then(|s| Some(kind_of(s)?.uses(&s.spec))).unwrap_or_default();
-    state.family(name).all(|(name, service)| has(name, service))
+    serving_family(state, name).all(|(name, service)| has(name, service))
         && secrets::missing_at_startup(state, name).is_empty()
         && uses.iter().all(|used| state.services.get(used).is_none_or(|service| has(used, service)))
 }

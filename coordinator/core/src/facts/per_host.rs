@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::{HostId, Name};
+use muster_model::observed::Encryption;
 use muster_model::view::Scheduling;
 
 use super::policy_of;
@@ -38,6 +39,8 @@ pub fn slots<'a>(state: &'a State, name: &Name, service: &Service) -> BTreeMap<u
         let active = members.iter().filter(|member| member.host == *id && member.phase == Phase::Active);
         match active.map(|member| member.slot.index).min() {
             Some(slot) => drop(slots.insert(slot, id)),
+            // Only new members depend on the encryption: a changed report must not remove a member.
+            None if place.encrypted && host.facts.encryption != Encryption::Encrypted => {}
             None if accepts(host) => vacant.push(id),
             None => {}
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use muster_model::backup::Assignment;
 use muster_model::ids::{MemberId, Name};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use serde::Serialize;
@@ -58,6 +59,10 @@ pub struct RenderContext<'a> {
     pub routing: &'a Routing,
     /// Everything that can be scraped; empty unless the service has the role `metrics`.
     pub targets: &'a [TargetGroup],
+    /// The member's lineage and order; empty unless it is a backup container.
+    pub assignment: &'a Assignment,
+    /// The services that have a backup key; empty unless the service is `muster-backup`.
+    pub backup_keys: &'a [Name],
 }
 
 /// A service that another one connects to, as that one is rendered.

@@ -49,7 +49,7 @@ pub use failover::Failover;
 pub use layout::{Apart, Child, HostPort, Layout, SecretNeed};
 pub use lifecycle::{Lifecycle, UpdateStep};
 pub use parts::{GETS_TO_KNOW, REPLACE_DATA_AFTER, others_tell, why_not_ready};
-pub use policy::Policy;
+pub use policy::{Affinity, Policy};
 pub use procedure::{ProcedureStep, Procedures};
 pub use provider::{CONSOLE, Endpoint, Provider};
 pub use rotate::SecretRotation;

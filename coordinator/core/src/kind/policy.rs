@@ -3,6 +3,23 @@
 use super::tls::Tls;
 use super::versions::ReleaseLine;
 
+/// Where the members of a [sidecar](Policy::sidecar) run, relative to their owner's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Affinity {
+    /// Preferably on the host of the owner's member in the same slot, which it follows.
+    Near,
+    /// Only on that host, because it mounts that member's volumes. It is retired with that member.
+    Bound,
+    /// Placed like [`Self::Near`], and never moved.
+    PlacedNear,
+    /// Placed only on the host of the owner's member in this slot, and never moved.
+    PlacedAt(u32),
+    /// Preferably on a coordinator's host.
+    Coordinator,
+    /// On any host.
+    Anywhere,
+}
+
 /// How the platform treats a service. The default suits a replicated database without special needs.
 #[derive(Debug, Clone, Copy)]
 pub struct Policy {
@@ -24,6 +41,12 @@ pub struct Policy {
     /// Each member serves its owner's member of the same slot, preferably on the same host. Nothing depends on it, so
     /// it is moved and re-created without an operation.
     pub sidecar: bool,
+    /// Where a sidecar's members run.
+    pub affinity: Affinity,
+    /// A sidecar that has no effect on its owner's placement, rendering, health or operations, and runs without it.
+    pub auxiliary: bool,
+    /// The volumes of a retired member are deleted instead of quarantined.
+    pub disposable_volumes: bool,
     /// The engine elects a new leader within moments of any loss, so the role is not moved before a stop.
     pub elects_leader: bool,
     /// One member runs on every host that `place` allows, and serves only that host. The slots are then those of
@@ -42,6 +65,9 @@ impl Policy {
         follows_outgoing: false,
         fences_lost_members: false,
         sidecar: false,
+        affinity: Affinity::Near,
+        auxiliary: false,
+        disposable_volumes: false,
         elects_leader: false,
         per_host: false,
     };

@@ -106,6 +106,8 @@ impl Scene {
             secret_versions: &BTreeMap::new(),
             routing: &Default::default(),
             targets: &[],
+            assignment: &Default::default(),
+            backup_keys: &[],
         };
         ask(self.kind(), &context)
     }

@@ -1,6 +1,7 @@
 //! The kinds of service: one folder each, and one line in [`ALL`]. The interface that they implement is in [`crate::kind`].
 
 mod app;
+pub mod backup;
 pub mod catalog;
 mod etcd;
 #[cfg(test)]
@@ -25,11 +26,15 @@ mod writer;
 pub use job::EXIT as JOB_EXIT;
 pub use writer::IMAGE as WRITER_IMAGE;
 
-use crate::kind::Kind;
+use muster_model::ids::Name;
+use muster_model::spec::ServiceSpec;
+
+use crate::kind::{Child, Kind};
 
 /// Every kind, by name.
-pub static ALL: [&dyn Kind; 18] = [
+pub static ALL: [&dyn Kind; 19] = [
     &app::App,
+    &backup::Backup,
     &catalog::Catalog,
     &etcd::Etcd,
     &exporter::Exporter,
@@ -48,6 +53,13 @@ pub static ALL: [&dyn Kind; 18] = [
     &s3::copy::Copier,
     &writer::Writer,
 ];
+
+/// The child services that a spec implies: those of its kind, and the backup sidecar.
+#[must_use]
+pub fn children(name: &Name, spec: &ServiceSpec) -> Vec<Child> {
+    let own = kind(spec.kind.as_str()).map(|kind| kind.children(name, spec));
+    own.into_iter().flatten().chain(backup::sidecar(name, spec)).collect()
+}
 
 /// The kind of this name.
 #[must_use]

@@ -45,6 +45,12 @@ pub fn key_secret(service: &Name) -> String {
     format!("{BACKUP_SERVICE}/key-{service}")
 }
 
+/// The service whose key is stored under this name, if it is a backup key.
+#[must_use]
+pub fn key_owner(secret: &str) -> Option<Name> {
+    Name::new(secret.strip_prefix(BACKUP_SERVICE)?.strip_prefix("/key-")?).ok()
+}
+
 /// What a temporary backup service is created for.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WorkerNeed<'a> {

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use muster_model::backup::Assignment;
 use muster_model::ids::{MemberId, Name, Revision};
 use muster_model::plan::hash_of;
-use muster_model::spec::{Detection, NetworkSpec, ServiceSpec};
+use muster_model::spec::{BackupSpec, Detection, NetworkSpec, ServiceSpec};
 use serde::Serialize;
 
 use super::telemetry::targets;
@@ -14,7 +15,7 @@ use crate::kind::discovery::TargetGroup;
 use crate::kind::routing::Routing;
 use crate::kind::tls;
 use crate::kind::{Kind, Peer, RenderContext, Used};
-use crate::kinds;
+use crate::kinds::{self, backup::is_backup};
 use crate::state::{Member, Rendering, State};
 
 /// Spec, members and children's members of a service that another one connects to.
@@ -48,6 +49,8 @@ struct Inputs<'a> {
     targets: &'a [TargetGroup],
     #[serde(skip_serializing_if = "Vec::is_empty")]
     host_mounts: Vec<muster_model::host_mount::HostMount>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<(&'a BackupSpec, &'a [Name])>,
 }
 
 /// A service at one revision of its spec, with everybody that its members are told of.
@@ -65,6 +68,7 @@ pub struct Source<'a> {
     secret_versions: BTreeMap<String, u64>,
     routing: Routing,
     targets: Vec<TargetGroup>,
+    backup_keys: Vec<Name>,
     hash: String,
 }
 
@@ -100,6 +104,7 @@ impl<'a> Source<'a> {
             secret_versions: super::secret_versions::of(state, spec)?,
             routing: super::routing::of(state, service, spec),
             targets: targets::shared(state, spec),
+            backup_keys: crate::facts::secrets::backup_keys(state, service),
             hash: String::new(),
         };
         source.hash = source.hash()?;
@@ -122,6 +127,7 @@ impl<'a> Source<'a> {
         };
         let secured = self.uses.iter().filter(|(_, used)| offered(used));
         let uses = self.uses.iter().map(|(name, u)| (name, (u.spec, u.peers.as_slice(), &u.children)));
+        let backup = platform.spec.backup.as_ref().filter(|_| is_backup(self.spec));
         Some(hash_of(&Inputs {
             platform_id: &platform.id,
             networks: networks.iter().map(|name| (name, platform.spec.network(name))).collect(),
@@ -139,6 +145,7 @@ impl<'a> Source<'a> {
             routing: &self.routing,
             targets: &self.targets,
             host_mounts: crate::model::host_mounts::resolve(&platform.spec, self.spec),
+            backup: backup.map(|backup| (backup, self.backup_keys.as_slice())),
         }))
     }
 
@@ -155,7 +162,9 @@ impl<'a> Source<'a> {
         let formed = self.state.services.get(self.service).is_some_and(|row| row.formed);
         let newcomer = formed && !member.has_data && self.kind.policy(self.spec).marks_newcomers;
         let targets = targets::control_plane(self.state, self.spec, &member.host);
-        Some(Draft { source: self, me, joins_existing: member.joins_existing, newcomer, targets })
+        let assignment =
+            is_backup(self.spec).then(|| super::backup::assignment(self.state, self.service, me.slot));
+        Some(Draft { source: self, me, joins_existing: member.joins_existing, newcomer, targets, assignment })
     }
 }
 
@@ -167,6 +176,8 @@ pub struct Draft<'a> {
     newcomer: bool,
     /// The scrape targets that depend on its host.
     targets: Vec<TargetGroup>,
+    /// Absent unless it is a backup container.
+    assignment: Option<Assignment>,
 }
 
 impl Draft<'_> {
@@ -176,6 +187,7 @@ impl Draft<'_> {
         let inputs = (&self.source.hash, &self.me, self.joins_existing);
         // One more field for everybody would have every member rendered again.
         let hash = if self.newcomer { hash_of(&(inputs, "newcomer")) } else { hash_of(&inputs) };
+        let hash = if self.assignment.is_none() { hash } else { hash_of(&(hash, &self.assignment)) };
         if self.targets.is_empty() { hash } else { hash_of(&(hash, &self.targets)) }
     }
 
@@ -199,6 +211,8 @@ impl Draft<'_> {
             secret_versions: &source.secret_versions,
             routing: &source.routing,
             targets: &[self.targets.as_slice(), &source.targets].concat(),
+            assignment: &self.assignment.clone().unwrap_or_default(),
+            backup_keys: &source.backup_keys,
         };
         let (mut rendered, guard) = (source.kind.try_render(&context)?, source.kind.stop_guard(&context));
         rendered.content = source.contents.get(rendered.image.as_str()).map(|id| (*id).to_owned());

@@ -3,6 +3,7 @@
 //! A plan is sent only when State holds the hash of exactly this content (see [`published`]): whichever coordinator
 //! leads, and whatever its version, one counter always stands for one content.
 
+pub mod backup;
 pub mod certificates;
 pub(crate) mod draft;
 pub(crate) mod links;
@@ -187,7 +188,11 @@ fn changed_secrets(state: &State) -> BTreeMap<&str, u64> {
 
 /// Members on their way out whose data an operator said to delete, or which had only a drill's ledger.
 fn discarded(state: &State, host: &HostId) -> Vec<MemberId> {
-    let gone = |member: &Member| matches!(member.phase, Phase::Retiring { destroy: true, .. });
+    let is_disposable = |member: &Member| {
+        let service = state.services.get(&member.slot.service);
+        service.is_some_and(|service| crate::facts::policy_of(service).disposable_volumes)
+    };
+    let gone = |member: &Member| matches!(member.phase, Phase::Retiring { destroy, .. } if destroy || is_disposable(member));
     state.members_on(host).filter(|(_, member)| gone(member)).map(|(id, _)| id).collect()
 }
 

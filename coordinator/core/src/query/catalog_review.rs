@@ -66,7 +66,7 @@ pub(super) fn review(state: &State, spec: &PlatformSpec, places: &Places, view: 
     let mut exporters = Vec::new();
     for (name, service) in &spec.services {
         manifest(name, service, view);
-        match spec.companions.get(name) {
+        match spec.companions.get(name).filter(|_| !crate::kinds::backup::is_backup(service)) {
             Some(owner) if owner == name => view.warnings.push(format!(
                 "{name}: no other service needs it any longer, but it is kept because it has data; remove it with \
                  `muster service remove {name} --keep-data` or `--destroy-data`"

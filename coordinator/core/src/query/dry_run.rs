@@ -12,12 +12,12 @@ use serde_json::Value;
 
 use crate::apply::apply;
 use crate::facts::survivability;
-use crate::facts::{brake, kind_of, layout_of, needed_secrets, placed_layout};
+use crate::facts::{brake, kind_of, layout_of, needed_secrets, placed_layout, policy_of};
 use crate::kind::{Kind, SecretNeed, rotate};
 use crate::model::program::kind_name;
 use crate::placement::ports;
 use crate::placement::scheduler::{self, choose, not_allowed};
-use crate::query::{app_review, catalog_review, refusals};
+use crate::query::{app_review, backup_review, catalog_review, refusals};
 use crate::reconcile::{self, Reconciler};
 use crate::state::command::{Command, CommandKind, LogMeta};
 use crate::state::{Liveness, Member, State};
@@ -74,6 +74,7 @@ pub fn plan(
     places.deferred.iter().for_each(|deferred| super::phases::note(&mut view, deferred));
     super::sizing::review(&after, spec, &mut view);
     super::routes::review(state, spec, &mut view);
+    backup_review::review(state, (spec, places), coordinators, &mut view);
     view.warnings.extend(super::connection::plan_warnings(state, spec));
     view.warnings.extend(muster_spec::unexpanded_variables(&catalog_review::as_written(spec)));
     catalog_review::review(state, spec, places, &mut view);
@@ -193,6 +194,11 @@ fn changes(state: &State, after: &State, spec: &PlatformSpec) -> Vec<ChangeView>
     }
     if old.catalog != spec.catalog {
         changes.push(change("~", "catalog".to_owned(), text(&old.catalog), text(&spec.catalog)));
+    }
+    let (before, now) = (old.backup.as_ref(), spec.backup.as_ref());
+    if let Some(mark) = mark_of(before, now) {
+        let (before, now) = (backup_review::shown(before), backup_review::shown(now));
+        differences((mark, &[]), "backup: ", &before, &now, &mut changes);
     }
     let networks: BTreeSet<&Name> = old.networks.keys().chain(spec.networks.keys()).collect();
     for name in networks {
@@ -355,7 +361,7 @@ fn placement(
         let line = format!("{name}: {} of {wanted} members can be placed: {why}", placed(after));
         let known = state.services.get(name).is_some_and(|s| s.spec == service.spec);
         view.placement.push(line.clone());
-        if placed(hopeful) >= wanted || known {
+        if placed(hopeful) >= wanted || known || policy_of(service).auxiliary {
             view.warnings.push(line);
         } else {
             let found = refusals::no_host(after, spec, places, name, line, &why);
@@ -424,7 +430,7 @@ fn demands(
 /// Members stay where they are: `place` decides about new ones only.
 fn excluded(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
     for name in spec.services.keys() {
-        for (service, row) in after.family(name) {
+        for (service, row) in after.family(name).filter(|(_, row)| !policy_of(row).auxiliary) {
             let exclusive = layout_of(service, row).is_some_and(|layout| layout.exclusive);
             for (_, member) in after.members_of(service).into_values() {
                 let host = after.hosts.get(&member.host);

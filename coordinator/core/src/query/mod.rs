@@ -1,12 +1,15 @@
 //! Read-only results for operators: views, plans, explanations and predictions.
 
 pub mod app_review;
+mod backup_review;
+pub mod backups;
 mod catalog_review;
 pub mod claims;
 pub mod connection;
 mod creating;
 pub mod detail;
 pub mod dry_run;
+mod encryption;
 mod engine_pins;
 mod engine_review;
 pub mod explain;
@@ -14,8 +17,10 @@ pub mod host_access;
 pub mod host_removal;
 pub mod image_review;
 mod jobs;
+pub mod major_upgrade;
 pub mod metrics;
 mod phases;
+pub mod platform_export;
 mod reason;
 pub mod refusals;
 pub mod routes;

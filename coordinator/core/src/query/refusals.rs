@@ -61,9 +61,7 @@ fn kept_for_drills(name: &Name, places: &Places) -> Option<Diagnostic> {
 
 /// What services bring along counts, too: it would never be made, and they would wait for it.
 fn too_many(spec: &PlatformSpec, places: &Places) -> Option<Diagnostic> {
-    let parts = |(name, service): (&Name, &ServiceSpec)| {
-        crate::kinds::kind(service.kind.as_str()).map_or(0, |kind| kind.children(name, service).len())
-    };
+    let parts = |(name, service): (&Name, &ServiceSpec)| crate::kinds::children(name, service).len();
     let all = spec.services.len() + spec.services.iter().map(parts).sum::<usize>();
     (all > SERVICES_MAX).then(|| {
         let message =
@@ -123,6 +121,7 @@ fn present(
         }
         let problem = change_of(state, name, service, written)
             .map(|problem| engine_review::at_written_setting(problem, written))
+            .map(|problem| super::major_upgrade::explain(state, (name, service), written, problem))
             .or_else(|| engine_review::leaves_unknown_version(state, places, (name, service), written));
         if let Some(Problem { path: below, message, help }) = problem {
             found.push(places.diagnostic(&path(&below), message, help));
@@ -240,6 +239,7 @@ pub fn no_host(
         "place.hosts" | "place.labels" | "place.spread" => {
             format!("{MORE_HOSTS}, or allow other hosts here")
         }
+        "place.encrypted" => "encrypt more hosts (docs/guides/encryption-at-rest.md), or remove this field".to_owned(),
         "volumes" => "services that share volumes need one host that has room for all, and that their `place` allows".to_owned(),
         "resources.memory" | "resources.cpus" => {
             "lower this value, free up capacity, or add a host (`muster token host`)".to_owned()

@@ -58,6 +58,15 @@ pub fn refusals(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diag
     if state.pins_images() {
         return Vec::new();
     }
+    let refuse = |(path, what): (String, String)| {
+        let message =
+            format!("{what} needs Muster 0.2.0 or later on every coordinator and on at least one host");
+        places.diagnostic(&path, message, "`muster upgrade` lists those that still need an upgrade")
+    };
+    // The secrets and the service that it adds are not in the file, so they are not reported.
+    if spec.backup.is_some() {
+        return vec![refuse(("backup".to_owned(), "`backup`".to_owned()))];
+    }
     let top = [
         ("images", !spec.images.is_empty()),
         ("secrets", !spec.secrets.is_empty()),
@@ -75,11 +84,6 @@ pub fn refusals(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diag
         let path = first_new(service)?;
         Some((format!("services.{name}.{path}"), format!("`{path}`, as written here,")))
     });
-    let refuse = |(path, what): (String, String)| {
-        let message =
-            format!("{what} needs Muster 0.2.0 or later on every coordinator and on at least one host");
-        places.diagnostic(&path, message, "`muster upgrade` lists those that still need an upgrade")
-    };
     top.chain(services).map(refuse).collect()
 }
 
@@ -90,6 +94,12 @@ fn first_new(service: &ServiceSpec) -> Option<String> {
     }
     if !service.routes.is_empty() {
         return Some("routes".to_owned());
+    }
+    if service.place.encrypted {
+        return Some("place.encrypted".to_owned());
+    }
+    if service.backup.is_some() {
+        return Some("backup".to_owned());
     }
     if service.update.drain.is_some() {
         return Some("update.drain".to_owned());

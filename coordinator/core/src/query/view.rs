@@ -48,6 +48,7 @@ pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
         hosts: state.hosts.iter().map(|(id, host)| self::host(state, local, id, host)).collect(),
         services: services(state, local),
         operations: operations(state, false),
+        backup: super::backups::platform(state, local.now).map(Box::new),
         notices: notices(state, local),
     })
 }
@@ -198,6 +199,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         creating,
         stopped: false,
         job: None,
+        backup: None,
         per_host: super::host_access::coverage(state, name),
         pending,
         members,
@@ -206,7 +208,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         operation: state.holder(name).filter(|(_, op)| op.service == *name).map(|(id, _)| id),
         endpoints: endpoint_map(endpoints(state, name, None)),
     };
-    Some(super::jobs::complete(state, view, local.now))
+    Some(super::jobs::complete(state, super::backups::complete(state, view, local.now), local.now))
 }
 
 /// What has to happen before the settings of a database are in effect.
@@ -363,11 +365,15 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
         let lines = host.conditions.iter().map(|c| format!("host {}: {}: {}", host.name, c.code, c.text));
         notices.extend(lines);
     }
-    for (name, _) in state.services.iter().filter(|(_, row)| row.removing.is_none()) {
+    // `muster-backup` waits for every secret that its sidecars wait for.
+    let repeats = |row: &Service| row.parent.is_some() && crate::facts::policy_of(row).auxiliary;
+    for (name, _) in state.services.iter().filter(|(_, row)| row.removing.is_none() && !repeats(row)) {
         notices.extend(held(state, name).iter().map(|why| format!("{name} is waiting: {why}")));
     }
     notices.extend(super::routes::notices(state, local.now));
     notices.extend(super::jobs::notices(state, local.now));
+    notices.extend(super::backups::notices(state, local.now));
+    notices.extend(super::encryption::notices(state));
     notices.extend(crate::plan::telemetry::bridge::notices(state));
     let missing = needed_secrets(state);
     if !missing.is_empty() {

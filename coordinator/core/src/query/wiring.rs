@@ -30,6 +30,7 @@ pub(super) fn wire(platform: &mut PlatformSpec) {
     kinds::tracing::gateway::wire(platform);
     kinds::exporter::gateway::wire(platform);
     engine_metrics(platform);
+    kinds::backup::wiring::mark(platform);
     claims::merge(platform);
 }
 
@@ -110,6 +111,7 @@ pub(super) fn expand(
     if let Some(present) = pins.present {
         keep_companions_with_data(&mut spec, &mut places, present);
     }
+    kinds::backup::wiring::complete(&mut spec, pins.present, &places)?;
     Ok(Parsed { spec, places })
 }
 

@@ -4,12 +4,14 @@
 //! Each command is fenced with the state that it was decided on, so that late, repeated and reordered ones are
 //! harmless. To add one: a file with one public function, and one line in [`ALL`].
 
+mod backups;
 pub(crate) mod hosts;
 mod jobs;
 mod members;
 mod operations;
 mod reason;
 
+pub use backups::{backup_blocker, backup_retry, verification_blocker};
 pub use hosts::drain::stays;
 pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
 pub use hosts::removal::{Release, release as release_host};
@@ -71,6 +73,7 @@ pub const ALL: &[(&str, Reconciler)] = &[
     ("start", Reconciler::Times(members::start::start)),
     ("traffic", Reconciler::Times(members::traffic::traffic)),
     ("jobs", Reconciler::Times(jobs::jobs)),
+    ("backups", Reconciler::Times(backups::backups)),
     ("procedure", Reconciler::Times(operations::procedure::due)),
     ("drain", Reconciler::Times(hosts::drain::drain)),
     ("maintenance", Reconciler::Times(hosts::maintenance::maintenance)),

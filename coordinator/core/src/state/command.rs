@@ -256,6 +256,8 @@ pub enum CommandKind {
         /// The change.
         change: Box<super::RouteSecretChange>,
     },
+    /// Requests, records or imports a snapshot of the spec and the secrets.
+    PlatformBackup(Box<super::platform_backup::PlatformBackupChange>),
     /// Stores a join token.
     CreateToken {
         /// Hash of its text, hex.
@@ -329,6 +331,13 @@ pub enum CommandKind {
         service: Name,
         /// Delete its data instead of keeping it aside.
         destroy: bool,
+    },
+    /// An operator's request for a backup or a verification.
+    RequestBackup {
+        /// The service.
+        service: Name,
+        /// The request.
+        change: super::BackupChange,
     },
     /// Requests a run of a job.
     RunJob {
@@ -508,6 +517,8 @@ pub enum Act {
     },
     /// Changes the runs of a job.
     Job(JobChange),
+    /// Changes the service's backups.
+    Backup(super::BackupChange),
     /// Gives a member a rendering that needs no new container (or its first one).
     Render {
         /// The member.
@@ -602,6 +613,11 @@ pub enum Act {
     Hold {
         /// The revision.
         revision: Option<Revision>,
+    },
+    /// The spec of a rolling major upgrade becomes the newest revision, also in the platform's spec.
+    Upgrade {
+        /// The spec.
+        spec: Arc<ServiceSpec>,
     },
     /// The previous spec becomes the newest revision, also in the platform's spec.
     GoBack,

@@ -1,5 +1,6 @@
 //! What Raft replicates: the tables, and how they are read. Changed by `apply` only.
 
+mod backups;
 mod blocks;
 mod ca;
 mod check;
@@ -13,10 +14,12 @@ mod member;
 mod members;
 mod operation;
 mod pins;
+pub mod platform_backup;
 mod primaries;
 mod route_secrets;
 mod security;
 mod service;
+mod upgrade;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::Ipv4Addr;
@@ -29,6 +32,10 @@ use muster_model::time::Timestamp;
 use muster_model::view::EventView;
 use serde::{Deserialize, Serialize};
 
+pub use backups::{
+    AppPause, BackupAttempt, BackupChange, BackupRef, BackupRequest, BackupRun, Lineage, PauseStep,
+    RunProgress, Runner, ServiceBackups, VerifyRequest, VerifyRun,
+};
 pub use blocks::{Block, Blocks};
 pub use ca::{CA_KEY, CaFollower, CaRotation, CaRow};
 pub use check::Violation;
@@ -51,6 +58,7 @@ pub use service::{
     ChildOrder, PREVIOUS_KEPT, RECORD_LEN_MAX, RECORDS_MAX, Removal, SERVED_IMAGE, Service, ServiceParent,
     restarted_key,
 };
+pub use upgrade::{REHEARSAL, Rehearsal, UPGRADE_IMAGE, UpgradeSpec, UpgradeStep};
 
 /// Events kept; older ones are forgotten.
 pub const EVENTS_KEPT: usize = 2_000;
@@ -103,11 +111,17 @@ pub struct State {
     pub next_task: TaskId,
     /// Results of drills, oldest first.
     pub drills: VecDeque<Arc<DrillReport>>,
+    /// The backups of each service, also of removed ones.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub backups: BTreeMap<Name, ServiceBackups>,
     /// Sealed secrets by name.
     pub secrets: BTreeMap<String, SecretRow>,
     /// The origins of the secrets that the leader obtains for gateways, by secret name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub route_secrets: BTreeMap<String, RouteSecret>,
+    /// The snapshots of the spec and the secrets in the backup repository.
+    #[serde(default, skip_serializing_if = "platform_backup::PlatformBackup::is_empty")]
+    pub platform_backup: platform_backup::PlatformBackup,
     /// Join tokens by the hash of their text.
     pub tokens: BTreeMap<String, TokenRow>,
     /// Issued certificates by serial, until they have expired.

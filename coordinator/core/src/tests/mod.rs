@@ -2,6 +2,8 @@
 
 mod adopting;
 mod app_secrets;
+mod backup_containers;
+mod backups;
 mod bootstrap;
 mod ca;
 mod ca_entries;
@@ -17,6 +19,7 @@ mod drills;
 mod dry;
 mod due;
 mod emptied_hosts;
+mod encrypted_hosts;
 mod engine_versions;
 mod entries;
 mod explaining;

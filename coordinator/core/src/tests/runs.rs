@@ -28,11 +28,14 @@ pub struct Programs {
     pub exit: Option<i64>,
     /// Every run that started: its member, service and image.
     pub runs: Vec<(MemberId, String, String)>,
+    /// The backup containers.
+    pub backups: super::backup_containers::Containers,
 }
 
 impl Programs {
     /// Completes what an agent sees of a member that is to run.
     pub fn see(&mut self, member: &MemberPlan, mut seen: Observed) -> Observed {
+        self.backups.see(member, &mut seen);
         let files = &member.rendered.files;
         if let Some(id) =
             files.iter().find(|file| self.gateways_report && file.path == "/muster/configuration-id")

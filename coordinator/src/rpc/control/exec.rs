@@ -29,6 +29,7 @@ impl Controls {
     pub(super) async fn run_inside(
         &self,
         actor: String,
+        role: muster_runtime::identity::Role,
         mut from: Streaming<pb::ExecInput>,
     ) -> Result<Response<Outputs>, Status> {
         if !self.parts.consensus.watch_leadership().borrow().am_leader {
@@ -37,6 +38,7 @@ impl Controls {
         let begin = first(&mut from).await?;
         let state = self.read().await?;
         let (member, host) = super::streams::member_in(&state, &begin.slot)?;
+        super::backups::authorize_exec(&state, member, role, &begin.argv)?;
         let away = || {
             let name = state.host_name(&host);
             Status::unavailable(format!(

@@ -2,6 +2,7 @@
 
 pub mod all_engines;
 pub mod apps;
+pub mod backups;
 pub mod control_plane;
 pub mod gateway;
 pub mod hosts;

@@ -16,6 +16,7 @@ use super::secrets::{named_in, refuse_references};
 use super::templates::{Source, Templates, only_setup_reads_declared, words_of_members};
 use crate::kind::{Configurable, Problem};
 use crate::kinds::app::references::undeclared;
+use crate::kinds::backup;
 use crate::kinds::gateway::{login, routes};
 use crate::model::program::{self, Program};
 use crate::model::{identity, roles};
@@ -66,7 +67,10 @@ pub(super) fn own_values(
 /// The template values that describe the rest of the platform.
 fn wiring(manifest: &Manifest, platform: &PlatformSpec) -> Map<String, Value> {
     let defaults = DEFAULT_NETWORKS.iter().filter_map(|(name, ..)| Name::new(*name).ok());
-    let networks = defaults.chain(platform.networks.keys().cloned());
+    // Turning backups on must not change what a manifest renders.
+    let written = platform.networks.keys().filter(|name| name.as_str() != backup::NETWORK);
+    let kinds = platform.services.values().filter(|spec| !backup::is_backup(spec)).map(program::kind_name);
+    let networks = defaults.chain(written.cloned());
     let networks: Value = networks
         .filter_map(|name| Some((name.to_string(), json!(platform.network(&name)?.subnet))))
         .collect();
@@ -92,7 +96,7 @@ fn wiring(manifest: &Manifest, platform: &PlatformSpec) -> Map<String, Value> {
             json!({ "name": platform.platform, "networks": networks, "mesh": platform.mesh.subnet }),
         ),
         ("roles", manifest.wants.iter().filter_map(|wanted| role(wanted.as_str())).collect()),
-        ("kinds", json!(platform.services.values().map(program::kind_name).collect::<BTreeSet<_>>())),
+        ("kinds", json!(kinds.collect::<BTreeSet<_>>())),
         ("collected", manifest.collects.iter().map(collect).collect()),
     ];
     values.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()

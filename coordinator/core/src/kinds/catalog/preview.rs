@@ -64,6 +64,8 @@ pub fn preview(name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Resu
             secret_versions: &BTreeMap::new(),
             routing: &Routing::default(),
             targets: &targets,
+            assignment: &Default::default(),
+            backup_keys: &[],
         })
     };
     peers.iter().map(render).collect()

@@ -19,7 +19,7 @@ mod observe;
 mod occupied;
 mod reason;
 mod release;
-mod render;
+pub(super) mod render;
 mod repair;
 #[cfg(test)]
 mod replaced_tests;
@@ -30,7 +30,7 @@ mod replicated_tests;
 #[cfg(test)]
 mod reshard_tests;
 mod rotate;
-mod settings;
+pub(super) mod settings;
 #[cfg(test)]
 mod status_tests;
 mod succession;

@@ -50,7 +50,9 @@ fn part<'a>(line: &'a str, name: &str) -> Option<&'a str> {
 pub fn observe_primary(seen: &mut Observed, info: &Value) {
     let Some(offset) = number(info, "master_repl_offset") else { return };
     let behind_max = number(info, "repl_backlog_size").unwrap_or_default().max(BEHIND_MAX);
-    let lines: Vec<&str> = (0..LINES).filter_map(|line| info[format!("slave{line}")].as_str()).collect();
+    let lines = (0..LINES).filter_map(|line| info[format!("slave{line}")].as_str());
+    // A client that only fetches an RDB file, as a backup does, announces no port.
+    let lines: Vec<&str> = lines.filter(|line| part(line, "port") != Some("0")).collect();
     let in_sync = |line: &&str| {
         let value = |name: &str| part(line, name)?.parse::<u64>().ok();
         let close = offset.saturating_sub(value("offset")?) <= behind_max && value("lag")? <= LAG_MAX;

@@ -16,12 +16,12 @@ mod heal_tests;
 mod metrics;
 mod observe;
 mod reason;
-mod render;
+pub(super) mod render;
 mod rights;
 #[cfg(test)]
 mod rights_tests;
 mod routable;
-mod settings;
+pub(super) mod settings;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -57,7 +57,7 @@ use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
 
 /// Clients and members; also the proxies'.
-const PORT: u16 = 9000;
+pub(super) const PORT: u16 = 9000;
 /// The proxies', over TLS.
 const TLS_PORT: u16 = 9443;
 /// The web console; also the proxies'.
@@ -65,7 +65,7 @@ const CONSOLE_PORT: u16 = 9001;
 /// The proxies', over TLS.
 const CONSOLE_TLS_PORT: u16 = 9444;
 /// Where a member says whether it may be given requests.
-const GATE_PORT: u16 = 9002;
+pub(super) const GATE_PORT: u16 = 9002;
 /// A host name has at most 63 characters, the slot's number among them.
 const SERVICE_NAME_MAX: usize = 40;
 /// The proxies in front; absent = a single member has none.

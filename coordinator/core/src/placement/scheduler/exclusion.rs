@@ -22,6 +22,8 @@ pub enum Exclusion {
     AgentTooOld,
     NotListed,
     MissingLabel { key: String, value: String },
+    NotEncrypted,
+    EncryptionUnknown,
     HasMemberOf(Name),
     HasSlot(Slot),
     WithoutVolumesOf(Name),
@@ -44,6 +46,7 @@ impl Exclusion {
         Some(match self {
             Self::NotListed => "place.hosts",
             Self::MissingLabel { .. } => "place.labels",
+            Self::NotEncrypted | Self::EncryptionUnknown => "place.encrypted",
             Self::WithoutVolumesOf(_) | Self::RefusedBy(_) => "volumes",
             Self::ZoneTaken { .. } => "place.spread",
             Self::Memory { .. } => "resources.memory",
@@ -90,6 +93,8 @@ impl fmt::Display for Exclusion {
             Self::AgentTooOld => f.write_str("running an agent older than Muster 0.2.0"),
             Self::NotListed => f.write_str("not listed in `place.hosts`"),
             Self::MissingLabel { key, value } => write!(f, "missing label {key}={value}"),
+            Self::NotEncrypted => f.write_str("not encrypted"),
+            Self::EncryptionUnknown => f.write_str("not known to be encrypted"),
             Self::HasMemberOf(service) => write!(f, "already hosting a member of {service}"),
             Self::HasSlot(slot) => write!(f, "already hosting {slot}"),
             Self::WithoutVolumesOf(service) => {

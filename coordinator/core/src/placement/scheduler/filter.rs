@@ -1,14 +1,15 @@
 //! The scheduler's filters: each accepts a host, or says why it is excluded.
 
+use muster_model::host_mount::HOST_ACCESS_FEATURE;
 use muster_model::ids::{HostId, Name, Slot};
-use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, FOUND_MEMBERS};
+use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, Encryption, FOUND_MEMBERS};
 use muster_model::plan::OPTIONS_FEATURE;
 use muster_model::spec::{FailureDomain, PlaceSpec};
 use muster_model::view::Scheduling;
 
 use super::{Exclusion, Request};
 use crate::facts::{jobs, layout_of, policy_of};
-use crate::kind::{HostPort, Layout};
+use crate::kind::{Affinity, HostPort, Layout};
 use crate::placement::agents::{is_too_old, lacks};
 use crate::placement::shared_volumes::{absent_owner, anchor, owners};
 use crate::state::{Host, Member, Phase};
@@ -53,6 +54,11 @@ fn pass_if(fits: bool, why: impl FnOnce() -> Exclusion) -> Result<(), Exclusion>
     if fits { Ok(()) } else { Err(why()) }
 }
 
+/// The member mounts the volumes of its owner's member, so it can run on no other host.
+fn is_bound(request: &Request<'_>) -> bool {
+    matches!(policy_of(request.row).affinity, Affinity::Bound | Affinity::PlacedAt(_))
+}
+
 fn up(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
     pass_if(host.is_up(), || Exclusion::Down)
 }
@@ -62,6 +68,7 @@ fn open(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion>
         Scheduling::Open => Ok(()),
         // It can run only where its volumes are, and they stay: a scheduled job must not stop because of a cordon.
         Scheduling::Cordoned | Scheduling::Draining if !owners(request.row).is_empty() => Ok(()),
+        Scheduling::Cordoned | Scheduling::Draining if is_bound(request) => Ok(()),
         Scheduling::Cordoned if policy_of(request.row).per_host => Ok(()),
         Scheduling::Cordoned => Err(Exclusion::Cordoned),
         Scheduling::Draining => Err(Exclusion::Draining),
@@ -77,14 +84,36 @@ fn adopted(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
 }
 
 /// What runs there stays; it may need the rest.
-fn disk(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+fn disk(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+    // A backup sidecar stores next to nothing, and archives the logs that fill the disk.
+    if policy_of(request.row).affinity == Affinity::Bound {
+        return Ok(());
+    }
     let short = |code: &str| code == DISK_NEARLY_FULL || code == DISK_FULL;
     let found = host.conditions.iter().any(|condition| short(&condition.code));
     pass_if(!found, || Exclusion::DiskNearlyFull)
 }
 
-fn allowed(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
-    not_allowed(&request.row.spec.place, host).map_or(Ok(()), Err)
+fn allowed(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion> {
+    match not_allowed(&request.row.spec.place, host) {
+        _ if is_bound(request) => Ok(()),
+        // A member that stays on an unencrypted host still needs its backups and metrics.
+        Some(Exclusion::NotEncrypted | Exclusion::EncryptionUnknown)
+            if super::beside(request.state, request.row, request.slot) == Some(id) =>
+        {
+            Ok(())
+        }
+        why => why.map_or(Ok(()), Err),
+    }
+}
+
+/// Why the host does not satisfy `place.encrypted`.
+pub fn not_encrypted(host: &Host) -> Option<Exclusion> {
+    match host.facts.encryption {
+        Encryption::Encrypted => None,
+        Encryption::NotEncrypted => Some(Exclusion::NotEncrypted),
+        Encryption::Unknown => Some(Exclusion::EncryptionUnknown),
+    }
 }
 
 /// Why `place` keeps a service off a host; absent = it does not.
@@ -93,18 +122,27 @@ pub fn not_allowed(place: &PlaceSpec, host: &Host) -> Option<Exclusion> {
         return Some(Exclusion::NotListed);
     }
     let missing = place.labels.iter().find(|(key, value)| host.labels.get(*key) != Some(*value));
-    missing.map(|(key, value)| Exclusion::MissingLabel { key: key.clone(), value: value.clone() })
+    let missing =
+        missing.map(|(key, value)| Exclusion::MissingLabel { key: key.clone(), value: value.clone() });
+    missing.or_else(|| not_encrypted(host).filter(|_| place.encrypted))
 }
 
 /// The service's other members show what a new one will need. For its first members, the plan checks the agents.
 fn agent(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
     let cannot_run_job = lacks(host, OPTIONS_FEATURE) && jobs::policy(request.row).is_some();
+    // Such an agent would get no host plan at all, also for the owner's members.
+    let lacks_egress = lacks(host, HOST_ACCESS_FEATURE) && policy_of(request.row).auxiliary;
     let unfit = cannot_run_job
+        || lacks_egress
         || request.state.members.of(request.service).any(|(_, member)| is_too_old(host, member));
     pass_if(!unfit, || Exclusion::AgentTooOld)
 }
 
 fn volumes(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion> {
+    if let Some(parent) = request.row.parent.as_ref().filter(|_| is_bound(request)) {
+        let is_here = super::beside(request.state, request.row, request.slot) == Some(id);
+        return pass_if(is_here, || Exclusion::WithoutVolumesOf(parent.owner.clone()));
+    }
     let owners = owners(request.row);
     let fixed = anchor(request.state, &request.companions).filter(|(_, at)| owners.is_empty() && *at != id);
     if let Some(other) =
@@ -159,7 +197,10 @@ fn taken<'a>(request: &'a Request<'_>, id: &'a HostId) -> impl Iterator<Item = (
     others.filter(move |member| !goes_first(member) && !jobs::is_finished(request.state, member)).filter_map(
         move |member| {
             let service = &member.slot.service;
-            Some((service, layout_of(service, request.state.services.get(service)?)?))
+            let row = request.state.services.get(service)?;
+            // A verification must not keep a lost member from being replaced.
+            (!policy_of(row).auxiliary || policy_of(request.row).auxiliary).then_some(())?;
+            Some((service, layout_of(service, row)?))
         },
     )
 }

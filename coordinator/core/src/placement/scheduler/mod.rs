@@ -4,7 +4,7 @@ mod exclusion;
 mod filter;
 
 pub use exclusion::Exclusion;
-pub use filter::{MEMORY_RESERVED, not_allowed};
+pub use filter::{MEMORY_RESERVED, not_allowed, not_encrypted};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,7 +13,7 @@ use muster_model::ids::{HostId, Name};
 use muster_model::plan::Attachment;
 
 use crate::facts::{per_host, policy_of};
-use crate::kind::Layout;
+use crate::kind::{Affinity, Layout};
 use crate::model::addresses;
 use crate::placement::shared_volumes::companions;
 use crate::state::command::NewBlock;
@@ -189,7 +189,10 @@ fn score(request: &Request<'_>, id: &HostId, host: &Host) -> Score {
     let empty = request.layout.indexes().into_iter().filter(|slot| !filled(slot));
     let fits = |slot: &u32| here.clone().all(|other| request.layout.may_share(*slot, other, false));
     Score {
-        astray: beside(request.state, request.row, request.slot).is_some_and(|best| best != id),
+        astray: match policy_of(request.row).affinity {
+            Affinity::Coordinator => request.state.coordinators.values().all(|name| *name != host.name),
+            _ => beside(request.state, request.row, request.slot).is_some_and(|best| best != id),
+        },
         crowded: here.clone().filter(|other| !request.layout.may_share(request.slot, *other, false)).count(),
         same_service: here.clone().count(),
         wanted_by_others: empty.filter(fits).count(),
@@ -211,6 +214,11 @@ fn replaces_lost(request: &Request<'_>) -> bool {
 /// The host that is best for a slot, because its owner's member that it is for is there; absent = any.
 pub(crate) fn beside<'a>(state: &'a State, row: &Service, slot: u32) -> Option<&'a HostId> {
     let parent = row.parent.as_ref().filter(|_| policy_of(row).sidecar)?;
+    let slot = match policy_of(row).affinity {
+        Affinity::Near | Affinity::Bound | Affinity::PlacedNear => slot,
+        Affinity::PlacedAt(slot) => slot,
+        Affinity::Coordinator | Affinity::Anywhere => return None,
+    };
     let looked_after =
         |m: &&Member| m.is_of(&parent.owner) && m.slot.index == slot && m.phase == Phase::Active;
     state.members.values().find(looked_after).map(|member| &member.host)

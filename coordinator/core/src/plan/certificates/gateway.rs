@@ -288,6 +288,9 @@ pub fn responders(state: &State, gateway: &Name) -> (usize, usize) {
 /// be removed and added again without another order.
 #[must_use]
 pub fn unused(state: &State, now: Timestamp) -> Vec<String> {
+    if state.is_importing() {
+        return Vec::new();
+    }
     let mut known: BTreeSet<&String> = state.route_secrets.keys().collect();
     let mut wanted = BTreeSet::new();
     for (gateway, row) in gateways(state) {

@@ -1,5 +1,6 @@
 //! The platform's Prometheus series, computed from the replicated state so that they survive a change of leader.
 
+mod backups;
 mod certificates;
 mod platform;
 mod services;
@@ -44,6 +45,7 @@ pub struct Outside {
 pub fn platform(state: &State, outside: &Outside) -> Vec<Sample> {
     let mut samples = Samples(Vec::new());
     services::add(&mut samples, state, outside.now);
+    backups::add(&mut samples, state, outside.now);
     platform::add(&mut samples, state);
     certificates::add(&mut samples, state, outside);
     samples.0

@@ -34,7 +34,8 @@ pub fn add(samples: &mut Samples, state: &State, now: Timestamp) {
         of.count("muster_service_members", "Members that the spec asks for.", facts.slots as usize);
         of.count("muster_service_members_ready", "Members that are ready.", ready);
         let help = "Whether a planned operation is in progress on the service, its owner or a child.";
-        of.flag("muster_service_rollout", help, is_rolling(state, name));
+        let is_backing_up = view.backup.as_ref().is_some_and(|backup| backup.planned_stop);
+        of.flag("muster_service_rollout", help, is_rolling(state, name) || is_backing_up);
         if let Some(quorum) = quorum(&facts).filter(|_| !stopped && !view.creating) {
             of.count("muster_service_quorum", "Ready members needed for a majority.", quorum);
         }

@@ -26,8 +26,9 @@ pub fn drain(state: &State, now: Timestamp) -> Vec<Command> {
     let roots = state.services.iter().filter(|(_, s)| s.parent.is_none() && s.internal.is_none());
     let free = roots.filter(|(name, s)| s.removing.is_none() && state.holder(name).is_none());
     free.filter_map(|(root, _)| {
-        let mut services =
-            state.family(root).filter(|(_, row)| jobs::policy(row).is_none() && !policy_of(row).per_host);
+        let mut services = state.family(root).filter(|(_, row)| {
+            jobs::policy(row).is_none() && !policy_of(row).per_host && !policy_of(row).auxiliary
+        });
         let (service, kind) = services.find_map(|(name, _)| Some((name, next(state, name, now)?)))?;
         let seen = Some(state.fence(service));
         Some(Command::internal(CommandKind::StartOperation { service: service.clone(), kind, seen }))
@@ -88,8 +89,9 @@ const fn urgency(member: &MemberFacts) -> u8 {
 /// Why a member stays on its host although that is to be emptied; absent = it can leave.
 #[must_use]
 pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestamp) -> Option<Reason> {
-    // Its member is removed once its run has ended.
-    if jobs::is_job(state, name) {
+    // A job's member is removed once its run has ended, and a backup sidecar with its owner's member.
+    let is_bound = |row| policy_of(row).affinity == crate::kind::Affinity::Bound;
+    if jobs::is_job(state, name) || state.services.get(name).is_some_and(is_bound) {
         return None;
     }
     let Some(layout) = state.services.get(name).and_then(|row| layout_of(name, row)) else {

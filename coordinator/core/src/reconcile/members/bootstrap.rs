@@ -9,7 +9,7 @@ use crate::facts::{kind_of, layout_of, prerequisites, service_facts};
 use crate::kind::versions::ReleaseLine;
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
-use crate::state::{Member, SERVED_IMAGE, Service, State};
+use crate::state::{Member, SERVED_IMAGE, Service, State, UPGRADE_IMAGE};
 
 /// One command per service with something to record.
 pub fn bootstrap(state: &State, now: Timestamp) -> Vec<Command> {
@@ -60,7 +60,8 @@ fn served_image(state: &State, name: &Name, service: &Service) -> Option<Act> {
     let of_all = first.filter(|_| images.iter().all(|image| *image == first));
     let newer =
         |image: &&str| service.parent.is_none() && known.is_none_or(|known| is_one_way(&line, known, image));
-    let image = of_all.or_else(|| images.iter().copied().flatten().find(newer))?;
+    let upgraded = |image: &&str| service.records.get(UPGRADE_IMAGE).is_some_and(|it| it == image);
+    let image = of_all.or_else(|| images.iter().copied().flatten().find(|it| newer(it) || upgraded(it)))?;
     (known != Some(image)).then(|| Act::Record { key: SERVED_IMAGE.to_owned(), value: image.to_owned() })
 }
 

@@ -32,7 +32,7 @@ fn members(state: &State, service: &Service, newest: &Source<'_>, name: &Name) -
     let incoming = state.members.of(name).filter(|(_, row)| row.phase == Phase::Incoming);
     let fallback = prerequisites::fallback_revision(state, name);
     for (id, row) in state.members_of(name).into_values().chain(incoming) {
-        let more = match fallback.filter(|_| !row.started) {
+        let more = match fallback.filter(|_| !keeps_container(state, id, row)) {
             Some(revision) => at_revision(state, revision, id, row).into_iter().collect(),
             // A run keeps its container until it ends.
             None if row.started && jobs::policy(service).is_some() => {
@@ -69,7 +69,7 @@ fn member(state: &State, service: &Service, newest: &Source<'_>, id: MemberId, r
         return refresh(state, id, row).into_iter().collect();
     }
     let Some(rendering) = newest.render(inputs) else { return Vec::new() };
-    let runs = present.filter(|_| row.started);
+    let runs = present.filter(|_| keeps_container(state, id, row));
     let is_reloaded = runs.is_some_and(|p| p.container_hash == rendering.container_hash);
     if is_reloaded && settings::are_held(state, &row.slot.service) {
         let withdrawn = row.pending.is_some().then_some(Act::Pend { member: id, rendering: None });
@@ -87,6 +87,11 @@ fn member(state: &State, service: &Service, newest: &Source<'_>, id: MemberId, r
     }
     acts.extend(refresh(state, id, row));
     acts
+}
+
+/// A member that a backup has stopped gets a new container only through a rollout, like one that runs.
+fn keeps_container(state: &State, id: MemberId, row: &Member) -> bool {
+    row.started || crate::facts::backups::is_paused(state, id, row)
 }
 
 /// A new member starts at an earlier revision while the newest one has not met its prerequisites.

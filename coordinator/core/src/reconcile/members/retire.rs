@@ -10,7 +10,7 @@ use super::reason;
 use crate::apply::apply;
 use crate::facts::backends::is_routed;
 use crate::facts::{brake, jobs, kind_of, layout_of, placed_layout, prerequisites, service_facts};
-use crate::kind::{MemberFacts, REPLACE_DATA_AFTER};
+use crate::kind::{Affinity, MemberFacts, REPLACE_DATA_AFTER};
 use crate::model::program;
 use crate::placement::scheduler::{beside, choose};
 use crate::plan::needs_secret_of;
@@ -70,7 +70,7 @@ fn bears_loss(state: &State, name: &Name, service: &Service) -> bool {
 
 /// Some members of a family are on hosts that are not there, and every other one serves.
 pub fn only_hosts_miss(state: &State, root: &Name) -> bool {
-    let services = state.family(root).filter(|(_, row)| jobs::policy(row).is_none());
+    let services = crate::facts::serving_family(state, root).filter(|(_, row)| jobs::policy(row).is_none());
     let members = services.flat_map(|(name, _)| state.members.of(name));
     let members = members.filter(|(_, row)| matches!(row.phase, Phase::Active | Phase::Incoming));
     let is_up = |member: &Member| state.hosts.get(&member.host).is_some_and(Host::works);
@@ -254,7 +254,7 @@ pub fn give_up(service: &Service, member: MemberId, row: &Member, why: String, l
 /// The first member that could be beside its owner's member and is not, because that one came after it or moved; or whose
 /// service has other networks than it has. Only of what keeps nothing and nobody depends on.
 fn astray(state: &State, name: &Name, service: &Service) -> Option<Act> {
-    policy_of(service).sidecar.then_some(())?;
+    (policy_of(service).sidecar && policy_of(service).affinity == Affinity::Near).then_some(())?;
     let layout = layout_of(name, service)?;
     let why = |slot: u32, row: &Member| {
         if !row.addresses.iter().map(|address| &address.network).eq(&layout.networks) {

@@ -102,6 +102,9 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
 
 /// Children before their owner, or after it.
 fn in_order(state: &State, name: &Name, service: &Service) -> Result<(), Reason> {
+    if crate::facts::policy_of(service).auxiliary {
+        return Ok(());
+    }
     if let Some(parent) = service.parent.as_ref().filter(|p| p.order == ChildOrder::AfterOwner) {
         let owner = state.members_of(&parent.owner);
         if !owner.values().any(|(_, member)| member.started) {

@@ -30,6 +30,8 @@ enum Purpose {
     Maintenance,
     /// An operation is about to stop it.
     Operation,
+    /// A backup is about to stop it.
+    Backup,
 }
 
 /// How far a member is from being stoppable without a failed request.
@@ -124,6 +126,9 @@ fn purpose(
     if let Some(requester) = member.drain.and_then(|drain| drain.operation) {
         let runs = state.holder(name).is_some_and(|(id, op)| id == requester && op.needs_operator.is_none());
         return (runs && kind.may_stop(&facts()?, id).is_ok()).then_some(Purpose::Operation);
+    }
+    if crate::facts::backups::pause_of(state, id, member) == Some(crate::state::PauseStep::Draining) {
+        return Some(Purpose::Backup);
     }
     is_prepared(state, &member.host, now).then_some(Purpose::Maintenance)
 }

@@ -179,7 +179,8 @@ fn others_are_as_ordered(turn: &Turn<'_>) -> bool {
 
 /// Every member of the family, those of what belongs to the service too.
 fn family_serves(turn: &Turn<'_>) -> bool {
-    let family = turn.state.family(turn.root()).filter(|(_, row)| jobs::policy(row).is_none());
+    let family =
+        crate::facts::serving_family(turn.state, turn.root()).filter(|(_, row)| jobs::policy(row).is_none());
     let mut members = family.flat_map(|(name, _)| turn.state.members_of(name).into_values());
     let host_works = |row: &Member| turn.state.hosts.get(&row.host).is_some_and(Host::works);
     members.all(|(_, row)| host_works(row) && row.seen().is_some_and(|seen| seen.ready))
@@ -207,6 +208,9 @@ fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
     };
     if let (Step::Procedure { .. }, false) = (&turn.operation.step, turn.operation.cancel) {
         return procedure::procedure(turn);
+    }
+    if let OperationKind::Upgrade(request) = &turn.operation.kind {
+        return super::upgrade::upgrade(turn, request);
     }
     if let OperationKind::Drill(spec) = &turn.operation.kind {
         return drill::drill(turn, spec, &facts, kind);
@@ -378,6 +382,14 @@ fn may_take(
 /// did not work to the one that served is not asked: its files are of that one.
 pub fn crossed(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<String> {
     let line = kind.policy(facts.spec).release_line?;
+    let newest = |member: &MemberFacts| {
+        let row = state.members.get(&member.member)?;
+        Some(&row.pending.as_ref().or(row.rendering.as_ref())?.rendered.image)
+    };
+    let upgrade = facts.records.get(crate::state::UPGRADE_IMAGE);
+    if upgrade.is_some() && facts.members.iter().all(|member| newest(member) == upgrade) {
+        return None;
+    }
     let served = |it: &Rendering| facts.records.get(SERVED_IMAGE) == Some(&it.rendered.image);
     let returns = |member: &MemberFacts| {
         let row = state.members.get(&member.member);

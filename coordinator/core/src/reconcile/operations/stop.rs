@@ -21,7 +21,8 @@ pub fn stop(turn: &Turn<'_>) -> Option<Advance> {
     if !acts.is_empty() {
         return Some(Advance { acts, ..turn.to(Step::Choose, None, reason::cancelling_jobs()) });
     }
-    let members = state.family(name).flat_map(|(name, _)| state.members.of(name)).map(|(_, member)| member);
+    let family = crate::facts::serving_family(state, name);
+    let members = family.flat_map(|(name, _)| state.members.of(name)).map(|(_, member)| member);
     let (reachable, away): (Vec<_>, Vec<_>) = members
         .filter(|member| member.is_planned() && member.rendering.is_some() && !member.is_halted())
         .partition(|member| state.hosts.get(&member.host).is_some_and(Host::is_up));

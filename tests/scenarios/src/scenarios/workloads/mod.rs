@@ -5,6 +5,7 @@ pub mod s3;
 pub mod mariadb;
 pub mod postgres_owner;
 pub mod proxies;
+pub mod read_only;
 pub mod redis;
 pub mod replication;
 pub mod rollout;

@@ -158,7 +158,8 @@ impl Definition {
     }
 }
 
-fn schedule_problem(expression: &str) -> Option<Problem> {
+/// Validates the cron expression of a field `schedule`.
+pub fn schedule_problem(expression: &str) -> Option<Problem> {
     let schedule = Schedule::new(expression, None);
     let plain = |c: char| c.is_ascii_alphanumeric() || " *,-/#".contains(c);
     let wrong = match schedule.as_str() {
@@ -172,7 +173,8 @@ fn schedule_problem(expression: &str) -> Option<Problem> {
     Some(Problem::new("schedule", format!("invalid schedule: {wrong}"), help))
 }
 
-fn timezone_problem(zone: &str) -> Option<Problem> {
+/// Validates a field `timezone`.
+pub fn timezone_problem(zone: &str) -> Option<Problem> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
     let is_name = (1..=64).contains(&zone.len()) && zone.chars().all(plain);
     let known = is_name && Schedule::new("@daily", Some(zone)).next(TRIAL_TIME).is_ok();

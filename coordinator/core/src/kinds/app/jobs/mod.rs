@@ -12,6 +12,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::time::Millis;
 
 use self::definition::Definition;
+pub use self::definition::{schedule_problem, timezone_problem};
 use crate::kind::prerequisites::Prerequisites;
 use crate::kind::settings::Fields;
 use crate::kind::{Child, Problem};

@@ -19,6 +19,28 @@ tests:
     promql_expr_test:
       - { expr: &firing 'group by (alertname, service, host, name) (ALERTS{alertstate="firing"})', eval_time: 40m, exp_samples: [] }
 
+  - name: backups
+    interval: 1m
+    input_series:
+      - { series: 'muster_backup_problem{service="a", problem="failed"}', values: 1x10 }
+      - { series: 'muster_backup_problem{service="b", problem="late"}', values: 1x10 }
+      - { series: 'muster_backup_problem{service="c", problem="unverified"}', values: 1x10 }
+      - { series: 'muster_backup_problem{service="d", problem="verification_failed"}', values: 1x10 }
+      - { series: 'muster_backup_problem{service="e", problem="archive_lagging"}', values: 1x10 }
+      - { series: 'muster_backup_problem{service="f", problem="archive_gap"}', values: 1x10 }
+      - { series: 'muster_backup_problem{service="g", problem="archive_lagging"}', values: 0x7 1x2 }
+      - { series: 'muster_backup_problem{service="g", problem="failed"}', values: 0x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="BackupFailed", service="a"}', value: 1 }
+          - { labels: '{alertname="BackupLate", service="b"}', value: 1 }
+          - { labels: '{alertname="BackupUnverified", service="c"}', value: 1 }
+          - { labels: '{alertname="BackupVerificationFailed", service="d"}', value: 1 }
+          - { labels: '{alertname="BackupArchiveLagging", service="e"}', value: 1 }
+          - { labels: '{alertname="BackupArchiveGap", service="f"}', value: 1 }
+
   - name: two coordinators that are both up
     interval: 1m
     input_series:

@@ -1,0 +1,62 @@
+//! The grammar of `muster restore` and `muster data`.
+
+use clap::{Args, Subcommand};
+use muster_model::ids::Name;
+use muster_model::time::Timestamp;
+
+use super::WaitArgs;
+
+/// Arguments of `restore`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  muster restore pg-main --at '10m ago' --as pg-before    into a new service; pg-main is not touched
+  muster restore pg-main --at '2026-03-01 14:05 UTC'      in place; the present data is kept
+  muster restore wiki                                     the newest state in the repository
+
+The backup is downloaded and checked while the service continues to run. `muster backup ls SERVICE` shows what can be restored.")]
+pub struct RestoreArgs {
+    /// The service whose backup is restored; it may have been removed
+    pub service: Name,
+    /// The instant to restore, such as '2026-03-01 14:05' (local time), '2026-03-01 14:05 UTC' or '10m ago'
+    #[arg(long, value_name = "TIME", value_parser = crate::instant::parse)]
+    pub at: Option<Timestamp>,
+    /// Restore this backup of `muster backup ls`
+    #[arg(long, value_name = "ID")]
+    pub backup: Option<String>,
+    /// Restore into a new service of this name
+    #[arg(long = "as", value_name = "NEW")]
+    pub as_name: Option<Name>,
+    /// Confirm that the service's hosts that are down are permanently off
+    #[arg(long, conflicts_with = "as_name")]
+    pub confirm_lost: bool,
+    /// Let a service that is waiting for a restore start without data
+    #[arg(long, conflicts_with_all = ["at", "backup", "as_name", "confirm_lost"])]
+    pub empty: bool,
+    /// Whether the command waits.
+    #[command(flatten)]
+    pub wait: WaitArgs,
+}
+
+/// `data ...`
+#[derive(Debug, Subcommand)]
+pub enum DataCommand {
+    /// List data that was kept by a removal, a restore or an upgrade
+    Ls {
+        /// Only this service
+        service: Option<Name>,
+    },
+    /// Bring kept data back, with its service; the service's present data is kept in turn
+    Restore {
+        /// From `muster data ls`
+        id: String,
+        /// Whether the command waits.
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Delete kept data permanently
+    Rm {
+        /// From `muster data ls`
+        id: String,
+    },
+}
