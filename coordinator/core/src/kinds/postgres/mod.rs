@@ -1,6 +1,7 @@
 //! The kind `postgres`: PostgreSQL managed by Patroni. Implements the kind's traits by delegating to the submodules.
 
 mod apart;
+pub(super) mod backup;
 mod check;
 mod confirm;
 mod connection;
@@ -47,6 +48,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 use serde_json::{Map, Value, json};
 
+pub(super) use self::render::USER;
 use self::settings::{Mode, Settings};
 use crate::kind::check::SettingsCheck;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
@@ -94,7 +96,8 @@ impl Kind for Postgres {
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
-        let mut problems = Settings::read(spec, Some(platform)).1;
+        let (settings, mut problems) = Settings::read(spec, Some(platform));
+        problems.extend(backup::problems(spec, &settings));
         problems.extend(parts::judge_resources(spec, 256 * parts::MIB));
         problems.extend(settings::judge_name(name));
         problems

@@ -35,7 +35,7 @@ postgresql:
       username: muster_rewind
       password: '${secret:@SERVICE@/rewind}'
   parameters:
-    unix_socket_directories: /run/postgresql@TLS@
+    unix_socket_directories: /run/postgresql@ARCHIVE@@TLS@
   create_replica_methods: [basebackup]
   # Without it a copy waits for a spread checkpoint of its source, for minutes.
   basebackup:

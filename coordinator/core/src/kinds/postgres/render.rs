@@ -12,14 +12,14 @@ use muster_model::spec::{Detection, ServiceSpec};
 use serde_json::{Value, json};
 
 use super::settings::{Mode, Settings};
-use super::{PORT, REST_PORT, declared, memory, release, scripts, slots};
+use super::{PORT, REST_PORT, backup, declared, memory, release, scripts, slots};
 use crate::kind::tls::{self, Tls};
 use crate::kind::{Peer, RenderContext, metrics, parts, publish};
 use crate::kinds::etcd;
 
 const TEMPLATE: &str = include_str!("patroni.yml");
 /// User and group of the image.
-const USER: UserIds = UserIds { uid: 5432, gid: 5432 };
+pub const USER: UserIds = UserIds { uid: 5432, gid: 5432 };
 
 pub const LIMITS: Limits =
     Limits { memory_bytes: 512 * parts::MIB, cpu_millis: 0, pids: 1_000, shm_bytes: 128 * parts::MIB };
@@ -75,7 +75,11 @@ pub fn sql(service: &Name, statement: &str) -> SqlAsk {
 }
 
 pub fn render(context: &RenderContext<'_>) -> Rendered {
-    super::replication::with_monitor(context, Settings::of(context.spec), member(context))
+    super::replication::with_monitor(
+        context,
+        Settings::of(context.spec),
+        backup::with_spool(context.spec, member(context)),
+    )
 }
 
 fn member(context: &RenderContext<'_>) -> Rendered {
@@ -230,6 +234,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         // A single member has the only copy there is.
         .replace("@RECLONE@", if settings.mode == Mode::Ha { "true" } else { "false" })
         .replace("@TAGS@", if context.newcomer { "\ntags:\n  nofailover: true" } else { "" })
+        .replace("@ARCHIVE@", &backup::local_parameters(context.spec))
         .replace("@TLS@", &(server_tls(settings) + &memory::local_parameters(context.spec, settings)))
         .replace("@HBA@", &hba(context, settings))
         // It has the operator's texts: last, so that what looks like a place of the template in them stays a text.

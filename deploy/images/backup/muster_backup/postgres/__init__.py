@@ -1,0 +1,5 @@
+"""PostgreSQL: base backups and WAL archiving with pgBackRest."""
+
+from .driver import Postgres
+
+DRIVER = Postgres

@@ -1,0 +1,40 @@
+"""The backup method `postgres`."""
+
+from pathlib import Path
+
+from ..config import Config, Json, Location
+from ..driver import Driver, Inventory, Result, Run
+from . import backup, stage
+from .archiver import Archiver
+from .catalog import Catalog
+from .pgbackrest import PgBackRest
+
+
+class Postgres(Driver):
+    def __init__(self, config: Config) -> None:
+        super().__init__(config)
+        self.archiver: Archiver | None = None
+
+    @property
+    def volume(self) -> Path:
+        return Path(self.config.volumes["data"])
+
+    def tick(self, assignment: Json) -> Json | None:
+        if not assignment.get("lineage"):
+            self.archiver = None
+            return None
+        location = self.config.location(self.config.service, assignment["lineage"])
+        if self.archiver is None or self.archiver.location != location:
+            self.archiver = Archiver(self.volume, location)
+        return self.archiver.tick(assignment.get("flush"))
+
+    def backup(self, run: Run) -> Result:
+        return backup.take(run, self.volume, PgBackRest(self.destination(run)))
+
+    def stage(self, run: Run) -> Result:
+        return stage.restore(self.config, run, PgBackRest(self.origin(run)))
+
+    @staticmethod
+    def inventory(location: Location) -> Inventory:
+        catalog = Catalog(PgBackRest(location))
+        return Inventory([one.info for one in catalog.backups], catalog.windows())

@@ -1,0 +1,141 @@
+"""Restores a backup into the worker's volume, recovers it outside Patroni, and checks it."""
+
+import re
+import shutil
+from pathlib import Path
+
+from .. import process
+from ..config import WORK, Config, format_time, read_assignment
+from ..driver import Result, Run
+from ..errors import Failure, damaged, require_space
+from ..process import ToolError
+from . import handover
+from .pgbackrest import DAMAGE, PREFETCH, PgBackRest, processes
+from .plan import Plan, await_plan
+from .server import Server, ServerExited, bindir
+from .wal import SEGMENT_BYTES, Segment
+
+SCRATCH = WORK / "server"
+# Recovery keeps about this many segments on disk: `max_wal_size`, and those that are prefetched.
+WAL_SEGMENTS = 64 + 8
+# With fewer segments, prefetching takes longer than it saves.
+PREFETCH_FROM = 8
+HEARTBEAT = r"""
+SELECT 'SELECT floor(extract(epoch FROM at) * 1000) FROM muster.heartbeat' WHERE to_regclass('muster.heartbeat') IS NOT NULL
+\gexec
+"""
+
+
+def restore(config: Config, run: Run, tool: PgBackRest) -> Result:
+    """Leaves a cleanly stopped cluster, of the backup's major version, in `pgdata`."""
+    volume = Path(config.volumes["data"])
+    data = volume / "pgdata"
+    for leftover in (*volume.iterdir(), PREFETCH):
+        shutil.rmtree(leftover, ignore_errors=True)
+    run.progress("reading the repository")
+    plan = await_plan(run, tool)
+    info = plan.backup.info
+    _check_version(config, run, info.version)
+    require_space(volume, info.bytes + min(plan.segments, WAL_SEGMENTS) * SEGMENT_BYTES)
+    try:
+        _restore_files(run, tool, plan, data)
+        checks = [f"the files of backup {info.id} match their checksums"]
+        with Server(data, SCRATCH, bindir(info.version), _parameters(config, plan, data), tool.environment()) as server:
+            _recover(run, server, plan)
+            checks += _check_time(server, run, plan)
+            if run.work["thorough"]:
+                checks.append(_check_contents(run, server))
+            checks += handover.reset_roles_and_records(server, run.source.service == config.service)
+            run.progress("stopping the temporary server")
+            server.stop()
+    except Failure:
+        # A full disk looks like any other failure.
+        require_space(volume, 2 * SEGMENT_BYTES)
+        raise
+    finally:
+        shutil.rmtree(PREFETCH, ignore_errors=True)
+    handover.clean(data)
+    return Result(backup=info, restored_to=plan.instant, checks=checks)
+
+
+def _check_version(config: Config, run: Run, version: str) -> None:
+    wanted = config.engine.get("version") or version
+    if version != wanted and not run.work.get("upgrade_to"):
+        raise Failure("version-mismatch", f"the backup is of PostgreSQL {version}, but `{config.service}` runs PostgreSQL {wanted}",
+                      "restore it into a new service with --as, which gets the backup's version")
+    if not (bindir(version) / "postgres").exists():
+        raise Failure("version-mismatch", f"the backup is of PostgreSQL {version}, which the backup container's image does not have",
+                      "set the service's `version`, or `backup.image` for an image of your own")
+
+
+def _restore_files(run: Run, tool: PgBackRest, plan: Plan, data: Path) -> None:
+    run.progress("restoring files")
+    data.mkdir(mode=0o700)
+    options = [f"--pg1-path={data}", f"--set={plan.backup.info.id}", "--type=immediate"]
+    try:
+        tool.run_with_progress(lambda percent: run.progress("restoring files", percent), "restore", *options)
+    except ToolError as error:
+        raise (damaged(error.detail) if error.exit_code in DAMAGE else error) from None
+    # It has pgBackRest's recovery settings and the source's ALTER SYSTEM, and would override the temporary server's.
+    (data / "postgresql.auto.conf").write_text("")
+
+
+def _parameters(config: Config, plan: Plan, data: Path) -> dict[str, object]:
+    own: dict[str, object] = dict(config.engine.get("parameters", {}))
+    control = process.run([str(bindir(plan.backup.info.version) / "pg_controldata"), str(data)], {"LC_ALL": "C"})
+    # Replay needs as many prepared transactions as the source had.
+    if prepared := re.search(r"^max_prepared_xacts setting: +(\d+)", control, re.MULTILINE):
+        own["max_prepared_transactions"] = max(int(prepared[1]), int(str(own.get("max_prepared_transactions", 0))))
+    prefetch = " --archive-async" if plan.segments >= PREFETCH_FROM else ""
+    is_same_timeline = plan.history.timeline == plan.backup.last.timeline
+    return {
+        **own,
+        **plan.target,
+        "restore_command": f"pgbackrest --no-config --pg1-path={data}{prefetch} archive-get %f %p",
+        "recovery_target_timeline": "current" if is_same_timeline else plan.history.timeline,
+        "recovery_target_action": "promote",
+    }
+
+
+def _recover(run: Run, server: Server, plan: Plan) -> None:
+    def show_progress() -> None:
+        names = re.findall(r'restored log file "([0-9A-F]{24})"', "".join(server.log_tail()))
+        replayed = Segment.parse(names[-1]).number - plan.backup.first.number if names else 0
+        run.progress("replaying WAL", 100 * replayed / plan.segments)
+
+    try:
+        server.start(show_progress)
+    except ServerExited as error:
+        raise damaged(f"WAL replay failed: {error.detail}") from None
+
+
+def _check_time(server: Server, run: Run, plan: Plan) -> list[str]:
+    checks = [f"recovery reached {format_time(plan.instant)} on timeline {plan.history.timeline}"]
+    for (beat,) in server.query(HEARTBEAT):
+        if run.source.time is not None and int(beat) > run.source.time:
+            raise Failure("check-failed", f"the restored data has a heartbeat of {format_time(int(beat))}, after the requested time",
+                          "check whether the clock of the primary's host was set back")
+        checks.append(f"the last heartbeat is of {format_time(int(beat))}")
+    if run.source.target == "latest" and plan.instant < (read_assignment().get("flush") or 0):
+        checks.append("newer WAL did not reach the repository")
+    return checks
+
+
+def _check_contents(run: Run, server: Server) -> str:
+    """Reads every table and B-tree index, which also verifies their page checksums. It leaves the extension amcheck installed."""
+    run.progress("checking tables and indexes")
+    findings: list[str] = []
+
+    def note(line: str) -> None:
+        print(line, flush=True)
+        if len(findings) < 4:
+            findings.append(line.strip())
+
+    try:
+        command = [str(server.bindir / "pg_amcheck"), "--all", "--install-missing", f"--jobs={processes()}"]
+        process.run(command, server.environment(), on_line=note)
+    except ToolError as error:
+        raise Failure("check-failed", f"pg_amcheck reports damage: {' '.join(findings) or error.detail}",
+                      "the source database may be damaged too: run pg_amcheck on it") from None
+    ((count,),) = server.query("SELECT count(*) FROM pg_database WHERE datallowconn")
+    return f"pg_amcheck found no damage in {count} databases"
