@@ -141,16 +141,42 @@ bases_of() {
 # header NAME KEY: the value of the comment `# KEY: VALUE` in an image's Dockerfile.
 header() { dockerfile_of "$1" | sed -n "s/^# $2: //p"; }
 
+# name_of TAG: the recipe of deploy/images that builds this image.
+name_of() {
+  awk -v tag="$1" '$2 == "image:" && $3 == tag { n = split(FILENAME, path, "/"); print path[n - 1] }
+    $2 == "variant:" && $4 == tag { print $3 }' "$CLONE"/deploy/images/*/Dockerfile | grep . || die "no recipe builds $1"
+}
+
+# parents_of NAME: one line ARGUMENT=RECIPE for each of Muster's images that a recipe builds on. They are the defaults
+# `ARG ...PARENT...=muster/...`, and the comment `# parent: RECIPE` of a test image.
+parents_of() {
+  local pair
+  header "$1" parent | sed 's/^/PARENT=/'
+  for pair in $(dockerfile_of "$1" | sed -n 's|^ARG \([A-Z0-9_]*PARENT[A-Z0-9_]*=muster/\)|\1|p'); do
+    echo "${pair%%=*}=$(name_of "${pair#*=}")"
+  done
+}
+
+# ancestry_of NAME: the recipe, and all that it builds on.
+ancestry_of() {
+  local pair
+  echo "$1"
+  for pair in $(parents_of "$1"); do ancestry_of "${pair#*=}"; done
+}
+
+# context_files: the files of the recipe in the current directory, separated by NUL, without the caches of Python's tools.
+context_files() { find . \( -name __pycache__ -o -name '.?*' \) -prune -o -type f -print0 | LC_ALL=C sort -z; }
+
 # read_recipe NAME: sets TAG.
 read_recipe() { TAG=$(header "$1" image); }
 
 # recipe_hash NAME: 12 hex digits over the context and the recipes that it builds on.
 recipe_hash() (
-  below=$(header "$1" parent)$(header "$1" base-for)
+  below="$(parents_of "$1") $(header "$1" base-for)"
   cd "$(folder_of "$1")"
   { echo "$FORMAT"
-    [ -z "$below" ] || recipe_hash "$below"
-    find . -type f -print0 | LC_ALL=C sort -z | xargs -0 sha256sum
+    for recipe in $below; do recipe_hash "${recipe#*=}"; done
+    context_files | xargs -0 sha256sum
     [ "$1" != writer ] || sha256sum <"$WRITER"; } | sha256sum | cut -c1-12
 )
 

@@ -1,22 +1,23 @@
 //! Builds Muster's own images for a platform: in the operator's Docker if it has the hosts' architecture, otherwise on a host.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use muster_model::ids::Name;
-use muster_model::image::PushState;
 use muster_model::image::pin::{PINS_FEATURE, native_architecture};
 use muster_model::image::query::ImagePlan;
+use muster_model::image::{HostImagesView, PushState};
 use muster_model::spec::Span;
 use muster_model::time::Millis;
 use muster_model::view::{HostView, Liveness};
-use muster_proto::control::ImageBuild;
+use muster_proto::control::{ImageBuild, ImagesRequest};
 
 use super::recipes::{self, Recipe, WRITER};
 use super::transfer::{self, Target};
 use super::{docker, lookup};
 use crate::archive::Archive;
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, PATIENCE, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 
@@ -84,7 +85,7 @@ impl Builder<'_> {
             return Err(Failure::new(Exit::Error, which).hint("`muster host ls` shows the hosts").into());
         }
         let local = if self.host.is_none() { docker::architecture().await } else { None };
-        for (number, recipe) in (1..).zip(recipes) {
+        for (number, recipe) in (1..).zip(recipes::parents_first(recipes)) {
             let step = format!("Building {} ({number} of {})", recipe.image(), recipes.len());
             for (architecture, hosts) in &by_architecture {
                 refuse_foreign_writer(recipe, architecture)?;
@@ -108,9 +109,15 @@ impl Builder<'_> {
     }
 
     async fn build_on_host(&self, recipe: &Recipe, hosts: &[&HostView], step: &str) -> Result<()> {
+        let inventory = if recipe.parents().is_empty() { Vec::new() } else { self.inventory().await? };
+        let missing = |host: &HostView| {
+            let own = inventory.iter().find(|own| own.host == host.name).and_then(|own| own.images.as_ref());
+            recipe.missing_ancestors(&|name| own.into_iter().flatten().any(|image| image.name == name))
+        };
         let capable = hosts.iter().filter(|host| host.facts.supports(PINS_FEATURE));
-        let Some(host) = capable.max_by_key(|host| (host.facts.memory_bytes >> 28, host.facts.cpu_millis))
-        else {
+        let Some(host) = capable.max_by_key(|host| {
+            (Reverse(missing(host).len()), host.facts.memory_bytes >> 28, host.facts.cpu_millis)
+        }) else {
             let message = format!(
                 "{} cannot be built: this machine has no Docker, and the agents are too old",
                 recipe.image()
@@ -119,9 +126,21 @@ impl Builder<'_> {
                 .hint("install Docker here, or run `muster upgrade`")
                 .into());
         };
+        for parent in missing(host) {
+            self.console.note(format!("Building {}, which {} extends", parent.image(), recipe.image()));
+            self.send_context(parent, host).await?;
+        }
         self.console.note(format!("{step} on {}", host.name));
+        self.send_context(recipe, host).await
+    }
+
+    async fn inventory(&self) -> Result<Vec<HostImagesView>> {
+        decode(&self.client.call(PATIENCE, async |mut control| control.images(ImagesRequest {}).await).await?)
+    }
+
+    async fn send_context(&self, recipe: &Recipe, host: &HostView) -> Result<()> {
         let archive = Archive::of_context(recipe.context()?, recipe.image())?;
-        let build = Some(self.options.clone());
+        let build = Some(recipe.options(&self.options));
         self.send(&archive, &Target { hosts: vec![host.name.clone()], timeout: TIMEOUT, build, brief: true })
             .await
     }

@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
+use muster_model::image::extends_own_image;
 use muster_model::time::Timestamp;
 use muster_proto::control::ImageBuild;
 use tokio::process::Command;
@@ -34,16 +35,35 @@ pub async fn architecture() -> Option<String> {
     platform.trim().strip_prefix("linux/").map(str::to_owned)
 }
 
-/// Builds a recipe under its own tag.
+/// Builds a recipe under its own tag, after any parent that this Docker lacks.
 ///
 /// # Errors
 /// The build failed; the error has the end of its output.
 pub async fn build(console: &Console, recipe: &Recipe, options: &ImageBuild) -> Result<()> {
+    let mut present = Vec::new();
+    for ancestor in recipe.missing_ancestors(&|_| false) {
+        present.extend(has(ancestor.image()).await.then(|| ancestor.image()));
+    }
+    for parent in recipe.missing_ancestors(&|image| present.contains(&image)) {
+        console.note(format!("Building {}, which {} extends", parent.image(), recipe.image()));
+        build_one(console, parent, &parent.options(options)).await?;
+    }
+    build_one(console, recipe, &recipe.options(options)).await
+}
+
+async fn has(image: &str) -> bool {
+    let mut docker = Command::new("docker");
+    docker.args(["image", "inspect", image]).stdin(Stdio::null()).kill_on_drop(true);
+    docker.output().await.is_ok_and(|output| output.status.success())
+}
+
+async fn build_one(console: &Console, recipe: &Recipe, options: &ImageBuild) -> Result<()> {
     let mut arguments =
         ["build", "--network", "host", "--force-rm", "--tag", recipe.image()].map(str::to_owned).to_vec();
     arguments.extend(options.arguments.iter().map(|(name, value)| format!("--build-arg={name}={value}")));
     if options.no_cache {
-        arguments.extend(["--no-cache", "--pull"].map(str::to_owned));
+        arguments.push("--no-cache".to_owned());
+        arguments.extend((!extends_own_image(options.arguments.values())).then(|| "--pull".to_owned()));
     }
     arguments.push("-".to_owned());
     let hint = "a build needs Docker Hub and the package mirrors (`images.build_args` names others); \

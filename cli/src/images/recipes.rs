@@ -2,6 +2,8 @@
 //!
 //! A directory can yield further images. The line `# variant: NAME IMAGE ARGUMENT=DEFAULT...` in its Dockerfile declares
 //! one, whose Dockerfile is the same except for the image's name and these defaults. `tests/images/lib.sh` does likewise.
+//!
+//! A recipe extends another one's image if that is the default of a build argument with `PARENT` in its name.
 
 use std::fs::File;
 use std::io::Seek as _;
@@ -10,6 +12,7 @@ use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result};
 use muster_model::image::reference::Reference;
+use muster_proto::control::ImageBuild;
 
 use crate::exit::{Exit, Failure};
 use crate::installed;
@@ -39,45 +42,11 @@ struct Directory {
     files: &'static [(&'static str, &'static str)],
 }
 
-macro_rules! recipe {
-    ($name:literal $(, $file:literal)*) => {
-        Directory {
-            name: $name,
-            dockerfile: include_str!(concat!("../../../deploy/images/", $name, "/Dockerfile")),
-            files: &[$(($file, include_str!(concat!("../../../deploy/images/", $name, "/", $file))),)*],
-        }
-    };
-}
-
 /// Every recipe.
 pub static ALL: LazyLock<Vec<Recipe>> =
     LazyLock::new(|| DIRECTORIES.iter().flat_map(Directory::recipes).collect());
 
-static DIRECTORIES: &[Directory] = &[
-    recipe!("busybox"),
-    recipe!("etcd", "go.mod", "go.sum", "main.go"),
-    recipe!("exporters"),
-    recipe!("haproxy"),
-    recipe!("mariadb", "muster-mariadb"),
-    recipe!(
-        "minio",
-        "go.mod",
-        "go.sum",
-        "member/canary.go",
-        "member/gate.go",
-        "member/login.go",
-        "member/main.go",
-        "member/trial.go"
-    ),
-    recipe!("nats"),
-    recipe!("nats-exporter", "go.mod", "go.sum"),
-    recipe!("pgbouncer"),
-    recipe!("postgres", "requirements-build.txt", "requirements.txt"),
-    recipe!("rclone", "muster-copy"),
-    recipe!("redis"),
-    recipe!("valkey"),
-    recipe!("writer"),
-];
+static DIRECTORIES: &[Directory] = include!(concat!(env!("OUT_DIR"), "/recipes.rs"));
 
 /// The recipe with this name or image name.
 ///
@@ -99,6 +68,14 @@ pub fn of_image(image: &str) -> Option<&'static Recipe> {
         let built = Reference::parse(recipe.image());
         (wanted.own_name(), wanted.tag, wanted.suffix) == (built.own_name(), built.tag, None)
     })
+}
+
+/// The same recipes, each after those that it extends.
+#[must_use]
+pub fn parents_first<'a>(recipes: &[&'a Recipe]) -> Vec<&'a Recipe> {
+    let mut ordered = recipes.to_vec();
+    ordered.sort_by_cached_key(|recipe| recipe.missing_ancestors(&|_| false).len());
+    ordered
 }
 
 impl Directory {
@@ -145,10 +122,44 @@ impl Recipe {
         self.image
     }
 
+    /// The recipes whose images it extends, by build argument.
+    #[must_use]
+    pub fn parents(&self) -> Vec<(String, &'static Self)> {
+        let parent = |line: &str| {
+            let (argument, default) = line.strip_prefix("ARG ")?.split_once('=')?;
+            let recipe = ALL.iter().find(|recipe| recipe.image == default && argument.contains("PARENT"))?;
+            Some((argument.to_owned(), recipe))
+        };
+        self.dockerfile().lines().filter_map(parent).collect()
+    }
+
+    /// The recipes to build before this one, in order, on a Docker Engine that `has` some images already.
+    #[must_use]
+    pub fn missing_ancestors(&self, has: &dyn Fn(&str) -> bool) -> Vec<&'static Self> {
+        let mut missing: Vec<&'static Self> = Vec::new();
+        for (_, parent) in self.parents().into_iter().filter(|(_, parent)| !has(parent.image)) {
+            for recipe in parent.missing_ancestors(has).into_iter().chain([parent]) {
+                if missing.iter().all(|known| known.name != recipe.name) {
+                    missing.push(recipe);
+                }
+            }
+        }
+        missing
+    }
+
+    /// The options for building it. Naming the parents tells the builder not to look for newer ones in a registry.
+    #[must_use]
+    pub fn options(&self, given: &ImageBuild) -> ImageBuild {
+        let mut options = given.clone();
+        options.arguments.extend(self.parents().into_iter().map(|(name, it)| (name, it.image.to_owned())));
+        options
+    }
+
     /// Whether it is made from Debian testing, and so is built only on request.
     #[must_use]
     pub fn is_preview(&self) -> bool {
         self.defaults.contains(&"BASE=${DEBIAN_TESTING_IMAGE}")
+            || self.parents().iter().any(|(_, parent)| parent.is_preview())
     }
 
     /// The build context as a tar archive. The same recipe gives the same bytes, so Docker's layer cache applies.
@@ -195,6 +206,8 @@ mod tests {
     use std::collections::BTreeSet;
     use std::path::PathBuf;
 
+    use muster_model::image::extends_own_image;
+
     use super::*;
 
     fn files_below(directory: &Path) -> Vec<PathBuf> {
@@ -206,8 +219,11 @@ mod tests {
     fn every_file_of_every_recipe_is_embedded() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/images");
         let on_disk = files_below(&root).into_iter().filter(|path| path.parent() != Some(&root));
-        let on_disk: BTreeSet<PathBuf> =
-            on_disk.filter(|path| path.extension().is_none_or(|end| end != "pyc")).collect();
+        let is_cache = |path: &PathBuf| {
+            let mut names = path.strip_prefix(&root).unwrap().iter().map(|name| name.to_string_lossy());
+            names.any(|name| name == "__pycache__" || name.starts_with('.'))
+        };
+        let on_disk: BTreeSet<PathBuf> = on_disk.filter(|path| !is_cache(path)).collect();
         let embedded = DIRECTORIES.iter().flat_map(|directory| {
             let paths = directory.files.iter().map(|(path, _)| *path).chain(["Dockerfile"]);
             paths.map(|path| root.join(directory.name).join(path))
@@ -240,6 +256,30 @@ mod tests {
                     "{version:?}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn only_the_parents_that_are_missing_are_built_and_in_order() {
+        let upgrade = of_image("muster/upgrade:1-postgres-17").unwrap();
+        let missing = |present: &str| -> Vec<&str> {
+            upgrade.missing_ancestors(&|image| image == present).iter().map(|recipe| recipe.name).collect()
+        };
+        assert_eq!(missing(""), ["postgres-17", "backup-postgres-17", "postgres"]);
+        assert_eq!(missing("muster/backup:1-postgres-17"), ["postgres"]);
+        let given = [upgrade, named("backup-postgres-17").unwrap(), named("postgres-17").unwrap()];
+        let ordered: Vec<&str> = parents_first(&given).iter().map(|recipe| recipe.name).collect();
+        assert_eq!(ordered, ["postgres-17", "backup-postgres-17", upgrade.name]);
+    }
+
+    #[test]
+    fn no_image_of_muster_can_come_from_a_registry() {
+        for recipe in ALL.iter() {
+            let text = recipe.dockerfile();
+            let own = text.lines().filter(|line| !line.starts_with('#') && line.contains("=muster/"));
+            assert_eq!(own.count(), recipe.parents().len(), "{}", recipe.name);
+            let options = recipe.options(&ImageBuild::default());
+            assert_eq!(extends_own_image(options.arguments.values()), !recipe.parents().is_empty());
         }
     }
 

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::Name;
 use muster_model::reason::Reason;
-use muster_model::spec::{PlatformSpec, ServiceSpec, declared_name, declared_secret};
+use muster_model::spec::{BACKUP_SERVICE, PlatformSpec, ServiceSpec, declared_name, declared_secret};
 
 use super::{kind_of, reason};
 use crate::kinds::kind;
+use crate::model::backup::key_owner;
 use crate::state::State;
 
 /// The stored names of generated secrets that have no value yet.
@@ -15,6 +16,15 @@ pub fn to_generate(state: &State) -> impl Iterator<Item = String> {
     let declared = state.spec().into_iter().flat_map(|spec| &spec.secrets);
     let generated = declared.filter(|(_, secret)| secret.generate.is_some());
     generated.map(|(name, _)| declared_secret(name)).filter(|name| !state.secrets.contains_key(name))
+}
+
+/// The services whose backup keys this service is given: all that have one for `muster-backup`, and none otherwise.
+#[must_use]
+pub fn backup_keys(state: &State, service: &Name) -> Vec<Name> {
+    if service.as_str() != BACKUP_SERVICE {
+        return Vec::new();
+    }
+    state.secrets.keys().filter_map(|secret| key_owner(secret)).collect()
 }
 
 /// The stored names of the secrets that a service needs in order to start, and that have no value.

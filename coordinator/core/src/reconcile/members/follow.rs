@@ -1,9 +1,12 @@
 //! Moves a member to the host of the volumes that it mounts, by retiring it so that its slot is placed again.
+//! Auxiliary members leave a draining host in the same way, because an operation would hold their owner.
 
 use muster_model::ids::Name;
+use muster_model::view::Scheduling;
 
-use crate::facts::{brake, has_secrets, layout_of};
-use crate::placement::scheduler::choose;
+use crate::facts::{brake, has_secrets, layout_of, policy_of};
+use crate::kind::Affinity;
+use crate::placement::scheduler::{beside, choose};
 use crate::placement::shared_volumes::{absent_owner, mounts_retired, owners};
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
@@ -19,7 +22,29 @@ pub fn follow(state: &State) -> Vec<Command> {
     wanted.filter_map(|(name, service)| fenced(state, name, vec![stranded(state, name, service)?])).collect()
 }
 
+fn auxiliary(state: &State, name: &Name, service: &Service) -> Option<Act> {
+    let why = |member: &Member| match policy_of(service).affinity {
+        // The agent cannot quarantine a volume while this container mounts it.
+        Affinity::Bound => {
+            let is_beside = beside(state, service, member.slot.index) == Some(&member.host);
+            (!is_beside || mounts_retired(state, member)).then_some("the member that it belongs to has left")
+        }
+        Affinity::Anywhere | Affinity::Coordinator => {
+            state.hosts.get(&member.host).filter(|host| host.scheduling == Scheduling::Draining)?;
+            choose(state, name, &layout_of(name, service)?, member.slot.index).ok()?;
+            Some("its host is being drained")
+        }
+        Affinity::Near | Affinity::PlacedNear | Affinity::PlacedAt(_) => None,
+    };
+    state.members_of(name).into_values().find_map(|(member, row)| {
+        Some(Act::Retire { member, why: why(row)?.to_owned(), destroy: false, lost: false })
+    })
+}
+
 fn stranded(state: &State, name: &Name, service: &Service) -> Option<Act> {
+    if policy_of(service).auxiliary {
+        return auxiliary(state, name, service);
+    }
     let owners = owners(service);
     owners.first()?;
     // Its own volumes would stay behind, which only an operator may decide.
