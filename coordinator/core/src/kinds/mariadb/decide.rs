@@ -7,7 +7,7 @@ use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::observe::{JOINING, LEADER, SEES, gives_a_copy, takes_a_copy};
+use super::observe::{DONOR, JOINING, LEADER, SEES, gives_a_copy, takes_a_copy};
 use super::settings::Settings;
 use super::{arbitrator, conditions, reason};
 use crate::kind::parts::slots;
@@ -15,6 +15,8 @@ use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
 
 /// What was seen unchanged for so long is no view that is just changing.
 const STEADY: Millis = Millis::seconds(10);
+/// Somewhat longer than [`super::backup::LOCK_SECONDS`].
+const BACKUP_PAUSE: Millis = Millis::seconds(45);
 
 /// The member that clients write to, as far as is known. It may be one that is about to leave, while all others give or take
 /// copies.
@@ -43,9 +45,23 @@ fn votes(service: &ServiceFacts<'_>) -> usize {
     Settings::of(service.spec).arbitrators() as usize + service.slots as usize
 }
 
-/// Ready by its own report, and in the writer's view.
+/// Desynced while nobody joins: a backup holds its lock. The member still votes and receives every write.
+fn is_paused_for_backup(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    service.spec.is_backed_up()
+        && member.host_up
+        && parts::has_role(member, DONOR)
+        && service.now.since(member.seen_since) < BACKUP_PAUSE
+        && !with_outgoing(service).any(|other| parts::has_role(other, JOINING) || takes_a_copy(other))
+}
+
+/// Ready, as far as health is concerned. Stopping a member needs more: see [`may_stop`].
+fn is_present(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    parts::is_ready(member) || is_paused_for_backup(service, member)
+}
+
+/// Present by its own report, and in the writer's view.
 fn is_synced(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
-    parts::is_ready(member) && conditions::is_confirmed(service, member)
+    is_present(service, member) && conditions::is_confirmed(service, member)
 }
 
 /// The votes of the members and the arbitrator, as far as the size of the writer's view confirms them.
@@ -130,7 +146,7 @@ pub fn detail(service: &ServiceFacts<'_>) -> Vec<String> {
 
 pub fn health(service: &ServiceFacts<'_>) -> Health {
     let slots = service.slots as usize;
-    let missing = service.members.iter().filter(|member| !parts::is_ready(member));
+    let missing = service.members.iter().filter(|member| !is_present(service, member));
     let mut reasons: Vec<Reason> = missing.map(|member| parts::why_not_ready(service, member)).collect();
     let silent = arbitrators(service).find(|member| !parts::is_ready(member));
     if let Some((child, member)) = service.children.get(&parts::known_name(arbitrator::ROLE)).zip(silent) {

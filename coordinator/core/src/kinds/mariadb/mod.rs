@@ -1,6 +1,7 @@
 //! The `mariadb` kind: MariaDB with Galera. Implements the kind traits by delegating to its submodules.
 
 pub mod arbitrator;
+pub mod backup;
 mod check;
 mod cold_start;
 #[cfg(test)]
@@ -86,7 +87,8 @@ impl Kind for Mariadb {
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
-        let mut problems = Settings::read(spec, Some(platform)).1;
+        let (settings, mut problems) = Settings::read(spec, Some(platform));
+        problems.extend(backup::validate(spec, &settings));
         problems.extend(parts::judge_resources(spec, 256 * parts::MIB));
         problems.extend(settings::judge_name(name));
         problems
@@ -139,7 +141,7 @@ impl Kind for Mariadb {
 
     fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
         let settings = Settings::of(spec);
-        let users = settings.users.iter().map(|user| format!("user-{user}"));
+        let users = backup::users(spec).map(|user| format!("user-{user}"));
         let monitor = (settings.router != Router::Haproxy).then(|| "monitor".to_owned());
         let metrics = settings.metrics.as_ref().map(|_| WHAT.to_owned());
         let all = users.chain(monitor).chain(metrics);

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::router::choice::Router;
 use super::settings::{Mode, Settings};
-use super::{CHECK_PORT, MONITOR, PORT, supervisor, tuning};
+use super::{CHECK_PORT, MONITOR, PORT, backup, supervisor, tuning};
 use crate::kind::defaults::Defaults;
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
@@ -30,7 +30,7 @@ const COPY_PORT: u16 = 4444;
 pub const REPLICATION_PORT: u16 = 4567;
 const MISSED_PORT: u16 = 4568;
 /// User and group of the image.
-const USER: UserIds = UserIds { uid: 3306, gid: 3306 };
+pub const USER: UserIds = UserIds { uid: 3306, gid: 3306 };
 
 /// The action, and the program's verb, that has the server read its certificate and its demand for TLS anew.
 const TLS: &str = "tls";
@@ -55,6 +55,11 @@ pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
     let own = parts::limits(spec, &LIMITS);
     let pids = parts::pids(spec, &own, settings.parameters.get("max_connections"), OWN_THREADS);
     Limits { pids, ..own }
+}
+
+/// A member's only volume.
+pub fn volume() -> VolumeSpec {
+    VolumeSpec { name: parts::known_name("data"), path: "/data".to_owned(), may_be_empty: false }
 }
 
 /// Name of one of the service's secrets.
@@ -83,26 +88,25 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         let replication = [COPY_PORT, REPLICATION_PORT, MISSED_PORT];
         ports.extend(replication.map(|port| parts::port(port, Audience::Members)));
     }
+    let form = supervise(settings, &["run", "--form"]);
+    let mut probes = vec![parts::probe("status", 1_000, 1_500, get("/status"))];
+    probes.extend(backup::grant_probe(context.spec));
     Rendered {
         image: settings.engine.image.clone(),
         content: None,
         command: supervise(settings, &["run"]),
-        first_command: forms.then(|| supervise(settings, &["run", "--form"])),
+        first_command: forms.then(|| if context.inherits { backup::first_command(form) } else { form }),
         env: if settings.defaults >= Defaults::V2 { supervisor::env() } else { BTreeMap::new() },
         user: USER,
         files: files(context, settings),
-        volumes: vec![VolumeSpec {
-            name: parts::known_name("data"),
-            path: "/data".to_owned(),
-            may_be_empty: false,
-        }],
+        volumes: vec![volume()],
         tmpfs: vec![TmpfsSpec { path: "/run/mysqld".to_owned(), bytes: parts::MIB }],
         limits: limits(context.spec, settings),
         capabilities: Vec::new(),
         // It hands the writing over first, and the server writes out what it has.
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 120_000 },
         ports: publish::opened(settings.own_publish(), ports),
-        probes: vec![parts::probe("status", 1_000, 1_500, get("/status"))],
+        probes,
         actions: actions(settings),
         release: None,
         system_id: Some(Probe { timeout_ms: 2_000, ask: get("/uuid") }),
@@ -135,7 +139,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
         "check_port": CHECK_PORT,
         "gcache_bytes": settings.gcache,
         "peers": peers,
-        "users": settings.users,
+        "users": backup::users(context.spec).collect::<Vec<_>>(),
         "databases": settings.databases,
     });
     if settings.router != Router::Haproxy {
@@ -147,6 +151,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     }
     if settings.defaults >= Defaults::V2 {
         supervisor::configure(&mut member, settings);
+        backup::grant(&mut member, context.spec);
     }
     let converge = || OnChange::Reload("converge".to_owned());
     let mut files = vec![
@@ -171,7 +176,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     }
     let monitor = (settings.router != Router::Haproxy).then(|| "monitor".to_owned());
     let metrics = settings.metrics.as_ref().map(|_| WHAT.to_owned());
-    let users = settings.users.iter().map(|user| format!("user-{user}"));
+    let users = backup::users(context.spec).map(|user| format!("user-{user}"));
     for what in users.chain(monitor).chain(metrics) {
         let content = format!("${{secret:{}}}", secret(context.service, &what));
         files.push(parts::file(&format!("/muster/secrets/{what}"), content, 0o400, converge()));
@@ -214,7 +219,8 @@ fn template(text: &str, settings: &Settings) -> String {
 }
 
 fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String {
-    let all = variables(context.spec, settings);
+    let mut all = variables(context.spec, settings);
+    all.extend(backup::variables(context.spec));
     let line = |(name, value): (&String, &Value)| match value {
         Value::String(text) => format!("{name}={text}"),
         Value::Bool(on) => format!("{name}={}", if *on { "ON" } else { "OFF" }),
