@@ -1,0 +1,109 @@
+//! Brings a snapshot's secrets, images and spec into an empty platform.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result};
+use muster_model::backup::{ImportStep, ImportView};
+use muster_model::image::IMAGE_NAMES_MAX;
+use muster_model::image::pin::Content;
+use muster_proto::control::ImportPlatformRequest;
+use serde::Serialize;
+
+use super::plan::Recovery;
+use crate::client::{Client, WATCHING, decode};
+use crate::console::Console;
+use crate::exit::{Exit, Failure};
+use crate::images::{build, lookup, recipes};
+use crate::output::clean;
+
+/// Bytes of JSON in one call. A coordinator accepts messages of 1 MiB.
+const BATCH_BYTES: usize = 400 * 1024;
+pub const CONTINUE: &str = "then run the same command again to continue";
+
+pub async fn call(client: &Client, step: &ImportStep) -> Result<ImportView> {
+    let request = ImportPlatformRequest { caller: client.caller(), step: serde_json::to_vec(step)?.into() };
+    decode(&client.call(WATCHING, async |mut control| control.import_platform(request.clone()).await).await?)
+}
+
+/// Each step can be repeated until the spec is applied, which is the last one.
+pub async fn run(client: &Client, console: &Console, recovery: &Recovery) -> Result<()> {
+    let export = &recovery.export;
+    console.note(format!("Importing {} secrets", export.secrets.len()));
+    let store = |secrets, backups| ImportStep::Store { origin: recovery.origin.clone(), secrets, backups };
+    for secrets in batches(&export.secrets) {
+        call(client, &store(secrets, BTreeMap::new())).await?;
+    }
+    for backups in batches(&export.backups) {
+        call(client, &store(BTreeMap::new(), backups)).await?;
+    }
+
+    let spec = Box::new(export.spec.clone());
+    let check = ImportStep::Check { spec: spec.clone(), pushed: recovery.pushed_images() };
+    let checked = call(client, &check).await?;
+    checked.warnings.iter().for_each(|warning| console.note(format!("warning: {}", clean(warning))));
+    require_applicable(&checked)?;
+    let own: Vec<String> =
+        checked.images.into_iter().filter(|image| recipes::of_image(image).is_some()).collect();
+    for images in own.chunks(IMAGE_NAMES_MAX) {
+        let mut found = lookup::of_own(client, images.to_vec()).await;
+        // The spec with these settings is not applied yet.
+        found.settings = export.spec.images.clone();
+        if found.settings.registry.is_none() {
+            build::missing(client, console, &found).await.context("the spec is not applied yet")?;
+        }
+    }
+
+    console.note("Applying the spec");
+    let mut pins = export.pins.clone();
+    pins.retain(|_, pin| matches!(pin.content, Content::Registry { .. }));
+    let apply = ImportStep::Apply { spec, yaml: export.yaml.clone(), pins, hold: recovery.restored() };
+    require_applicable(&call(client, &apply).await?)
+}
+
+fn require_applicable(checked: &ImportView) -> Result<()> {
+    if !checked.refusals.is_empty() {
+        let lines =
+            checked.refusals.iter().map(|one| clean(&format!("{}: {}; {}", one.path, one.message, one.help)));
+        let message = format!("the spec does not fit these hosts:\n  {}", Vec::from_iter(lines).join("\n  "));
+        let hint = format!("add hosts with `muster host add`, {CONTINUE}");
+        return Err(Failure::new(Exit::Refused, message).code(crate::exit::PLAN_REFUSED).hint(hint).into());
+    }
+    // A host would look for such a name on Docker Hub, where it can be a stranger's image.
+    if !checked.absent.is_empty() {
+        let images = Vec::from_iter(checked.absent.iter().map(|image| clean(image))).join(" ");
+        let message =
+            format!("the platform is ready, but these images were only on the lost hosts: {images}");
+        let hint = format!("build them, run `muster image push IMAGE` for each, {CONTINUE}");
+        return Err(Failure::new(Exit::Paused, message).code("images-not-pushed").hint(hint).into());
+    }
+    Ok(())
+}
+
+fn batches<K: Ord + Clone, V: Serialize + Clone>(all: &BTreeMap<K, V>) -> Vec<BTreeMap<K, V>> {
+    let (mut batches, mut size) = (Vec::new(), BATCH_BYTES);
+    for (key, value) in all {
+        let length = serde_json::to_vec(value).map_or(0, |json| json.len());
+        if size + length > BATCH_BYTES {
+            batches.push(BTreeMap::new());
+            size = 0;
+        }
+        size += length;
+        if let Some(batch) = batches.last_mut() {
+            batch.insert(key.clone(), value.clone());
+        }
+    }
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_hold_everything_and_fit_a_message() {
+        let all: BTreeMap<u32, String> = (0..20).map(|key| (key, "x".repeat(64 * 1024))).collect();
+        let batches = batches(&all);
+        assert!(batches.iter().all(|batch| serde_json::to_vec(batch).unwrap().len() < 2 * BATCH_BYTES));
+        assert_eq!(batches.into_iter().flatten().collect::<BTreeMap<_, _>>(), all);
+    }
+}
