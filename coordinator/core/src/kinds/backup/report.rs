@@ -62,3 +62,36 @@ fn clip_error(error: &mut BackupError) {
 fn clip(text: &mut String, most: usize) {
     *text = text.chars().take(most).map(|c| if c.is_control() { ' ' } else { c }).collect();
 }
+
+#[cfg(test)]
+mod tests {
+    use muster_model::time::Timestamp;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::kinds::golden::running;
+
+    fn seen(ok: bool, body: Value) -> Observed {
+        interpret(&running("db-backup", 1, 1, &[(PROBE, ok, body)]))
+    }
+
+    #[test]
+    fn a_report_is_normalized_and_bounded() {
+        assert_eq!(seen(true, json!({})), seen(true, json!({ "order": null, "uptime": 7 })));
+        let error = json!({ "message": format!("\u{1b}[2J{}", "x".repeat(9_000)) });
+        let loud = seen(true, json!({ "order": { "error": error, "checks": vec!["ok"; 500] } }));
+        let stored = &loud.facts[REPORT_FACT];
+        assert!(loud.ready && stored.len() < 2_000 && !stored.contains("001b"), "{stored}");
+        assert!(!seen(true, json!("no report")).ready);
+    }
+
+    #[test]
+    fn a_report_outlasts_a_missed_probe_but_not_a_restart() {
+        let (last, missed) = (seen(true, json!({ "order": { "number": 4 } })), seen(false, Value::Null));
+        let kept = carry_over(&last, missed.clone());
+        assert!(!kept.ready && kept.facts == last.facts);
+        assert!(
+            carry_over(&last, Observed { started_at: Some(Timestamp(9_000)), ..missed }).facts.is_empty()
+        );
+    }
+}
