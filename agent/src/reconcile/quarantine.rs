@@ -1,0 +1,74 @@
+//! Reports what the quarantine holds, and deletes what the plan says. It has its own task, because both can take minutes.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use muster_model::observed::Condition;
+use muster_model::plan::{HostPlan, QUARANTINED_MAX, Quarantined};
+use muster_runtime::simulated;
+use muster_runtime::tasks::TaskGroup;
+
+use crate::reconcile::diff::may_stop;
+use crate::state::shared::Shared;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// By directory. Nothing writes to a directory while it is in the quarantine, so each is measured once.
+type Sizes = BTreeMap<String, u64>;
+
+/// Runs until the group is cancelled. A deletion that is interrupted is completed by the next agent.
+///
+/// # Errors
+/// Never.
+pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
+    let (token, mut sizes) = (group.token(), Sizes::new());
+    while !token.is_cancelled() {
+        let (shared, known) = (Arc::clone(&shared), std::mem::take(&mut sizes));
+        let done = token.run_until_cancelled(simulated::blocking(move || round(&shared, &known))).await;
+        sizes = done.and_then(Result::ok).unwrap_or_default();
+        token.run_until_cancelled(tokio::time::sleep(PERIOD)).await;
+    }
+    Ok(())
+}
+
+fn round(shared: &Shared, known: &Sizes) -> Sizes {
+    let ledger_plan = {
+        let state = shared.state();
+        state.host.ledger.plan.clone().filter(|plan| may_stop(plan, &state.host.ledger))
+    };
+    let (mut found, mut problem) = (shared.volumes.quarantined(&shared.acting_platform()), None);
+    found.retain(|found| match ledger_plan.as_ref().filter(|plan| is_purged(plan, found)) {
+        Some(_) => shared.volumes.purge(found).map_err(|error| problem = Some(error)).is_err(),
+        None => true,
+    });
+    found.truncate(QUARANTINED_MAX);
+    for directory in &mut found {
+        directory.bytes = known.get(&directory.directory()).copied().unwrap_or_default();
+    }
+    report(shared, &found);
+    for directory in found.iter_mut().filter(|it| !known.contains_key(&it.directory())) {
+        directory.bytes = shared.volumes.measure(directory);
+    }
+    report(shared, &found);
+    let problem = problem.or(shared.volumes.clear().err());
+    let condition = problem.map(|text| Condition { code: "quarantine".to_owned(), text });
+    shared.say("quarantine", condition.into_iter().collect());
+    found.iter().map(|it| (it.directory(), it.bytes)).collect()
+}
+
+fn is_purged(plan: &HostPlan, found: &Quarantined) -> bool {
+    let mut heirs = plan.members.iter().filter_map(|member| Some([member.member, member.inherits?]));
+    let is_inherited = !found.foreign && heirs.any(|owners| owners.contains(&found.member));
+    !is_inherited && plan.purge.iter().any(|purge| purge.selects(found))
+}
+
+fn report(shared: &Shared, found: &[Quarantined]) {
+    let mut state = shared.state();
+    if state.facts.quarantine != found {
+        state.facts.quarantine = found.to_vec();
+        drop(state);
+        shared.changed.notify_one();
+    }
+}

@@ -1,0 +1,158 @@
+//! Gives a member the volumes of a retired one, or its own back.
+//!
+//! They come only from the quarantine, where a directory arrives once no container uses it. One rename moves all volumes,
+//! and the markers are corrected afterwards, so that an interrupted attempt can be repeated.
+
+use std::fs;
+use std::path::Path;
+
+use muster_model::ids::MemberId;
+use muster_model::observed::Refusal;
+use muster_model::plan::{HostPlan, MemberPlan};
+
+use super::quarantine::subdirectories;
+use super::{Volumes, read_marker};
+use crate::container::profile::data_dir;
+use crate::storage::volume_check::Marker;
+
+impl Volumes {
+    /// Puts the volumes that a member inherits in place, unless they are there.
+    ///
+    /// # Errors
+    /// Why the member must not be created yet: it would start on empty volumes.
+    pub fn inherit(&self, plan: &HostPlan, member: &MemberPlan) -> Result<(), Refusal> {
+        let Some(from) = member.inherits else { return Ok(()) };
+        let setup = |problem: String| Refusal::Setup { problem };
+        let (id, target) = (member.member, self.of(member.member));
+        if !target.exists() {
+            if self.of(from).exists() {
+                return Err(setup(format!("waiting until member {from} has released its volumes")));
+            }
+            let all = self.quarantined(&plan.platform);
+            let of = |owner: MemberId| all.iter().find(|found| found.member == owner && !found.foreign);
+            let Some(found) = of(id).or_else(|| of(from)) else {
+                // A kept member that never had data may never have had a directory.
+                let found = format!("no kept directory of member {from} for {}", member.slot);
+                return if from == id && !member.has_data {
+                    Ok(())
+                } else {
+                    Err(Refusal::VolumeLost { found })
+                };
+            };
+            let source = self.quarantine.join(found.directory());
+            if found.member != id {
+                is_complete(&source, member)?;
+            }
+            fs::rename(&source, &target)
+                .map_err(|error| setup(format!("cannot move {}: {error}", source.display())))?;
+        }
+        if from == id { Ok(()) } else { self.relabel(plan, member, from).map_err(setup) }
+    }
+
+    /// Makes the member the owner of the volumes that it mounts, and deletes its predecessor's scratch space.
+    fn relabel(&self, plan: &HostPlan, member: &MemberPlan, from: MemberId) -> Result<(), String> {
+        for directory in subdirectories(&self.of(member.member)) {
+            let inherited =
+                read_marker(&directory).filter(|it| it.member == from && it.platform == plan.platform);
+            let Some(old) = inherited else { continue };
+            if member.rendered.volumes.iter().any(|volume| volume.name == old.volume) {
+                let marker =
+                    Marker { slot: member.slot.clone(), member: member.member, system_id: None, ..old };
+                self.write_marker(member.member, &marker.volume, &marker)?;
+            } else {
+                self.condemn(&directory, &format!("{from}-{}", old.volume))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A volume that is missing would be created empty, and a database would be initialized in it.
+fn is_complete(source: &Path, member: &MemberPlan) -> Result<(), Refusal> {
+    let entries = |name: &str| fs::read_dir(data_dir(source, name)).ok();
+    let volumes = &member.rendered.volumes;
+    let empty = volumes
+        .iter()
+        .find(|it| !it.may_be_empty && entries(it.name.as_str()).and_then(|mut all| all.next()).is_none());
+    let absent = volumes.first().filter(|_| volumes.iter().all(|it| entries(it.name.as_str()).is_none()));
+    empty.or(absent).map_or(Ok(()), |volume| {
+        Err(Refusal::VolumeLost {
+            found: format!("no restored data for volume {} of {}", volume.name, member.slot),
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_model::plan::VolumeSpec;
+    use muster_model::time::Timestamp;
+
+    use super::*;
+    use crate::fixtures::name;
+    use crate::storage::volumes::tests::here;
+
+    /// Member 1 has staged `content` and has a scratch volume; member 2 is its successor.
+    fn staged(volumes: &Volumes, plan: &HostPlan, content: Option<&str>) -> MemberPlan {
+        let mut worker = plan.members[0].clone();
+        worker.slot.service = name("db-restore");
+        worker.rendered.volumes.push(VolumeSpec {
+            name: name("work"),
+            path: "/work".to_owned(),
+            may_be_empty: true,
+        });
+        volumes.prepare(plan, &worker, None).unwrap();
+        if let Some(content) = content {
+            fs::write(data_dir(&volumes.of(worker.member), "data").join("rows"), content).unwrap();
+        }
+        MemberPlan { member: MemberId(2), inherits: Some(worker.member), ..plan.members[0].clone() }
+    }
+
+    #[test]
+    fn volumes_are_inherited_only_from_the_quarantine() {
+        let (_dir, volumes, plan) = here();
+        let successor = staged(&volumes, &plan, Some("restored"));
+        assert!(matches!(volumes.inherit(&plan, &successor), Err(Refusal::Setup { .. })));
+        volumes.put_aside(MemberId(1), Timestamp(5)).unwrap();
+        for _ in 0..2 {
+            volumes.inherit(&plan, &successor).unwrap();
+            assert_eq!(volumes.check(&plan, &successor, None).lost, None);
+            assert_eq!(volumes.read_file(successor.member, &name("data"), "rows").unwrap(), "restored");
+        }
+        assert!(!volumes.of(successor.member).join("work").exists());
+        assert_eq!(volumes.quarantined(&plan.platform), []);
+    }
+
+    #[test]
+    fn a_crash_after_the_rename_is_repaired() {
+        let (_dir, volumes, plan) = here();
+        let successor = staged(&volumes, &plan, Some("restored"));
+        fs::rename(volumes.of(MemberId(1)), volumes.of(successor.member)).unwrap();
+        assert!(volumes.check(&plan, &successor, None).lost.is_some());
+        volumes.inherit(&plan, &successor).unwrap();
+        assert_eq!(volumes.check(&plan, &successor, None).lost, None);
+    }
+
+    #[test]
+    fn a_successor_never_gets_an_empty_directory() {
+        let (_dir, volumes, plan) = here();
+        let successor = staged(&volumes, &plan, None);
+        volumes.put_aside(MemberId(1), Timestamp(5)).unwrap();
+        assert!(matches!(volumes.inherit(&plan, &successor), Err(Refusal::VolumeLost { .. })));
+        volumes.purge(&volumes.quarantined(&plan.platform)[0]).unwrap();
+        assert!(matches!(volumes.inherit(&plan, &successor), Err(Refusal::VolumeLost { .. })));
+        assert!(!volumes.of(successor.member).exists());
+    }
+
+    #[test]
+    fn a_kept_member_gets_its_own_directory_back() {
+        let (_dir, volumes, plan) = here();
+        let kept = MemberPlan { has_data: true, inherits: Some(MemberId(1)), ..plan.members[0].clone() };
+        assert!(matches!(volumes.inherit(&plan, &kept), Err(Refusal::VolumeLost { .. })));
+        volumes.prepare(&plan, &plan.members[0], None).unwrap();
+        fs::write(data_dir(&volumes.of(kept.member), "data").join("rows"), "old").unwrap();
+        volumes.put_aside(kept.member, Timestamp(5)).unwrap();
+        volumes.inherit(&plan, &kept).unwrap();
+        assert_eq!(volumes.check(&plan, &kept, None).lost, None);
+        assert_eq!(volumes.read_file(kept.member, &name("data"), "rows").unwrap(), "old");
+    }
+}

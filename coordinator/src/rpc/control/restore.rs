@@ -1,0 +1,151 @@
+//! Restores, and the data that is kept on hosts.
+
+use muster_core::query::kept;
+use muster_core::query::restore::{self, Accepted, Request};
+use muster_core::query::spec_file::Options;
+use muster_core::state::State;
+use muster_core::state::command::{CommandKind, Reply};
+use muster_model::backup::Source;
+use muster_model::view::Diagnostic;
+use muster_proto::control as pb;
+use muster_spec::{Parsed, Places, plain};
+use tonic::{Response, Status};
+
+use super::{Controls, name};
+use crate::rpc::errors;
+use crate::rpc::validate::check;
+
+/// The longest id of a lineage, a backup or kept data, in bytes.
+const ID_LEN_MAX: usize = 128;
+
+impl Controls {
+    pub(super) async fn start_restore(
+        &self,
+        actor: String,
+        request: pb::RestoreRequest,
+    ) -> Result<Response<pb::Started>, Status> {
+        let state = self.read().await?;
+        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+            return Ok(started(&reply, String::new()));
+        }
+        let service = name("service", &request.service)?;
+        if request.empty {
+            let reply = self.propose(actor, request.caller, CommandKind::StartEmpty { service }).await?;
+            return Ok(started(&reply, String::new()));
+        }
+        let as_name = (!request.as_name.is_empty()).then(|| name("as", &request.as_name)).transpose()?;
+        let action = format!("restore {service}");
+        let asked = Request {
+            service,
+            as_name,
+            source: source(&request.source_json)?,
+            confirm_lost: request.confirm_lost,
+        };
+        let accepted = restore::restore(&state, asked, self.now(&state))
+            .map_err(|why| errors::refused(&action, &why))?;
+        self.start_swap(actor, request.caller, &state, accepted).await
+    }
+
+    pub(super) async fn recall(
+        &self,
+        actor: String,
+        request: pb::KeptRequest,
+    ) -> Result<Response<pb::Started>, Status> {
+        let state = self.read().await?;
+        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+            return Ok(started(&reply, String::new()));
+        }
+        let accepted = restore::recall(&state, kept_id(&request.id)?);
+        let accepted = accepted.map_err(|why| errors::refused("bring the data back", &why))?;
+        self.start_swap(actor, request.caller, &state, accepted).await
+    }
+
+    pub(super) async fn discard(
+        &self,
+        actor: String,
+        request: pb::KeptRequest,
+    ) -> Result<Response<pb::Changed>, Status> {
+        let state = self.read().await?;
+        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+            return Ok(Response::new(pb::Changed { index: reply.index.0 }));
+        }
+        let id = kept_id(&request.id)?;
+        let unknown = || Status::not_found(format!("there is no kept data `{id}`; see `muster data ls`"));
+        let what = kept::discard(&state, id).ok_or_else(unknown)?;
+        let reply = self.propose(actor, request.caller, what).await?;
+        Ok(Response::new(pb::Changed { index: reply.index.0 }))
+    }
+
+    /// Validates the spec that the request leads to, and starts its operation.
+    async fn start_swap(
+        &self,
+        actor: String,
+        caller: Option<pb::Caller>,
+        state: &State,
+        accepted: Accepted,
+    ) -> Result<Response<pb::Started>, Status> {
+        let (service, mut advice) = (&accepted.service, String::new());
+        if let Some(spec) = accepted.spec.clone() {
+            let checked =
+                check(Parsed { spec, places: Places::default() }, &Options::default()).map_err(invalid)?;
+            match state.services.get(service) {
+                // A plan would refuse the older version, which is right for the present data but not for the kept one.
+                Some(row) if checked.spec.services.get(service) != Some(&*row.spec) => {
+                    advice =
+                        format!("`{service}` gets its earlier settings back: change your spec file to match");
+                }
+                Some(_) => {}
+                None => {
+                    let (_, plan) = self.plan_of(|_| Ok(checked)).await.map_err(invalid)?;
+                    if let Some(refusal) = plan.refusals.first() {
+                        return Err(Status::failed_precondition(format!(
+                            "{}; {}",
+                            refusal.message, refusal.help
+                        )));
+                    }
+                    advice = format!(
+                        "add `{service}` to your spec file, or remove the service, before the next apply"
+                    );
+                }
+            }
+        }
+        let reply = self.propose(actor, caller, accepted.command(state)).await?;
+        Ok(started(&reply, advice))
+    }
+}
+
+fn started(reply: &Reply, advice: String) -> Response<pb::Started> {
+    Response::new(pb::Started { operation: reply.operation.unwrap_or_default().0, advice })
+}
+
+fn invalid(found: Vec<Diagnostic>) -> Status {
+    errors::mistakes(
+        found.into_iter().map(|it| format!("{}: {}; {}", it.path, it.message, it.help)).collect::<Vec<_>>(),
+    )
+}
+
+/// Ids become paths in the repository and arguments of its tools.
+fn is_id(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    text.len() <= ID_LEN_MAX
+        && text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(is_allowed)
+}
+
+fn kept_id(id: &str) -> Result<&str, Status> {
+    let valid = id.splitn(2, '/').all(is_id);
+    valid
+        .then_some(id)
+        .ok_or_else(|| Status::invalid_argument("id: give one of the ids that `muster data ls` shows"))
+}
+
+fn source(json: &[u8]) -> Result<Source, Status> {
+    let source: Source = serde_json::from_slice(json)
+        .map_err(|error| Status::invalid_argument(format!("source: {}", plain(&error.to_string()))))?;
+    if !is_id(&source.lineage) || !source.backup.as_deref().is_none_or(is_id) {
+        return Err(Status::invalid_argument(
+            "source: give a lineage and a backup as `muster backup ls` shows them",
+        ));
+    }
+    Ok(source)
+}
