@@ -82,6 +82,8 @@ fn rehearsed(upgrade: &MajorUpgradeView) -> String {
 fn upgraded(upgrade: &MajorUpgradeView, operation: &OperationView) -> String {
     let MajorUpgradeView { service, engine, from, to, .. } = upgrade;
     let result = operation.result.clone().unwrap_or_default();
+    let checks = result["checks"].as_array().into_iter().flatten().filter_map(|check| check.as_str());
+    let notes: String = checks.map(|check| format!("  {}\n", clean(check))).collect();
     let way_back = if upgrade.rolling {
         let backup = clean(result["backup"].as_str().unwrap_or_default());
         format!(
@@ -97,6 +99,6 @@ fn upgraded(upgrade: &MajorUpgradeView, operation: &OperationView) -> String {
         )
     };
     format!(
-        "{service} runs {engine} {to}. If your spec file has `version` or `image` for it, replace that with `version: {to}`.\n{way_back}"
+        "{service} runs {engine} {to}.\n{notes}If your spec file has `version` or `image` for it, replace that with `version: {to}`.\n{way_back}"
     )
 }

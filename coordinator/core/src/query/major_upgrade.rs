@@ -72,7 +72,7 @@ fn pause(state: &State, name: &Name, service: &Service, path: &UpgradePath) -> S
 }
 
 /// Says how to continue if the refused change is one between two of Muster's major versions.
-pub(super) fn explain(
+pub(crate) fn explain(
     state: &State,
     (name, service): (&Name, &Service),
     written: &ServiceSpec,

@@ -116,14 +116,19 @@ pub fn stop(turn: &Turn<'_>, primary: MemberId) -> Next {
 /// Waits for the worker, and hands over to the swap.
 pub fn convert(turn: &Turn<'_>, path: &UpgradePath, primary: MemberId) -> Next {
     let host = &member(turn, primary)?.host;
+    // The service is stopped, so this does not wait for the host to return.
+    if !turn.state.hosts.get(host).is_some_and(Host::is_up) {
+        return Err(reason::host_down(&turn.state.host_name(host)));
+    }
     let report = match workers::run(turn, upgrade::first_order(turn.operation) + 1, Some(host)) {
         Progress::Pending(next) => return Ok(next),
         Progress::Failed(error) => return Err(failed("upgrade", &error)),
         Progress::Done(report) => report,
     };
     if turn.operation.result.as_ref().is_none_or(|result| result.get("upgrade_ms").is_none()) {
-        let result = Some(result_with(turn, "upgrade_ms", report.upgrade_ms.unwrap_or_default().into()));
-        return Ok(Some(Advance { result, deadline: None, ..turn.same() }));
+        let mut result = result_with(turn, "upgrade_ms", report.upgrade_ms.unwrap_or_default().into());
+        result["checks"] = report.checks.into();
+        return Ok(Some(Advance { result: Some(result), deadline: None, ..turn.same() }));
     }
     Ok(match swap::stop::family(turn, &[]) {
         ControlFlow::Break(next) => next,

@@ -13,6 +13,7 @@ muster_model::reasons! {
     "upgrade-preparing" fn preparing(primary: &Slot) => "starting the upgrade's container beside {primary}";
     "upgrade-without-primary" fn without_primary(service: &Name) => "`{service}` has no primary";
     "upgrade-primary-changed" fn primary_changed(primary: &Slot) => "{primary} is no longer the primary";
+    "upgrade-host-down" fn host_down(host: &str) => "the primary's host {host} is down";
     "upgrade-pausing" fn pausing() => "stopping the service";
     "upgrade-stopping" fn stopping(member: &Slot) => "stopping {member}";
     "upgrade-converting" fn converting(primary: &Slot) => "upgrading a copy of the data of {primary}";

@@ -1,0 +1,223 @@
+//! Major upgrades under writes, and the way back.
+
+use std::collections::BTreeMap;
+use std::env;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::commands::{self, SOON};
+use super::repository::Repository;
+use crate::clock::{step, wait};
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::all_engines::members::version;
+use crate::scenarios::all_engines::platform::wait_whole;
+use crate::scenarios::install::upgrade as muster_upgrade;
+use crate::specs;
+use crate::writer::{self, Writer, connections_of, judge_losses};
+
+pub const POSTGRES: &[Scenario] = &[Scenario {
+    name: "backup-upgrade-postgres",
+    what: "PostgreSQL 15 from an earlier Muster is upgraded to 17 under writes, with equal checksums, and then goes back",
+    runs: 1,
+    in_ci: false,
+    medians: &[],
+    act: postgres,
+}];
+
+pub const REDIS: &[Scenario] = &[Scenario {
+    name: "backup-upgrade-redis",
+    what: "Redis 7 is upgraded to 8 under writes, and the backup from before is restored as a Redis 7 service",
+    runs: 1,
+    in_ci: false,
+    medians: &[],
+    act: redis,
+}];
+
+const DB: &str = "db";
+const WRITER_PORT: u16 = 9_421;
+const NO_VERIFICATION: &[&str] = &["verify: never"];
+const DATA: &str = r#"
+    CREATE EXTENSION pg_trgm; CREATE EXTENSION hstore;
+    CREATE TABLE customers (id serial PRIMARY KEY, name text COLLATE "de-x-icu" UNIQUE, tags hstore, profile jsonb);
+    INSERT INTO customers (name, tags, profile)
+      SELECT 'Müller ' || md5(n::text), hstore('n', n::text), jsonb_build_object('n', n) FROM generate_series(1, 20000) n;
+    CREATE INDEX ON customers USING gin (name gin_trgm_ops);
+    CREATE TABLE orders (customer int REFERENCES customers, day date, amount numeric, note text) PARTITION BY RANGE (day);
+    CREATE TABLE orders_2025 PARTITION OF orders FOR VALUES FROM ('2025-01-01') TO ('2026-01-01');
+    CREATE TABLE orders_later PARTITION OF orders DEFAULT;
+    INSERT INTO orders SELECT n, date '2025-06-01' + n % 400, n / 7.0, repeat(md5(n::text), n % 200) FROM generate_series(1, 20000) n;"#;
+/// Muster's own tables and the writer's keep changing. The writer's is compared with its write log instead.
+const TABLES: &str = "SELECT oid::regclass FROM pg_class WHERE relkind = 'r' AND oid >= 16384 \
+    AND relnamespace::regnamespace::text <> 'muster' AND relname <> 'muster_drill'";
+
+fn has_earlier_muster() -> bool {
+    env::var_os("MUSTER_EARLIER_BIN_DIR").is_some()
+}
+
+/// A platform of the earlier Muster, if its binaries are there.
+pub fn prepare_postgres(platform: &Platform) -> Result<()> {
+    if has_earlier_muster() { muster_upgrade::boot_earlier(platform) } else { platform.up() }
+}
+
+fn postgres_spec(settings: &str) -> [String; 1] {
+    [format!(
+        "  {DB}: {{ kind: postgres, resources: {{ memory: 512MiB }}, update: {{ soak: 1s }}{settings} }}\n"
+    )]
+}
+
+fn sql(platform: &Platform, database: &str, statement: &str) -> Result<String> {
+    let slot = platform.leader(DB)?.0.slot.to_string();
+    let psql = ["psql", "-h", "/run/postgresql", "-U", "postgres", "-d", database, "-XAtc", statement];
+    Ok(platform.cli.run(&[&["exec", &slot, "--"], psql.as_slice()].concat())?.trim().to_owned())
+}
+
+fn checksums(platform: &Platform) -> Result<BTreeMap<String, String>> {
+    let mut all = BTreeMap::new();
+    for database in sql(platform, "postgres", "SELECT datname FROM pg_database WHERE datallowconn")?.lines() {
+        for table in sql(platform, database, TABLES)?.lines() {
+            let query = format!(
+                "SELECT count(*), md5(string_agg(md5(t::text), '' ORDER BY md5(t::text))) FROM {table} t"
+            );
+            all.insert(format!("{database}.{table}"), sql(platform, database, &query)?);
+        }
+    }
+    Ok(all)
+}
+
+fn runs(platform: &Platform, service: &str, program: &str, series: &str) -> Result<()> {
+    let view = platform.wait_healthy(service, SOON)?;
+    let release = version(platform, &view, program)?;
+    let is_right = release.contains(&format!("{series}.")) && view.version.as_deref() == Some(series);
+    ensure!(is_right, "{service} runs {release}, and its status shows {:?}", view.version);
+    Ok(())
+}
+
+fn upgrade(platform: &Platform, arguments: &[&str]) -> Result<Value> {
+    let mut operation: Value =
+        platform.cli.json(&[&["--yes", "service", "upgrade", DB], arguments].concat())?;
+    Ok(operation["result"].take())
+}
+
+/// Upgrades under writes, and checks that none that was acknowledged is lost.
+fn upgrade_under_writes(platform: &Platform, engine: &str, to: &str) -> Result<Value> {
+    let host = platform.hosts()?.into_iter().next().context("no host")?;
+    let writer = Writer::of(engine, host, "upgrade", &connections_of(platform, DB, "write")?, WRITER_PORT)?;
+    writer.wait_steady()?;
+    let mut result = upgrade(platform, &["--to", to])?;
+    let before = writer.acknowledged()?.len();
+    wait("writes to the new version", SOON, || {
+        ensure!(
+            writer.acknowledged()?.len() as u64 > before as u64 + writer::WRITES_PER_SECOND,
+            "none since the upgrade"
+        );
+        Ok(())
+    })?;
+    let summary = writer.finish()?;
+    judge_losses(&summary, 100)?;
+    result["pause_ms"] = summary["max_gap_ms"].clone();
+    Ok(result)
+}
+
+/// PostgreSQL 15 with data, and with backups. Returns the checksums from before Muster itself was upgraded.
+fn old_postgres(platform: &Platform, repository: &Repository) -> Result<BTreeMap<String, String>> {
+    let settings = if has_earlier_muster() { "" } else { ", version: 15, defaults: 1" };
+    platform.apply(&specs::platform(&platform.settings, &postgres_spec(settings)))?;
+    wait_whole(platform)?;
+    sql(platform, "postgres", "CREATE DATABASE shop")?;
+    sql(platform, "shop", DATA)?;
+    let written = checksums(platform)?;
+    if has_earlier_muster() {
+        muster_upgrade::exchange_all(platform)?;
+    }
+    wait("the secrets are accepted", SOON, || repository.set_secrets(platform))?;
+    let refusal = commands::failure(platform, &["service", "upgrade", DB, "--to", "17"])?;
+    ensure!(refusal.contains("is not backed up"), "{refusal}");
+    repository.apply(platform, NO_VERIFICATION, &postgres_spec(""))?;
+    commands::wait_for(platform, DB, "last")?;
+    wait_whole(platform)?;
+    Ok(written)
+}
+
+fn postgres(platform: &Platform) -> Result<Value> {
+    let repository = Repository::start(platform)?;
+    let before = step("PostgreSQL 15 with data", || old_postgres(platform, &repository))?;
+    ensure!(before.len() == 3, "{before:?}");
+    let plan = |settings: &str| {
+        let path = platform.write_spec(
+            "plan.yaml",
+            &repository.spec(platform, NO_VERIFICATION, &postgres_spec(settings))?,
+        )?;
+        commands::failure(platform, &["plan", &path.to_string_lossy()])
+    };
+    step("a rehearsal changes nothing, and the plan shows its pause", || {
+        let starts = || {
+            Ok::<Vec<_>, anyhow::Error>(
+                platform.service(DB)?.members.iter().map(|it| it.running_since).collect(),
+            )
+        };
+        let started = starts()?;
+        ensure!(
+            upgrade(platform, &["--to", "17", "--rehearse"])?["rehearsal_ms"].as_u64() > Some(0),
+            "it was not timed"
+        );
+        ensure!(starts()? == started, "a member was restarted");
+        let text = plan(", version: 17")?;
+        ensure!(
+            text.contains("muster service upgrade db --to 17") && text.contains("from the last rehearsal"),
+            "{text}"
+        );
+        wait_whole(platform).map(drop)
+    })?;
+    let result =
+        step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, "postgres", "17"))?;
+    step("every table has the same checksum", || {
+        runs(platform, DB, "postgres", "17")?;
+        let after = checksums(platform)?;
+        ensure!(after == before, "{before:?} became {after:?}");
+        let text = plan(", version: 15")?;
+        ensure!(text.contains("write `version: 17`"), "{text}");
+        Ok(())
+    })?;
+    step("the new version is backed up", || {
+        let backup = commands::back_up(platform, DB)?;
+        ensure!(backup["version"] == "17", "{backup}");
+        Ok(())
+    })?;
+    step("the way back returns to the data of the stop", || {
+        sql(platform, "shop", "DELETE FROM orders")?;
+        wait_whole(platform)?;
+        platform.cli.run(&["--yes", "data", "restore", &result["kept"].to_string()])?;
+        runs(platform, DB, "postgres", "15")?;
+        let after = checksums(platform)?;
+        ensure!(after == before, "{before:?} became {after:?}");
+        Ok(())
+    })?;
+    Ok(json!({ "earlier_muster": has_earlier_muster(), "tables": before.len(), "upgrade": result }))
+}
+
+fn redis(platform: &Platform) -> Result<Value> {
+    let repository = Repository::start(platform)?;
+    let service = format!(
+        "  {DB}: {{ kind: redis, version: 7, mode: replicated, network: dbnet, update: {{ soak: 1s }} }}\n"
+    );
+    step("Redis 7 with a backup", || {
+        repository.apply(platform, NO_VERIFICATION, std::slice::from_ref(&service))?;
+        commands::wait_for(platform, DB, "last")?;
+        wait_whole(platform).map(drop)
+    })?;
+    let result =
+        step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, "redis", "8"))?;
+    step("all members run Redis 8, and a rollback is refused", || {
+        runs(platform, DB, "redis-server", "8.0")?;
+        wait_whole(platform)?;
+        commands::failure(platform, &["service", "rollback", DB]).map(drop)
+    })?;
+    step("the backup from before becomes a Redis 7 service", || {
+        let backup = result["backup"].as_str().context("no backup")?;
+        commands::restore(platform, &[DB, "--backup", backup, "--as", "before"])?;
+        runs(platform, "before", "redis-server", "7.0")
+    })?;
+    Ok(result)
+}
