@@ -58,6 +58,13 @@ pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<BackupView>
         problems: Vec::new(),
     };
     view.problems = problems(name, row, &view, now);
+    if row.next.is_none() && policy.schedule.next(now).is_err() {
+        let schedule = policy.schedule.as_str();
+        let text = format!(
+            "{name} has no scheduled backups: cannot evaluate `{schedule}`; install `tzdata` on the coordinators"
+        );
+        view.problems.push(BackupProblem { kind: ProblemKind::Late, text });
+    }
     Some(view)
 }
 

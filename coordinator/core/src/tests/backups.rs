@@ -55,7 +55,7 @@ fn backed_up(service: &str, services: &Value, settings: &Value) -> World {
     world.apply_with_backups(services, settings);
     world.save_backup_keys();
     world.run_until("the first backup", |state| last_id(state, service).is_some());
-    world.rounds(2);
+    world.rounds(8);
     world.run_until("idle", |state| is_idle(state, service) && all_ready(state));
     world
 }
@@ -264,6 +264,24 @@ fn an_app_is_stopped_one_member_at_a_time_and_stays_healthy() {
         (vec![(number, 1), (number, 2)], Some(number.to_string()))
     );
     assert!(is_at(&world.state, APP, "wiki:1", 2));
+}
+
+#[test]
+fn a_routed_member_leaves_the_gateways_before_it_is_stopped() {
+    let routed = app(&json!({ "replicas": 2, "routes": [{ "host": "wiki.example.com", "port": 3000 }] }));
+    let mut world = unverified(APP, &with(routed, &json!({ "edge": { "kind": "gateway" } })));
+    world.start_backup(APP, OrderState::AwaitingStop);
+    let withdrawn = |state: &State| members(state, APP)[0].drain.and_then(|drain| drain.withdrawn);
+    world.run_until("it gets no requests", |state| withdrawn(state).is_some());
+    let since = withdrawn(&world.state).unwrap();
+    world.run_until("it is stopped", |state| !members(state, APP)[0].started);
+    assert!(world.state.at.since(since) >= Millis::seconds(5));
+    world.finish_backup(APP);
+    assert!(
+        members(&world.state, APP)
+            .iter()
+            .all(|member| member.drain.is_none() && serves(&world.state, member))
+    );
 }
 
 #[test]

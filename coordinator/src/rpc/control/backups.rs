@@ -55,12 +55,12 @@ fn command(state: &State, request: &pb::RequestBackupRequest) -> Result<CommandK
             format!("`{service}` is being restored; see `muster status {service}`"),
         ));
     }
+    if row.stopped {
+        let text = format!("`{service}` is stopped; start it with `muster service start {service}`");
+        return Err(refused_as("service-stopped", text));
+    }
     let change = match request.verify {
         true => verification(state, &service, &policy.repository, request)?,
-        false if row.stopped => {
-            let text = format!("`{service}` is stopped; start it with `muster service start {service}`");
-            return Err(refused_as("service-stopped", text));
-        }
         false => BackupChange::Request { full: request.full },
     };
     Ok(CommandKind::RequestBackup { service, change })

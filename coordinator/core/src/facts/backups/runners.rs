@@ -54,7 +54,7 @@ pub fn in_slot(state: &State, name: &Name, slot: u32, is_local: bool) -> Result<
     let sidecar = child(state, name, BACKUP_ROLE).and_then(|child| state.members_of(child).remove(&slot));
     let is_beside = |sidecar: &Member| subject.is_none_or(|(_, member)| member.host == sidecar.host);
     let Some((member, row)) =
-        sidecar.filter(|(_, row)| works(row) && is_beside(row) && report(row).is_some())
+        sidecar.filter(|(_, row)| serves(state, row) && is_beside(row) && report(row).is_some())
     else {
         let seen = sidecar.and_then(|(_, row)| row.observed.as_ref()).filter(|seen| !seen.detail.is_empty());
         let detail = seen.map(|seen| format!(": {}", seen.detail)).unwrap_or_default();

@@ -60,7 +60,7 @@ impl Backups<'_> {
 
     /// Why the order cannot continue where it is.
     fn disruption(&self, run: &BackupRun) -> Option<Reason> {
-        if self.state.services.get(self.name)?.stopped {
+        if self.is_stopped() {
             return Some(reason::service_stopped(self.name));
         }
         if restore::is_unavailable(self.state, self.name) {

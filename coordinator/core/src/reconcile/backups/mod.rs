@@ -139,6 +139,10 @@ impl<'a> Backups<'a> {
         recorded.mark != mark && (recorded.mark.is_empty() || self.now.since(recorded.at) >= PROGRESS_PERIOD)
     }
 
+    fn is_stopped(&self) -> bool {
+        self.state.services.get(self.name).is_some_and(|service| service.stopped)
+    }
+
     fn see_logs(&self, role: &str) -> String {
         format!("see `muster logs {}-{role}`", self.name)
     }

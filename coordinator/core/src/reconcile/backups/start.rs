@@ -95,7 +95,7 @@ impl Backups<'_> {
 
     /// The container that can start a backup now, or why none can.
     pub(super) fn runner(&self) -> Result<Runner, Reason> {
-        if self.state.services.get(self.name).is_some_and(|service| service.stopped) {
+        if self.is_stopped() {
             return Err(reason::service_stopped(self.name));
         }
         if writable_lineage(self.state, self.name).is_none() {

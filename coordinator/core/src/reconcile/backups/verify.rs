@@ -22,14 +22,15 @@ const MISSING: &str = "missing";
 impl Backups<'_> {
     pub(super) fn schedule_verification(&self) -> Option<Vec<Act>> {
         let request = BackupChange::RequestVerification { backup: None, awaited: false };
+        let schedule = self.policy.verify.as_ref().filter(|_| !self.is_stopped());
         let is_idle = self.row.verify_request.is_none() && self.row.verify_run.is_none();
-        if let Some((is_due, next)) = self.tick(self.policy.verify.as_ref(), self.row.next_verify.as_ref()) {
+        if let Some((is_due, next)) = self.tick(schedule, self.row.next_verify.as_ref()) {
             let due = (is_due && is_idle && self.newest().is_some()).then_some(request);
             return Some(
                 due.into_iter().chain([BackupChange::ScheduleVerification(next)]).map(Act::Backup).collect(),
             );
         }
-        (is_idle && self.policy.verify.is_some() && self.is_unproven()).then(|| only(request))
+        (is_idle && schedule.is_some() && self.is_unproven()).then(|| only(request))
     }
 
     /// Whether the newest backup is verified outside the schedule: its lineage has none that passed, or the last one failed.
@@ -50,6 +51,9 @@ impl Backups<'_> {
     }
 
     pub(super) fn verify(&self) -> Option<Vec<Act>> {
+        if self.is_stopped() && (self.row.verify_run.is_some() || self.row.verify_request.is_some()) {
+            return Some(only(BackupChange::CancelVerification));
+        }
         if let Some(run) = &self.row.verify_run {
             return self.follow_verification(run).map(only);
         }
