@@ -35,6 +35,24 @@ pub const REDIS: &[Scenario] = &[Scenario {
     act: redis,
 }];
 
+pub const MARIADB: &[Scenario] = &[Scenario {
+    name: "backup-upgrade-mariadb",
+    what: "MariaDB 10.11 is upgraded to 11.8 under writes, and then goes back",
+    runs: 1,
+    in_ci: false,
+    medians: &[],
+    act: |platform| there_and_back(platform, "mariadb", "mariadbd", ["10.11", "11.8"]),
+}];
+
+pub const PREVIEW: &[Scenario] = &[Scenario {
+    name: "backup-upgrade-preview",
+    what: "PostgreSQL 17 is upgraded to 18 under writes, and then goes back",
+    runs: 1,
+    in_ci: false,
+    medians: &[],
+    act: |platform| there_and_back(platform, "postgres", "postgres", ["17", "18"]),
+}];
+
 const DB: &str = "db";
 const WRITER_PORT: u16 = 9_421;
 const NO_VERIFICATION: &[&str] = &["verify: never"];
@@ -197,16 +215,36 @@ fn postgres(platform: &Platform) -> Result<Value> {
     Ok(json!({ "earlier_muster": has_earlier_muster(), "tables": before.len(), "upgrade": result }))
 }
 
-fn redis(platform: &Platform) -> Result<Value> {
-    let repository = Repository::start(platform)?;
-    let service = format!(
-        "  {DB}: {{ kind: redis, version: 7, mode: replicated, network: dbnet, update: {{ soak: 1s }} }}\n"
-    );
-    step("Redis 7 with a backup", || {
+fn create(platform: &Platform, repository: &Repository, settings: &str) -> Result<()> {
+    let service = format!("  {DB}: {{ {settings}, update: {{ soak: 1s }} }}\n");
+    step("the old version, with a backup", || {
         repository.apply(platform, NO_VERIFICATION, std::slice::from_ref(&service))?;
         commands::wait_for(platform, DB, "last")?;
         wait_whole(platform).map(drop)
+    })
+}
+
+fn there_and_back(platform: &Platform, kind: &str, program: &str, [from, to]: [&str; 2]) -> Result<Value> {
+    let repository = Repository::start(platform)?;
+    create(
+        platform,
+        &repository,
+        &format!("kind: {kind}, version: \"{from}\", resources: {{ memory: 512MiB }}"),
+    )?;
+    let result =
+        step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, kind, to))?;
+    step("all members run the new version", || runs(platform, DB, program, to))?;
+    step("the way back", || {
+        wait_whole(platform)?;
+        platform.cli.run(&["--yes", "data", "restore", &result["kept"].to_string()])?;
+        runs(platform, DB, program, from)
     })?;
+    Ok(result)
+}
+
+fn redis(platform: &Platform) -> Result<Value> {
+    let repository = Repository::start(platform)?;
+    create(platform, &repository, "kind: redis, version: 7, mode: replicated, network: dbnet")?;
     let result =
         step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, "redis", "8"))?;
     step("all members run Redis 8, and a rollback is refused", || {
