@@ -4,7 +4,7 @@ from pathlib import Path
 
 from ..config import Config, Json, Location
 from ..driver import Driver, Inventory, Result, Run
-from . import backup, stage
+from . import backup, stage, upgrade
 from .archiver import Archiver
 from .catalog import Catalog
 from .pgbackrest import PgBackRest
@@ -32,7 +32,11 @@ class Postgres(Driver):
         return backup.take(run, self.volume, PgBackRest(self.destination(run)))
 
     def stage(self, run: Run) -> Result:
-        return stage.restore(self.config, run, PgBackRest(self.origin(run)))
+        staged = stage.restore(self.config, run, PgBackRest(self.origin(run)))
+        return upgrade.rehearse(self.config, run, staged) if run.work.get("upgrade_to") else staged
+
+    def upgrade(self, run: Run) -> Result:
+        return upgrade.upgrade(self.config, run)
 
     @staticmethod
     def inventory(location: Location) -> Inventory:

@@ -1,0 +1,174 @@
+"""PostgreSQL members with their backup containers. The tests do Patroni's work, so that they control each failover."""
+import contextlib
+import socket
+import threading
+import time
+import uuid
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from lab import BUCKET, ENDPOINT, LINEAGE, Lab, backup_work, docker, free_port, now_ms, source, stage_work, wait
+
+KIND = Path(__file__).resolve().parents[2] / "coordinator/core/src/kinds/postgres"
+UID = 5432
+SETTINGS = """
+listen_addresses = ''
+archive_mode = on
+archive_command = '/bin/sh /muster/pgbackrest-spool.sh %p %f'
+wal_keep_size = 128MB
+max_wal_size = 64MB
+min_wal_size = 32MB
+shared_buffers = 16MB
+wal_retrieve_retry_interval = 200ms
+"""
+TABLES = """CREATE TABLE ledger (entry text); CREATE INDEX ON ledger (entry);
+CREATE SCHEMA muster; CREATE TABLE muster.heartbeat AS SELECT now() AS at;"""
+
+
+class Link:
+    """Forwards a port to the repository, unless it is cut."""
+
+    def __init__(self):
+        self.port, self.sockets = free_port(), []
+        self.restore()
+
+    def restore(self):
+        listener = socket.create_server(("127.0.0.1", self.port))
+        self.sockets.append(listener)
+        threading.Thread(target=self._accept, args=(listener,), daemon=True).start()
+
+    def cut(self):
+        while self.sockets:
+            with self.sockets.pop() as one, contextlib.suppress(OSError):
+                one.shutdown(socket.SHUT_RDWR)
+
+    def _accept(self, listener):
+        with contextlib.suppress(OSError):
+            while True:
+                ends = [listener.accept()[0], socket.create_connection(("127.0.0.1", urlsplit(ENDPOINT).port))]
+                self.sockets += ends
+                for pair in (ends, ends[::-1]):
+                    threading.Thread(target=self._copy, args=pair, daemon=True).start()
+
+    @staticmethod
+    def _copy(origin, target):
+        with contextlib.suppress(OSError):
+            while data := origin.recv(1 << 16):
+                target.sendall(data)
+            target.shutdown(socket.SHUT_WR)
+
+
+class Member:
+    """A container for a server, and its sidecar."""
+
+    def __init__(self, lab, volume, lineage=LINEAGE):
+        self.lab, self.volume, self.link, self.lineage = lab, volume, Link(), lineage
+        lab.addCleanup(self.link.cut)
+        self.socket = f"/sockets/{uuid.uuid4().hex[:6]}"
+        self.name = lab.start(lab.recipe, UID, {"/data": volume, "/muster:ro": KIND, "/sockets": lab.sockets}, "sleep", "infinity")
+        repository = {"endpoint": f"https://{urlsplit(ENDPOINT).hostname}:{self.link.port}", "bucket": BUCKET, "path": lab.path,
+                      "region": "us-east-1", "ca_file": "/muster/repository-ca.pem"}
+        self.sidecar = lab.container(lab.recipe, "postgres", uid=UID, mounts={"/data": volume}, volumes={"data": "/data"}, repository=repository)
+        self.sidecar.assign(lineage=lineage)
+
+    def shell(self, script, text=None):
+        return docker("exec", "-i", "--env=PGDATA=/data/pgdata", "--env=PGHOST=/data", self.name, "sh", "-ec", script, text=text).strip()
+
+    def sql(self, statements):
+        return self.shell("psql -XAtq -v ON_ERROR_STOP=1", statements)
+
+    def start(self):
+        self.shell(f"cat >>$PGDATA/postgresql.conf; mkdir -p {self.socket}; pg_ctl start -l /tmp/log -o '-k /data,{self.socket}'", SETTINGS)
+        return self
+
+    def clone(self, primary):
+        self.shell(f"pg_basebackup -h {primary.socket} -D $PGDATA -R -c fast")
+        return self.start()
+
+    def follow(self, primary):
+        self.sql(f"ALTER SYSTEM SET primary_conninfo = 'host={primary.socket}'; SELECT pg_reload_conf()")
+
+    def catch_up(self, primary):
+        end = primary.sql("SELECT pg_current_wal_flush_lsn()")
+        wait("the standby", lambda: self.sql(f"SELECT pg_last_wal_replay_lsn() >= '{end}'") == "t")
+
+    def kill(self):
+        """As if its host had lost power."""
+        docker("kill", self.name, self.sidecar.name)
+
+    def write(self, entry, switch=False):
+        """Returns an instant after this write and before the next."""
+        self.sql(f"INSERT INTO ledger VALUES ('{entry}'); UPDATE muster.heartbeat SET at = now();" + switch * "SELECT pg_switch_wal()")
+        instant = now_ms()
+        time.sleep(0.005)
+        return instant
+
+    def write_segments(self, count):
+        """Full segments, which a sparse file does not shrink."""
+        self.sql(count * "SELECT pg_logical_emit_message(true, 'test', repeat('x', 16000000)); SELECT pg_switch_wal(); CHECKPOINT;")
+
+    def archive(self, what, check):
+        def reached():
+            report = self.sidecar.report()["archive"]
+            assert report and check(report), f"{report}\n{self.sidecar.logs()}"
+            return report
+        return wait(what, reached, 90)
+
+    def drain(self):
+        """Archives everything that was written."""
+        self.sql("SELECT pg_current_xact_id(); SELECT pg_switch_wal()")
+        waiting = "find /data/pgdata/pg_wal/archive_status -name '*.ready'; find /data/spool -name '0*'"
+        wait("an empty spool", lambda: self.shell(waiting) == "", 90)
+
+    def back_up(self, **work):
+        """Returns when the backup's window has begun."""
+        backup = self.sidecar.order(backup_work(**work), lineage=self.lineage)["backup"]
+        time.sleep(max(0, backup["finished"] - now_ms()) / 1000)
+        return backup
+
+
+class PostgresLab(Lab):
+    version = "17"
+
+    def setUp(self):
+        super().setUp()
+        self.recipe, self.sockets = f"backup-postgres-{self.version}", self.directory(UID)
+
+    def volume(self, size="2g"):
+        name = f"{self.path}-{uuid.uuid4().hex[:6]}"
+        docker("volume", "create", "--opt=type=tmpfs", "--opt=device=tmpfs", f"--opt=o=size={size},uid={UID},gid={UID},mode=700", name)
+        self.addCleanup(docker, "volume", "rm", name, check=False)
+        return name
+
+    def primary(self, size="2g"):
+        member = Member(self, self.volume(size))
+        member.shell("initdb --data-checksums --no-sync -E UTF8")
+        member.start().sql(TABLES)
+        return member
+
+    def standby(self, primary):
+        return Member(self, self.volume()).clone(primary)
+
+    def worker(self, size="2g", **config):
+        volume = self.volume(size)
+        config = {"volumes": {"data": "/data"}, "engine": {"version": self.version}, **config}
+        worker = self.container(self.recipe, "postgres", "restore", UID, {"/data": volume}, **config)
+        worker.volume = volume
+        return worker
+
+    def restored(self, worker, *target, thorough=False, assignment=None, **origin):
+        """Stages a restore, and returns the ledger's entries."""
+        worker.staged = worker.order(stage_work(source(*target, **origin), thorough), **assignment or {})
+        script = """export PGDATA=/data/pgdata; pg_ctl start -s -l /tmp/log -o "-k /tmp -h '' -c archive_mode=off"
+                    psql -XAt -h /tmp -c 'SELECT entry FROM ledger ORDER BY 1'; pg_ctl stop -s"""
+        return worker.exec("sh", "-ec", script).split()
+
+    def refused(self, worker, *target, **origin):
+        return worker.order(stage_work(source(*target, **origin)), expect="failed")["error"]["code"]
+
+    def inventory(self):
+        if not hasattr(self, "reader"):
+            self.reader = self.platform()
+        lineage = self.reader.command("list", "db")["lineages"][-1]
+        self.assertIsNone(lineage["error"])
+        return lineage
