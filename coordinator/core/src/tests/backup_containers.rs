@@ -225,3 +225,11 @@ fn backups_wait_for_the_upgrade_of_all_coordinators() {
     let refusals = plan_of(&world, &spec(&world, REPOSITORY, WIKI)).refusals;
     assert_eq!(Vec::from_iter(refusals.iter().map(|refusal| refusal.path.as_str())), ["backup"]);
 }
+
+#[test]
+fn no_command_changes_the_image_that_has_the_passphrase() {
+    let present = spec(&World::for_apps(1), REPOSITORY, WIKI);
+    let update = |service: &str| spec_file::with_setting(&present, &name(service), "image", "other:1".into());
+    assert!(update(BACKUP_SERVICE).is_err());
+    assert!(update("wiki").unwrap().spec.services[&name("wiki")].is_backed_up());
+}
