@@ -1,0 +1,215 @@
+//! All hosts are destroyed, and `muster recover` brings the platform back on a new one from the repository alone.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::commands::{self, SOON};
+use super::repository::Repository;
+use crate::cli::Cli;
+use crate::clock::{step, wait};
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::gateway::https::{Client, self_signed};
+use crate::scenarios::install::provision::{collect_binaries, empty_testbed, load};
+
+pub const SCENARIOS: &[Scenario] = &[Scenario {
+    name: "backup-recover",
+    what: "all hosts are destroyed; on a new one, an HTTPS app comes back with its certificate, secret, volume and database",
+    runs: 1,
+    in_ci: false,
+    medians: &[],
+    act: run,
+}];
+
+const IMAGES: [&str; 6] = ["backup", "backup-postgres-17", "busybox", "etcd", "postgres-17", "traefik"];
+const SECRETS: &str = "secrets: { token: { generate: 16 }, own: { external: true } }\n";
+const SERVICES: &str = r#"  db:
+    kind: postgres
+    version: 17
+    mode: single
+    resources: { memory: 512MiB }
+  shop:
+    kind: app
+    image: muster/busybox:1.35
+    command: [sh, -c, "touch /data/alive; ln -sf /run/secrets/token /data/token; exec httpd -f -p 8080 -h /data"]
+    networks: [proxy]
+    volumes: ["data:/data"]
+    secrets: [token]
+    ports: [{ port: 8080, audience: network }]
+    probe: { http: { port: 8080, path: /alive }, every: 1s, timeout: 1s }
+    stop: { timeout: 1s }
+    routes: [{ host: shop.example.test, certificate: { secret: own } }]
+"#;
+const ROWS: &str = "select count(*), md5(string_agg(note, ',' order by id)) from orders";
+
+/// What clients see: the certificate, the volume's file, the secret, and the database's rows.
+fn observe(platform: &Platform, client: &Client, gateway: &Host) -> Result<[String; 4]> {
+    wait("the app and the database", SOON, || {
+        let get = |path: &str| {
+            client.expect(200, gateway.address(), &format!("https://shop.example.test/{path}"), &[])
+        };
+        let (page, token) = (get("page")?, get("token")?);
+        let seen = [page.certificate, page.body, token.body, sql(platform, ROWS)?];
+        ensure!(seen.iter().all(|text| !text.is_empty()), "{seen:?}");
+        Ok(seen)
+    })
+}
+
+fn sql(platform: &Platform, statement: &str) -> Result<String> {
+    platform.cli.run(&[
+        "exec",
+        "db/1",
+        "--",
+        "psql",
+        "-U",
+        "postgres",
+        "-h",
+        "/run/postgresql",
+        "-Atc",
+        statement,
+    ])
+}
+
+/// Applies the spec and writes the data. Returns a client that trusts the route's certificate.
+fn set_up(platform: &Platform, repository: &Repository, gateway: &Host) -> Result<Client> {
+    let (key, certificate) = self_signed(&repository.file("own"), "DNS:shop.example.test")?;
+    let both =
+        platform.write_spec("secret", &(fs::read_to_string(&certificate)? + &fs::read_to_string(key)?))?;
+    platform.cli.run(&["--yes", "secret", "set", "own", "--from-file", &both.to_string_lossy()])?;
+    repository.set_secrets(platform)?;
+    let edge = format!(
+        "  edge:\n    kind: gateway\n    place: {{ hosts: [{}] }}\n    drain: {{ delay: 0s, timeout: 1s }}\n",
+        gateway.name()
+    );
+    platform
+        .apply(&(repository.spec(platform, &["verify: never"], &[SERVICES.to_owned(), edge])? + SECRETS))?;
+    for service in ["db", "shop"] {
+        commands::wait_for(platform, service, "last")?;
+        platform.wait_healthy(service, SOON)?;
+    }
+    sql(
+        platform,
+        "create table orders as select id, md5(random()::text) as note from generate_series(1, 1000) id",
+    )?;
+    platform.cli.run(&[
+        "exec",
+        "shop/1",
+        "--",
+        "sh",
+        "-c",
+        "head -c 3000 /dev/urandom | base64 >/data/page",
+    ])?;
+    Ok(Client::new(&certificate))
+}
+
+/// Destroys all hosts and the operator's context. Returns a platform with one empty host.
+fn start_over(platform: &Platform, repository: &mut Repository) -> Result<Platform> {
+    // Its address goes away with the hosts' network.
+    repository.stop();
+    let testbed = empty_testbed(platform)?;
+    testbed.up(1)?;
+    repository.resume()?;
+    // A host has no route to the package mirrors, so it cannot build them.
+    load(&testbed, &IMAGES)?;
+    // The CLI installs the binaries that are beside its own file, not beside a link to it.
+    let muster = collect_binaries(&testbed)?.join("muster");
+    fs::remove_file(&muster)?;
+    fs::copy(testbed.config().bin_dir.join("muster"), &muster)?;
+    let context = testbed.config().dir.join("operator.context.json");
+    ensure!(!context.exists(), "the lost platform's context is still there");
+    Ok(Platform { settings: platform.settings.clone(), cli: Cli::new(&muster, &context), testbed })
+}
+
+fn command(platform: &Platform, repository: &Repository, host: &Host, passphrase: &Path) -> Vec<String> {
+    let file = |option: &str, path: &Path| format!("--{option}={}", path.display());
+    vec![
+        "--yes".to_owned(),
+        "recover".to_owned(),
+        "--read-on-server".to_owned(),
+        format!("--repository={}", repository.url()),
+        file("ca-file", &repository.file("ca.pem")),
+        file("access-key-file", &repository.file("access-key")),
+        file("secret-key-file", &repository.file("secret-key")),
+        file("passphrase-file", passphrase),
+        file("ssh-config", &platform.testbed.ssh().config_file()),
+        format!("root@{},name={}", host.address(), host.name()),
+    ]
+}
+
+fn words(command: &[String]) -> Vec<&str> {
+    command.iter().map(String::as_str).collect()
+}
+
+/// Kills the command when its progress shows `text`.
+fn interrupt(platform: &Platform, command: &[&str], text: &str) -> Result<()> {
+    let mut child = platform.cli.command(command).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    let lines = BufReader::new(child.stderr.take().context("no output")?).lines().map_while(Result::ok);
+    let mut progress = Vec::new();
+    let reached = lines.inspect(|line| progress.push(line.clone())).any(|line| line.contains(text));
+    child.kill()?;
+    child.wait()?;
+    ensure!(reached, "the command ended before `{text}`:\n{}", progress.join("\n"));
+    Ok(())
+}
+
+fn run(lost: &Platform) -> Result<Value> {
+    let mut repository = Repository::start(lost)?;
+    let gateway = lost.hosts()?.into_iter().next().context("no host")?;
+    let client = step("a database, and an app behind HTTPS", || set_up(lost, &repository, &gateway))?;
+    let before = observe(lost, &client, &gateway)?;
+    let backup = step("back up everything", || {
+        lost.cli.run(&["backup", "run"])?;
+        commands::wait_for(lost, "db", "last")
+    })?;
+    let old_ca = lost.cli.run(&["ca"])?;
+
+    let platform = &step("all hosts are destroyed", || start_over(lost, &mut repository))?;
+    let host = &platform.hosts()?.into_iter().next().context("no host")?;
+    step("a wrong passphrase changes nothing", || {
+        let (objects, wrong) =
+            (repository.objects("platform")?, platform.write_spec("wrong", "not the passphrase")?);
+        let text = commands::failure(platform, &words(&command(platform, &repository, host, &wrong))[1..])?;
+        ensure!(text.contains("the passphrase does not open"), "{text}");
+        ensure!(
+            !host.exec(&["test", "-e", "/usr/local/lib/muster/muster-agent"])?.success(),
+            "the host was changed"
+        );
+        ensure!(repository.objects("platform")? == objects, "the repository was changed");
+        Ok(())
+    })?;
+
+    let recover = command(platform, &repository, host, &repository.file("passphrase"));
+    let (recover, start) = (words(&recover), Instant::now());
+    step("the recovery is killed twice", || {
+        ["Applying the spec", "Restoring db"].iter().try_for_each(|text| interrupt(platform, &recover, text))
+    })?;
+    let report: Value = step("the same command completes it", || platform.cli.json(&recover))?;
+    let recover_s = start.elapsed().as_secs_f64();
+    step("the certificate, the volume, the secret and the rows are the same", || {
+        let shop = &report["services"]["shop"];
+        ensure!(shop["result"] == "done" && shop["time"].is_u64(), "{report}");
+        let after = observe(platform, &client, host)?;
+        ensure!(after == before, "before: {before:?}\nafter: {after:?}");
+        ensure!(platform.cli.run(&["ca"])? != old_ca, "the CA's key must not be in a snapshot");
+        Ok(())
+    })?;
+    step("backups continue in a new lineage", || {
+        let next = commands::back_up(platform, "db")?;
+        ensure!(next["lineage"].is_string() && next["lineage"] != backup["lineage"], "{backup}, {next}");
+        Ok(())
+    })?;
+    step("a repeated recovery restores nothing", || {
+        sql(platform, "delete from orders where id > 1")?;
+        platform.cli.run(&recover)?;
+        ensure!(sql(platform, ROWS)?.starts_with("1|"), "the database was restored again");
+        Ok(())
+    })?;
+    Ok(json!({ "recover_s": recover_s }))
+}
