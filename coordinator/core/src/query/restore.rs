@@ -108,8 +108,8 @@ pub fn restore(state: &State, request: Request, now: Timestamp) -> Result<Accept
     if let Some(taken) = as_name.as_ref().filter(|name| state.services.contains_key(*name)) {
         return Err(name_taken(taken));
     }
-    let is_copy = as_name.as_ref().is_some_and(|name| *name != source.service);
     let service = as_name.unwrap_or(service);
+    let is_copy = service != source.service;
     let worker = Name::new(format!("{service}-{RESTORE_ROLE}")).map_err(|_| name_too_long(&service))?;
     if platform.services.contains_key(&worker) {
         return Err(worker_name_taken(&worker));

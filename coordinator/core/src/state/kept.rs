@@ -36,7 +36,9 @@ impl State {
     #[must_use]
     pub fn stores_data(&self, name: &Name) -> bool {
         let has_volumes = |member: &Member| {
-            member.has_data || member.rendering.as_ref().is_some_and(|it| !it.rendered.volumes.is_empty())
+            member.has_data
+                || member.inherits.is_some()
+                || member.rendering.as_ref().is_some_and(|it| !it.rendered.volumes.is_empty())
         };
         self.services.get(name).is_some_and(|row| row.spec.kind.as_str() != KIND)
             && self.members.of(name).any(|(_, member)| member.is_planned() && has_volumes(member))

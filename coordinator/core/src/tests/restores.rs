@@ -172,7 +172,9 @@ fn a_member_on_a_silent_host_is_replaced_only_after_confirmation() {
 
     world.must(CommandKind::DiscardKept { set: id });
     world.up(number, "boot-2");
-    world.lead();
+    for _ in 0..4 {
+        world.lead();
+    }
     let plan = published(&world.state, &host_id(number)).unwrap();
     assert!(plan.discard.contains(&old) && plan.purge == [Purge { member: old, since: None }]);
 }

@@ -10,8 +10,9 @@ use muster_model::view::KeptReason;
 
 use super::{is_replaced, reason};
 use crate::apply::apply;
-use crate::facts::{brake, placed_layout, policy_of};
-use crate::placement::scheduler::{Choice, choose, not_allowed};
+use crate::facts::{backups, brake, placed_layout, policy_of, restore};
+use crate::model::backup::RESTORE_ROLE;
+use crate::placement::scheduler::{Choice, Exclusion, choose, not_allowed};
 use crate::reconcile::members::place::fill;
 use crate::state::command::{Act, Command, CommandKind, LogMeta};
 use crate::state::{ChildOrder, State, SwapChange};
@@ -24,8 +25,7 @@ pub fn try_on(copy: &mut State, service: &Name, acts: Vec<Act>) -> Result<(), St
 }
 
 /// The state as it is after a swap, before the first new member is placed.
-#[must_use]
-pub fn vacated(state: &State, root: &Name, spec: Option<&Arc<ServiceSpec>>) -> State {
+fn vacated(state: &State, root: &Name, spec: Option<&Arc<ServiceSpec>>) -> State {
     let mut copy = state.clone();
     // The kept set reserves the present addresses. Both attempts fail only if the service does not exist.
     let keep = SwapChange::Keep { set: u64::MAX, reason: KeptReason::Restore };
@@ -40,6 +40,17 @@ pub fn vacated(state: &State, root: &Name, spec: Option<&Arc<ServiceSpec>>) -> S
     copy
 }
 
+/// The same, with a member on the host of each worker whose volumes are going to be inherited.
+fn with_successors(state: &State, root: &Name, spec: Option<&Arc<ServiceSpec>>) -> Result<State, String> {
+    let mut copy = vacated(state, root, spec);
+    let worker = backups::child(state, root, RESTORE_ROLE).filter(|_| !restore::is_loaded(state, root));
+    for (slot, (_, member)) in worker.map(|name| state.members_of(name)).unwrap_or_default() {
+        let successor = place(&copy, root, slot, Some(&member.host))?;
+        try_on(&mut copy, root, vec![successor])?;
+    }
+    Ok(copy)
+}
+
 /// Whether every member that the service needs in order to start can be placed again.
 pub fn check(
     state: &State,
@@ -50,7 +61,7 @@ pub fn check(
     if let Some(hold) = brake(state) {
         return Err(reason::no_capacity(root, &hold));
     }
-    let mut copy = vacated(state, root, spec);
+    let mut copy = with_successors(state, root, spec).map_err(|why| reason::no_capacity(root, &why))?;
     let needed = state.family(root).filter(|(_, row)| {
         let starts_first = row.parent.as_ref().is_none_or(|parent| parent.order == ChildOrder::BeforeOwner);
         starts_first && row.removing.is_none() && !policy_of(row).auxiliary
@@ -81,9 +92,11 @@ fn choose_among(state: &State, name: &Name, slot: u32, hosts: &[&HostId]) -> Res
         }
         Arc::make_mut(&mut row.spec).place.hosts = allowed;
     }
-    // Without the other hosts, the message names only those that were eligible.
-    copy.hosts.retain(|id, _| hosts.contains(&id) || state.members.of(name).any(|(_, it)| it.host == *id));
-    choose(&copy, name, &layout, slot).map_err(|why| why.to_string())
+    choose(&copy, name, &layout, slot).map_err(|mut why| {
+        // That list is not the operator's.
+        why.refused.remove(&Exclusion::NotListed);
+        why.to_string()
+    })
 }
 
 fn placing(slot: u32, member: MemberId, choice: Choice) -> Act {
@@ -100,12 +113,7 @@ pub fn place(state: &State, name: &Name, slot: u32, host: Option<&HostId>) -> Re
 /// Places a worker on a host that can also take the member that will inherit its volumes.
 pub fn place_for_successor(state: &State, worker: &Name, slot: u32) -> Result<Act, String> {
     let owner = state.root(worker);
-    let mut after = vacated(state, owner, None);
-    for (other, (_, member)) in state.members_of(worker) {
-        if let Ok(successor) = place(&after, owner, other, Some(&member.host)) {
-            try_on(&mut after, owner, vec![successor])?;
-        }
-    }
+    let after = with_successors(state, owner, None)?;
     let mut hosts: Vec<&HostId> = state.hosts.keys().collect();
     let mut refused = None;
     loop {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use muster_model::backup::BackupError;
 use muster_model::ids::{HostId, Name};
 use muster_model::reason::{Reason, Signal};
-use muster_model::time::Millis;
+use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{KeptReason, RestoreResult};
 use serde_json::json;
 
@@ -102,7 +102,9 @@ pub fn next(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
         return in_procedure(turn, step);
     }
     let is_paused = operation.needs_operator.is_some();
-    let next = advance(turn, step).filter(|next| !is_paused || moves_on(next));
+    // A step that sets a deadline is still waiting for the same thing; one that reports progress sets none.
+    let resumes = |next: &Advance| moves_on(next) || next.deadline.is_none();
+    let next = advance(turn, step).filter(|next| !is_paused || resumes(next));
     if next.as_ref().is_some_and(moves_on) { next } else { procedure::interlude(turn).or(next) }
 }
 
@@ -129,11 +131,11 @@ fn to(turn: &Turn<'_>, step: SwapStep, status: Reason) -> Advance {
 fn advance(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
     match step {
         SwapStep::Stage { .. } => stage(turn, step),
-        SwapStep::Stop { lost } => stop(turn, step, lost),
+        SwapStep::Stop { lost } => stop(turn, step, &still_down(turn.state, lost, turn.operation.step_since)),
         SwapStep::Confirm { lost } => {
             let down = stop::unreachable(turn.state, turn.root());
             let lost = match turn.operation.needs_operator {
-                None => lost.clone(),
+                None => still_down(turn.state, lost, turn.operation.step_since),
                 Some(_) if down.is_empty() => Vec::new(),
                 Some(_) => return None,
             };
@@ -159,6 +161,13 @@ fn advance(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
     }
 }
 
+/// A confirmation that a host is off ends when the host is heard from again.
+fn still_down(state: &State, hosts: &[HostId], confirmed: Timestamp) -> Vec<HostId> {
+    let is_down =
+        |id: &&HostId| state.hosts.get(*id).is_some_and(|host| !host.is_up() && host.since <= confirmed);
+    hosts.iter().filter(is_down).cloned().collect()
+}
+
 fn stage(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
     let report = match workers::run(turn, turn.id.0, None) {
         Progress::Pending(next) => return next,
@@ -167,7 +176,7 @@ fn stage(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
     };
     let status = reason::staged(report.backup.as_ref().map_or("", |backup| &backup.id));
     let lost = match &turn.operation.kind {
-        OperationKind::Restore(restore) => restore.lost.clone(),
+        OperationKind::Restore(restore) => still_down(turn.state, &restore.lost, turn.operation.started),
         _ => Vec::new(),
     };
     let (backup, restored_to, checks) = (report.backup, report.restored_to, report.checks);

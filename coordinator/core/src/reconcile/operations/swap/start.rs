@@ -21,7 +21,7 @@ pub fn is_dormant(state: &State, root: &Name) -> bool {
 /// Continues once the service serves with all members whose hosts are up, or is not meant to run yet.
 pub fn healthy(turn: &Turn<'_>) -> ControlFlow<Option<Advance>> {
     let (state, root) = (turn.state, turn.root());
-    if is_dormant(state, root) {
+    if is_dormant(state, root) && !super::must_load(turn) {
         // An agent that has reported on a member has taken over its volumes.
         let mut members = state.members_of(root).into_values().map(|(_, member)| member);
         let unknown = members.find(|it| it.rendering.is_some() && is_up(state, it) && !it.obeys());
