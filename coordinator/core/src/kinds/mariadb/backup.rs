@@ -16,9 +16,6 @@ pub use super::render::{USER, volume};
 
 /// A backup whose lock blocks a member for longer than this is aborted.
 pub const LOCK_SECONDS: u32 = 30;
-/// A worker leaves a mark that permits the bootstrap, and marks expire. The token lets the first start renew it, once.
-const RENEW_MARK: &str =
-    r#"if [ -e /data/restored ]; then touch -c /data/begin-anew && rm /data/restored; fi; exec "$@""#;
 const ACCOUNT: &str = "muster_backup";
 const PASSWORD_FILE: &str = "/muster/secrets/mariadb";
 /// The files are read from the volume, so the account can read no table but Muster's own.
@@ -61,11 +58,6 @@ pub(super) fn grant_probe(spec: &ServiceSpec) -> Option<ProbeSpec> {
         let argv = ["python3", "-c", GRANT_SCRIPT, ACCOUNT, &json!(GRANTS).to_string()].map(str::to_owned);
         parts::probe("backup-grants", 15_000, 10_000, Ask::Exec { argv: argv.to_vec() })
     })
-}
-
-/// The first command of a member that bootstraps from restored data.
-pub(super) fn first_command(command: Vec<String>) -> Vec<String> {
-    ["sh", "-c", RENEW_MARK, "sh"].map(str::to_owned).into_iter().chain(command).collect()
 }
 
 /// The server variables of `binary_log: true`.

@@ -88,14 +88,13 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         let replication = [COPY_PORT, REPLICATION_PORT, MISSED_PORT];
         ports.extend(replication.map(|port| parts::port(port, Audience::Members)));
     }
-    let form = supervise(settings, &["run", "--form"]);
     let mut probes = vec![parts::probe("status", 1_000, 1_500, get("/status"))];
     probes.extend(backup::grant_probe(context.spec));
     Rendered {
         image: settings.engine.image.clone(),
         content: None,
         command: supervise(settings, &["run"]),
-        first_command: forms.then(|| if context.inherits { backup::first_command(form) } else { form }),
+        first_command: forms.then(|| supervise(settings, &["run", "--form"])),
         env: if settings.defaults >= Defaults::V2 { supervisor::env() } else { BTreeMap::new() },
         user: USER,
         files: files(context, settings),

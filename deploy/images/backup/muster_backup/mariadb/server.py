@@ -92,7 +92,7 @@ def start_new_cluster(config: Config) -> None:
         client.rows("INSERT INTO muster.beat VALUES ('restore', 1) ON DUPLICATE KEY UPDATE beats = beats + 1")
     for name in ("galera.cache", "gvwstate.dat"):
         (directory / name).unlink(missing_ok=True)
-    # The mark must equal what `muster-mariadb` recovers at its start.
+    # The mark must equal what `muster-mariadb` recovers at its start. If it has expired by then, a cold start renews it.
     log = Path("/tmp/mariadb-recover.log")
     log.unlink(missing_ok=True)
     process.run([*command(config), *galera[:2], *galera[3:], "--wsrep-recover", f"--log-error={log}"])
@@ -100,4 +100,3 @@ def start_new_cluster(config: Config) -> None:
     if not position or position[-1].partition(":")[0] not in (directory / "grastate.dat").read_text():
         raise Failure("tool-failed", "Galera did not store the position of the new cluster", "see the log of the backup container: `muster logs`")
     (directory.parent / "begin-anew").write_text(position[-1])
-    (directory.parent / "restored").touch()
