@@ -1,6 +1,7 @@
 //! What a plan says about backups: data without them, apps that they stop, and a repository that shares the data's fate.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use muster_model::ids::Name;
 use muster_model::plan::hash_of;
@@ -32,7 +33,7 @@ pub(super) fn review(
     coverage(spec, view);
     let address = |spec: &PlatformSpec| Repository::parse(&spec.backup.as_ref()?.repository).ok();
     let repository = address(spec);
-    match (state.spec().and_then(address), &repository) {
+    match (state.spec().map(Arc::as_ref).and_then(address), &repository) {
         (Some(_), None) => view.warnings.push(
             "backups will stop; the repository is not changed, and the keys of its backups are kept".to_owned(),
         ),
