@@ -1,7 +1,10 @@
 """The PostgreSQL driver, with real servers, pgBackRest and Patroni."""
 import json
+import re
+from datetime import UTC, datetime
+from urllib.parse import urlsplit
 
-from lab import backup_work, docker, now_ms, source, stage_work, wait
+from lab import BUCKET, ENDPOINT, LINEAGE, REPOSITORY, backup_work, docker, now_ms, source, stage_work, wait
 from postgres_lab import KIND, UID, Member, PostgresLab
 
 IMAGES = ["backup", "backup-postgres-15", "backup-postgres-17", "etcd"]
@@ -324,3 +327,20 @@ class Restore(PostgresLab):
         member.shell(f"pg_ctl stop; printf damage | dd of=$PGDATA/{table} bs=1 seek=4000 conv=notrunc")
         member.start().back_up()
         self.assertEqual(self.refused(self.worker()), "check-failed")
+
+    def test_the_documented_restore_without_muster(self):
+        member = self.primary()
+        member.back_up()
+        target = datetime.fromtimestamp((member.write("a") + 1) / 1000, UTC).isoformat(" ")
+        member.write("after")
+        member.drain()
+        section = (KIND.parents[4] / "docs/guides/restore-manually.md").read_text().partition("## PostgreSQL")[2]
+        config, script = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[:2]
+        values = {"HOST": urlsplit(ENDPOINT).hostname, "BUCKET": BUCKET, "REGION": "us-east-1", "PATH": self.path, "SERVICE": "db", "LINEAGE": LINEAGE,
+                  "KEY": "key-of-db", "ACCESS_KEY": (REPOSITORY / "access-key").read_text(), "SECRET_KEY": (REPOSITORY / "secret-key").read_text()}
+        config = re.sub(r"\b[A-Z_]{3,}\b", lambda name: values[name[0]], config)
+        config += f"repo1-storage-port={urlsplit(ENDPOINT).port}\nrepo1-storage-ca-file=/muster/repository-ca.pem\n"
+        script = script.replace("2026-03-01 14:05:00+00", target).replace("pg_ctl start", "pg_ctl start -l /tmp/log").partition("psql")[0]
+        machine = self.worker()
+        machine.exec("sh", "-ec", f"cd /data; export PGBACKREST_CONFIG=/tmp/conf; cat >/tmp/conf\n{script}", text=config)
+        self.assertEqual(wait("the end of recovery", lambda: machine.exec("psql", "-XAt", "-h/tmp", "-cTABLE ledger")).split(), ["a"])

@@ -70,8 +70,9 @@ class Archiver:
                 self._work(flush)
                 self.error = None
             except Failure as failure:
-                self.error, self.retry_at = self._explain(failure), time.monotonic() + RETRY_SECONDS
-                self.audit_at = 0.0
+                self.error, self.audit_at = self._explain(failure), 0.0
+                # While the repository responds, each attempt lists the archive.
+                self.retry_at = time.monotonic() + RETRY_SECONDS * (4 if self.error is failure else 1)
                 if isinstance(failure, Conflict):
                     READY_FILE.unlink(missing_ok=True)
         return self._report()
@@ -110,9 +111,8 @@ class Archiver:
         if self.history and flush and flush != self.flushed and now_ms() > flush + 1:
             server.query(self.volume, SWITCH)
             self.flushed = flush
-        # A primary pushes nothing before it knows that the lineage is its own.
         until = time.monotonic() + PUBLISH_SECONDS
-        while (self.history or not self.incarnation) and time.monotonic() < until and (files := self.spool.files()):
+        while time.monotonic() < until and (files := self.spool.files()):
             self._push_next(files)
 
     def _push_next(self, files: list[Path]) -> None:

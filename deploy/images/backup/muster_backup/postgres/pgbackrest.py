@@ -99,12 +99,13 @@ class PgBackRest:
         process.run(["pgbackrest", "--no-config", "--log-level-console=detail", *arguments], self.environment(), on_line=on_line)
 
     def stanza(self) -> Stanza | None:
-        (raw,) = json.loads(self.run("info", "--output=json"))
+        # With a wrong key, the message quotes raw bytes.
+        (raw,) = json.loads(self.run("info", "--output=json"), strict=False)
         if raw["status"]["code"] in _NO_STANZA:
             return None
         if raw["status"]["code"] == _UNREADABLE:
-            message = raw["repo"][0]["status"]["message"]
-            raise damaged(f"pgBackRest cannot read {self.location.path} with this service's key: {' '.join(message.split())[:300]}")
+            message = raw["repo"][0]["status"]["message"].partition("\n")[0]
+            raise damaged(f"pgBackRest cannot read the repository with this service's key: {message[:400]}")
         database = raw["db"][-1]
         backups = [self._backup(one, database["version"]) for one in raw["backup"]]
         return Stanza(database["system-id"], f"{database['version']}-{database['id']}", backups)
