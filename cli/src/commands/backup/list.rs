@@ -23,10 +23,10 @@ pub struct Listing {
 }
 
 #[derive(Deserialize, Serialize)]
-#[expect(clippy::struct_field_names, reason = "the key in the container's output")]
 pub struct Lineage {
     service: Name,
-    pub lineage: String,
+    #[serde(rename = "lineage")]
+    pub id: String,
     method: String,
     backups: Vec<Entry>,
     windows: Vec<Range>,
@@ -73,7 +73,7 @@ impl Listing {
             let (info, window) = (backups.last.clone()?, backups.window.filter(|window| window.continuous));
             Some(Lineage {
                 service: one.name.clone(),
-                lineage: info.lineage.clone(),
+                id: info.lineage.clone(),
                 method: info.engine.clone(),
                 backups: vec![Entry { info, verification: None }],
                 windows: window
@@ -116,7 +116,7 @@ impl Listing {
                 backups_of(view, &lineage.service).map(|it| it.verifications.as_slice()).unwrap_or_default();
             for entry in &mut lineage.backups {
                 entry.verification =
-                    results.iter().rfind(|it| it.is_of(&lineage.lineage, &entry.info.id)).cloned();
+                    results.iter().rfind(|it| it.is_of(&lineage.id, &entry.info.id)).cloned();
             }
         }
         self
@@ -163,12 +163,12 @@ impl Listing {
                         size(info.bytes),
                         size(info.stored_bytes),
                         verified.unwrap_or_default(),
-                        lineage.lineage.clone(),
+                        lineage.id.clone(),
                     ],
                 );
             }
             if let Some(error) = &lineage.error {
-                let (service, id, why) = (&lineage.service, clean(&lineage.lineage), clean(&error.message));
+                let (service, id, why) = (&lineage.service, clean(&lineage.id), clean(&error.message));
                 app.console.note(format!("warning: lineage {id} of {service} cannot be read: {why}"));
             }
         }
@@ -232,7 +232,7 @@ fn details(lineage: &Lineage, Entry { info, verification }: &Entry) -> String {
         ("backup", format!("{} of {}", info.id, lineage.service)),
         ("type", info.kind.clone()),
         ("engine", format!("{} {}", info.engine, info.version)),
-        ("lineage", lineage.lineage.clone()),
+        ("lineage", lineage.id.clone()),
         ("started", format!("{} UTC", utc(info.started))),
         ("finished", format!("{} UTC, after {}", utc(info.finished), info.finished.since(info.started))),
         ("size", format!("{}, {} uploaded", size(info.bytes), size(info.stored_bytes))),

@@ -207,7 +207,7 @@ pub async fn verify(app: &App, service: &Name, backup: Option<String>, detach: b
         RequestBackupRequest { service: service.to_string(), verify: true, ..Default::default() };
     if let Some(id) = backup {
         let listing = Listing::read(app, &client, &view, Some(service)).await?;
-        request.lineage.clone_from(&listing.find(service, &id)?.0.lineage);
+        request.lineage.clone_from(&listing.find(service, &id)?.0.id);
         request.backup = id;
     }
     let index = send(&client, request).await?;

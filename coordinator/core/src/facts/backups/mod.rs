@@ -124,7 +124,7 @@ pub fn planned_stop(state: &State, service: &Name, now: Timestamp) -> Option<Mem
     let is_back = member.obeys() && serves(state, member);
     let is_starting =
         pause.step == PauseStep::Resumed && !is_back && now.since(pause.since) < RESTART_PATIENCE;
-    run.stopped_member().or(is_starting.then_some(id))
+    run.stopped_member().or_else(|| is_starting.then_some(id))
 }
 
 /// The closed lineages that may be deleted from the repository, as (service, lineage).

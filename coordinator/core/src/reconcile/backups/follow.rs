@@ -121,7 +121,7 @@ impl Backups<'_> {
             }
         }
         let unexplained = || error(&reason::report_incomplete(), self.see_logs(BACKUP_ROLE));
-        Some(self.fail(report.error.map_or_else(unexplained, Box::new)))
+        Some(self.fail(report.error.unwrap_or_else(unexplained)))
     }
 
     /// What else explains a failed backup of a database, so that it is repeated at once.
@@ -164,8 +164,8 @@ impl Backups<'_> {
         }
     }
 
-    pub(super) fn fail(&self, error: Box<BackupError>) -> Vec<Act> {
-        self.with_restart(BackupChange::Fail(error))
+    pub(super) fn fail(&self, error: BackupError) -> Vec<Act> {
+        self.with_restart(BackupChange::Fail(Box::new(error)))
     }
 
     /// The change, and the start of the app member that the run has stopped.

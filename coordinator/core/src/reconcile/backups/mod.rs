@@ -94,8 +94,8 @@ fn only(change: BackupChange) -> Vec<Act> {
     vec![Act::Backup(change)]
 }
 
-fn error(why: &Reason, hint: String) -> Box<BackupError> {
-    Box::new(BackupError { code: why.code().to_owned(), message: why.to_string(), hint })
+fn error(why: &Reason, hint: String) -> BackupError {
+    BackupError { code: why.code().to_owned(), message: why.to_string(), hint }
 }
 
 /// What [`RunProgress::mark`] stores of a report.

@@ -120,7 +120,7 @@ impl Backups<'_> {
             return Some(BackupChange::Fail(Box::new(failure.error.clone())));
         }
         let limit = if request.awaited { AWAITED_PATIENCE } else { PATIENCE };
-        (waited >= limit).then(|| BackupChange::Fail(error(why, self.see_status())))
+        (waited >= limit).then(|| BackupChange::Fail(Box::new(error(why, self.see_status()))))
     }
 
     /// A backup that failed verification is not built upon. Only PostgreSQL needs a periodic full backup: the others are

@@ -141,7 +141,7 @@ impl Backups<'_> {
         let reports: Vec<OrderReport> =
             workers.iter().filter_map(|member| order_report(member, run.number)).collect();
         if let Some(report) = reports.iter().find(|report| report.state == OrderState::Failed) {
-            let reported = report.error.clone().map(|error| self.failed_verification(run, Box::new(error)));
+            let reported = report.error.clone().map(|error| self.failed_verification(run, error));
             return reported.or_else(|| failed(&reason::report_incomplete()));
         }
         if reports.len() == workers.len() && reports.iter().all(|report| report.state == OrderState::Done) {
@@ -170,8 +170,12 @@ impl Backups<'_> {
         }
     }
 
-    fn failed_verification(&self, run: &VerifyRun, error: Box<BackupError>) -> BackupChange {
-        BackupChange::EndVerification { taken: self.taken(run), checks: Vec::new(), error: Some(error) }
+    fn failed_verification(&self, run: &VerifyRun, error: BackupError) -> BackupChange {
+        BackupChange::EndVerification {
+            taken: self.taken(run),
+            checks: Vec::new(),
+            error: Some(Box::new(error)),
+        }
     }
 
     /// When the backup was complete, if it is still the newest one.
