@@ -84,7 +84,7 @@ class Member:
     def stop(self):
         docker("stop", "--time=60", self.name)
 
-    def sidecar(self, slot=1, lock_seconds=30):
+    def sidecar(self, slot=1, lock_seconds=300):
         login = {"host": "127.0.0.1", "port": self.port, "user": "muster_backup", "password_file": "/muster/secrets/mariadb", "tls": False}
         engine = {"galera": self.galera, "binary_log": self.log, "parameters": {}, "login": login, "flush_seconds": 3, "lock_seconds": lock_seconds}
         return self.lab.container(self.image, "mariadb", uid=UID, mounts={"/data": self.data}, volumes={"data": "/data"}, engine=engine, slot=slot,

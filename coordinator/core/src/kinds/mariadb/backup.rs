@@ -14,7 +14,7 @@ use crate::kind::{Peer, Problem, parts};
 
 pub use super::render::{USER, volume};
 
-/// A backup whose lock blocks a member for longer than this is aborted.
+/// A backup whose lock blocks a client for longer than this is aborted.
 pub const LOCK_SECONDS: u32 = 30;
 const ACCOUNT: &str = "muster_backup";
 const PASSWORD_FILE: &str = "/muster/secrets/mariadb";

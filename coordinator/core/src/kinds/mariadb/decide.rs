@@ -15,7 +15,7 @@ use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
 
 /// What was seen unchanged for so long is no view that is just changing.
 const STEADY: Millis = Millis::seconds(10);
-/// Somewhat longer than [`super::backup::LOCK_SECONDS`].
+/// A member that a backup pauses for longer has too much to catch up on to count.
 const BACKUP_PAUSE: Millis = Millis::seconds(45);
 
 /// The member that clients write to, as far as is known. It may be one that is about to leave, while all others give or take

@@ -19,10 +19,14 @@ from .client import SYNCED, Member, State
 SPOOL = WORK / "mariadb-backup"
 # How long a new account, or a member that has just joined, may take to be usable.
 READY_SECONDS = 45
+# Whether a session waits for the lock, whether Galera has paused the member, and whether it is the writer.
 BLOCKED = f"""SELECT EXISTS (SELECT 1 FROM information_schema.processlist
-        WHERE state='Waiting for backup lock' AND user <> SUBSTRING_INDEX(CURRENT_USER(), '@', 1))
-    OR @@wsrep_on AND EXISTS (SELECT 1 FROM information_schema.global_status
-        WHERE variable_name='wsrep_local_state' AND variable_value <> '{SYNCED}')"""
+        WHERE state='Waiting for backup lock' AND user <> SUBSTRING_INDEX(CURRENT_USER(), '@', 1)),
+    @@wsrep_on AND EXISTS (SELECT 1 FROM information_schema.global_status
+        WHERE variable_name='wsrep_local_state' AND variable_value <> '{SYNCED}'),
+    EXISTS (SELECT 1 FROM muster.writer WHERE BINARY node = BINARY @@wsrep_node_name)"""
+# A paused member that is not the writer delays no client, so it may stay paused this many times longer.
+REPLICA_FACTOR = 10
 
 
 class Watchdog:
@@ -34,18 +38,20 @@ class Watchdog:
         self.ended = threading.Event()
 
     def watch(self) -> None:
-        free_at = time.monotonic()
+        serving_at = synced_at = time.monotonic()
         while not self.ended.wait(1):
             with contextlib.suppress(Failure):
-                if self.member.rows(BLOCKED) == [["0"]]:
-                    free_at = time.monotonic()
-                elif time.monotonic() - free_at > self.limit:
+                waits, paused, writes = (value == "1" for value in self.member.rows(BLOCKED)[0])
+                now = time.monotonic()
+                serving_at = serving_at if waits or (paused and writes) else now
+                synced_at = synced_at if paused else now
+                if now - serving_at > self.limit or now - synced_at > self.limit * REPLICA_FACTOR:
                     self.fired = True
                     self.member.rows("KILL CONNECTION USER CURRENT_USER()")
 
     def check(self) -> None:
         if self.fired:
-            raise Failure("backup-blocks-database", f"the backup was aborted because its lock blocked the member for {self.limit:.0f} s",
+            raise Failure("backup-blocks-database", "the backup was aborted because its lock blocked the member for too long",
                           "check the repository's speed, and for a long ALTER TABLE, large tables other than InnoDB, or a state transfer")
 
     @contextlib.contextmanager
