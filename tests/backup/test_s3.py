@@ -29,11 +29,15 @@ class Server(Client):
         lab.addCleanup(lambda: (server.kill(), server.wait(), [one.close() for one in self.connections.values()]))
         wait("MinIO", self.serves)
 
+    def send(self, *arguments):
+        # The server closes connections that were idle while a backup ran.
+        self.reset()
+        return super().send(*arguments)
+
     def serves(self):
         try:
             return is_ready(self.ready) and self.buckets() == []
         except NETWORK_ERRORS:
-            self.reset()
             return False
 
     def write(self, key, content, headers=None, bucket="files"):
