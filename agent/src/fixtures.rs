@@ -40,6 +40,7 @@ pub fn plan(counter: u64, members: Vec<MemberPlan>) -> HostPlan {
         network: HostNetwork::default(),
         members,
         discard: Vec::new(),
+        purge: Vec::new(),
         telemetry: Default::default(),
         tasks: Vec::new(),
     }
@@ -84,6 +85,7 @@ pub fn member(number: u64) -> MemberPlan {
         guard: None,
         unguarded: false,
         has_data: false,
+        inherits: None,
         images: Default::default(),
         hash: Default::default(),
         links: Default::default(),

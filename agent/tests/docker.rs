@@ -119,6 +119,7 @@ fn member() -> MemberPlan {
         guard: None,
         unguarded: false,
         has_data: false,
+        inherits: None,
         images: Default::default(),
         hash: Default::default(),
         links: Default::default(),
@@ -192,6 +193,7 @@ async fn hands_of_others_are_repaired_and_foreign_things_stay() {
         network: HostNetwork::default(),
         members: vec![member()],
         discard: Vec::new(),
+        purge: Vec::new(),
         telemetry: Default::default(),
         tasks: Vec::new(),
     };

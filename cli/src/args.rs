@@ -13,6 +13,7 @@ mod init;
 mod logs;
 mod net;
 mod platform;
+mod recover;
 #[cfg(test)]
 mod reference;
 mod restore;
@@ -41,6 +42,7 @@ pub use init::{InitArgs, Part, Profile};
 pub use logs::LogsArgs;
 pub use net::NetCommand;
 pub use platform::{AddArgs, CreateArgs, PlatformCommand, SetupArgs, SshArgs, UpgradeArgs};
+pub use recover::RecoverArgs;
 pub use restore::{DataCommand, RestoreArgs};
 pub use secret::{SecretCommand, SetSecretArgs};
 pub use service::{DataArgs, ServiceCommand};
@@ -259,6 +261,8 @@ The command is recorded in the audit log: keep secrets out of arguments.")]
     Service(ServiceCommand),
     /// Restore a service from a backup, in place or as a new service
     Restore(RestoreArgs),
+    /// Recover a whole platform from its backups, on new servers
+    Recover(Box<RecoverArgs>),
     /// List, bring back or delete data that was kept on hosts
     #[command(subcommand)]
     Data(DataCommand),

@@ -11,7 +11,7 @@ use muster_model::reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{
     EventView, HealthWord, MemberFailure, MemberView, OperationState, OperationView, PlatformView,
-    ServiceView,
+    SECRET_NOT_SET, ServiceView,
 };
 use muster_proto::control::{EventsRequest, OperationsRequest};
 
@@ -26,6 +26,22 @@ const POLL: Duration = Duration::from_millis(500);
 const SETTLED: Millis = Millis(2_000);
 /// The same where something is left that nobody goes on with: to say so too early is worse than to wait.
 const GIVEN_UP: Millis = Millis(10_000);
+
+/// How much longer than for the services themselves an apply waits for their backup containers.
+const BACKUP_GRACE: Millis = Millis(60_000);
+
+/// Whether a service consists of backup containers, whose failure fails no apply.
+#[must_use]
+pub fn is_backup(service: &ServiceView) -> bool {
+    service.kind.as_str() == "backup"
+}
+
+/// The backup containers that are not ready, although they have their secrets.
+pub fn unready_backups(view: &PlatformView) -> impl Iterator<Item = &ServiceView> {
+    let lacks_secret = |one: &ServiceView| one.health.reasons.iter().any(|why| why.code() == SECRET_NOT_SET);
+    let unready = view.services.iter().filter(|one| is_backup(one) && one.health.word != HealthWord::Healthy);
+    unready.filter(move |one| !lacks_secret(one))
+}
 
 /// Follows an operation to its end, or until it needs an operator.
 ///
@@ -171,7 +187,13 @@ pub async fn settled(
         if moving.is_empty() && unhealthy(&view, &without(services, &still, &view)).is_empty() {
             let calm = view.at.since(*calm_since.get_or_insert(view.at));
             let all_done = still.is_empty() && outdated(&view, services).is_empty();
-            let enough = if all_done { SETTLED } else { GIVEN_UP };
+            let is_starting = |one: &ServiceView| one.members.iter().all(|member| member.failure.is_none());
+            let has_time = tokio::time::Instant::now() + POLL < deadline;
+            let enough = match all_done {
+                true if has_time && unready_backups(&view).any(is_starting) => BACKUP_GRACE,
+                true => SETTLED,
+                false => GIVEN_UP,
+            };
             if calm >= enough {
                 drop(display);
                 still.first().map_or(Ok(()), |one| judge(one))?;
@@ -243,7 +265,8 @@ fn unhealthy(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
         lines.push(format!("{name} does not exist yet"));
     }
     for one in view.services.iter().filter(|one| belongs(&one.name, services, &view.services)) {
-        if one.health.word != HealthWord::Healthy && !one.per_host.is_some_and(|it| it.awaits_hosts) {
+        let is_excused = is_backup(one) || one.per_host.is_some_and(|it| it.awaits_hosts);
+        if one.health.word != HealthWord::Healthy && !is_excused {
             lines.push(format!(
                 "{} is {}: {}",
                 one.name,
@@ -268,7 +291,7 @@ fn outdated(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
         let slots: Vec<String> = one.members.iter().filter(old).map(|old| old.slot.to_string()).collect();
         (!slots.is_empty()).then(|| (one.name.clone(), slots.join(", ")))
     };
-    let left: BTreeMap<Name, String> = ours.filter_map(behind).collect();
+    let left: BTreeMap<Name, String> = ours.filter(|one| !is_backup(one)).filter_map(behind).collect();
     let line = |(name, slots): (&Name, &String)| {
         // Its parts follow an owner by themselves; updated before it, they may wait for it.
         let first = Some(root(name, &view.services)).filter(|owner| left.contains_key(*owner));

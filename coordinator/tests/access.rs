@@ -67,15 +67,16 @@ fn expected(method: &str) -> Vec<Role> {
         (
             "muster.control.v1.Control",
             "Logs" | "Exec" | "SetScheduling" | "StartOperation" | "SteerOperation" | "Conn" | "UpdateImage"
-            | "Tunnel" | "RequestBackup",
+            | "KeptData" | "Tunnel" | "RequestBackup",
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",
-            "Apply" | "RemoveService" | "RemoveHost" | "CreateToken" | "IssueOperator" | "Operators"
-            | "Revoke" | "RemoveCoordinator" | "RotateCa" | "SaveSnapshot" | "SettleHost" | "Audit"
-            | "ReleaseBrake" | "BeginImage" | "SendImage" | "ImagePush" | "AdoptService" | "ApplyPinned"
-            | "ReportApply" | "SetSecret" | "RemoveSecret" | "ReadSecret" | "ImportPlatform"
-            | "RegistryLogin" | "PlanUpgrade" | "UpgradeService" | "RegistryLogout",
+            "Apply" | "Restore" | "RecallData" | "DiscardData" | "RemoveService" | "RemoveHost"
+            | "CreateToken" | "IssueOperator" | "Operators" | "Revoke" | "RemoveCoordinator" | "RotateCa"
+            | "SaveSnapshot" | "SettleHost" | "Audit" | "ReleaseBrake" | "BeginImage" | "SendImage"
+            | "ImagePush" | "AdoptService" | "ApplyPinned" | "ReportApply" | "SetSecret" | "RemoveSecret"
+            | "ReadSecret" | "ImportPlatform" | "RegistryLogin" | "PlanUpgrade" | "UpgradeService"
+            | "RegistryLogout",
         ) => {
             vec![Admin]
         }

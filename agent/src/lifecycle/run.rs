@@ -15,7 +15,6 @@ use muster_model::plan::OPTIONS_FEATURE;
 use muster_model::time::Millis;
 use muster_runtime::clock::SystemClock;
 use muster_runtime::metrics::ListenAddress;
-use muster_runtime::simulated;
 use muster_runtime::state_dir::StateDir;
 use muster_runtime::tasks::{OnError, TaskGroup, termination};
 
@@ -33,7 +32,6 @@ use crate::reconcile::worker;
 use crate::state::shared::{Ours, Shared};
 use crate::storage::disk::Disk;
 use crate::storage::files::Files;
-use crate::storage::volumes::Volumes;
 use crate::telemetry;
 
 /// Longest time for all tasks to end.
@@ -113,7 +111,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     };
     telemetry::start(&context, Arc::clone(&link), settings.metrics_listen);
     group.spawn("renew", OnError::Shutdown, renew::run(link, clock, group.clone()));
-    group.spawn("deleted", OnError::Log, clear(shared.volumes.clone(), group.clone()));
+    group.spawn("quarantine", OnError::Log, crate::reconcile::quarantine::run(same(), group.clone()));
     tracing::info!(host = %record.host, name = %record.name, platform = record.platform_name, "agent started");
     let ended = group.token();
     tokio::select! {
@@ -123,12 +121,6 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     tracing::info!("agent stopping; members keep running");
     group.drain(DRAIN).await?;
     Ok(())
-}
-
-/// Much data takes minutes: what is left when this agent ends is the next one's.
-async fn clear(volumes: Volumes, group: TaskGroup) -> Result<(), String> {
-    let cleared = simulated::blocking(move || volumes.clear());
-    group.token().run_until_cancelled(cleared).await.and_then(Result::ok).unwrap_or(Ok(()))
 }
 
 fn facts(state: &Path) -> anyhow::Result<HostFacts> {
@@ -147,6 +139,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             OPTIONS_FEATURE.to_owned(),
             muster_model::plan::SETUP_FEATURE.to_owned(),
             LINKS_FEATURE.to_owned(),
+            muster_model::plan::QUARANTINE_FEATURE.to_owned(),
             ALLOW_LISTS_FEATURE.to_owned(),
             muster_model::plan::TELEMETRY_FEATURE.to_owned(),
             muster_model::host_mount::HOST_ACCESS_FEATURE.to_owned(),

@@ -4,6 +4,7 @@ mod crashes;
 pub mod diff;
 pub mod failures;
 mod provision;
+pub mod quarantine;
 pub mod release;
 pub mod report;
 pub mod restart;

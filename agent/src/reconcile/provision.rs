@@ -77,6 +77,7 @@ async fn provide(
     member: &MemberPlan,
     user: UserIds,
 ) -> Result<(), Stopped> {
+    shared.volumes.inherit(plan, member).map_err(Stopped::Refused)?;
     let (known, lent) = {
         let state = shared.state();
         let lent = state.host.memory.values().any(|memory| memory.setup.lenders.contains(&member.member));

@@ -221,6 +221,7 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
     let mut gates = Gates { images, image_progress: shared.images.progress(), disk_full, ..Gates::default() };
     let mut kept: BTreeSet<MemberId> = seen.iter().map(|container| container.member).collect();
     let mut problems = Vec::new();
+    inherit(shared, plan, &busy, &mut gates);
     option_gates(shared, plan, &mut gates);
     for member in &plan.members {
         let id = member.member;
@@ -261,6 +262,22 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
     shared.files.keep_only(&kept);
     shared.say("files", problems);
     gates
+}
+
+/// Gives members the volumes that they inherit, also those that are planned as stopped.
+fn inherit(shared: &Shared, plan: &HostPlan, busy: &BTreeSet<MemberId>, gates: &mut Gates) {
+    for member in plan.members.iter().filter(|it| it.inherits.is_some() && !busy.contains(&it.member)) {
+        match shared.volumes.inherit(plan, member) {
+            Ok(()) => {
+                let mut state = shared.state();
+                if state.host.note_volumes(member.member) {
+                    state.data_written = false;
+                }
+            }
+            Err(Refusal::VolumeLost { found }) => drop(gates.volumes_lost.insert(member.member, found)),
+            Err(why) => drop(gates.options.insert(member.member, why)),
+        }
+    }
 }
 
 /// Finds capabilities that are not allowed, and shared volumes that are not available.

@@ -261,7 +261,8 @@ impl Host {
         known.with_data.len() != before
     }
 
-    fn note_volumes(&mut self, member: MemberId) -> bool {
+    /// Records the member's volumes, so that they are quarantined when it leaves. True = the ledger must be written.
+    pub fn note_volumes(&mut self, member: MemberId) -> bool {
         let Some(plan) = self.member(member) else { return false };
         let slot = plan.slot.clone();
         let made: BTreeSet<Name> = plan.rendered.volumes.iter().map(|volume| volume.name.clone()).collect();

@@ -300,6 +300,7 @@ mod tests {
             network: HostNetwork::default(),
             members: Vec::new(),
             discard: Vec::new(),
+            purge: Vec::new(),
             telemetry: Default::default(),
             tasks: Vec::new(),
         }

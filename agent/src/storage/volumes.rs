@@ -1,5 +1,7 @@
 //! Members' data directories: created once, verified before each start, quarantined, and deleted only on request.
 
+mod inherit;
+mod quarantine;
 mod seed;
 mod sharing;
 
@@ -216,12 +218,7 @@ impl Volumes {
         let root = self.of(member);
         let data = data_dir(&root, volume.as_str());
         let entries = fs::read_dir(&data);
-        let marker = fs::File::open(root.join(volume.as_str()).join(MARKER)).ok().and_then(|file| {
-            let mut text = Vec::new();
-            file.take(MARKER_MAX).read_to_end(&mut text).ok()?;
-            serde_json::from_slice::<Marker>(&text).ok()
-        });
-        match (marker, entries) {
+        match (read_marker(&root.join(volume.as_str())), entries) {
             (None, Err(_)) => Found::Nothing,
             (None, Ok(_)) => Found::NoMarker,
             (Some(_), Err(_)) => Found::NoDirectory,
@@ -240,6 +237,12 @@ impl Volumes {
         let text = serde_json::to_vec(marker).map_err(|e| e.to_string())?;
         state_dir::write_atomic(&path, &text, PRIVATE).map_err(|e| e.to_string())
     }
+}
+
+fn read_marker(volume: &Path) -> Option<Marker> {
+    let mut text = Vec::new();
+    fs::File::open(volume.join(MARKER)).ok()?.take(MARKER_MAX).read_to_end(&mut text).ok()?;
+    serde_json::from_slice(&text).ok()
 }
 
 fn create_data_dir(path: &Path, member: &MemberPlan, user: UserIds) -> io::Result<()> {

@@ -141,6 +141,7 @@ impl Agent {
             network: HostNetwork::default(),
             members: Vec::new(),
             discard: Vec::new(),
+            purge: Vec::new(),
             telemetry: Default::default(),
             tasks: Vec::new(),
         };

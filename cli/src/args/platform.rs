@@ -66,7 +66,7 @@ pub struct AddArgs {
 }
 
 /// Options of both `platform create` and `host add`.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct SetupArgs {
     /// Check the hosts and show what would be done; change nothing
     #[arg(long)]
@@ -82,7 +82,7 @@ pub struct SetupArgs {
 }
 
 /// Options of every command that uses SSH.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct SshArgs {
     /// Use this file instead of ~/.ssh/config; remembered for the platform
     #[arg(long, env = "MUSTER_SSH_CONFIG", hide_env_values = true, value_name = "FILE")]
@@ -118,7 +118,7 @@ pub struct UpgradeArgs {
     pub connection: SshArgs,
 }
 
-fn coordinators(text: &str) -> Result<usize, String> {
+pub(super) fn coordinators(text: &str) -> Result<usize, String> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),

@@ -134,7 +134,9 @@ async fn require_secrets(client: &Client, plan: &PlanView) -> Result<()> {
     if plan.sections.iter().all(|section| section.code != PlanSection::SECRETS_NOT_SET.0) {
         return Ok(());
     }
-    require_set(&client.status(PATIENCE).await?.services)
+    let mut services = client.status(PATIENCE).await?.services;
+    services.retain(|one| !wait::is_backup(one));
+    require_set(&services)
 }
 
 async fn reach(
@@ -149,7 +151,11 @@ async fn reach(
     let timeout = Duration::from_millis(args.timeout.0.0);
     let mut services = services(client, file, args.scope.phase.is_none()).await?;
     services.extend(plan.companions.iter().cloned());
-    wait::settled(client, &app.console, &services, before, applied, timeout).await
+    let view = wait::settled(client, &app.console, &services, before, applied, timeout).await?;
+    // No other service waits for the backup secrets, so they are reported last.
+    let backups = view.services.iter().filter(|one| wait::is_backup(one) && one.owner.is_none());
+    require_set(&backups.cloned().collect::<Vec<_>>())?;
+    Ok(view)
 }
 
 /// The services of the spec that were applied; of the platform, if a newer coordinator accepted what we cannot read.
@@ -190,7 +196,9 @@ fn report(
     match view {
         Some(view) => console.say(format!(
             "Applied at index {applied}. All services are healthy{}.\n\n{}",
-            if view.services.iter().any(|one| one.per_host.is_some_and(|it| it.awaits_hosts)) {
+            if wait::unready_backups(view).next().is_some() {
+                ", except for backup containers"
+            } else if view.services.iter().any(|one| one.per_host.is_some_and(|it| it.awaits_hosts)) {
                 ", except for members on unavailable hosts"
             } else {
                 ""

@@ -66,7 +66,7 @@ async fn build_here(
         return Err(Failure::new(Exit::Error, "Docker is not responding on this machine").hint(hint).into());
     };
     let mut built = Vec::new();
-    for (number, recipe) in (1..).zip(recipes) {
+    for (number, recipe) in (1..).zip(recipes::parents_first(recipes)) {
         let image = recipe.image();
         refuse_foreign_writer(recipe, &architecture)?;
         app.console.note(format!("Building {image} ({number} of {})", recipes.len()));

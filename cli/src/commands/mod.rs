@@ -30,6 +30,7 @@ mod op;
 mod operator;
 mod plan;
 mod platform;
+mod recover;
 mod registry;
 mod restore;
 mod secret;
@@ -88,6 +89,7 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Metrics { service } => metrics::run(app, service.as_ref()).await,
         Command::Ca { command } => ca::run(app, command).await,
         Command::Secret(command) => secret::run(app, command).await,
+        Command::Recover(args) => recover::run(app, &args).await,
         Command::Restore(args) => restore::run(app, &args).await,
         Command::Data(command) => data::run(app, command).await,
         Command::Drill(command) => drill::run(app, command).await,

@@ -99,26 +99,49 @@ impl Store {
     }
 }
 
+/// A platform that was created, or with `--check` could be.
+pub(super) struct Established {
+    plan: Plan,
+    store: Store,
+    /// The doctor's warnings.
+    pub warnings: Vec<Problem>,
+}
+
 async fn create(app: &App, args: &CreateArgs) -> Result<Exit> {
+    let Established { plan, store, warnings } = establish(app, args, None).await?;
+    let text = if args.setup.check {
+        "All checks passed. Nothing was changed.".to_owned()
+    } else {
+        page::created(&plan.name, &plan.servers, &store.path, store.stored_as.is_some())
+    };
+    page::report(&app.console, &plan.servers, Some(&plan.settings), &warnings, &text)
+}
+
+/// Creates the platform, with the `preferred` subnets if they fit the hosts. Prints only progress.
+pub(super) async fn establish(
+    app: &App,
+    args: &CreateArgs,
+    preferred: Option<Settings>,
+) -> Result<Established> {
     let console = &app.console;
     let name = args.name.clone().map_or_else(|| Name::new("local"), Ok)?;
     let store = Store::new(app, &name)?;
     let payload = Payload::read()?;
     let mut record = Record::load(&store.path)?;
     record.use_ssh_config(args.setup.ssh.ssh_config.as_deref())?;
-    let plan = plan(app, args, name, &store, &payload, &mut record).await?;
+    let mut plan = plan(app, args, name, &store, &payload, &mut record).await?;
+    let fits = |wanted: &Settings| plan.servers.iter().all(|server| wanted.collision(server).is_none());
+    if let Some(mut wanted) = preferred.filter(|wanted| record.settings.is_none() && fits(wanted)) {
+        (wanted.timings, wanted.mesh.mtu) =
+            (plan.settings.timings, wanted.mesh.mtu.min(plan.settings.mesh.mtu));
+        plan.settings = wanted;
+    }
     let Plan { name, servers, settings, .. } = &plan;
     console.note(
         page::plan(servers, console.err_paint) + &page::choices(settings, plan.round_trip, plan.tunnel),
     );
     if args.setup.check {
-        return page::report(
-            console,
-            servers,
-            Some(settings),
-            &[],
-            "All checks passed. Nothing was changed.",
-        );
+        return Ok(Established { plan, store, warnings: Vec::new() });
     }
 
     if let Some((contexts, _)) = &store.stored_as {
@@ -146,8 +169,7 @@ async fn create(app: &App, args: &CreateArgs) -> Result<Exit> {
     if let Some((contexts, name)) = &store.stored_as {
         contexts.set_current(name)?;
     }
-    let text = page::created(name, servers, &store.path, store.stored_as.is_some());
-    page::report(console, servers, Some(settings), &warnings, &text)
+    Ok(Established { plan, store, warnings })
 }
 
 /// Inspects and checks the hosts, and decides roles and settings. Changes nothing.

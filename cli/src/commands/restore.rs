@@ -82,7 +82,7 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
         );
         app.agree(Care::Destructive(service.as_str()), &question)?;
     }
-    let request = RestoreRequest { source_json: serde_json::to_vec(&resolved.source)?, ..request };
+    let request = RestoreRequest { source_json: serde_json::to_vec(&resolved.source)?.into(), ..request };
     let started = client.call(PATIENCE, async |mut control| control.restore(request.clone()).await).await?;
     follow(app, &client, &started, args.wait.detach).await
 }

@@ -111,14 +111,7 @@ pub fn report(
     warnings: &[Problem],
     text: &str,
 ) -> Result<Exit> {
-    let mut grouped = BTreeMap::<_, Vec<&str>>::new();
-    for warning in warnings {
-        grouped.entry((&warning.check, &warning.message, &warning.fix)).or_default().push(&warning.host);
-    }
-    let heading = console.err_paint.tone(Tone::Warn, "warning:");
-    for ((check, message, fix), hosts) in grouped {
-        console.note(format!("{heading} {}: {check}: {message}\n    fix: {fix}", hosts.join(", ")));
-    }
+    warn(console, warnings);
     if !console.is_json() {
         return console.say(format!("\n{text}")).map(|()| Exit::Ok);
     }
@@ -130,4 +123,16 @@ pub fn report(
     };
     let hosts: Vec<_> = servers.iter().map(host).collect();
     console.json(&json!({ "hosts": hosts, "settings": settings })).map(|()| Exit::Ok)
+}
+
+/// Prints each warning once, with the hosts that it is about.
+pub fn warn(console: &Console, warnings: &[Problem]) {
+    let mut grouped = BTreeMap::<_, Vec<&str>>::new();
+    for warning in warnings {
+        grouped.entry((&warning.check, &warning.message, &warning.fix)).or_default().push(&warning.host);
+    }
+    let heading = console.err_paint.tone(Tone::Warn, "warning:");
+    for ((check, message, fix), hosts) in grouped {
+        console.note(format!("{heading} {}: {check}: {message}\n    fix: {fix}", hosts.join(", ")));
+    }
 }

@@ -4,6 +4,12 @@
 muster: 1   # format of this file
 platform: PLATFORM
 
+# Encrypted backups of all data. `muster plan` then lists the three secrets to set.
+# backup:
+#   repository: https://s3.example.com/BUCKET/PATH
+#   schedule: "0 3 * * *"
+#   retention: 14d
+
 services:
   pg-main:
     kind: postgres

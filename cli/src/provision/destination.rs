@@ -1,5 +1,6 @@
 //! A host as written on the command line: `[USER@]HOST[:PORT][,address=IP][,name=NAME][,zone=ZONE]`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
@@ -26,6 +27,8 @@ pub struct Overrides {
     pub name: Option<Name>,
     /// Its failure domain.
     pub zone: Option<String>,
+    /// Its labels, which it inherits from a lost host in a recovery.
+    pub labels: BTreeMap<String, String>,
 }
 
 /// One host argument.
@@ -158,6 +161,7 @@ mod tests {
             address: Some([10, 0, 0, 5].into()),
             name: Name::new("one").ok(),
             zone: Some("fsn1".to_owned()),
+            labels: BTreeMap::new(),
         };
         assert_eq!(host.overrides, expected);
     }

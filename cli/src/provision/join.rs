@@ -160,7 +160,10 @@ impl Setup<'_> {
             if server.facts.agent.is_none() {
                 let zone =
                     server.zone.as_ref().map(|zone| format!("--zone={}", quote(zone))).unwrap_or_default();
-                let options = format!("--advertise {} --name {} {zone}", server.address, server.name);
+                let mut options = format!("--advertise {} --name {} {zone}", server.address, server.name);
+                for (key, value) in &server.labels {
+                    options.push_str(&format!(" --label={}", quote(&format!("{key}={value}"))));
+                }
                 join(client, server, "host", "agent/identity/host.json", &options).await?;
             }
             server

@@ -28,6 +28,8 @@ pub struct Server {
     pub address: Ipv4Addr,
     /// Its failure domain; absent = its own.
     pub zone: Option<String>,
+    /// The labels that it joins with.
+    pub labels: std::collections::BTreeMap<String, String>,
     /// It is, or becomes, a coordinator.
     pub is_coordinator: bool,
 }
@@ -135,7 +137,15 @@ pub async fn identify(
         }
         let zone = zone.or_else(|| joined_zone.filter(|zone| zone != name.as_str()));
         let is_coordinator = facts.coordinator.is_some();
-        Ok(Server { remote, facts, name, address, zone, is_coordinator })
+        Ok(Server {
+            remote,
+            facts,
+            name,
+            address,
+            zone,
+            labels: host.overrides.labels.clone(),
+            is_coordinator,
+        })
     });
     all(servers.collect())
 }
@@ -172,7 +182,8 @@ pub(super) mod tests {
             ..Facts::default()
         };
         let (name, address) = (Name::new(format!("h{number}")).unwrap(), [203, 0, 113, number].into());
-        Server { remote: Remote::unprivileged(), facts, name, address, zone: None, is_coordinator: false }
+        let (remote, labels) = (Remote::unprivileged(), [].into());
+        Server { remote, facts, name, address, zone: None, labels, is_coordinator: false }
     }
 
     #[test]

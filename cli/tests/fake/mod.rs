@@ -569,6 +569,22 @@ impl Control for Fake {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
+    async fn restore(&self, _: Request<muster_proto::control::RestoreRequest>) -> Answer<Started> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn kept_data(&self, _: Request<muster_proto::control::KeptDataRequest>) -> Answer<View> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn recall_data(&self, _: Request<muster_proto::control::KeptRequest>) -> Answer<Started> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn discard_data(&self, _: Request<muster_proto::control::KeptRequest>) -> Answer<Changed> {
+        Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
     async fn upgrade_service(
         &self,
         _: Request<muster_proto::control::UpgradeServiceRequest>,

@@ -150,6 +150,12 @@ pub fn is_image_name(text: &str) -> bool {
         && text.chars().all(plain)
 }
 
+/// Whether the values of a build's arguments name one of Muster's images. Such a build must not pull newer base images,
+/// because the name `muster` on Docker Hub does not belong to this project.
+pub fn extends_own_image<'a>(mut values: impl Iterator<Item = &'a String>) -> bool {
+    values.any(|value| value.starts_with("muster/"))
+}
+
 /// Checks the arguments of an image build.
 ///
 /// # Errors

@@ -90,6 +90,9 @@ pub struct HostFacts {
     /// Optional abilities of the agent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,
+    /// The data directories that it keeps without using them, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quarantine: Vec<crate::plan::Quarantined>,
 }
 
 impl HostFacts {

@@ -2,11 +2,13 @@
 
 mod links;
 mod options;
+mod quarantine;
 mod setup;
 mod telemetry;
 
 pub use links::*;
 pub use options::*;
+pub use quarantine::*;
 pub use setup::*;
 pub use telemetry::*;
 
@@ -57,6 +59,9 @@ pub struct HostPlan {
     /// put aside.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub discard: Vec<MemberId>,
+    /// Directories in the quarantine that an operator said to delete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub purge: Vec<Purge>,
     /// Things to do once.
     #[serde(default)]
     pub tasks: Vec<Task>,
@@ -79,6 +84,8 @@ impl HostPlan {
         let allow_lists = allow_lists.then_some(crate::network::ALLOW_LISTS_FEATURE);
         let needed = needed.flatten().chain(allow_lists);
         let setup = self.members.iter().any(|member| member.rendered.has_setup()).then_some(SETUP_FEATURE);
+        let inherits = self.members.iter().any(|member| member.inherits.is_some());
+        let needed = needed.chain(inherits.then_some(QUARANTINE_FEATURE));
         needed.chain(setup).find(|needed| !features.iter().any(|feature| feature == needed))
     }
 }
@@ -110,6 +117,10 @@ pub struct MemberPlan {
     /// The member had data before: an empty or missing data directory is `volume lost`, never a fresh start.
     #[serde(default)]
     pub has_data: bool,
+    /// Its volumes are those that this member left in the quarantine, and it never starts without them. A member that
+    /// returns names itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherits: Option<MemberId>,
     /// The content that its image name is pinned to.
     #[serde(default, skip_serializing_if = "MemberImages::is_empty")]
     pub images: MemberImages,

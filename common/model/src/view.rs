@@ -3,10 +3,12 @@
 mod backup;
 mod failure;
 mod job;
+mod kept;
 
 pub use backup::*;
 pub use failure::*;
 pub use job::*;
+pub use kept::*;
 
 mod major_upgrade;
 mod per_host;

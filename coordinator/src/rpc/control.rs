@@ -17,6 +17,7 @@ mod net;
 mod pins;
 mod registries;
 mod requested;
+mod restore;
 mod secrets;
 mod stored_logs;
 mod streams;
@@ -395,6 +396,22 @@ impl Control for Controls {
         let mut operations = views::operations(&state, request.get_ref().ended_too);
         Client::of(&request).adapt_operations(&mut operations);
         Ok(view(&operations))
+    }
+
+    async fn restore(&self, request: Request<pb::RestoreRequest>) -> Result<Response<pb::Started>, Status> {
+        Box::pin(self.start_restore(actor(&request)?, request.into_inner())).await
+    }
+
+    async fn kept_data(&self, _: Request<pb::KeptDataRequest>) -> Result<Response<pb::View>, Status> {
+        Ok(view(&muster_core::query::kept::list(&*self.read().await?)))
+    }
+
+    async fn recall_data(&self, request: Request<pb::KeptRequest>) -> Result<Response<pb::Started>, Status> {
+        Box::pin(self.recall(actor(&request)?, request.into_inner())).await
+    }
+
+    async fn discard_data(&self, request: Request<pb::KeptRequest>) -> Result<Response<pb::Changed>, Status> {
+        self.discard(actor(&request)?, request.into_inner()).await
     }
 
     async fn remove_service(

@@ -5,6 +5,7 @@
 //! `class=... path=... line=... message=...`.
 
 mod allowed;
+mod backup;
 mod bombs;
 mod document;
 mod manual;

@@ -17,7 +17,9 @@ fn spec_of(block: &str) -> Option<String> {
     let first = block.lines().find(|line| !line.trim().is_empty() && !line.starts_with('#'))?;
     match first.split(':').next()? {
         "muster" if block.contains("\nplatform:") => Some(block.to_owned()),
-        "services" | "images" | "networks" | "secrets" => Some(format!("muster: 1\nplatform: shop\n{block}")),
+        "services" | "backup" | "images" | "networks" | "secrets" => {
+            Some(format!("muster: 1\nplatform: shop\n{block}"))
+        }
         _ => None,
     }
 }

@@ -206,6 +206,12 @@ pub fn third() -> Vec<Example> {
         .chain(connections())
         .chain(stored_logs())
         .chain([apply_report()])
+        .chain([Example::of(muster_proto::control::UpgradeServiceRequest {
+            caller: caller(),
+            service: "db".into(),
+            to: "17".into(),
+            rehearse: true,
+        })])
         .collect()
 }
 

@@ -8,6 +8,7 @@ use crate::run::Scenario;
 /// PostgreSQL, the demo application and the drills' writer.
 const COMMON: &[&str] = &["busybox", "etcd", "haproxy-3", "postgres", "writer"];
 const OTHERS: &[&str] = &[
+    "backup-valkey",
     "exporters",
     "haproxy",
     "mariadb",
@@ -49,9 +50,36 @@ const USES: &[(&str, &[&str])] = &[
     ("sysbench-load", &["haproxy-3", "mariadb-11"]),
     ("proxy-sessions-redis-postgres", &["drivers", "haproxy", "postgres-17", "redis-8"]),
     ("proxy-sessions-mariadb-s3", &["drivers", "mariadb-11", "minio"]),
+    ("backup-recover", &["backup", "backup-postgres-17", "postgres-17", "traefik"]),
+    ("backup-postgres", &["backup", "backup-postgres-17", "postgres-17"]),
+    ("backup-interrupted", &["backup", "backup-postgres-17", "postgres-17"]),
+    ("backup-redis", &["backup", "backup-redis-8", "redis-8"]),
+    ("backup-s3", &["backup", "minio"]),
+    ("backup-volumes", &["backup"]),
     ("s3-grow", &["rclone"]),
+    (
+        "backup-upgrade-postgres",
+        &["backup", "backup-postgres-15", "backup-postgres-17", "haproxy", "postgres-17", "upgrade"],
+    ),
+    (
+        "backup-upgrade-mariadb",
+        &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"],
+    ),
+    (
+        "backup-upgrade-preview",
+        &[
+            "backup",
+            "backup-postgres-17",
+            "backup-postgres-18",
+            "postgres-17",
+            "postgres-18",
+            "upgrade-postgres-18",
+        ],
+    ),
+    ("backup-upgrade-redis", &["backup", "backup-redis-7", "backup-redis-8", "redis", "redis-8"]),
     ("redis-grow", &["redis-8", "valkey"]),
     ("mariadb-grow", &["mariadb-11"]),
+    ("backup-mariadb", &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"]),
     ("version-postgres-18", &["postgres-18"]),
     ("read-only-root", &["nginx"]),
     ("nats", &["nats"]),

@@ -84,6 +84,8 @@ enum Command {
     BesideTraefik(peers::traefik::Load),
     /// pgbench through a service's address beside a direct connection to the same primary, on three hosts.
     BesideDirect(peers::direct::Load),
+    /// A backup and a restore of PostgreSQL beside pgBackRest by hand, on one host.
+    BesidePgbackrest(peers::pgbackrest::Sizes),
     /// What the tally holds, as a table for the docs.
     Summary {
         /// Where runs are recorded.
@@ -147,6 +149,11 @@ fn execute(command: Command) -> Result<bool> {
         }
         Command::BesideTraefik(load) => {
             let missed = peers::traefik::beside_traefik(&Platform::from_env()?, load)?;
+            println!("{missed} bars missed");
+            Ok(missed == 0)
+        }
+        Command::BesidePgbackrest(sizes) => {
+            let missed = peers::pgbackrest::beside_pgbackrest(&Platform::from_env()?, sizes)?;
             println!("{missed} bars missed");
             Ok(missed == 0)
         }

@@ -99,6 +99,13 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::workloads::postgres_owner::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::proxies::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::read_only::SCENARIOS, prepare: s::apps::images::prepare },
+    Table {
+        scenarios: s::backups::major_upgrades::POSTGRES,
+        prepare: s::backups::major_upgrades::prepare_postgres,
+    },
+    Table { scenarios: s::backups::major_upgrades::REDIS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::backups::major_upgrades::MARIADB, prepare: s::apps::images::prepare },
+    Table { scenarios: s::backups::major_upgrades::PREVIEW, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::rollout::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::s3::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::load::PGBENCH, prepare: s::apps::images::prepare },
@@ -107,6 +114,13 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::workloads::versions::POSTGRES_18, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::versions::MARIADB_11, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::versions::REDIS_8, prepare: s::apps::images::prepare },
+    Table { scenarios: s::backups::mariadb::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::backups::recover::SCENARIOS, prepare: s::gateway::prepare },
+    Table { scenarios: s::backups::postgres::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::backups::interrupted::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::backups::redis::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::backups::s3::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::backups::volumes::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::hosts::disk::SCENARIOS, prepare: s::hosts::disk::prepare },
 ];
 

@@ -46,9 +46,20 @@ const ALWAYS: &[&str] = &["app-secrets", "catalog", "gateway"];
 
 /// Only `--all` includes these: they run long, or their images take long to build.
 pub const LONG: &[&str] = &[
+    "backup-recover",
+    "backup-interrupted",
+    "backup-postgres",
+    "backup-redis",
+    "backup-s3",
+    "backup-volumes",
+    "backup-upgrade-mariadb",
+    "backup-upgrade-postgres",
+    "backup-upgrade-preview",
+    "backup-upgrade-redis",
     "logical-replication",
     "logs",
     "mariadb-grow",
+    "backup-mariadb",
     "mariadb-owner",
     "monitoring",
     "per-host",

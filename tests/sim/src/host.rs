@@ -60,6 +60,8 @@ pub struct FakeHost {
     pub containers: BTreeMap<MemberId, Container>,
     /// Volumes by member.
     pub volumes: BTreeMap<MemberId, Volume>,
+    /// The volumes that were put aside; absent = they are not modelled, and disappear.
+    pub quarantine: Option<crate::restores::Quarantine>,
     /// Steps under way, with the time at which they end.
     pub steps: Vec<(u64, Step)>,
     /// The engine answers from this time on.
@@ -96,6 +98,7 @@ impl FakeHost {
             backup: None,
             containers: BTreeMap::new(),
             volumes: BTreeMap::new(),
+            quarantine: None,
             steps: Vec::new(),
             engine_at: 0,
             engine_since: (true, 0),
@@ -191,6 +194,7 @@ impl FakeHost {
         let Some(plan) = self.agent.plan() else { return gates };
         for member in &plan.members {
             gates.images.insert(member.rendered.image.clone());
+            self.gate_inheritance(member, &mut gates);
             let known = self.agent.ledger.volumes.get(&member.member);
             let had_data = member.has_data || known.is_some_and(|known| !known.with_data.is_empty());
             let has = self.volumes.get(&member.member).is_some_and(|volume| volume.data);
@@ -224,6 +228,7 @@ impl FakeHost {
             self.agent.finish(clock, &step, outcome);
         }
         self.record_data();
+        self.tend_quarantine();
         let list = self.list();
         self.agent.observe(clock, &list);
         for step in self.agent.steps(clock, &list, &self.gates()) {
@@ -276,9 +281,7 @@ impl FakeHost {
                 }
             }
             StepKind::Release { anyway } => return Outcome::Released(engines.release(member, *anyway)),
-            StepKind::Quarantine => {
-                self.volumes.remove(&member);
-            }
+            StepKind::Quarantine => self.put_aside(member),
             StepKind::Reload { .. } | StepKind::Wait { .. } => {}
         }
         Outcome::Done

@@ -16,6 +16,7 @@ pub mod oracle;
 pub mod plant;
 pub mod questions;
 pub mod rate;
+pub mod restores;
 pub mod rng;
 pub mod scenario;
 pub mod settings;

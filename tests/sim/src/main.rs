@@ -39,6 +39,9 @@ struct Arguments {
     /// Runs the seeds in which operators apply settings that a server rejects.
     #[arg(long, conflicts_with_all = ["apps", "growth", "plants", "plant", "each_entry"])]
     settings: bool,
+    /// Runs the seeds in which an app's volumes are backed up, restored and recalled.
+    #[arg(long, conflicts_with_all = ["apps", "growth", "settings", "plants", "plant", "each_entry"])]
+    restores: bool,
     /// Lets operators go back to `mode: single` at any time, or turns the settings check off, to see that this is caught.
     #[arg(long, hide = true)]
     unguarded: bool,
@@ -88,15 +91,21 @@ fn main() -> ExitCode {
         return plants(&seeds);
     }
     let begun = std::time::Instant::now();
-    let Arguments { apps, growth, settings, unguarded, plant, .. } = arguments;
+    let Arguments { apps, growth, settings, restores, unguarded, plant, .. } = arguments;
     let run = |seed| match (apps, growth) {
         (true, _) => muster_sim::apps::run(seed),
         (_, true) => muster_sim::growth::run(seed, !unguarded),
         _ if settings => muster_sim::settings::run(seed, !unguarded),
+        _ if restores => muster_sim::restores::run(seed),
         _ => scenario::run(seed, plant),
     };
-    let flags =
-        [(" --apps", apps), (" --growth", growth), (" --settings", settings), (" --unguarded", unguarded)];
+    let flags = [
+        (" --apps", apps),
+        (" --growth", growth),
+        (" --settings", settings),
+        (" --restores", restores),
+        (" --unguarded", unguarded),
+    ];
     let flags: String = flags.into_iter().filter_map(|(flag, given)| given.then_some(flag)).collect();
     let (tally, failures) = run_all(&seeds, run, arguments.all);
     for (seed, failure) in &failures {

@@ -297,6 +297,7 @@ impl World {
                 cpu_millis: 4_000,
                 memory_bytes: 16 << 30,
                 mesh_key: format!("key-{}", host.number),
+                quarantine: host.quarantined(),
                 shut_out: host.agent.plan().map(|plan| plan.network.shut_out.clone()).unwrap_or_default(),
                 ..HostFacts::default()
             },

@@ -160,7 +160,8 @@ impl DockerEngine {
             t: Some(tag.to_owned()),
             buildargs: Some(build.arguments.clone()),
             nocache: build.no_cache,
-            pull: build.no_cache.then(|| "true".to_owned()),
+            pull: (build.no_cache && !muster_model::image::extends_own_image(build.arguments.values()))
+                .then(|| "true".to_owned()),
             rm: true,
             forcerm: true,
             // The default bridge may be disabled, or closed by the host's firewall.

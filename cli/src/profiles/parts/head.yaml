@@ -7,4 +7,10 @@ platform: PLATFORM
 
 SIZED_FOR
 
+# Encrypted backups of all data. `muster plan` then lists the three secrets to set.
+# backup:
+#   repository: https://s3.example.com/BUCKET/PATH
+#   schedule: "0 3 * * *"
+#   retention: 14d
+
 services:

@@ -249,6 +249,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         unguarded: false,
         restarts: 3,
         has_data: true,
+        inherits: None,
         images: Default::default(),
         hash: Once::default(),
         links: Default::default(),
@@ -282,6 +283,7 @@ pub fn first() -> HostPlan {
         network: network(),
         members: vec![member(4, Run::Running, rendered(first_asks(), first_acts()))],
         discard: Vec::new(),
+        purge: Vec::new(),
         telemetry: Default::default(),
         tasks: tasks(1, kinds).collect(),
     }

@@ -116,6 +116,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::HasData { member } => self::member(state, name, *member).map(|row| row.has_data = true),
         Act::Hold { revision } => service(state, name).map(|row| row.held = *revision),
         Act::Upgrade { spec } => super::upgrade::set_spec(state, name, spec, meta),
+        Act::Swap(change) => super::swap::change(state, name, change, meta),
         Act::GoBack => go_back(state, name, None, meta),
         Act::GoBackTo { revision } => go_back(state, name, Some(*revision), meta),
     }

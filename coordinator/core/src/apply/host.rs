@@ -159,6 +159,7 @@ pub fn facts(
     host.conditions = conditions.to_vec();
     host.version = meta.index;
     let name = host.name.to_string();
+    super::kept::forget_purged(state, id);
     if was.0 != engine.0 {
         let text = if engine.0 { reason::docker_responding() } else { reason::docker_stopped_responding() };
         event(state, meta, &name, &text);

@@ -13,6 +13,7 @@ mod coordinator;
 mod host;
 mod images;
 mod job;
+mod kept;
 mod observe;
 mod operation;
 mod platform;
@@ -23,6 +24,7 @@ mod refusals;
 mod route_secrets;
 mod security;
 mod summary;
+mod swap;
 mod traffic;
 mod upgrade;
 
@@ -37,6 +39,7 @@ use muster_model::reason::{Reason, UNTYPED};
 use muster_model::time::Timestamp;
 use muster_model::view::EventView;
 pub(crate) use reason::{MEMBER_READY, SERVICE_CREATED};
+pub(crate) use swap::supersedes;
 
 use crate::state::command::{Caller, Command, CommandKind, LogMeta, Rejected, Reply};
 use crate::state::{EVENTS_KEPT, State};
@@ -79,95 +82,93 @@ pub fn refusal(state: &State, command: &Command, at: Timestamp) -> Option<Reject
 }
 
 fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Refusal> {
-    if state.platform.is_none() && !matches!(command.what, CommandKind::Init { .. }) {
+    use CommandKind as Kind;
+    if state.platform.is_none() && !matches!(command.what, Kind::Init { .. }) {
         return Err(Rejected::NotInitialised.into());
     }
     let done = Reply { index: meta.index, operation: None, mesh_address: None };
     let actor = command.actor.as_deref().unwrap_or(PLATFORM);
+    let started = |id| Reply { operation: Some(id), ..done.clone() };
+    let joined = |address| Reply { mesh_address: Some(address), ..done.clone() };
     match &command.what {
-        CommandKind::Init { id, name } => platform::init(state, id, name, meta)?,
-        CommandKind::RegisterHost(host) => {
-            let mesh_address = host::register(state, host, meta)?;
-            return Ok(Reply { mesh_address: Some(mesh_address), ..done });
+        Kind::Init { id, name } => platform::init(state, id, name, meta)?,
+        Kind::RegisterHost(host) => return host::register(state, host, meta).map(joined),
+        Kind::RegisterFoundHost(host) => return host::register_found(state, host, meta).map(joined),
+        Kind::HostLiveness { host, liveness, boot } => {
+            host::liveness(state, host, *liveness, boot.as_ref(), meta)?
         }
-        CommandKind::RegisterFoundHost(host) => {
-            let mesh_address = host::register_found(state, host, meta)?;
-            return Ok(Reply { mesh_address: Some(mesh_address), ..done });
+        Kind::HostFacts { host, boot, facts, engine, conditions } => {
+            host::facts(state, host, boot, facts, *engine, conditions, meta)?
         }
-        CommandKind::HostLiveness { host, liveness, boot } => {
-            host::liveness(state, host, *liveness, boot.as_ref(), meta)?;
+        Kind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
+        Kind::AdoptService(found) => adopt::service(state, found, meta)?,
+        Kind::SetScheduling { host, scheduling, outage } => {
+            host::scheduling(state, host, *scheduling, *outage, meta)?
         }
-        CommandKind::HostFacts { host, boot, facts, engine, conditions } => {
-            host::facts(state, host, boot, facts, *engine, conditions, meta)?;
+        Kind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
+        Kind::RemoveHost { host } => host::remove(state, host, meta)?,
+        Kind::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
+        Kind::ApplyPinnedSpec { spec, yaml, at, pins } => {
+            images::apply_spec(state, (spec, yaml, *at), pins, meta)?
         }
-        CommandKind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
-        CommandKind::AdoptService(found) => adopt::service(state, found, meta)?,
-        CommandKind::SetScheduling { host, scheduling, outage } => {
-            host::scheduling(state, host, *scheduling, *outage, meta)?;
+        Kind::PinImage { service, revision, replaces, pin } => {
+            images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?
         }
-        CommandKind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
-        CommandKind::RemoveHost { host } => host::remove(state, host, meta)?,
-        CommandKind::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
-        CommandKind::ApplyPinnedSpec { spec, yaml, at, pins } => {
-            images::apply_spec(state, (spec, yaml, *at), pins, meta)?;
-        }
-        CommandKind::PinImage { service, revision, replaces, pin } => {
-            images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
-        }
-        CommandKind::RaiseFormat { to } => raise_format(state, *to),
-        CommandKind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
-        CommandKind::Service { service, seen, acts } => {
+        Kind::RaiseFormat { to } => raise_format(state, *to),
+        Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
+        Kind::Service { service, seen, acts } => {
             fresh(state, service, *seen)?;
             acts::all(state, &[(service.clone(), acts.clone())], meta)?;
         }
-        CommandKind::Observe(observation) => observe::observe(state, observation, meta)?,
-        CommandKind::PublishPlan { host, counter, hash, dropped, told } => {
-            host::publish(state, host, *counter, hash, (dropped, told))?;
+        Kind::Observe(observation) => observe::observe(state, observation, meta)?,
+        Kind::PublishPlan { host, counter, hash, dropped, told } => {
+            host::publish(state, host, *counter, hash, (dropped, told))?
         }
-        CommandKind::StartOperation { service, kind, seen } => {
+        Kind::StartOperation { service, kind, seen } => {
             if let Some(seen) = seen {
                 fresh(state, service, *seen)?;
             }
-            let id = operation::start(state, service, kind, actor, meta)?;
-            return Ok(Reply { operation: Some(id), ..done });
+            return operation::start(state, service, kind, actor, meta).map(started);
         }
-        CommandKind::Advance(advance) => operation::advance(state, advance, meta)?,
-        CommandKind::SteerOperation { operation, verb } => {
-            operation::steer(state, *operation, *verb, actor, meta)?;
+        Kind::Advance(advance) => operation::advance(state, advance, meta)?,
+        Kind::SteerOperation { operation, verb } => operation::steer(state, *operation, *verb, actor, meta)?,
+        Kind::AnswerOperation { operation, question } => {
+            operation::answer(state, *operation, question, actor, meta)?
         }
-        CommandKind::AnswerOperation { operation, question } => {
-            operation::answer(state, *operation, question, actor, meta)?;
+        Kind::PutSecret { name, sealed, replaces, certificate } => {
+            security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?
         }
-        CommandKind::PutSecret { name, sealed, replaces, certificate } => {
-            security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?;
+        Kind::PlatformBackup(change) => platform_backup::change(state, change, meta)?,
+        Kind::RemoveSecret { name } => security::remove_secret(state, name)?,
+        Kind::RouteSecret { name, change } => route_secrets::change(state, name, change, meta)?,
+        Kind::CreateToken { hash, role, expires } => {
+            security::create_token(state, hash, *role, *expires, meta)?
         }
-        CommandKind::PlatformBackup(change) => platform_backup::change(state, change, meta)?,
-        CommandKind::RemoveSecret { name } => security::remove_secret(state, name)?,
-        CommandKind::RouteSecret { name, change } => route_secrets::change(state, name, change, meta)?,
-        CommandKind::CreateToken { hash, role, expires } => {
-            security::create_token(state, hash, *role, *expires, meta)?;
+        Kind::UseToken { hash, role, user } => security::use_token(state, hash, *role, user, meta)?,
+        Kind::RecordCertificate { serial, subject, key_digest, expires } => {
+            security::record_certificate(state, serial, subject, key_digest, *expires, meta)?
         }
-        CommandKind::UseToken { hash, role, user } => security::use_token(state, hash, *role, user, meta)?,
-        CommandKind::RecordCertificate { serial, subject, key_digest, expires } => {
-            security::record_certificate(state, serial, subject, key_digest, *expires, meta)?;
+        Kind::RevokeCertificate { serial, why } => security::revoke(state, serial, why, meta)?,
+        Kind::BeginCaRotation(new) => ca::begin(state, new, meta)?,
+        Kind::FollowCa { follower, mark } => ca::follow(state, follower, mark, meta)?,
+        Kind::CaWithout { host } => ca::without(state, host, meta)?,
+        Kind::FinishCaRotation { version } => ca::finish(state, *version, meta)?,
+        Kind::NameCoordinator { node, name } => coordinator::name(state, *node, name),
+        Kind::RemoveCoordinator { node } => coordinator::remove(state, *node, meta)?,
+        Kind::RemoveService { service, destroy } => {
+            return operation::remove_service(state, service, *destroy, actor, meta).map(started);
         }
-        CommandKind::RevokeCertificate { serial, why } => security::revoke(state, serial, why, meta)?,
-        CommandKind::BeginCaRotation(new) => ca::begin(state, new, meta)?,
-        CommandKind::FollowCa { follower, mark } => ca::follow(state, follower, mark, meta)?,
-        CommandKind::CaWithout { host } => ca::without(state, host, meta)?,
-        CommandKind::FinishCaRotation { version } => ca::finish(state, *version, meta)?,
-        CommandKind::NameCoordinator { node, name } => coordinator::name(state, *node, name),
-        CommandKind::RemoveCoordinator { node } => coordinator::remove(state, *node, meta)?,
-        CommandKind::RemoveService { service, destroy } => {
-            let id = operation::remove_service(state, service, *destroy, actor, meta)?;
-            return Ok(Reply { operation: Some(id), ..done });
-        }
-        CommandKind::RequestBackup { service, change } => backups::change(state, service, change, meta)?,
-        CommandKind::RunJob { service } => job::request(state, service, meta)?,
-        CommandKind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
-        CommandKind::GiveBlock { host, block } => host::give_block(state, host, block)?,
-        CommandKind::ReleaseBrake => release_hold(state, meta),
-        CommandKind::Audit { .. } => {}
+        Kind::RequestBackup { service, change } => backups::change(state, service, change, meta)?,
+        Kind::HoldForRestore { services } => swap::hold(state, services, meta)?,
+        Kind::StartEmpty { service } => swap::start_empty(state, service, meta)?,
+        Kind::AddForRestore(new) => return swap::add(state, new, actor, meta).map(started),
+        Kind::DiscardKept { set } => kept::discard(state, *set, meta)?,
+        Kind::DiscardDirectory { host, purge } => kept::discard_directory(state, host, *purge, meta)?,
+        Kind::RunJob { service } => job::request(state, service, meta)?,
+        Kind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
+        Kind::GiveBlock { host, block } => host::give_block(state, host, block)?,
+        Kind::ReleaseBrake => release_hold(state, meta),
+        Kind::Audit { .. } => {}
     }
     Ok(done)
 }

@@ -6,6 +6,7 @@ use muster_model::ids::{MemberId, Name, OperationId};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::Task;
 use muster_model::reason::Reason;
+use muster_model::view::KeptReason;
 
 use super::{
     PLATFORM, Refusal, acts, event, fresh, operation_event, reason, refusals, storable, unfit, unknown,
@@ -14,7 +15,8 @@ use crate::model::drill::{DrillProgress, DrillStep};
 use crate::model::procedure::{OPERATORS_WORD, ProcedureProgress};
 use crate::state::command::{Act, Advance, LogMeta, Rejected, TaskDraft, Verb};
 use crate::state::{
-    DrillReport, OPERATIONS_KEPT, Operation, OperationKind, Outcome, State, Step, TaskRow, restarted_key,
+    DrillReport, OPERATIONS_KEPT, Operation, OperationKind, Outcome, State, Step, SwapStep, TaskRow,
+    restarted_key,
 };
 
 /// Reports of drills kept.
@@ -48,14 +50,17 @@ pub fn start(
                 replaces_lost(state, service, kind)
             }
             OperationKind::Rollback | OperationKind::RollbackTo { .. } => replaces_lost(state, service, kind),
+            OperationKind::Restore(_) | OperationKind::Recall { .. } => *kind == OperationKind::Remove,
+            OperationKind::Upgrade(_) => false,
             OperationKind::Stop => matches!(kind, OperationKind::Start | OperationKind::Remove),
             OperationKind::Replace { .. }
             | OperationKind::Start
             | OperationKind::Remove
             | OperationKind::Drill(_) => false,
         };
-        let stuck = may_yield && holder.needs_operator.is_some();
+        let stuck = may_yield && holder.needs_operator.is_some() || super::supersedes(state, kind, holder);
         let stops = *kind == OperationKind::Stop
+            && !holder.kind.swaps_data()
             && !matches!(holder.kind, OperationKind::Remove | OperationKind::Drill(_));
         if !(stuck || stops || holder.is_housekeeping() && actor != PLATFORM) {
             let (operation, kind) = (id, holder.kind.name().to_owned());
@@ -69,6 +74,8 @@ pub fn start(
     state.next_operation = id;
     let (step, drill) = match kind {
         OperationKind::Remove => (Step::Removing, None),
+        OperationKind::Restore(_) => (Step::Swap(SwapStep::Stage { repairs: true }), None),
+        OperationKind::Recall { .. } => (Step::Swap(SwapStep::Stop { lost: Vec::new() }), None),
         OperationKind::Drill(_) => (Step::Drill(DrillStep::Writer), Some(Box::<DrillProgress>::default())),
         OperationKind::Procedure(procedure) => {
             let (service, procedure) = (service.clone(), procedure.clone());
@@ -164,6 +171,7 @@ fn begin(
             }
             Ok(Vec::new())
         }
+        OperationKind::Upgrade(_) => Ok(Vec::new()),
         OperationKind::RollbackTo { revision } => {
             acts::go_back(state, service, Some(*revision), meta)?;
             Ok(Vec::new())
@@ -193,7 +201,12 @@ fn begin(
             }
             Ok(Vec::new())
         }
+        OperationKind::Recall { set } => match state.kept.get(set) {
+            Some(kept) if kept.service == *service => Ok(Vec::new()),
+            _ => Err(unknown("kept set", set)),
+        },
         OperationKind::Switchover { .. }
+        | OperationKind::Restore(_)
         | OperationKind::Remove
         | OperationKind::Drill(_)
         | OperationKind::Procedure(_) => Ok(Vec::new()),
@@ -212,7 +225,15 @@ pub fn remove_service(
     if let Some(parent) = &row.parent {
         return Err(unfit(&refusals::removal_of_child_service(service, &parent.owner)));
     }
+    if row.spec.kind.as_str() == crate::model::backup::KIND {
+        return Err(unfit(&refusals::removal_of_backup_service(service)));
+    }
     let id = start(state, service, &OperationKind::Remove, actor, meta)?;
+    state.held.remove(service);
+    // A coordinator of 0.1 would record nothing.
+    if !destroy && state.pins_images() {
+        super::kept::keep(state, service, id.0, KeptReason::Removal, meta);
+    }
     let family: Vec<Name> = state.family(service).map(|(name, _)| name.clone()).collect();
     let marks: Vec<(Name, Vec<Act>)> =
         family.into_iter().map(|name| (name, vec![Act::MarkRemoved { destroy }])).collect();
@@ -421,14 +442,14 @@ fn end(state: &mut State, id: OperationId, outcome: Outcome, status: &Reason, me
 }
 
 /// Members that a procedure stopped and did not start again are free to start in their usual order.
-fn unpark(state: &mut State, service: &Name) {
+pub(super) fn unpark(state: &mut State, service: &Name) {
     let family: Vec<Name> = state.family(state.root(service)).map(|(name, _)| name.clone()).collect();
     for member in state.members.values_mut().filter(|m| m.parked && family.contains(&m.slot.service)) {
         member.parked = false;
     }
 }
 
-fn bump(state: &mut State, service: &Name, meta: LogMeta) {
+pub(super) fn bump(state: &mut State, service: &Name, meta: LogMeta) {
     if let Some(row) = state.services.get_mut(service) {
         row.version = meta.index;
     }

@@ -51,6 +51,8 @@ muster_model::reasons! {
         "`{service}` is part of `{owner}`; roll back `{owner}` instead";
     "removal-of-child-service" fn removal_of_child_service(service: &Name, owner: &Name) =>
         "`{service}` is part of `{owner}`; remove `{owner}` instead";
+    "removal-of-backup-service" fn removal_of_backup_service(service: &Name) =>
+        "`{service}` is part of the platform's backups; to stop them, remove `backup:` from the spec";
     "operation-already-advanced" fn operation_already_advanced(operation: OperationId) =>
         "operation {operation} has already advanced";
     "operation-already-ended" fn operation_already_ended(operation: OperationId) =>

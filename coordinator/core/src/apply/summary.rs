@@ -75,6 +75,13 @@ pub fn of(what: &CommandKind) -> String {
             format!("back up service {service}")
         }
         CommandKind::RequestBackup { service, .. } => format!("verify a backup of service {service}"),
+        CommandKind::HoldForRestore { services } => format!("hold {} services for a restore", services.len()),
+        CommandKind::StartEmpty { service } => format!("start held service {service} empty"),
+        CommandKind::AddForRestore(new) => format!("add service {} for a {}", new.service, new.kind.name()),
+        CommandKind::DiscardKept { set } => format!("delete kept set {set}"),
+        CommandKind::DiscardDirectory { host, purge } => {
+            format!("delete the kept directory of member {} on host {host}", purge.member)
+        }
         CommandKind::RunJob { service } => format!("run job {service}"),
         CommandKind::FreeBlocks { network, host } => {
             format!("free the blocks of host {host} in network {network}")

@@ -9,6 +9,7 @@ pub mod jobs;
 pub mod per_host;
 pub mod prerequisites;
 mod reason;
+pub mod restore;
 pub mod secrets;
 pub mod settings;
 pub mod survivability;

@@ -76,7 +76,8 @@ fn shows_one(service: &Service) -> bool {
 
 fn needed(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<CertificateNeed> {
     let peers = peers_of(state, name);
-    if !shows_one(service) || peers.is_empty() {
+    // The worker that loads data into a held service waits for all of that service's secrets.
+    if !shows_one(service) || peers.is_empty() && !state.held.contains(name) {
         return None;
     }
     let (secret, names) = (tls::secret(name), names(state, name, &peers));

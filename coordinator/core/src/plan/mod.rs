@@ -98,6 +98,7 @@ impl<'a> Plans<'a> {
             members: members.collect(),
             network: outline.network,
             discard: outline.discard,
+            purge: outline.purge,
             telemetry: outline.telemetry,
             tasks: outline.tasks.into_iter().cloned().collect(),
         })
@@ -126,6 +127,8 @@ impl<'a> Plans<'a> {
             members: active.iter().filter_map(|(id, member)| line(state, *id, member)).collect(),
             unguarded: active.iter().filter(|(_, row)| !is_guarded(state, row)).map(|(id, _)| *id).collect(),
             discard: discarded(state, host),
+            purge: state.purges.get(host).into_iter().flatten().copied().collect(),
+            inherits: active.iter().filter_map(|(id, member)| Some((*id, member.inherits?))).collect(),
             tasks: tasks.map(|row| &row.task).collect(),
             secrets: self.secrets,
             images: images.filter(|(_, images)| !images.is_empty()).collect(),
@@ -151,6 +154,10 @@ struct Outline<'a> {
     /// Members that are stopped without asking their guard.
     unguarded: Vec<MemberId>,
     discard: Vec<MemberId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    purge: Vec<muster_model::plan::Purge>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    inherits: Vec<(MemberId, MemberId)>,
     tasks: Vec<&'a Task>,
     secrets: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -223,6 +230,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
         unguarded: !is_guarded(state, member),
         restarts: member.restarts,
         has_data: member.has_data,
+        inherits: member.inherits,
         images: images::of_member(state, member),
         hash: Once::default(),
         links: links.of_member(member),

@@ -109,6 +109,11 @@ pub fn with_setting(
     let at = |Problem { path, message, help }| {
         places.diagnostic(&format!("services.{name}.{path}"), message, help)
     };
+    // An operator could otherwise give the passphrase, and with it the platform's CA, to any image.
+    if present.services.get(name).is_some_and(kinds::backup::is_backup) {
+        let help = "change `backup:` in the spec instead";
+        return Err(vec![at(Problem::new(key, format!("`{name}` has no settings of its own"), help))]);
+    }
     if let Some(service) = spec.services.get_mut(name) {
         match present.services.get(name).and_then(|stored| library::pinned(stored).zip(program::of(stored))) {
             Some((entry, program)) => {

@@ -235,7 +235,7 @@ fn endpoint_map(endpoints: Vec<Endpoint>) -> BTreeMap<String, Vec<String>> {
 fn held(state: &State, name: &Name) -> Vec<Reason> {
     let apart = separated(state, name).into_iter();
     let apart = apart.map(|(member, owner)| reason::volumes_on_other_host(&member.slot, &owner));
-    not_set(state, name).into_iter().chain(apart).collect()
+    crate::facts::restore::hold(state, name).into_iter().chain(not_set(state, name)).chain(apart).collect()
 }
 
 /// Why slots are empty, in the scheduler's words.

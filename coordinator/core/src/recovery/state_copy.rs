@@ -87,6 +87,8 @@ impl StateCopy {
             next_task: TaskId(state.next_task.0.next_multiple_of(TASKS_STEP)),
             secrets: state.secrets.iter().map(|(name, row)| (name.clone(), sealed_elsewhere(row))).collect(),
             route_secrets: state.route_secrets.clone(),
+            held: state.held.clone(),
+            kept: state.kept.iter().map(|(id, set)| (*id, without_secrets(set))).collect(),
             brake_released: None,
             ..State::default()
         };
@@ -158,8 +160,18 @@ fn unpacked(bytes: &[u8]) -> Box<dyn Read + '_> {
     Box::new(BufReader::new(ZlibDecoder::new(packed).take(UNPACKED_MAX)))
 }
 
+/// Every host stores this copy.
+fn without_secrets(set: &crate::state::KeptSet) -> Arc<crate::state::KeptSet> {
+    Arc::new(crate::state::KeptSet { secrets: BTreeMap::new(), ..set.clone() })
+}
+
 fn host_row(host: &Host) -> Host {
-    let facts = HostFacts { images: Vec::new(), disk_free_percent: 0, ..(*host.facts).clone() };
+    let facts = HostFacts {
+        images: Vec::new(),
+        quarantine: Vec::new(),
+        disk_free_percent: 0,
+        ..(*host.facts).clone()
+    };
     Host {
         liveness: Liveness::Down,
         since: Timestamp(0),

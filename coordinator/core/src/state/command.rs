@@ -1,7 +1,7 @@
-//! The commands of the Raft log, and their replies.
+//! The commands of the Raft log.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
@@ -16,6 +16,7 @@ use muster_model::time::Timestamp;
 use muster_model::view::Scheduling;
 use serde::{Deserialize, Serialize};
 
+pub use super::reply::{Rejected, Reply};
 use crate::model::drill::DrillProgress;
 use crate::model::observed::Observed;
 use crate::model::procedure::ProcedureProgress;
@@ -339,6 +340,30 @@ pub enum CommandKind {
         /// The request.
         change: super::BackupChange,
     },
+    /// Places no member of these services until their data is restored.
+    HoldForRestore {
+        /// The services; they need not exist yet.
+        services: std::collections::BTreeSet<Name>,
+    },
+    /// Ends that hold without a restore.
+    StartEmpty {
+        /// The service.
+        service: Name,
+    },
+    /// Adds a held service, and starts the operation that gives it its data.
+    AddForRestore(Box<super::Addition>),
+    /// Deletes a kept set.
+    DiscardKept {
+        /// The set.
+        set: u64,
+    },
+    /// Deletes a quarantined directory that belongs to no set.
+    DiscardDirectory {
+        /// Its host.
+        host: HostId,
+        /// The directory.
+        purge: muster_model::plan::Purge,
+    },
     /// Requests a run of a job.
     RunJob {
         /// The job.
@@ -602,6 +627,8 @@ pub enum Act {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         lost: bool,
     },
+    /// A step in replacing the service's data.
+    Swap(super::SwapChange),
     /// The cluster was formed.
     Formed,
     /// The member has data from now on.
@@ -694,96 +721,4 @@ pub struct Advance {
     pub more_tasks: Vec<TaskDraft>,
     /// Outstanding and answered tasks are taken back.
     pub clear_tasks: bool,
-}
-
-/// What a command did.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reply {
-    /// The entry that did it.
-    pub index: LogIndex,
-    /// The operation that it created.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub operation: Option<OperationId>,
-    /// The address in the mesh of the host that it registered.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mesh_address: Option<Ipv4Addr>,
-}
-
-/// Why a command had no effect.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[serde(rename_all = "snake_case")]
-pub enum Rejected {
-    /// The state that it was decided on is no longer the present one. Decide again.
-    #[error("{about} changed at log index {now}, after it was read at {seen}; try again")]
-    Stale {
-        /// What changed.
-        about: String,
-        /// Decided on.
-        seen: LogIndex,
-        /// Changed at.
-        now: LogIndex,
-    },
-    /// No `init` yet.
-    #[error("the platform is not initialized; run `muster-coordinator init`")]
-    NotInitialised,
-    /// What it names does not exist.
-    #[error("{what} `{name}` does not exist")]
-    Unknown {
-        /// `host`, `service`, ...
-        what: String,
-        /// Its name.
-        name: String,
-    },
-    /// What it wants to make exists.
-    #[error("{what} `{name}` already exists")]
-    Exists {
-        /// `host`, `service`, ...
-        what: String,
-        /// Its name.
-        name: String,
-    },
-    /// Another operation holds the service.
-    #[error(
-        "operation {operation} ({kind}) is in progress on `{service}`; see `muster op watch {operation}`"
-    )]
-    Held {
-        /// The service.
-        service: Name,
-        /// The operation.
-        operation: OperationId,
-        /// What it does.
-        kind: String,
-    },
-    /// A join token that cannot be used.
-    #[error("this join token {why}; create a new one with `muster token`")]
-    Token {
-        /// `is not known`, `has expired`, `was used already`, `is for a coordinator`.
-        why: String,
-    },
-    /// It does not fit the state.
-    #[error("{why}")]
-    Unfit {
-        /// Why.
-        why: String,
-        /// The code of that reason; empty from a coordinator of 0.1.
-        #[serde(default, skip_serializing_if = "String::is_empty")]
-        code: String,
-    },
-}
-
-impl Rejected {
-    /// Its stable code.
-    #[must_use]
-    pub fn code(&self) -> &str {
-        match self {
-            Self::Stale { .. } => "stale",
-            Self::NotInitialised => "not-initialized",
-            Self::Unknown { .. } => "not-found",
-            Self::Exists { .. } => "already-exists",
-            Self::Held { .. } => "operation-in-progress",
-            Self::Token { .. } => "invalid-token",
-            Self::Unfit { code, .. } if code.is_empty() => muster_model::reason::UNTYPED,
-            Self::Unfit { code, .. } => code,
-        }
-    }
 }

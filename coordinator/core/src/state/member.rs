@@ -146,6 +146,9 @@ pub struct Member {
     pub restarts: u64,
     /// It was seen running with data: an empty directory is a loss from now on.
     pub has_data: bool,
+    /// See [`muster_model::plan::MemberPlan::inherits`]. Only in state format 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherits: Option<MemberId>,
     /// What was seen last in the present boot of its host; absent = unknown.
     pub observed: Option<Observed>,
     /// When that was.
@@ -183,6 +186,7 @@ impl Member {
             drain: None,
             restarts: 0,
             has_data: false,
+            inherits: None,
             observed: None,
             observed_at: at,
             last_start: None,

@@ -9,6 +9,7 @@ pub mod downgrade;
 pub mod format;
 mod host;
 mod job;
+mod kept;
 pub mod key_holders;
 mod member;
 mod members;
@@ -16,12 +17,14 @@ mod operation;
 mod pins;
 pub mod platform_backup;
 mod primaries;
+mod reply;
 mod route_secrets;
 mod security;
 mod service;
+mod swap;
 mod upgrade;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -41,6 +44,7 @@ pub use ca::{CA_KEY, CaFollower, CaRotation, CaRow};
 pub use check::Violation;
 pub use host::{Host, Liveness};
 pub use job::{JobChange, JobResult, JobRun, JobState, NextRun, RunEnd, Trigger};
+pub use kept::{KEPT_MAX, KeptSet};
 pub use member::{Drain, DrainChange, Member, Phase, Rendering, Start};
 pub use members::Members;
 pub use operation::{
@@ -58,6 +62,7 @@ pub use service::{
     ChildOrder, PREVIOUS_KEPT, RECORD_LEN_MAX, RECORDS_MAX, Removal, SERVED_IMAGE, Service, ServiceParent,
     restarted_key,
 };
+pub use swap::{Addition, RestoreSpec, Staged, SwapChange, SwapStep};
 pub use upgrade::{REHEARSAL, Rehearsal, UPGRADE_IMAGE, UpgradeSpec, UpgradeStep};
 
 /// Events kept; older ones are forgotten.
@@ -122,6 +127,15 @@ pub struct State {
     /// The snapshots of the spec and the secrets in the backup repository.
     #[serde(default, skip_serializing_if = "platform_backup::PlatformBackup::is_empty")]
     pub platform_backup: platform_backup::PlatformBackup,
+    /// Data that was set aside, by the number of the operation that did so.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept: BTreeMap<u64, Arc<KeptSet>>,
+    /// What each host is still to delete from its quarantine.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub purges: BTreeMap<HostId, BTreeSet<muster_model::plan::Purge>>,
+    /// Services that get no members until their data is restored. They need not exist yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub held: BTreeSet<Name>,
     /// Join tokens by the hash of their text.
     pub tokens: BTreeMap<String, TokenRow>,
     /// Issued certificates by serial, until they have expired.

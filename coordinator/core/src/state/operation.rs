@@ -52,10 +52,19 @@ pub enum OperationKind {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         confirm_lost: bool,
     },
+    /// Moves a database to a new major version, or rehearses that.
+    Upgrade(Box<super::UpgradeSpec>),
     /// Marks the service as stopped, and waits until its members have stopped.
     Stop,
     /// Lets the members of a stopped service start again.
     Start,
+    /// Replaces the service's data with a backup.
+    Restore(Box<super::RestoreSpec>),
+    /// Replaces the service's data with a kept set.
+    Recall {
+        /// The set.
+        set: u64,
+    },
     /// Retires all members and forgets the service.
     Remove,
     /// A fault with measured effect.
@@ -71,6 +80,12 @@ impl OperationKind {
         matches!(self, Self::Update | Self::Rollback | Self::RollbackTo { .. })
     }
 
+    /// It may replace the service's data.
+    #[must_use]
+    pub const fn swaps_data(&self) -> bool {
+        matches!(self, Self::Restore(_) | Self::Recall { .. } | Self::Upgrade(_))
+    }
+
     /// Its name in messages.
     #[must_use]
     pub fn title(&self) -> &str {
@@ -84,10 +99,13 @@ impl OperationKind {
             Self::Update => "update",
             Self::Rollback | Self::RollbackTo { .. } => "rollback",
             Self::Switchover { .. } => "switchover",
+            Self::Upgrade(_) => "upgrade",
             Self::Restart { .. } => "restart",
             Self::Replace { .. } => "replace",
             Self::Stop => "stop",
             Self::Start => "start",
+            Self::Restore(_) => "restore",
+            Self::Recall { .. } => "recall",
             Self::Remove => "remove",
             Self::Drill(_) => "drill",
             Self::Procedure(procedure) => &procedure.name,
@@ -130,6 +148,8 @@ pub enum Step {
         /// The revision that has them.
         revision: Revision,
     },
+    /// A major upgrade's steps before its swap.
+    Upgrade(super::UpgradeStep),
     /// Waits for the end of a job that runs before the rollout.
     Job {
         /// The job.
@@ -146,6 +166,8 @@ pub enum Step {
     },
     /// Waits until the members of a removed service are gone.
     Removing,
+    /// The steps that replace a service's data.
+    Swap(super::SwapStep),
     /// A drill's steps.
     Drill(DrillStep),
     /// Work of a kind, on its own or in the middle of another operation.

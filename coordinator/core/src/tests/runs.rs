@@ -29,7 +29,7 @@ pub struct Programs {
     /// Every run that started: its member, service and image.
     pub runs: Vec<(MemberId, String, String)>,
     /// The backup containers.
-    pub backups: super::backup_containers::Containers,
+    pub backups: super::backup_reports::Containers,
 }
 
 impl Programs {

@@ -33,6 +33,7 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     }
     let mut report: Report = serde_json::from_value(value)?;
     report.facts.images.truncate(IMAGES_MAX);
+    report.facts.quarantine.truncate(muster_model::plan::QUARANTINED_MAX);
     report.facts.features.truncate(super::FEATURES_MAX);
     report.facts.shut_out.truncate(SHUT_OUT_MAX);
     report.conditions.truncate(CONDITIONS_MAX);

@@ -6,6 +6,7 @@ pub mod direct;
 mod engines;
 mod muster;
 mod patroni;
+pub mod pgbackrest;
 mod swarm;
 pub mod traefik;
 

@@ -142,6 +142,8 @@ pub struct Engines {
     s3: Minio,
     /// What the servers were started with.
     pub settings: settings::Settings,
+    /// What backup containers answer to their probes.
+    pub reports: std::collections::BTreeMap<MemberId, String>,
 }
 
 impl Engines {
@@ -156,6 +158,7 @@ impl Engines {
             nats: Nats::new(plant),
             s3: Minio::new(plant),
             settings: settings::Settings::default(),
+            reports: Default::default(),
         }
     }
 
@@ -276,7 +279,7 @@ impl Engines {
             Some(Which::Plain) if container.is_some_and(|c| c.seen.slot.service.as_str() == GATEWAY) => {
                 yes(file(&hosts[at], member, "/muster/configuration-id"))
             }
-            Some(Which::Plain) => yes("{}"),
+            Some(Which::Plain) => yes(self.reports.get(&member).map_or("{}", String::as_str)),
         }
     }
 

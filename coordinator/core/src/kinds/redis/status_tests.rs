@@ -137,6 +137,13 @@ fn a_replica_is_in_sync_only_if_its_primary_confirms_it() {
 }
 
 #[test]
+fn a_backup_that_fetches_an_rdb_file_is_not_a_full_sync() {
+    let sending = json!({ "slave1": "ip=172.31.10.9,port=0,state=wait_bgsave,offset=0,lag=0",
+        "current_save_keys_processed": "2500", "current_save_keys_total": "10000", "rdb_current_bgsave_time_sec": "50" });
+    assert_eq!(Pair::of(primary(&sending), replica(&json!({}))).health(0), (HealthWord::Healthy, Vec::new()));
+}
+
+#[test]
 fn a_full_sync_shows_its_progress() {
     let sending = json!({ "slave0": "ip=172.31.10.2,port=6379,state=send_bulk_and_stream,offset=0,lag=0",
         "current_save_keys_processed": "2500", "current_save_keys_total": "10000", "rdb_current_bgsave_time_sec": "50" });

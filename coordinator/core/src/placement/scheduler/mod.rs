@@ -246,7 +246,7 @@ fn find_address(
         return Err(Exclusion::NetworkUndefined(network.clone()));
     };
     // A block is one host's: its addresses are nobody's elsewhere.
-    let here = state.members_on(id).flat_map(|(_, member)| &member.addresses);
+    let here = state.members_on(id).flat_map(|(_, member)| &member.addresses).chain(state.kept_addresses(id));
     let taken: BTreeSet<Ipv4Addr> = here.filter(|a| a.network == *network).map(|a| a.address).collect();
     let own = state.blocks_of(network, id);
     if own.iter().any(|block| !subnet.contains(block)) {

@@ -67,6 +67,9 @@ pub fn awaited_prerequisite(state: &State, name: &Name, now: Timestamp) -> Optio
 fn is_met(state: &State, dependency: &Dependency, now: Timestamp) -> Result<(), Reason> {
     let name = &dependency.service;
     let service = state.services.get(name).ok_or_else(reason::dependency_missing)?;
+    if crate::facts::restore::is_unavailable(state, name) {
+        return Err(crate::facts::restore::awaiting_dependency(name));
+    }
     if service.stopped {
         return Err(reason::service_stopped(name));
     }

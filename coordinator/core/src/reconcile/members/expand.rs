@@ -6,7 +6,8 @@ use std::sync::Arc;
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
 
-use crate::facts::{jobs, kind_of};
+use crate::facts::{backups, jobs, kind_of};
+use crate::kinds::{self, backup::is_backup};
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command, CommandKind};
 use crate::state::{SERVED_IMAGE, Service, ServiceParent, State};
@@ -30,11 +31,17 @@ pub fn expand(state: &State) -> Vec<Command> {
 
 fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
     let Some(service) = state.services.get(owner) else { return };
-    let Some(kind) = kind_of(service) else { return };
+    if kind_of(service).is_none() {
+        return;
+    }
     let mut wanted = Vec::new();
-    for child in kind.children(owner, &service.spec) {
+    for child in kinds::children(owner, &service.spec).into_iter().chain(backups::workers(state, owner)) {
         let Ok(name) = Name::new(format!("{owner}-{}", child.role)) else { continue };
         let row = state.services.get(&name);
+        // A job can have had the name of a backup container, or the reverse. It is removed first.
+        if row.is_some_and(|row| is_backup(&row.spec) != is_backup(&child.spec)) {
+            continue;
+        }
         let spec = Arc::new(match row {
             Some(row) if jobs::policy(row).is_some() => {
                 jobs::source(state, owner, &child.role).map_or(child.spec, |(_, spec)| spec)
@@ -59,7 +66,7 @@ fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
     }
     for (name, row) in state.children(owner) {
         if !wanted.contains(name) && row.removing.is_none() {
-            commands.extend(fenced(state, name, vec![Act::MarkRemoved { destroy: false }]));
+            commands.extend(fenced(state, name, vec![Act::MarkRemoved { destroy: is_backup(&row.spec) }]));
         }
     }
 }

@@ -45,7 +45,7 @@ fn fill_all(state: &State, now: Timestamp) -> (Vec<Command>, Option<State>) {
 /// The empty slots of one service, and the state with them filled.
 pub fn fill(state: &State, name: &Name, now: Timestamp) -> Option<(State, Vec<Act>)> {
     let service = state.services.get(name)?;
-    if service.removing.is_some() {
+    if service.removing.is_some() || crate::facts::restore::is_withheld(state, name) {
         return None;
     }
     let layout = placed_layout(state, name)?;
@@ -63,7 +63,7 @@ pub fn fill(state: &State, name: &Name, now: Timestamp) -> Option<(State, Vec<Ac
         }
         let choice = match choose(scratch, name, &layout, slot) {
             Ok(choice) => choice,
-            Err(_) if policy_of(service).per_host => continue,
+            Err(_) if policy_of(service).per_host || policy_of(service).auxiliary => continue,
             Err(_) => break,
         };
         let act = Act::Place {

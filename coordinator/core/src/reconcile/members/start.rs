@@ -74,6 +74,9 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
             .pop()
             .unwrap_or_else(reason::awaiting_secrets));
     }
+    if let Some(why) = crate::facts::restore::awaited(state, name) {
+        return Err(why);
+    }
     let phase = if member.phase == Phase::Incoming { Phase::Incoming } else { Phase::Active };
     let Some((id, _)) = state.members.of(name).find(|(_, row)| row.slot == member.slot && row.phase == phase)
     else {

@@ -17,4 +17,6 @@ pub(super) mod rollout;
 pub(super) mod step;
 pub(super) mod stop;
 mod surge;
+pub(super) mod swap;
 pub(super) mod switchover;
+mod upgrade;

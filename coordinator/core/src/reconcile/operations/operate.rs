@@ -50,6 +50,9 @@ pub fn operate(state: &State, now: Timestamp) -> Vec<Command> {
 
 /// One that waits for an operator still lets its service be helped up.
 fn next(turn: &Turn<'_>) -> Option<Advance> {
+    if let Some(step) = turn.operation.swap_step() {
+        return super::swap::next(turn, step);
+    }
     if turn.operation.cancel {
         return turn_of(turn);
     }

@@ -78,7 +78,9 @@ pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
     let fits = match (&operation.kind, &operation.step) {
         (OperationKind::Remove | OperationKind::Procedure(_), _) | (_, Step::Procedure { .. }) => false,
         (_, Step::Drill(step)) => *step == DrillStep::Observe,
+        (_, Step::Swap(step)) => super::swap::allows_procedures(turn, step),
         (_, Step::Choose | Step::Settle { .. } | Step::Check { .. } | Step::Confirm { .. }) => true,
+        (_, Step::Upgrade(step)) => step.is_serving(),
         // The role did not move in time, and whoever was to get it may be lost.
         (_, Step::Switching { .. }) => operation.needs_operator.is_some(),
         (_, Step::Removing | Step::Surge { .. } | Step::Accounts { .. } | Step::Job { .. }) => false,
@@ -89,8 +91,9 @@ pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
     // One whose member is shut out already waits for nothing but that.
     let member = |id| turn.state.members.get(id);
     let halfway = operation.todo.iter().filter_map(member).any(|member| member.shut_out.is_some());
+    let takes_any = halfway || super::swap::awaits_housekeeping(turn);
     let (service, procedure) =
-        due_in_family(turn.state, turn.root(), turn.now, |procedure| !procedure.can_wait || halfway)?;
+        due_in_family(turn.state, turn.root(), turn.now, |procedure| !procedure.can_wait || takes_any)?;
     let status = reason::started(operation_name(&procedure.name), &procedure.why);
     let then = Box::new(operation.step.clone());
     let (until, paused) = (operation.deadline, operation.needs_operator.clone());

@@ -94,8 +94,8 @@ pub fn install(host: &Host, from: &Path, program: &str) -> Result<()> {
     Ok(())
 }
 
-/// The platform with every engine, made by the earlier programs.
-pub fn prepare(platform: &Platform) -> Result<()> {
+/// A platform without services that runs the earlier binaries.
+pub fn boot_earlier(platform: &Platform) -> Result<()> {
     let earlier = fs::canonicalize(earlier()?)?;
     platform.testbed.down(false, false)?;
     for host in platform.boot()? {
@@ -103,7 +103,19 @@ pub fn prepare(platform: &Platform) -> Result<()> {
             install(&host, &earlier, program)?;
         }
     }
-    platform.up()?;
+    platform.up()
+}
+
+/// Upgrades all agents, then all coordinators, to this version.
+pub fn exchange_all(platform: &Platform) -> Result<()> {
+    let newer = platform.testbed.config().bin_dir.clone();
+    exchange_agents(platform, &newer)?;
+    exchange_coordinators(platform, &newer)
+}
+
+/// The platform with every engine, made by the earlier programs.
+pub fn prepare(platform: &Platform) -> Result<()> {
+    boot_earlier(platform)?;
     platform.apply(&spec(platform)?)?;
     wait_whole(platform).map(drop)
 }
