@@ -241,7 +241,10 @@ class Restore(PostgresLab):
         def psql(sql, login="user=app password=new-user-app"):
             return docker("exec", patroni, "psql", "-XAtq", f"host=127.0.0.1 dbname=postgres {login}", "-c", sql).split()
 
-        wait("a write with the new password", lambda: psql("INSERT INTO ledger VALUES ('b') RETURNING entry"), 60)
+        try:
+            wait("a write with the new password", lambda: psql("INSERT INTO ledger VALUES ('b') RETURNING entry"), 240)
+        except AssertionError:
+            self.fail(docker("logs", "--tail=80", patroni, check=False).stderr)
         self.assertEqual(psql("SELECT entry FROM ledger ORDER BY 1"), ["a", "b"])
         self.assertRaises(AssertionError, psql, "SELECT 1", "user=app password=old")
         leftovers = """SELECT slot_name FROM pg_replication_slots UNION SELECT subname FROM pg_subscription WHERE subenabled

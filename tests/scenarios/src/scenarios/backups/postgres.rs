@@ -34,7 +34,7 @@ pub const WRITE_LOG: &str = "SELECT count(*), md5(string_agg(hash, '' ORDER BY r
 /// Runs statements on the primary, in the database `app`.
 pub fn sql(platform: &Platform, service: &str, statements: &str) -> Result<String> {
     let (primary, _) = wait("a primary", SOON, || platform.leader(service))?;
-    let member = format!("{service}/{}", primary.slot);
+    let member = primary.slot.to_string();
     let psql = ["exec", &member, "--", "psql", "-XAtq", "--dbname=app", "--command", statements];
     Ok(platform.cli.run(&psql)?.trim().to_owned())
 }
@@ -73,7 +73,7 @@ fn fail_over(platform: &Platform, writer: &Writer) -> Result<()> {
     let (old, host) = platform.leader(SERVICE)?;
     host.docker(&["kill", &container(&host, &old)?], SOON)?;
     wait("another primary", SOON, || {
-        ensure!(platform.leader(SERVICE)?.0.slot != old.slot, "slot {} is still the primary", old.slot);
+        ensure!(platform.leader(SERVICE)?.0.slot != old.slot, "{} is still the primary", old.slot);
         Ok(())
     })?;
     platform.wait_healthy(SERVICE, SOON)?;
