@@ -110,6 +110,9 @@ class Snapshots(Lab):
         self.assertEqual((found["export"]["id"], found["ancestors"]), ("new", ["new", "old"]))
         self.assertIn("id", self.save("new"), "a rebuilt control plane does not know its ancestors")
 
+        self.restic("forget --tag platform=new --unsafe-allow-remove-all")
+        self.assertEqual(self.command("check"), {"present": True})
+
     def test_a_new_passphrase_replaces_the_previous_one(self):
         self.save()
         self.assertIn("id", self.save(passphrase="second", previous="first"))
