@@ -17,6 +17,10 @@ LOG = [f"{name}={json.loads(value.replace('_', ''))}" for name, value in re.find
 SCHEMA = """CREATE TABLE shop.ledger (id INT PRIMARY KEY, note TEXT); INSERT INTO shop.ledger SELECT seq, MD5(seq) FROM shop.seq_1_to_1000"""
 
 
+def archive(sidecar):
+    return sidecar.report()["archive"] or {}
+
+
 class Member:
     """One server on loopback. With `seed`, it joins that member's cluster."""
 
@@ -116,7 +120,7 @@ class Mariadb(Lab):
         """Returns an instant after all earlier writes and before all later ones, once the archive has reached it."""
         time.sleep(1)
         instant = now_ms()
-        wait("the archive", lambda: (sidecar.report()["archive"].get("archived_to") or 0) > instant)
+        wait("the archive", lambda: (archive(sidecar).get("archived_to") or 0) > instant)
         return instant
 
     def main_path(self, image, defaults):
@@ -179,12 +183,12 @@ class Mariadb(Lab):
 
     def point_in_time(self, image):
         """Trap 7: the writer moves, and the archiver is replaced by a member whose log has other names and positions."""
-        one = Member(self, image, log=True)
+        one = Member(self, image, defaults=1, log=True)
         one.sql(SCHEMA)
-        two = Member(self, image, log=True, seed=one)
+        two = Member(self, image, defaults=1, log=True, seed=one)
         archiver = two.sidecar(slot=2)
         archiver.assign()
-        wait("the need of a base", lambda: archiver.report()["archive"]["needs_backup"])
+        wait("the need of a base", lambda: archive(archiver).get("needs_backup"))
         load = "BEGIN NOT ATOMIC WHILE NOT EXISTS (SELECT 1 FROM shop.ledger WHERE id=0) DO " \
                "INSERT INTO shop.ledger SELECT MAX(id) + 1, 'load' FROM shop.ledger; DO SLEEP(0.02); END WHILE; END"
         docker("exec", "--detach", one.name, "mariadb", "--no-defaults", "--skip-ssl", "--socket=/run/mysqld/mysqld.sock", "--delimiter=//", "-e", load)
@@ -203,7 +207,7 @@ class Mariadb(Lab):
         two.stop()
         successor = one.sidecar()
         successor.assign()
-        wait("the need of a base", lambda: successor.report()["archive"]["needs_backup"])
+        wait("the need of a base", lambda: archive(successor).get("needs_backup"))
         in_gap = now_ms()
         successor.order(backup_work())
         one.write(100_003)
@@ -228,19 +232,19 @@ class Mariadb(Lab):
         member.sql(SCHEMA)
         sidecar, worker = member.sidecar(), self.worker(NEW, galera=False)
         sidecar.assign()
-        wait("the need of a base", lambda: sidecar.report()["archive"]["needs_backup"])
+        wait("the need of a base", lambda: archive(sidecar).get("needs_backup"))
         sidecar.order(backup_work())
         self.archived(sidecar)
         before = set(self.objects("mariadb-binlog/"))
         docker("restart", "--time=0", member.name)
         member.await_ready()
-        wait("the gap", lambda: sidecar.report()["archive"]["gap_since"])
+        wait("the gap", lambda: archive(sidecar).get("gap_since"))
         sidecar.order(backup_work(expire_before=now_ms() + 3_600_000))
         self.assertFalse(before & set(self.objects("mariadb-binlog/")), "the logs of the expired backup are deleted")
         member.sql("INSERT INTO shop.ledger SELECT seq, MD5(seq) FROM shop.seq_2000_to_9000")
         self.archived(sidecar)
         self.archived(sidecar)
-        self.assertFalse(sidecar.report()["archive"].get("needs_backup"))
+        self.assertFalse(archive(sidecar).get("needs_backup"))
         self.assertEqual(self.restored_ledger(worker, "latest"), member.ledger())
         largest = self.objects("mariadb-binlog/")[0]
         self.damage(largest)

@@ -4,11 +4,13 @@ import shutil
 import time
 from dataclasses import asdict, dataclass
 
+from ..access import check_access
 from ..config import WORK, Config, Json, now_ms
 from ..driver import write_json
 from ..errors import Failure
+from ..process import ToolError
 from .catalog import LOG_NAME, Base, Log, LogStore, log_file, run_name
-from .client import Member
+from .client import Member, data_directory
 
 POSITION_FILE = WORK / "binlog-position.json"
 BASE_FILE = WORK / "binlog-base.json"
@@ -78,8 +80,7 @@ class Archiver:
         """A server never removes the logs that it wrote before `binary_log` was turned off."""
         if time.monotonic() >= self.poll_at:
             self.poll_at = time.monotonic() + 60
-            member = Member(config)
-            if (files := list(member.directory.glob(f"{LOG_NAME}.*"))) and not member.state().logs:
+            if (files := list(data_directory(config).glob(f"{LOG_NAME}.*"))) and not Member(config).state().logs:
                 for file in files:
                     file.unlink()
 
@@ -105,7 +106,11 @@ class Archiver:
             self.complete_to[max(logs) - 1] = instant
             self.flush_at = time.monotonic() + config.engine["flush_seconds"] - POLL / 2
         if position.next < max(logs):
-            self.upload(LogStore(config.location(config.service, self.lineage)), member, position, logs)
+            try:
+                self.upload(LogStore(config.location(config.service, self.lineage)), member, position, logs)
+            except ToolError:
+                check_access(config.repository)
+                raise
         return purge(member, logs, position.next)
 
     def follow(self, lineage: str, run: str, logs: dict[int, int]) -> Position:

@@ -99,6 +99,6 @@ def pipe(client: Client, arguments: list[str], directory: Path) -> None:
     read = ["mariadb-binlog", "--no-defaults", "--verify-binlog-checksum", "--skip-gtid-strict-mode", *arguments]
     with process.start(read, {"TZ": "UTC"}, cwd=directory) as reader:
         assert reader.stdout
-        with process.start(client.argv("mariadb", "--binary-mode", "--max-allowed-packet=1G", "--skip-print-query-on-error"),
+        with process.start(client.argv("mariadb", "--binary-mode", "--max-allowed-packet=1G", "--loose-skip-print-query-on-error"),
                            stdin=reader.stdout, stdout=subprocess.DEVNULL):
             pass

@@ -43,7 +43,8 @@ fn on_writer(platform: &Platform, statement: &str) -> Result<String> {
 fn checksums(platform: &Platform) -> Result<String> {
     let service = platform.wait_healthy(SERVICE, SOON)?;
     let of = |slot| exec(platform, &format!("{SERVICE}/{slot}"), &["sh", "-c", CHECKSUMS]);
-    let mut all = service.members.iter().map(|member| of(member.slot)).collect::<Result<BTreeSet<_>>>()?;
+    let mut all =
+        service.members.iter().map(|member| of(member.slot.clone())).collect::<Result<BTreeSet<_>>>()?;
     ensure!(all.len() == 1, "the members differ: {all:?}");
     all.pop_first().filter(|sums| !sums.trim().is_empty()).context("`app` has no tables")
 }
