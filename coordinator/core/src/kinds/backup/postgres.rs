@@ -6,9 +6,10 @@ use muster_model::spec::ServiceSpec;
 use serde_json::Value;
 
 use super::Subject;
+use super::render::secret_file;
 use crate::kind::parts::{self, MIB};
 use crate::kinds::postgres::{USER, backup};
-use crate::model::backup::BACKUP_ROLE;
+use crate::model::backup::{BACKUP_ROLE, RESTORE_ROLE};
 
 const SIDECAR: Limits = Limits { memory_bytes: 256 * MIB, cpu_millis: 0, pids: 200, shm_bytes: MIB };
 /// A worker also runs a server.
@@ -31,8 +32,13 @@ pub fn network(_spec: &ServiceSpec) -> Option<Name> {
     None
 }
 
-/// No password is needed: the socket has peer authentication, and a restored member sets its own passwords.
+/// The socket has peer authentication. A restored member sets its own passwords, except the one that Patroni needs before
+/// it promotes the server.
 pub fn adjust(subject: &Subject<'_>, rendered: &mut Rendered) -> Value {
     rendered.user = USER;
+    if subject.role == RESTORE_ROLE {
+        let secret = format!("{}/replication", subject.service);
+        rendered.files.push(secret_file("/muster/secrets/replication", &secret));
+    }
     backup::engine(subject.spec)
 }

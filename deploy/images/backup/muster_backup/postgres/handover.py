@@ -1,5 +1,9 @@
 """Prepares a data directory for a new Patroni cluster, which adopts it and sets the service's passwords when it promotes it."""
 
+import base64
+import hashlib
+import hmac
+import secrets
 import shutil
 from pathlib import Path
 
@@ -29,6 +33,21 @@ def reset_roles_and_records(server: Server, same_service: bool) -> list[str]:
     """
     server.query(FORGET_PASSWORDS + ("" if same_service else FORGET_SLOTS))
     return [f"disabled the subscription {name}" for (name,) in server.query(DISABLE_SUBSCRIPTIONS)]
+
+
+def set_replication_password(server: Server, password: str) -> None:
+    """Patroni reads its timeline through a replication connection, and does not promote a server without it."""
+    statement = f"ALTER ROLE muster_replication PASSWORD ''{_scram_verifier(password)}''"
+    server.query(f"SELECT '{statement}' WHERE to_regrole('muster_replication') IS NOT NULL \\gexec")
+
+
+def _scram_verifier(password: str) -> str:
+    """As the server stores it (RFC 5803), so that no error message can contain the password."""
+    salt, iterations = secrets.token_bytes(16), 4096
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, iterations)
+    keys = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest(), hmac.digest(salted, b"Server Key", "sha256")
+    encoded = [base64.b64encode(part).decode() for part in (salt, *keys)]
+    return f"SCRAM-SHA-256${iterations}:{encoded[0]}${encoded[1]}:{encoded[2]}"
 
 
 def clean(data: Path) -> None:

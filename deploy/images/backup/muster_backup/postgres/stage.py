@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 from .. import process
-from ..config import WORK, Config, format_time, read_assignment
+from ..config import WORK, Config, format_time, read_assignment, secret
 from ..driver import Result, Run
 from ..errors import Failure, damaged, require_space
 from ..process import ToolError
@@ -46,6 +46,8 @@ def restore(config: Config, run: Run, tool: PgBackRest) -> Result:
             if run.work["thorough"]:
                 checks.append(_check_contents(run, server))
             checks += handover.reset_roles_and_records(server, run.source.service == config.service)
+            if config.role == "restore":
+                handover.set_replication_password(server, secret("replication"))
             run.progress("stopping the temporary server")
             server.stop()
     except Failure:

@@ -18,6 +18,7 @@ SCRATCH = WORK / "upgrade"
 NEW_CLUSTER_BYTES = 256 << 20
 JOBS = "--jobs=2"
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1"
+LOGICAL_SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' ORDER BY 1"
 # Each index with the collations of its columns, expressions and predicate. pg_upgrade keeps the OIDs of indexes, but not the
 # versions that were recorded for built-in collations, so the old cluster has to be asked for those.
 INDEX_COLLATIONS = """
@@ -65,12 +66,16 @@ def _upgrade(config: Config, run: Run, source: Path, to: str, consume: bool) -> 
     version, control = _inspect(source, to)
     parameters = config.engine.get("parameters") or {}
     _copy(run, source, old, control["Latest checkpoint's REDO WAL file"], consume)
-    notes = [f"the logical slot {name} was not carried over" for name in _logical_slots(old, version, parameters)]
-    handover.clean(old)
-    with Server(old, SCRATCH / "server", bindir(version), parameters) as server:
+    run.progress("reading the old catalogs")
+    (old / "postgresql.auto.conf").write_text("")
+    # The server refuses to start with fewer slots, or a lower WAL level, than its slots need.
+    for_slots = {"wal_level": "logical", "max_replication_slots": len(list((old / "pg_replslot").iterdir())) + 100}
+    with Server(old, SCRATCH / "server", bindir(version), {**parameters, **for_slots}) as server:
         server.start()
+        notes = [f"the logical slot {name} was not carried over" for (name,) in server.query(LOGICAL_SLOTS)]
         recorded = {name: server.query(RECORDED, name) for (name,) in server.query(DATABASES)}
         server.stop()
+    handover.clean(old)
     _pg_upgrade(run, (old, version), (new, to), control, parameters)
     shutil.rmtree(old)
     with Server(new, SCRATCH / "server", bindir(to), parameters) as server:
@@ -123,18 +128,6 @@ def _copy(run: Run, source: Path, target: Path, checkpoint: str, consume: bool) 
         run.progress("copying the data", 100 * copied / total)
 
 
-def _logical_slots(data: Path, version: str, parameters: Mapping[str, object]) -> list[str]:
-    slots = len(list((data / "pg_replslot").iterdir()))
-    if not slots:
-        return []
-    (data / "postgresql.auto.conf").write_text("")
-    with Server(data, SCRATCH / "server", bindir(version), {**parameters, "wal_level": "logical", "max_replication_slots": slots + 100}) as server:
-        server.start()
-        names = [name for (name,) in server.query("SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' ORDER BY 1")]
-        server.stop()
-    return names
-
-
 def _pg_upgrade(run: Run, old: tuple[Path, str], new: tuple[Path, str], control: Mapping[str, str], parameters: Mapping[str, object]) -> None:
     (old_data, version), (data, to) = old, new
     run.progress("creating the new cluster")
@@ -142,9 +135,9 @@ def _pg_upgrade(run: Run, old: tuple[Path, str], new: tuple[Path, str], control:
     # pg_upgrade replaces this encoding and locale with those of the old cluster.
     process.run([str(bindir(to) / "initdb"), f"--pgdata={data}", "--username=postgres", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync",
                  "--auth-local=peer", "--auth-host=reject", f"--wal-segsize={int(control['Bytes per WAL segment']) >> 20}", *checksums])
-    for name in ("postgresql.conf", "pg_hba.conf"):
-        (old_data / name).write_text("local all postgres peer\n" if name == "pg_hba.conf" else "")
-    # pg_upgrade passes its own options for the servers through a shell.
+    (old_data / "postgresql.conf").write_text("")
+    (old_data / "pg_hba.conf").write_text("local all postgres peer\n")
+    # Not as options of pg_upgrade, which passes those through a shell.
     settings = "".join("{} = '{}'\n".format(name, str(value).replace("\\", "\\\\").replace("'", "''")) for name, value in parameters.items())
     for cluster in (old_data, data):
         (cluster / "postgresql.auto.conf").write_text(settings)
