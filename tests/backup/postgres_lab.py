@@ -149,11 +149,10 @@ class PostgresLab(Lab):
     def standby(self, primary):
         return Member(self, self.volume()).clone(primary)
 
-    def worker(self, size="2g", secrets=None, **config):
-        secrets = {"secrets/replication": "new-replication", **(secrets or {})}
+    def worker(self, size="2g", **config):
         volume = self.volume(size)
         config = {"volumes": {"data": "/data"}, "engine": {"version": self.version}, **config}
-        worker = self.container(self.recipe, "postgres", "restore", UID, {"/data": volume}, secrets, **config)
+        worker = self.container(self.recipe, "postgres", "restore", UID, {"/data": volume}, **config)
         worker.volume = volume
         return worker
 

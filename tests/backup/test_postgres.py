@@ -234,7 +234,7 @@ class Restore(PostgresLab):
         target = member.write("a")
         member.write("after")
         member.drain()
-        worker = self.worker(service="copy")
+        worker = self.worker(service="copy", engine={"replication_secret": "replication"}, secrets={"secrets/replication": "new-replication"})
         worker.order(stage_work(source(target), thorough=False))
         patroni = self.patroni(worker.volume)
 

@@ -36,9 +36,11 @@ pub fn network(_spec: &ServiceSpec) -> Option<Name> {
 /// it promotes the server.
 pub fn adjust(subject: &Subject<'_>, rendered: &mut Rendered) -> Value {
     rendered.user = USER;
+    let mut engine = backup::engine(subject.spec);
     if subject.role == RESTORE_ROLE {
         let secret = format!("{}/replication", subject.service);
         rendered.files.push(secret_file("/muster/secrets/replication", &secret));
+        engine["replication_secret"] = "replication".into();
     }
-    backup::engine(subject.spec)
+    engine
 }

@@ -46,8 +46,8 @@ def restore(config: Config, run: Run, tool: PgBackRest) -> Result:
             if run.work["thorough"]:
                 checks.append(_check_contents(run, server))
             checks += handover.reset_roles_and_records(server, run.source.service == config.service)
-            if config.role == "restore":
-                handover.set_replication_password(server, secret("replication"))
+            if name := config.engine.get("replication_secret"):
+                handover.set_replication_password(server, secret(name))
             run.progress("stopping the temporary server")
             server.stop()
     except Failure:
