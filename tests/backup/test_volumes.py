@@ -4,7 +4,7 @@ import os
 import stat
 import uuid
 
-from lab import Lab, backup_work, now_ms, source, stage_work
+from lab import Lab, backup_work, docker, now_ms, source, stage_work
 
 IMAGES = ["backup"]
 CAPABILITIES = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID"]
@@ -95,7 +95,8 @@ class Volumes(Lab):
             # The first is kept as the last verified one, and the ninth because the window starts with it.
             work = backup_work(expire_before=now_ms(), keep=[backups[0]]) if number == 9 else backup_work()
             backups.append(sidecar.order(work)["backup"]["id"])
-        snapshots = self.snapshots(sidecar)
+            docker("kill", sidecar.name)
+        snapshots = self.snapshots(self.member({"data": data}))
         self.assertEqual({one["hostname"] for one in snapshots}, {"slot-1"})
         tags = [tag for one in snapshots for tag in one["tags"] if tag.startswith("backup=")]
         self.assertEqual(tags, [f"backup={backups[index]}" for index in (0, 8, 9)])
