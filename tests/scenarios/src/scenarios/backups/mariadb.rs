@@ -36,15 +36,15 @@ fn exec(platform: &Platform, member: &str, words: &[&str]) -> Result<String> {
 
 fn on_writer(platform: &Platform, statement: &str) -> Result<String> {
     let (writer, _) = platform.leader(SERVICE)?;
-    exec(platform, &format!("{SERVICE}/{}", writer.slot), &["mariadb", "-NBe", statement])
+    exec(platform, &writer.slot.to_string(), &["mariadb", "-NBe", statement])
 }
 
 /// The checksums that all members agree on, once the service is healthy.
 fn checksums(platform: &Platform) -> Result<String> {
     let service = platform.wait_healthy(SERVICE, SOON)?;
-    let of = |slot| exec(platform, &format!("{SERVICE}/{slot}"), &["sh", "-c", CHECKSUMS]);
+    let of = |slot: String| exec(platform, &slot, &["sh", "-c", CHECKSUMS]);
     let mut all =
-        service.members.iter().map(|member| of(member.slot.clone())).collect::<Result<BTreeSet<_>>>()?;
+        service.members.iter().map(|member| of(member.slot.to_string())).collect::<Result<BTreeSet<_>>>()?;
     ensure!(all.len() == 1, "the members differ: {all:?}");
     all.pop_first().filter(|sums| !sums.trim().is_empty()).context("`app` has no tables")
 }
