@@ -34,8 +34,8 @@ class Upgrade(PostgresLab):
                               source_volumes={"data": "/source/data"}, engine={"version": "17", "parameters": {"max_prepared_transactions": 5}})
 
     def upgraded_sql(self, worker, statements):
-        script = """export PGDATA=/data/pgdata; pg_ctl start -s -l /tmp/log -o "-k /tmp -h ''" </dev/null
-                    psql -XAtq -v ON_ERROR_STOP=1 -h /tmp 2>&1; pg_ctl stop -s"""
+        script = """export PGDATA=/data/pgdata PGHOST=/tmp; pg_ctl start -s -l /tmp/log -o "-k /tmp -h ''" </dev/null
+                    psql -XAtq -v ON_ERROR_STOP=1 2>&1; pg_ctl stop -s"""
         return worker.exec("sh", "-ec", script, text=statements).strip()
 
     def test_the_copy_is_upgraded_and_the_original_still_runs(self):
