@@ -176,6 +176,12 @@ pub async fn settled(
             }
         }
         let ours = view.operations.iter().filter(|one| belongs(&one.service, services, &view.services));
+        // An update of backup containers pauses if their image is missing.
+        let is_excused = |one: &OperationView| {
+            let mut backups = view.services.iter().filter(|it| is_backup(it));
+            one.state == OperationState::NeedsOperator && backups.any(|it| it.name == one.service)
+        };
+        let ours = ours.filter(|one| !is_excused(one));
         let (still, moving): (Vec<_>, Vec<_>) =
             ours.partition(|one| paused.contains(&one.id) && one.state == OperationState::NeedsOperator);
         // One that went on since counts like any other from then on.

@@ -30,7 +30,7 @@ pub struct RestoreArgs {
     /// Confirm that the service's hosts that are down are permanently off
     #[arg(long, conflicts_with = "as_name")]
     pub confirm_lost: bool,
-    /// Let a service that is waiting for a restore start without data
+    /// Let a service that is waiting for a restore start without data, or accept the incomplete data of a failed restore
     #[arg(long, conflicts_with_all = ["at", "backup", "as_name", "confirm_lost"])]
     pub empty: bool,
     /// Whether the command waits.

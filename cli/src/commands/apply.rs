@@ -46,7 +46,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
         confirm(console, app.globals.yes, Care::Disruptive, "Apply this plan?", "pass --at INDEX or --yes")?;
     }
     if !args.no_build {
-        let build = build::missing(&client, console, &images);
+        let build = build::for_apply(&client, console, &images);
         trace.step("build images", build).await.context("nothing was applied")?;
     }
     let before = Before::read(&client).await?;

@@ -5,18 +5,22 @@ use std::time::Duration;
 use anyhow::Result;
 use muster_model::ids::{HostId, Name};
 use muster_model::spec::Span;
-use muster_model::view::{HostView, Liveness, MemberView, OperationState, PlatformView, Scheduling};
+use muster_model::view::{
+    HostView, KeptView, Liveness, MemberView, OperationState, PlatformView, Scheduling,
+};
 use muster_proto::control::{
-    ReleaseBrakeRequest, RemoveHostRequest, RevokeRequest, SetSchedulingRequest, SettleHostRequest,
+    KeptDataRequest, ReleaseBrakeRequest, RemoveHostRequest, RevokeRequest, SetSchedulingRequest,
+    SettleHostRequest,
 };
 use serde::Serialize;
 
 use crate::app::App;
 use crate::args::HostCommand;
 use crate::ask::Care;
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, PATIENCE, decode};
 use crate::commands::{explain, host_add, maintenance, operator};
 use crate::exit::{Exit, Failure};
+use crate::images::lookup::is_unknown_call;
 use crate::output::clean;
 use crate::pages;
 use crate::progress::Progress;
@@ -185,6 +189,21 @@ async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Ex
         .into())
 }
 
+/// Names the kept data that is lost with a host.
+fn kept_warning(host: &Name, kept: &[KeptView]) -> Option<String> {
+    let describe = |one: &KeptView| match &one.service {
+        Some(service) => format!("{} ({service})", clean(&one.id)),
+        None => clean(&one.id).to_string(),
+    };
+    let lost: Vec<String> = kept.iter().filter(|one| one.hosts.contains(host)).map(describe).collect();
+    (!lost.is_empty()).then(|| {
+        format!(
+            "warning: the kept data on {host} cannot be brought back after its removal: {}; see `muster data ls`",
+            lost.join(", ")
+        )
+    })
+}
+
 /// The last thing that is done with a host.
 async fn remove(app: &App, name: &Name) -> Result<Exit> {
     let client = app.client()?;
@@ -198,6 +217,14 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
     } else {
         format!("Permanently remove {name}? Its agent is disconnected and its key is revoked.")
     };
+    let kept = client.call(PATIENCE, async |mut control| control.kept_data(KeptDataRequest {}).await).await;
+    let kept: Vec<KeptView> = match kept {
+        Err(status) if is_unknown_call(&status) => Vec::new(),
+        kept => decode(&kept?)?,
+    };
+    if let Some(warning) = kept_warning(name, &kept) {
+        app.console.note(warning);
+    }
     app.agree(Care::Destructive(name.as_str()), &question)?;
     let request = RemoveHostRequest { caller: client.caller(), host: name.to_string() };
     let changed = client
@@ -321,4 +348,31 @@ async fn schedule(app: &App, name: &Name, scheduling: Scheduling) -> Result<Exit
         app.console.say(format!("{name} is {word}: it {effect}"))?;
     }
     Ok(Exit::Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_model::time::Timestamp;
+    use muster_model::view::KeptReason;
+
+    use super::*;
+
+    #[test]
+    fn only_the_kept_data_on_the_removed_host_is_named() {
+        let name = |text: &str| Name::new(text).unwrap();
+        let set = |id: &str, host: &str| KeptView {
+            id: id.to_owned(),
+            service: Some(name("wiki")),
+            kind: "app".to_owned(),
+            version: None,
+            reason: KeptReason::Restore,
+            at: Timestamp(0),
+            hosts: vec![name(host)],
+            bytes: 1,
+            restorable: true,
+        };
+        let kept = [set("3", "h1"), set("4", "h2")];
+        assert!(kept_warning(&name("h2"), &kept).unwrap().contains("removal: 4 (wiki); see"));
+        assert_eq!(kept_warning(&name("h3"), &kept), None);
+    }
 }

@@ -55,13 +55,16 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
         ..RestoreRequest::default()
     };
     if args.empty {
-        app.agree(Care::Disruptive, &format!("Start {service} without its data?"))?;
+        app.agree(
+            Care::Disruptive,
+            &format!("Run {service} without a restore? Its empty or incomplete data will be backed up."),
+        )?;
         client.call(PATIENCE, async |mut control| control.restore(request.clone()).await).await?;
         match app.console.is_json() {
             true => app.console.json(&serde_json::json!({ "service": service, "empty": true }))?,
-            false => app
-                .console
-                .say(format!("{service} starts without data. Follow it with `muster status {service}`."))?,
+            false => app.console.say(format!(
+                "{service} continues without a restore. Follow it with `muster status {service}`."
+            ))?,
         }
         return Ok(Exit::Ok);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use muster_model::ids::Name;
-use muster_model::image::pin::{PINS_FEATURE, native_architecture};
+use muster_model::image::pin::{ImageProblem, PINS_FEATURE, native_architecture};
 use muster_model::image::query::ImagePlan;
 use muster_model::image::{HostImagesView, PushState};
 use muster_model::spec::Span;
@@ -37,6 +37,32 @@ pub async fn missing(client: &Client, console: &Console, images: &ImagePlan) -> 
     let options =
         ImageBuild { arguments: images.settings.build_args.clone().into_iter().collect(), no_cache: false };
     Builder { client, console, options, host: None }.build(&recipes).await
+}
+
+/// Builds what an apply needs. No service depends on its backup containers, so their images only cause warnings.
+///
+/// # Errors
+/// The build of another image failed.
+pub async fn for_apply(client: &Client, console: &Console, images: &ImagePlan) -> Result<()> {
+    let (required, optional) = without_backups(images);
+    missing(client, console, &required).await?;
+    for (image, problem) in optional {
+        let one = ImagePlan { missing: [(image.clone(), problem)].into(), ..required.clone() };
+        if let Err(error) = missing(client, console, &one).await {
+            console.note(format!(
+                "warning: {image} was not built: {error:#}\nThe backups that need it do not run until `muster image build {image}` succeeds."
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The plan without its missing backup images, and those images.
+fn without_backups(images: &ImagePlan) -> (ImagePlan, BTreeMap<String, ImageProblem>) {
+    let all = images.missing.clone().into_iter();
+    let (backups, missing): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        all.partition(|(image, _)| recipes::of_image(image).is_some_and(Recipe::is_backup));
+    (ImagePlan { missing, ..images.clone() }, backups)
 }
 
 /// Builds the drill writer's image if no host has it.
@@ -187,4 +213,22 @@ pub fn refuse_foreign_writer(recipe: &Recipe, architecture: &str) -> Result<()> 
     );
     let hint = format!("run `muster image build writer` with Muster's package for {architecture}");
     Err(Failure::new(Exit::Error, message).hint(hint).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_model::image::pin::ProblemCode;
+
+    use super::*;
+
+    #[test]
+    fn an_apply_does_not_require_backup_images() {
+        let problem =
+            ImageProblem { code: ProblemCode::NotBuilt, registry: String::new(), detail: String::new() };
+        let names = ["muster/backup:1", "muster/backup:1-postgres-17", "muster/postgres:17"];
+        let missing = names.map(|name| (name.to_owned(), problem.clone())).into();
+        let (required, optional) = without_backups(&ImagePlan { missing, ..ImagePlan::default() });
+        assert_eq!(required.missing.into_keys().collect::<Vec<_>>(), names[2..]);
+        assert_eq!(optional.into_keys().collect::<Vec<_>>(), names[..2]);
+    }
 }

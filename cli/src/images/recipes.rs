@@ -116,6 +116,12 @@ impl Recipe {
             .collect()
     }
 
+    /// Whether only backup containers run its image.
+    #[must_use]
+    pub fn is_backup(&self) -> bool {
+        self.directory.name == "backup"
+    }
+
     /// The `name:tag` of the result.
     #[must_use]
     pub const fn image(&self) -> &'static str {

@@ -139,7 +139,7 @@ pg-main-etcd/3   h3     unknown   -      no      -            1     0          -
 
 State
   version 15.20
-  backup: none yet
+  backup: none
 
 Endpoints (`muster conn` prints them with passwords)
   read   postgresql://app@172.31.10.9:5001/app

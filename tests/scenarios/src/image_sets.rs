@@ -8,7 +8,6 @@ use crate::run::Scenario;
 /// PostgreSQL, the demo application and the drills' writer.
 const COMMON: &[&str] = &["busybox", "etcd", "haproxy-3", "postgres", "writer"];
 const OTHERS: &[&str] = &[
-    "backup-valkey",
     "exporters",
     "haproxy",
     "mariadb",
@@ -53,7 +52,7 @@ const USES: &[(&str, &[&str])] = &[
     ("backup-recover", &["backup", "backup-postgres-17", "postgres-17", "traefik"]),
     ("backup-postgres", &["backup", "backup-postgres-17", "postgres-17"]),
     ("backup-interrupted", &["backup", "backup-postgres-17", "postgres-17"]),
-    ("backup-redis", &["backup", "backup-redis-8", "redis-8"]),
+    ("backup-redis", &["backup", "backup-redis-8", "backup-valkey", "redis-8"]),
     ("backup-s3", &["backup", "minio"]),
     ("backup-volumes", &["backup"]),
     ("s3-grow", &["rclone"]),

@@ -56,6 +56,8 @@ impl Volumes {
                 read_marker(&directory).filter(|it| it.member == from && it.platform == plan.platform);
             let Some(old) = inherited else { continue };
             if member.rendered.volumes.iter().any(|volume| volume.name == old.volume) {
+                // Restored content is complete even if it is empty, so the image must not fill it.
+                self.set_seeded(member.member, &old.volume)?;
                 let marker =
                     Marker { slot: member.slot.clone(), member: member.member, system_id: None, ..old };
                 self.write_marker(member.member, &marker.volume, &marker)?;
@@ -120,6 +122,19 @@ mod tests {
         }
         assert!(!volumes.of(successor.member).join("work").exists());
         assert_eq!(volumes.quarantined(&plan.platform), []);
+    }
+
+    #[test]
+    fn a_volume_that_is_restored_empty_is_not_filled_from_the_image() {
+        let (_dir, volumes, plan) = here();
+        let mut successor = staged(&volumes, &plan, None);
+        successor.has_data = false;
+        successor.rendered.volumes[0].may_be_empty = true;
+        successor.rendered.options.seeded_volumes.insert(name("data"));
+        volumes.put_aside(MemberId(1), Timestamp(5)).unwrap();
+        volumes.inherit(&plan, &successor).unwrap();
+        assert_eq!(volumes.check(&plan, &successor, None).lost, None);
+        assert!(volumes.to_seed(&plan, &successor, None, false).is_empty());
     }
 
     #[test]

@@ -368,7 +368,10 @@ pub fn with_pins() -> HostPlan {
     pinned.rendered.probes.push(setup());
     let published = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 15_432));
     plan.network.rules[0].allow = Some(AllowList { published, sources: vec![net("192.0.2.0/24")] });
+    pinned.inherits = Some(MemberId(3));
     plan.members.push(pinned);
+    let purge = |since| muster_model::plan::Purge { member: MemberId(2), since };
+    plan.purge = vec![purge(None), purge(Some(muster_model::time::Timestamp(7)))];
     let (at, path) = ("/members/4/app/web/1".to_owned(), "/metrics".to_owned());
     plan.telemetry.metrics = Some(muster_model::plan::MetricsPlan {
         listen: std::net::SocketAddrV4::new(ADDRESS, 9471),

@@ -118,6 +118,14 @@ pub fn present() -> Report {
 pub fn with_pins() -> Report {
     let mut report = first();
     (report.facts.architecture, report.facts.features) = ("arm64".to_owned(), vec!["image-pins".to_owned()]);
+    report.facts.encryption = muster_model::observed::Encryption::Encrypted;
+    report.facts.quarantine = vec![muster_model::plan::Quarantined {
+        member: muster_model::ids::MemberId(2),
+        since: AT,
+        slot: Some(muster_model::ids::Slot { service: name("pg-main"), index: 1 }),
+        foreign: false,
+        bytes: 4_096,
+    }];
     let why = Refusal::ImageMissing { image: "shop:1".to_owned(), detail: "pulling, 40 %".to_owned() };
     let refusals = [
         why,

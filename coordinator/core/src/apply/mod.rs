@@ -83,36 +83,34 @@ pub fn refusal(state: &State, command: &Command, at: Timestamp) -> Option<Reject
 
 fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Refusal> {
     use CommandKind as Kind;
-    if state.platform.is_none() && !matches!(command.what, Kind::Init { .. }) {
-        return Err(Rejected::NotInitialised.into());
-    }
     let done = Reply { index: meta.index, operation: None, mesh_address: None };
     let actor = command.actor.as_deref().unwrap_or(PLATFORM);
     let started = |id| Reply { operation: Some(id), ..done.clone() };
     let joined = |address| Reply { mesh_address: Some(address), ..done.clone() };
     match &command.what {
         Kind::Init { id, name } => platform::init(state, id, name, meta)?,
+        _ if state.platform.is_none() => return Err(Rejected::NotInitialised.into()),
         Kind::RegisterHost(host) => return host::register(state, host, meta).map(joined),
         Kind::RegisterFoundHost(host) => return host::register_found(state, host, meta).map(joined),
         Kind::HostLiveness { host, liveness, boot } => {
-            host::liveness(state, host, *liveness, boot.as_ref(), meta)?
+            host::liveness(state, host, *liveness, boot.as_ref(), meta)?;
         }
         Kind::HostFacts { host, boot, facts, engine, conditions } => {
-            host::facts(state, host, boot, facts, *engine, conditions, meta)?
+            host::facts(state, host, boot, facts, *engine, conditions, meta)?;
         }
         Kind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
         Kind::AdoptService(found) => adopt::service(state, found, meta)?,
         Kind::SetScheduling { host, scheduling, outage } => {
-            host::scheduling(state, host, *scheduling, *outage, meta)?
+            host::scheduling(state, host, *scheduling, *outage, meta)?;
         }
         Kind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
         Kind::RemoveHost { host } => host::remove(state, host, meta)?,
         Kind::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
         Kind::ApplyPinnedSpec { spec, yaml, at, pins } => {
-            images::apply_spec(state, (spec, yaml, *at), pins, meta)?
+            images::apply_spec(state, (spec, yaml, *at), pins, meta)?;
         }
         Kind::PinImage { service, revision, replaces, pin } => {
-            images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?
+            images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
         }
         Kind::RaiseFormat { to } => raise_format(state, *to),
         Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
@@ -122,7 +120,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         }
         Kind::Observe(observation) => observe::observe(state, observation, meta)?,
         Kind::PublishPlan { host, counter, hash, dropped, told } => {
-            host::publish(state, host, *counter, hash, (dropped, told))?
+            host::publish(state, host, *counter, hash, (dropped, told))?;
         }
         Kind::StartOperation { service, kind, seen } => {
             if let Some(seen) = seen {
@@ -133,20 +131,20 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::Advance(advance) => operation::advance(state, advance, meta)?,
         Kind::SteerOperation { operation, verb } => operation::steer(state, *operation, *verb, actor, meta)?,
         Kind::AnswerOperation { operation, question } => {
-            operation::answer(state, *operation, question, actor, meta)?
+            operation::answer(state, *operation, question, actor, meta)?;
         }
         Kind::PutSecret { name, sealed, replaces, certificate } => {
-            security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?
+            security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?;
         }
         Kind::PlatformBackup(change) => platform_backup::change(state, change, meta)?,
         Kind::RemoveSecret { name } => security::remove_secret(state, name)?,
         Kind::RouteSecret { name, change } => route_secrets::change(state, name, change, meta)?,
         Kind::CreateToken { hash, role, expires } => {
-            security::create_token(state, hash, *role, *expires, meta)?
+            security::create_token(state, hash, *role, *expires, meta)?;
         }
         Kind::UseToken { hash, role, user } => security::use_token(state, hash, *role, user, meta)?,
         Kind::RecordCertificate { serial, subject, key_digest, expires } => {
-            security::record_certificate(state, serial, subject, key_digest, *expires, meta)?
+            security::record_certificate(state, serial, subject, key_digest, *expires, meta)?;
         }
         Kind::RevokeCertificate { serial, why } => security::revoke(state, serial, why, meta)?,
         Kind::BeginCaRotation(new) => ca::begin(state, new, meta)?,

@@ -11,11 +11,12 @@ use super::{
 };
 use crate::model::backup::KIND;
 use crate::state::command::{LogMeta, Rejected};
-use crate::state::{Addition, Operation, OperationKind, Phase, Removal, State, SwapChange};
+use crate::state::{Addition, INCOMPLETE_DATA, Operation, OperationKind, Phase, Removal, State, SwapChange};
 
 muster_model::reasons! {
     "held-for-restore" fn held_for_restore() => "held: no member is placed until its data is restored";
     "hold-released" fn hold_released() => "no longer held; it starts empty";
+    "incomplete-data-accepted" fn data_accepted() => "its incomplete data was accepted; backups resume";
     "hold-needs-empty-service" fn has_members(service: &Name) => "{service} cannot be held, because it has members";
     "service-not-held" fn not_held(service: &Name) => "{service} is not waiting for a restore";
 }
@@ -115,17 +116,21 @@ pub fn hold(state: &mut State, services: &BTreeSet<Name>, meta: LogMeta) -> Resu
     Ok(())
 }
 
-/// Lets a held service start without data.
+/// Lets a held service start without data, or accepts the incomplete data of a failed restore.
 pub fn start_empty(state: &mut State, service: &Name, meta: LogMeta) -> Result<(), Refusal> {
     if let Some((operation, holder)) = state.holder(service) {
         let kind = holder.kind.name().to_owned();
         return Err(Rejected::Held { service: service.clone(), operation, kind }.into());
     }
-    if !state.held.remove(service) {
+    let was_held = state.held.remove(service);
+    if !was_held && !state.is_incomplete(service) {
         return Err(unfit(&not_held(service)));
     }
+    if let Some(row) = state.services.get_mut(service) {
+        row.records.remove(INCOMPLETE_DATA);
+    }
     operation::bump(state, service, meta);
-    event(state, meta, service.as_str(), &hold_released());
+    event(state, meta, service.as_str(), &if was_held { hold_released() } else { data_accepted() });
     Ok(())
 }
 

@@ -15,9 +15,19 @@ muster_model::reasons! {
     "awaiting-restore" fn awaiting_restore(service: &Name) =>
         "waiting for its data: run `muster restore {service}`, bring kept data back (`muster data ls`), or start it empty \
          with `muster restore {service} --empty`";
+    "data-incomplete" fn data_incomplete(service: &Name) =>
+        "its data is incomplete and is not backed up: run `muster restore {service}`, bring kept data back \
+         (`muster data ls`), or accept the present data with `muster restore {service} --empty`";
     "being-restored" fn being_restored(operation: OperationId) =>
         "its data is being replaced; see `muster op watch {operation}`";
     "awaiting-restored-dependency" fn awaiting_dependency(service: &Name) => "waiting for {service} to be restored";
+}
+
+/// What to do about incomplete data, unless an operation is about to complete or replace it.
+#[must_use]
+pub fn incompleteness(state: &State, name: &Name) -> Option<Reason> {
+    let is_swapping = state.holder(name).is_some_and(|(_, operation)| operation.swap_step().is_some());
+    (state.is_incomplete(name) && !is_swapping).then(|| data_incomplete(name))
 }
 
 /// The number of an operation's order to load. It differs from those of the orders before it.
@@ -78,11 +88,12 @@ pub fn order(state: &State, owner: &Name, _slot: u32) -> Option<Order> {
     }
 }
 
-/// Whether a service has no data to serve: it is held, or its data is being replaced.
+/// Whether a service has no data to serve: it is held, or its data is incomplete or being replaced.
 #[must_use]
 pub fn is_unavailable(state: &State, service: &Name) -> bool {
     let is_swapping = |step: &SwapStep| !matches!(step, SwapStep::Stage { .. });
     state.held.contains(state.root(service))
+        || state.is_incomplete(state.root(service))
         || state.holder(service).and_then(|(_, operation)| operation.swap_step()).is_some_and(is_swapping)
 }
 

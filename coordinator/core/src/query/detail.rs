@@ -34,7 +34,7 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
     }
     if kind.layout(name, &row.spec).has_data {
         lines.extend(moved(state, name, now));
-        lines.push("backup: none yet".to_owned());
+        lines.extend((!row.spec.is_backed_up() && row.parent.is_none()).then(|| "backup: none".to_owned()));
     }
     lines.extend(undone(state, name, now));
     lines

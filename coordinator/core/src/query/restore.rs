@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::engine_review::version;
 use super::{kept, wiring};
 use crate::apply::supersedes;
+use crate::facts::restore::is_unavailable;
 use crate::facts::settings;
 use crate::kind::publish;
 use crate::kinds::backup;
@@ -137,7 +138,7 @@ pub fn restore(state: &State, request: Request, now: Timestamp) -> Result<Accept
             return Err(other_engine(&engine(backed_up), &service, &engine(&row.spec)));
         }
         // After a disaster the repository can be newer than the recovered state. The worker checks the engine too.
-        None if !(has_key && state.held.contains(&service)) => return Err(unknown),
+        None if !(has_key && is_unavailable(state, &service)) => return Err(unknown),
         _ => {}
     }
     if settings::is_rejected(row, row.revision) {
@@ -169,6 +170,13 @@ pub fn recall(state: &State, id: &str) -> Result<Accepted, Reason> {
     }
     is_in_place(state, set)?;
     Ok(Accepted { spec: Some(with_service(platform, &service, spec)), service, kind, stopped: false })
+}
+
+/// Whether the set with this id exists, but cannot start according to what its hosts have reported so far.
+#[must_use]
+pub fn is_misplaced(state: &State, id: &str) -> bool {
+    let set = id.parse().ok().and_then(|number: u64| state.kept.get(&number));
+    set.is_some_and(|set| is_in_place(state, set).is_err())
 }
 
 fn supported(state: &State) -> Result<&PlatformSpec, Reason> {

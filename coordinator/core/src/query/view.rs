@@ -15,7 +15,9 @@ use muster_model::view::{
 use crate::facts::secrets::not_set;
 use crate::facts::settings;
 use crate::facts::survivability::promises;
-use crate::facts::{brake, child_peers, kind_of, needed_secrets, peers_of, placed_layout, service_facts};
+use crate::facts::{
+    brake, child_peers, kind_of, needed_secrets, peers_of, placed_layout, restore, service_facts,
+};
 use crate::kind::{Endpoint, ServiceFacts};
 use crate::placement::scheduler::choose;
 use crate::placement::shared_volumes::separated;
@@ -178,6 +180,9 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
     if row.removing.is_some() {
         health.reasons.insert(0, reason::removal_in_progress());
     } else {
+        if restore::incompleteness(state, name).is_some() {
+            health.word = health.word.max(HealthWord::Degraded);
+        }
         health.reasons.splice(..0, held);
         health.reasons.extend(unplaced);
         if let Some(why) = surplus_waits(state, name, local.now) {
@@ -235,7 +240,8 @@ fn endpoint_map(endpoints: Vec<Endpoint>) -> BTreeMap<String, Vec<String>> {
 fn held(state: &State, name: &Name) -> Vec<Reason> {
     let apart = separated(state, name).into_iter();
     let apart = apart.map(|(member, owner)| reason::volumes_on_other_host(&member.slot, &owner));
-    crate::facts::restore::hold(state, name).into_iter().chain(not_set(state, name)).chain(apart).collect()
+    let data = restore::hold(state, name).or_else(|| restore::incompleteness(state, name));
+    data.into_iter().chain(not_set(state, name)).chain(apart).collect()
 }
 
 /// Why slots are empty, in the scheduler's words.

@@ -62,7 +62,7 @@ pub use service::{
     ChildOrder, PREVIOUS_KEPT, RECORD_LEN_MAX, RECORDS_MAX, Removal, SERVED_IMAGE, Service, ServiceParent,
     restarted_key,
 };
-pub use swap::{Addition, RestoreSpec, Staged, SwapChange, SwapStep};
+pub use swap::{Addition, INCOMPLETE_DATA, RestoreSpec, Staged, SwapChange, SwapStep};
 pub use upgrade::{REHEARSAL, Rehearsal, UPGRADE_IMAGE, UpgradeSpec, UpgradeStep};
 
 /// Events kept; older ones are forgotten.

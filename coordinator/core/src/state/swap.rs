@@ -8,7 +8,21 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::KeptReason;
 use serde::{Deserialize, Serialize};
 
-use super::{Operation, OperationKind, Step};
+use super::{Operation, OperationKind, State, Step};
+
+/// Record of a service: `true` while a restore has left it with only a part of its data. A kept set retains it.
+pub const INCOMPLETE_DATA: &str = "incomplete-data";
+
+impl State {
+    /// Whether a restore has left a service with only a part of its data, and no operator has accepted that.
+    #[must_use]
+    pub fn is_incomplete(&self, root: &Name) -> bool {
+        self.services
+            .get(root)
+            .and_then(|row| row.records.get(INCOMPLETE_DATA))
+            .is_some_and(|it| it == "true")
+    }
+}
 
 /// What a restore was asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

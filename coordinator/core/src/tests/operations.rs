@@ -274,7 +274,7 @@ fn an_update_to_another_major_version_stops_after_the_first_member() {
     let local = crate::query::view::Local { now: world.now, ..Default::default() };
     let page = crate::query::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
     assert!(page.iter().any(|line| line.starts_with("versions: ")), "{page:?}");
-    assert!(page.contains(&"backup: none yet".to_owned()), "{page:?}");
+    assert!(page.contains(&"backup: none".to_owned()), "{page:?}");
 }
 
 #[test]

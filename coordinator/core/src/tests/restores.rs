@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::sync::Arc;
 
 use muster_model::backup::{OrderState, Source, Target};
@@ -11,15 +12,19 @@ use muster_model::plan::{Purge, Quarantined};
 use muster_model::reason::Signal;
 use muster_model::time::Timestamp;
 use muster_model::view::{KeptReason, OperationState};
+use muster_property::committed;
 use serde_json::{Value, json};
 
 use super::{World, all_ready, host_id, locks, name};
-use crate::facts::restore::result;
+use crate::facts::restore::{awaited, incompleteness, result};
 use crate::plan::published;
 use crate::query::kept;
 use crate::query::restore::{Request, recall, restore};
-use crate::state::command::{CommandKind, Verb};
-use crate::state::{State, SwapStep};
+use crate::reconcile::hosts::blocks::blocks;
+use crate::state::command::{Command, CommandKind, Verb};
+use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
+use crate::state::platform_backup::PlatformBackupChange;
+use crate::state::{BackupChange, OperationKind, State, SwapStep, UpgradeSpec};
 
 const DB: &str = "pg-main";
 const APP: &str = "wiki";
@@ -253,4 +258,129 @@ fn what_cannot_succeed_is_refused_before_it_starts() {
     world.up(3, "boot-1");
     world.start_restore(DB, None);
     assert_eq!(code(&world, good), "restore-busy");
+}
+
+#[test]
+fn an_unfinished_load_stops_backups_and_dependents_until_the_data_is_accepted() {
+    let cache = name("cache");
+    let mut services = json!({ "cache": { "kind": "redis", "mode": "single", "backup": true } });
+    let mut world = backed_up("cache", &services);
+    let id = world.start_restore("cache", None);
+    world.run_until("the new members", |state| step(state, id) == Some(&SwapStep::Start));
+    world.steer_restore(id, Verb::Cancel);
+    assert_eq!(world.await_end(id), OperationState::Cancelled);
+    assert!(world.operation(id).status.text().contains("muster restore cache --empty"));
+
+    services["web"] = json!({ "kind": "app", "image": "web:1", "depends_on": ["cache"] });
+    world.apply_with_backups(&services, &json!({ "verify": "never" }));
+    world.rounds(100);
+    assert!(world.state.backups[&cache].open_lineage().is_none());
+    assert!(awaited(&world.state, &name("web")).is_some());
+    assert_eq!(incompleteness(&world.state, &cache).unwrap().code(), "data-incomplete");
+
+    world.run_until("idle", |state| state.holder(&cache).is_none());
+    world.must(CommandKind::StartEmpty { service: cache.clone() });
+    assert!(awaited(&world.state, &name("web")).is_none());
+    world.run_until("a lineage", |state| state.backups[&cache].open_lineage().is_some());
+}
+
+#[test]
+fn a_restore_fails_if_a_member_does_not_get_its_volumes() {
+    let mut world = backed_up(APP, &app());
+    let id = world.start_restore(APP, None);
+    world.run_until("the swap", |state| matches!(step(state, id), Some(SwapStep::Replace { .. })));
+    world.emptied.extend([world.state.next_member]);
+    assert_eq!(world.await_end(id), OperationState::Failed);
+    assert!(world.operation(id).status.text().contains(&format!("muster data restore {id}")));
+    assert!(world.state.is_incomplete(&name(APP)));
+
+    let back = world.start_recall(id);
+    assert_eq!(world.await_end(back), OperationState::Done);
+    assert!(!world.state.is_incomplete(&name(APP)));
+}
+
+#[test]
+fn the_block_of_a_kept_member_outlives_its_network() {
+    let mut world = backed_up(APP, &app());
+    let set =
+        world.must(CommandKind::RemoveService { service: name(APP), destroy: false }).operation.unwrap().0;
+    world.await_end(set);
+    let gone = name("gone");
+    let member = Arc::make_mut(world.state.kept.get_mut(&set).unwrap()).members.values_mut().next().unwrap();
+    (member.addresses[0].network, member.addresses[0].address) = (gone.clone(), Ipv4Addr::new(10, 44, 0, 18));
+    let host = member.host.clone();
+    world.state.blocks.entry(gone.clone()).or_default().give("10.44.0.16/28".parse().unwrap(), host.clone());
+    let free = CommandKind::FreeBlocks { network: gone, host };
+    assert!(blocks(&world.state).iter().all(|command| command.what != free));
+    world.must(CommandKind::DiscardKept { set });
+    assert!(blocks(&world.state).iter().any(|command| command.what == free));
+}
+
+/// The commands about backups and kept data that only operators and the leader's own tasks propose.
+fn requests(world: &World, set: u64) -> Vec<CommandKind> {
+    let copy = restore(&world.state, world.restore_request(APP, Some("copy")), world.now).unwrap();
+    let start = |kind| CommandKind::StartOperation { service: name(APP), kind, seen: None };
+    let request = |change| CommandKind::RequestBackup { service: name(APP), change };
+    let (repository, platform) = ("https://s3.example.com/backups".to_owned(), &world.state.platform_backup);
+    let snapshots = [
+        PlatformBackupChange::Request,
+        PlatformBackupChange::Failed {
+            repository: repository.clone(),
+            error: Default::default(),
+            requests: 1,
+        },
+        PlatformBackupChange::Saved {
+            repository,
+            snapshot: platform.last.clone().unwrap(),
+            passphrase: world.state.secrets.values().next().unwrap().clone(),
+        },
+    ];
+    let mut all = vec![
+        request(BackupChange::Request { full: true }),
+        request(BackupChange::RequestVerification { backup: None, awaited: true }),
+        CommandKind::HoldForRestore { services: [name("later")].into() },
+        CommandKind::DiscardKept { set },
+        CommandKind::StartEmpty { service: name("later") },
+        copy.command(&world.state),
+        start(OperationKind::Recall { set }),
+        start(OperationKind::Upgrade(Box::new(UpgradeSpec { to: "18".to_owned(), rehearse: true }))),
+        CommandKind::DiscardDirectory {
+            host: host_id(1),
+            purge: Purge { member: MemberId(999), since: Some(Timestamp(7)) },
+        },
+    ];
+    all.extend(snapshots.map(|change| CommandKind::PlatformBackup(Box::new(change))));
+    all
+}
+
+#[test]
+fn stored_backups_restores_and_kept_data_are_read_and_written_without_loss() {
+    let fixture = |file: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(file);
+    let mut world = backed_up(APP, &app());
+    let id = world.start_restore(APP, None);
+    let mut log: Vec<Command> = Vec::new();
+    for _ in 0..200 {
+        let found = crate::reconcile::run(&world.state, world.now).into_iter();
+        log.extend(found.filter(|command| world.command(command).is_ok()));
+        world.agents();
+        world.now = world.now.after(muster_model::time::Millis(500));
+    }
+    // Other fixtures have renderings.
+    log.retain(|command| !String::from_utf8_lossy(&encode_command(command)).contains(r#""rendered":"#));
+    assert_eq!(world.await_end(id), OperationState::Done);
+    log.extend(requests(&world, id).into_iter().map(Command::internal));
+    world.report_quarantine(Some(MemberId(999)));
+    world.must(kept::discard(&world.state, "vps-1/999-7").unwrap());
+    world.must(CommandKind::HoldForRestore { services: [name("later")].into() });
+    world.start_restore(APP, None);
+
+    let bytes = committed(&fixture("state-3-backups.json"), || encode_state(&world.state));
+    let read = decode_state(&bytes).unwrap();
+    assert!(!read.kept.is_empty() && !read.purges.is_empty() && !read.held.is_empty());
+    assert!(read.backups[&name(APP)].last.is_some() && read.platform_backup.last.is_some());
+    assert!(encode_state(&read) == bytes);
+    let written = || log.iter().map(encode_command).collect::<Vec<_>>().join(&b'\n');
+    for line in committed(&fixture("commands-3-backups.jsonl"), written).split(|byte| *byte == b'\n') {
+        assert_eq!(encode_command(&decode_command(line).unwrap()), line);
+    }
 }

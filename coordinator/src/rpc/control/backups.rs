@@ -52,7 +52,7 @@ fn command(state: &State, request: &pb::RequestBackupRequest) -> Result<CommandK
     if is_unavailable(state, &service) {
         return Err(refused_as(
             "being-restored",
-            format!("`{service}` is being restored; see `muster status {service}`"),
+            format!("`{service}` is being restored, or needs a restore; see `muster status {service}`"),
         ));
     }
     if row.stopped {

@@ -1,5 +1,7 @@
 //! Restores, and the data that is kept on hosts.
 
+use std::time::Duration;
+
 use muster_core::query::kept;
 use muster_core::query::restore::{self, Accepted, Request};
 use muster_core::query::spec_file::Options;
@@ -17,6 +19,9 @@ use crate::rpc::validate::check;
 
 /// The longest id of a lineage, a backup or kept data, in bytes.
 const ID_LEN_MAX: usize = 128;
+/// A host reports a kept directory a second or two after its member has left.
+const REPORT_POLLS: u32 = 16;
+const POLL: Duration = Duration::from_millis(250);
 
 impl Controls {
     pub(super) async fn start_restore(
@@ -55,7 +60,15 @@ impl Controls {
         if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
             return Ok(started(&reply, String::new()));
         }
-        let accepted = restore::recall(&state, kept_id(&request.id)?);
+        let (id, mut state) = (kept_id(&request.id)?, state);
+        for _ in 0..REPORT_POLLS {
+            if !restore::is_misplaced(&state, id) {
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+            state = self.parts.replica.state();
+        }
+        let accepted = restore::recall(&state, id);
         let accepted = accepted.map_err(|why| errors::refused("bring the data back", &why))?;
         self.start_swap(actor, request.caller, &state, accepted).await
     }

@@ -28,7 +28,8 @@ const REPOSITORY_PATIENCE: Millis = Millis::seconds(30);
 
 impl Backups<'_> {
     pub(super) fn schedule(&self) -> Option<Vec<Act>> {
-        let is_active = !is_dormant(self.state, self.name) && !self.state.held.contains(self.name);
+        let lacks_data = self.state.held.contains(self.name) || self.state.is_incomplete(self.name);
+        let is_active = !is_dormant(self.state, self.name) && !lacks_data;
         if let Some((is_due, next)) =
             self.tick(is_active.then_some(&self.policy.schedule), self.row.next.as_ref())
         {

@@ -1,6 +1,9 @@
 //! Takes blocks of networks back from hosts that have no member there any more, once something else needs them: the network is
 //! gone, has another subnet, or has no free block left. Until then a host keeps its block, for members that return.
+//! A block with the address of a kept member stays, unless the spec gives that address or its network another use.
 //! Also gives every agent a block in the monitoring network, while the platform has a service that it deals with.
+
+use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use muster_model::ids::{HostId, Name};
@@ -50,7 +53,18 @@ fn idle(state: &State, network: &Name, blocks: &Blocks) -> Vec<Command> {
             && bridge::address(state, host).is_some()
             && !blocks.of(host).iter().any(strays)
     };
-    hosts.retain(|host| !state.is_in_network(network, host) && !keeps_for_agent(host));
+    // Kept members can only return to their addresses, also in a network that is added again.
+    let is_reserved = |address: &Ipv4Addr| match subnet {
+        Some(subnet) => subnet.contains(address),
+        None => {
+            state.spec().is_some_and(|spec| spec.networks.values().all(|it| !it.subnet.contains(address)))
+        }
+    };
+    let keeps_for_set = |host: &HostId| {
+        state.kept_addresses(host).any(|it| it.network == *network && is_reserved(&it.address))
+    };
+    hosts
+        .retain(|host| !state.is_in_network(network, host) && !keeps_for_agent(host) && !keeps_for_set(host));
     let free = |host: &HostId| CommandKind::FreeBlocks { network: network.clone(), host: host.clone() };
     hosts.into_iter().map(|host| Command::internal(free(host))).collect()
 }

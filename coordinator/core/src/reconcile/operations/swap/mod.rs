@@ -26,8 +26,8 @@ use super::step::Turn;
 use crate::facts::{jobs, layout_of, policy_of, restore};
 use crate::state::command::{Act, Advance};
 use crate::state::{
-    ChildOrder, Host, Member, NeedsOperator, OperationKind, Outcome, Service, State, Step, SwapChange,
-    SwapStep,
+    ChildOrder, Host, INCOMPLETE_DATA, Member, NeedsOperator, OperationKind, Outcome, Service, State, Step,
+    SwapChange, SwapStep,
 };
 
 /// How long a step waits without progress before the operation pauses. It resumes automatically.
@@ -73,6 +73,10 @@ fn condition(state: &State, member: &Member) -> String {
 fn must_load(turn: &Turn<'_>) -> bool {
     restore::is_loaded(turn.state, turn.root())
         && !matches!(turn.operation.kind, OperationKind::Recall { .. })
+}
+
+fn mark_incomplete(is_incomplete: bool) -> Act {
+    Act::Record { key: INCOMPLETE_DATA.to_owned(), value: is_incomplete.to_string() }
 }
 
 /// Whether the kind's urgent procedures, such as a failover or a cold start, may interrupt this step.
@@ -155,7 +159,8 @@ fn advance(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
             Progress::Done(report) => {
                 let mut result = turn.operation.result.clone().unwrap_or_else(|| json!({}));
                 result["checks"] = json!([restore::result(turn.operation).checks, report.checks].concat());
-                Some(Advance { result: Some(result), ..finish(turn) })
+                let done = finish(turn).with_acts(turn.root(), vec![mark_incomplete(false)]);
+                Some(Advance { result: Some(result), ..done })
             }
         },
     }
@@ -241,11 +246,20 @@ fn failed(turn: &Turn<'_>, step: &SwapStep, error: &BackupError) -> Advance {
     Advance { result: Some(result), ..abort(turn, step, Outcome::Failed, &workers::failure(error)) }
 }
 
+/// Ends the operation with only a part of the data in place, and names the ways out.
+fn partial(turn: &Turn<'_>, outcome: Outcome, why: &Reason) -> Advance {
+    let (root, set) = (turn.root(), turn.id.0);
+    let status = reason::partial(root, why);
+    let status = if turn.state.kept.contains_key(&set) { reason::way_back(set, &status) } else { status };
+    workers::discard(turn, turn.end(outcome, status)).with_acts(root, vec![mark_incomplete(true)])
+}
+
 /// Ends the operation early, and says what state that leaves the service in.
 fn abort(turn: &Turn<'_>, step: &SwapStep, outcome: Outcome, why: &Reason) -> Advance {
     let root = turn.root();
     let end = |status| workers::discard(turn, turn.end(outcome, status));
     match &turn.operation.kind {
+        _ if step.is_committed() && turn.state.is_incomplete(root) => partial(turn, outcome, why),
         _ if turn.state.kept.contains_key(&turn.id.0) => end(reason::way_back(turn.id.0, why)),
         _ if step.is_committed() => end(reason::incomplete(root, why)),
         OperationKind::Restore(restore) if restore.created && turn.state.held.contains(root) => {

@@ -34,6 +34,11 @@ muster_model::reasons! {
     "swap-unchanged" fn unchanged(; cause) => "{cause}; no data was changed";
     "swap-abandoned" fn abandoned(service: &Name; cause) => "{cause}; {service} was removed again";
     "swap-way-back" fn way_back(set: u64; cause) => "{cause}; to bring the previous data back, run `muster data restore {set}`";
+    "swap-volume-lost" fn volume_lost(member: &Slot, host: &str, detail: &str) =>
+        "the data of {member} is missing on {host}: {detail}";
+    "swap-partial" fn partial(service: &Name; cause) =>
+        "{cause}; {service} has incomplete data and is not backed up: run `muster restore {service}` again, or accept \
+         the present data with `muster restore {service} --empty`";
     "swap-incomplete" fn incomplete(service: &Name; cause) =>
         "{cause}; {service} may lack some or all of its data: see `muster status {service}`, or restore it again";
 }

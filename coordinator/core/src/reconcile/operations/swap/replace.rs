@@ -47,7 +47,9 @@ pub fn commit(turn: &Turn<'_>, why: KeptReason, spec: Option<Arc<ServiceSpec>>) 
         next = next.with_acts(&row.slot.service, vec![Act::Retire { member, why, destroy, lost: true }]);
     }
     let close = state.backups.contains_key(root).then_some(Act::Backup(BackupChange::CloseLineage));
-    let acts = close.into_iter().chain([Act::Swap(SwapChange::Reset { spec })]).collect();
+    // Recorded here, so that it holds however the operation ends before the data is loaded.
+    let unloaded = super::must_load(turn).then(|| super::mark_incomplete(true));
+    let acts = close.into_iter().chain([Act::Swap(SwapChange::Reset { spec })]).chain(unloaded).collect();
     let mut result = turn.operation.result.clone().filter(Value::is_object).unwrap_or_else(|| json!({}));
     result["kept"] = json!(keeps.then_some(set));
     Advance { result: Some(result), ..next.with_acts(root, acts) }

@@ -3,15 +3,33 @@
 use std::ops::ControlFlow;
 
 use muster_model::ids::{MemberId, Name};
-use muster_model::reason::{Reason, join};
+use muster_model::reason::{MemberFlag, Reason, join};
+use muster_model::time::Millis;
 use muster_model::view::HealthWord;
 
 use super::{STEP_SPAN, condition, has_data, is_up, reason, serving};
 use crate::facts::{kind_of, prerequisites, restore, service_facts};
+use crate::kinds::backup;
+use crate::model::backup::Method;
 use crate::reconcile::members::render::is_current;
 use crate::reconcile::operations::step::Turn;
 use crate::state::command::{Act, Advance};
-use crate::state::{Member, OperationKind, Phase, State};
+use crate::state::{Member, OperationKind, Outcome, Phase, State};
+
+/// An agent can report a volume as lost while it is still moving the directory into place.
+const LOSS_PATIENCE: Millis = Millis::seconds(15);
+
+/// A member of an app that did not get its volumes. Unlike a replica of a database, it cannot copy them from another.
+fn without_volumes<'a>(state: &'a State, root: &'a Name) -> Option<&'a Member> {
+    let method = state.services.get(root).and_then(|row| backup::method(&row.spec));
+    let is_lost = |member: &&Member| {
+        let seen = member.observed.as_ref().filter(|_| is_up(state, member) && member.obeys());
+        member.inherits.is_some()
+            && seen.is_some_and(|seen| !seen.running && seen.has(MemberFlag::VolumeLost))
+    };
+    let mut members = state.members_of(root).into_values().map(|(_, member)| member);
+    members.find(is_lost).filter(|_| method == Some(Method::Volumes))
+}
 
 /// Whether the members are not to start during this operation.
 pub fn is_dormant(state: &State, root: &Name) -> bool {
@@ -21,6 +39,13 @@ pub fn is_dormant(state: &State, root: &Name) -> bool {
 /// Continues once the service serves with all members whose hosts are up, or is not meant to run yet.
 pub fn healthy(turn: &Turn<'_>) -> ControlFlow<Option<Advance>> {
     let (state, root) = (turn.state, turn.root());
+    if let Some(lost) = without_volumes(state, root) {
+        let why = reason::volume_lost(&lost.slot, &state.host_name(&lost.host), &condition(state, lost));
+        return ControlFlow::Break(match turn.now.since(lost.observed_at) >= LOSS_PATIENCE {
+            true => Some(super::partial(turn, Outcome::Failed, &why)),
+            false => turn.wait(STEP_SPAN, &why),
+        });
+    }
     if is_dormant(state, root) && !super::must_load(turn) {
         // An agent that has reported on a member has taken over its volumes.
         let mut members = state.members_of(root).into_values().map(|(_, member)| member);
