@@ -45,7 +45,7 @@ class Archiver:
 
     def __init__(self, volume: Path, location: Location) -> None:
         self.volume, self.data, self.spool = volume, volume / "pgdata", Spool(volume)
-        self.location, self.tool = location, PgBackRest(location, io_seconds=15)
+        self.location, self.tool = location, PgBackRest(location, io_seconds=10)
         # The start time of the server, while its files say that it is the primary.
         self.incarnation: str | None = None
         # Known once the server has confirmed that it is the primary.
@@ -99,10 +99,11 @@ class Archiver:
         return failure
 
     def _work(self, flush: int | None) -> None:
-        if self.error:
-            # Fails at once, whereas pgBackRest would retry.
+        is_audit_due = self.incarnation and (time.monotonic() >= self.audit_at or AUDIT_FILE.exists())
+        if self.error or is_audit_due or self.spool.files():
+            # Fails at once, whereas pgBackRest would retry for minutes, in which the report would not change.
             check_access(self.location.repository)
-        if self.incarnation and (time.monotonic() >= self.audit_at or AUDIT_FILE.exists()):
+        if is_audit_due:
             is_requested = AUDIT_FILE.exists()
             self._audit()
             if is_requested:

@@ -53,7 +53,7 @@ def processes() -> int:
 
 
 class PgBackRest:
-    def __init__(self, location: Location, io_seconds: int = 60) -> None:
+    def __init__(self, location: Location, io_seconds: int = 30) -> None:
         self.location, self.io_seconds = location, io_seconds
 
     def environment(self) -> dict[str, str]:
