@@ -14,7 +14,15 @@ from . import server
 from .catalog import Catalog
 from .pgbackrest import CONFLICT, PgBackRest, processes
 from .spool import Spool
-from .wal import HISTORY_NAME, SEGMENT_BYTES, History, Segment, history_name, is_segment, last_commit
+from .wal import (
+    HISTORY_NAME,
+    SEGMENT_BYTES,
+    History,
+    Segment,
+    history_name,
+    is_segment,
+    last_commit,
+)
 
 # Holds the lineage while a backup can be taken: this is the primary, and its WAL belongs in that lineage.
 READY_FILE = Path("/tmp/archive-ready")
