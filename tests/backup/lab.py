@@ -19,7 +19,7 @@ LINEAGE = "20260101T000000Z"
 
 
 def docker(*arguments, check=True, text=None):
-    done = subprocess.run(["docker", *map(str, arguments)], input=text, capture_output=True, text=True, timeout=600)
+    done = subprocess.run(["docker", *map(str, arguments)], input=text, capture_output=True, text=True, timeout=600, check=False)
     if check and done.returncode != 0:
         raise AssertionError(f"docker {arguments}: {done.stdout}{done.stderr}")
     return done.stdout if check else done

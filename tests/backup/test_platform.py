@@ -1,7 +1,17 @@
 """Platform snapshots: saving, the guard against other platforms, re-keying, retention, and reading them for a recovery."""
 import json
 
-from lab import BUCKET, ENDPOINT, LINEAGE, PACKAGE, REPOSITORY, Lab, backup_work, docker, now_ms
+from lab import (
+    BUCKET,
+    ENDPOINT,
+    LINEAGE,
+    PACKAGE,
+    REPOSITORY,
+    Lab,
+    backup_work,
+    docker,
+    now_ms,
+)
 
 IMAGES = ["backup"]
 

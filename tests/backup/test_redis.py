@@ -2,7 +2,17 @@
 import os
 import sys
 
-from lab import PACKAGE, Lab, backup_work, docker, free_port, now_ms, source, stage_work, wait
+from lab import (
+    PACKAGE,
+    Lab,
+    backup_work,
+    docker,
+    free_port,
+    now_ms,
+    source,
+    stage_work,
+    wait,
+)
 
 sys.path.insert(0, str(PACKAGE.parent))
 from muster_backup.redis.resp import Connection, ReplyError

@@ -6,7 +6,19 @@ import subprocess
 import sys
 from pathlib import Path
 
-from lab import BUCKET, LINEAGE, PACKAGE, Lab, backup_work, docker, free_port, now_ms, source, stage_work, wait
+from lab import (
+    BUCKET,
+    LINEAGE,
+    PACKAGE,
+    Lab,
+    backup_work,
+    docker,
+    free_port,
+    now_ms,
+    source,
+    stage_work,
+    wait,
+)
 
 sys.path.insert(0, str(PACKAGE.parent))
 from muster_backup.s3.client import NETWORK_ERRORS, Client, kept_headers

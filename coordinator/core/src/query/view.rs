@@ -179,6 +179,9 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
     let creating = unplaced.is_none() && held.is_empty() && is_creating(state, name, local.now);
     if row.removing.is_some() {
         health.reasons.insert(0, reason::removal_in_progress());
+    } else if state.held.contains(state.root(name)) && state.members.of(name).next().is_none() {
+        // It has no members on purpose, and one reason says so for all its parts.
+        health.reasons = if row.parent.is_none() { held } else { Vec::new() };
     } else {
         if restore::incompleteness(state, name).is_some() {
             health.word = health.word.max(HealthWord::Degraded);
@@ -371,8 +374,11 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
         let lines = host.conditions.iter().map(|c| format!("host {}: {}: {}", host.name, c.code, c.text));
         notices.extend(lines);
     }
-    // `muster-backup` waits for every secret that its sidecars wait for.
-    let repeats = |row: &Service| row.parent.is_some() && crate::facts::policy_of(row).auxiliary;
+    // `muster-backup` waits for every secret that its sidecars wait for, and a held owner for its children.
+    let repeats = |row: &Service| {
+        let is_held = |parent: &crate::state::ServiceParent| state.held.contains(&parent.owner);
+        row.parent.as_ref().is_some_and(|parent| crate::facts::policy_of(row).auxiliary || is_held(parent))
+    };
     for (name, _) in state.services.iter().filter(|(_, row)| row.removing.is_none() && !repeats(row)) {
         notices.extend(held(state, name).iter().map(|why| format!("{name} is waiting: {why}")));
     }

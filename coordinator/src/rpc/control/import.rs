@@ -143,7 +143,12 @@ fn progress(state: &State) -> ImportView {
     ImportView {
         has_services: !state.services.is_empty(),
         origin: state.platform_backup.recovered.clone(),
-        held: state.held.clone(),
+        held: state
+            .held
+            .iter()
+            .chain(state.services.keys().filter(|name| state.is_incomplete(name)))
+            .cloned()
+            .collect(),
         ..ImportView::default()
     }
 }

@@ -26,7 +26,7 @@ def main(name: str = "", *arguments: str) -> int:
     else:
         try:
             print(json.dumps(run_command(name, list(arguments))))
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - reported to the caller
             if not isinstance(error, Failure):
                 traceback.print_exc()
             print(json.dumps({"error": as_failure(error).to_json()}))

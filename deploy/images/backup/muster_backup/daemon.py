@@ -60,7 +60,7 @@ def execute(assignment: Json) -> None:
         print(f"order {run.number}: done", flush=True)
     except Cancelled:
         print(f"order {run.number}: cancelled", flush=True)
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001 - reported to the caller
         if not isinstance(error, Failure):
             traceback.print_exc()
         run.fail(as_failure(error))
@@ -127,7 +127,7 @@ class Archiver:
                 self.driver.config = Config.read()
                 self.report = self.driver.tick(read_assignment())
                 time.sleep(0.5)
-            except Exception as error:
+            except Exception as error:  # noqa: BLE001 - reported to the caller
                 traceback.print_exc()
                 self.report = self.report and {**self.report, "error": as_failure(error).to_json()}
                 time.sleep(10)

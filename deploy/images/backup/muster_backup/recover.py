@@ -93,5 +93,5 @@ def read(request: Json) -> Json:
 if __name__ == "__main__":
     try:
         print(json.dumps(read(json.load(sys.stdin))))
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001 - reported to the caller
         print(json.dumps({"error": as_failure(error).to_json()}))
