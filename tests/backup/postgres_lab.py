@@ -7,7 +7,19 @@ import uuid
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from lab import BUCKET, ENDPOINT, LINEAGE, Lab, backup_work, docker, free_port, now_ms, source, stage_work, wait
+from lab import (
+    BUCKET,
+    ENDPOINT,
+    LINEAGE,
+    Lab,
+    backup_work,
+    docker,
+    free_port,
+    now_ms,
+    source,
+    stage_work,
+    wait,
+)
 
 KIND = Path(__file__).resolve().parents[2] / "coordinator/core/src/kinds/postgres"
 UID = 5432

@@ -5,7 +5,18 @@ import shutil
 import time
 import urllib.request
 
-from lab import LINEAGE, PACKAGE, Lab, backup_work, docker, free_port, now_ms, source, stage_work, wait
+from lab import (
+    LINEAGE,
+    PACKAGE,
+    Lab,
+    backup_work,
+    docker,
+    free_port,
+    now_ms,
+    source,
+    stage_work,
+    wait,
+)
 
 IMAGES = ["backup", "backup-mariadb-10", "backup-mariadb-11"]
 OLD, NEW = IMAGES[1:]

@@ -4,7 +4,18 @@ import re
 from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
-from lab import BUCKET, ENDPOINT, LINEAGE, REPOSITORY, backup_work, docker, now_ms, source, stage_work, wait
+from lab import (
+    BUCKET,
+    ENDPOINT,
+    LINEAGE,
+    REPOSITORY,
+    backup_work,
+    docker,
+    now_ms,
+    source,
+    stage_work,
+    wait,
+)
 from postgres_lab import KIND, UID, Member, PostgresLab
 
 IMAGES = ["backup", "backup-postgres-15", "backup-postgres-17", "etcd"]
