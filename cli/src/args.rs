@@ -261,7 +261,7 @@ The command is recorded in the audit log: keep secrets out of arguments.")]
     Service(ServiceCommand),
     /// Restore a service from a backup, in place or as a new service
     Restore(RestoreArgs),
-    /// Recover a whole platform from its backups, on new servers
+    /// Recover a platform from its backups, on new servers
     Recover(Box<RecoverArgs>),
     /// List, bring back or delete data that was kept on hosts
     #[command(subcommand)]

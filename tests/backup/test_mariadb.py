@@ -146,7 +146,7 @@ class Mariadb(Lab):
         worker = self.worker(image)
         report = worker.order(stage_work())
         self.assertEqual((report["backup"], len(report["checks"])), (backup, 2))
-        # Trap 8: the passwords have been rotated since the backup.
+        # The passwords have been rotated since the backup.
         new = Member(self, image, defaults=defaults, data=worker.data, password="second")
         self.assertFalse(new.login("first"))
         self.assertNotEqual(new.status()["uuid"], cluster)
@@ -160,7 +160,6 @@ class Mariadb(Lab):
         self.main_path(NEW, defaults=2)
 
     def test_a_killed_or_blocking_dump_leaves_no_snapshot(self):
-        """Trap 11."""
         member = Member(self, NEW, galera=False, defaults=1)
         member.sql(f"{SCHEMA}; CREATE TABLE shop.big ENGINE=MyISAM SELECT seq, RANDOM_BYTES(1000) AS noise FROM shop.seq_1_to_60000")
         sidecar = member.sidecar(lock_seconds=3)
@@ -193,7 +192,7 @@ class Mariadb(Lab):
         self.assertEqual(self.refusal(worker, stage_work(source("backup", first["id"]))), "backup-damaged")
 
     def point_in_time(self, image):
-        """Trap 7: the writer moves, and the archiver is replaced by a member whose log has other names and positions."""
+        """The writer moves, and the archiver is replaced by a member whose log has other names and positions."""
         one = Member(self, image, defaults=1, log=True)
         one.sql(SCHEMA)
         two = Member(self, image, defaults=1, log=True, seed=one)

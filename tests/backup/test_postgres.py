@@ -70,7 +70,7 @@ class Archive(PostgresLab):
         self.assertLessEqual(spool, 64 + 17)
         self.assertLessEqual(wal, 128 + 4 * 16)
 
-    def test_trap_1_a_conflicting_segment_does_not_fill_the_disk(self):
+    def test_a_conflicting_segment_does_not_fill_the_disk(self):
         member = self.primary("640m")
         member.back_up()
         name = member.sql("SELECT pg_current_xact_id() \\gset\nSELECT pg_walfile_name(pg_current_wal_insert_lsn())")
@@ -84,7 +84,7 @@ class Archive(PostgresLab):
         member.back_up()
         self.assertEqual(self.restored(self.worker(), lineage=NEXT_LINEAGE), ["a"])
 
-    def test_trap_2_an_outage_beyond_the_limit_leaves_a_reported_gap(self):
+    def test_an_outage_beyond_the_limit_leaves_a_reported_gap(self):
         member = self.primary("640m")
         member.back_up()
         before = member.write("a")
@@ -107,7 +107,7 @@ class Archive(PostgresLab):
         self.assertTrue(before <= earlier["to"] < inside < later["from"])
         self.assertEqual([self.restored(worker, before), self.restored(worker)], [["a"], ["a", "b"]])
 
-    def test_trap_3_the_new_primary_archives_what_the_dead_one_left(self):
+    def test_the_new_primary_archives_what_the_dead_one_left(self):
         old = self.primary()
         new = self.standby(old)
         old.back_up()
@@ -122,7 +122,7 @@ class Archive(PostgresLab):
         worker = self.worker()
         self.assertEqual([self.restored(worker, instants[1]), self.restored(worker)], [list("ab"), list("abcd")])
 
-    def test_trap_4_two_promotions_take_one_timeline(self):
+    def test_two_promotions_take_one_timeline(self):
         first = self.primary()
         second, third = self.standby(first), self.standby(first)
         first.back_up()
@@ -233,7 +233,7 @@ class Restore(PostgresLab):
                f"muster-cache/{self.recipe}", "/opt/patroni/bin/patroni", "/muster/patroni.yml")
         return name
 
-    def test_trap_5_patroni_adopts_the_data_at_its_target(self):
+    def test_patroni_adopts_the_data_at_its_target(self):
         member = self.primary()
         member.sql("""CREATE ROLE app LOGIN PASSWORD 'old'; GRANT ALL ON ledger TO app; CREATE ROLE muster_replication LOGIN REPLICATION;
                       DROP SCHEMA muster CASCADE; CREATE SCHEMA muster; CREATE TABLE muster.heartbeat (id int PRIMARY KEY, beats bigint, at timestamptz);
@@ -263,7 +263,7 @@ class Restore(PostgresLab):
         self.assertEqual(psql(leftovers, "user=postgres password=new-superuser"), [])
         self.assertNotIn("pending_restart", docker("exec", patroni, "python3", "-c", "import urllib.request as u; print(u.urlopen('http://127.0.0.1:8008').read())"))
 
-    def test_trap_6_a_second_restore_goes_back_before_the_first(self):
+    def test_a_second_restore_goes_back_before_the_first(self):
         member = self.primary()
         member.back_up()
         after_a, after_b = member.write("a"), member.write("b")
@@ -280,7 +280,7 @@ class Restore(PostgresLab):
         self.assertEqual([self.restored(worker, after_a), self.restored(worker)], [list("a"), list("abc")])
         self.assertEqual(self.restored(worker, lineage=NEXT_LINEAGE), list("abx"))
 
-    def test_trap_6_an_abandoned_timeline_is_not_followed(self):
+    def test_an_abandoned_timeline_is_not_followed(self):
         primary = self.primary()
         loser = self.standby(primary)
         primary.back_up()

@@ -92,7 +92,7 @@ class Redis(Lab):
         wait("the cluster", lambda: all(b"cluster_state:ok" in server.call("CLUSTER", "INFO") for server in servers))
         return servers
 
-    def test_trap_9_all_kinds_of_data_survive_a_restore_and_a_restart(self):
+    def test_all_kinds_of_data_survive_a_restore_and_a_restart(self):
         master, expiry = Server(self), now_ms() + 3_600_000
         replica = self.replica(master)
         master.pipeline([("SET", f"key{number}", number) for number in range(5000)] + [
@@ -176,7 +176,7 @@ class Redis(Lab):
         self.damage(self.objects("/data/")[0])
         self.assertEqual(self.refusal("verify"), "backup-damaged")
 
-    def test_trap_10_another_engine_and_a_newer_version_are_refused(self):
+    def test_another_engine_and_a_newer_version_are_refused(self):
         server = Server(self)
         server.call("SET", "key", 1)
         self.worker([server]).order(backup_work())

@@ -87,7 +87,7 @@ class Volumes(Lab):
         self.assertEqual(len(self.snapshots(sidecar)), 1)
         self.assertEqual(self.member({"data": self.directory()}, "restore").order(stage_work(), "failed")["error"]["code"], "no-backup")
 
-    def test_trap_12_retention_works_across_containers(self):
+    def test_retention_works_across_containers(self):
         data, backups = self.volume(), []
         for number in range(10):
             sidecar = self.member({"data": data}, live=True)

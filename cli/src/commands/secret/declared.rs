@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use muster_model::ids::{LogIndex, Name};
-use muster_model::spec::SECRET_LEN_MAX;
+use muster_model::spec::{BACKUP_ACCESS_KEY, BACKUP_PASSPHRASE, BACKUP_SECRET_KEY, SECRET_LEN_MAX};
 use muster_model::view::{Declaration, SECRET_NOT_SET, SecretSource, ServiceView};
 use muster_proto::control::{SecretRequest, SetSecretRequest};
 use serde_json::json;
@@ -38,6 +38,9 @@ pub async fn set(app: &App, args: &SetSecretArgs) -> Result<Exit> {
     let undeclared = declaration.as_ref().is_some_and(|it| it.source == SecretSource::Undeclared);
     let text = match (changed, users) {
         (false, _) => format!("Secret {name} already has this value."),
+        _ if undeclared && [BACKUP_ACCESS_KEY, BACKUP_SECRET_KEY, BACKUP_PASSPHRASE].contains(&name.as_str()) => {
+            format!("Stored secret {name}. It is used once the spec has a `backup:` section.")
+        }
         _ if undeclared => {
             format!(
                 "Stored secret {name}. To use it, add `{name}: {{ external: true }}` under `secrets:` in the spec."
