@@ -39,7 +39,7 @@ readers! {
     control: StatusRequest View Caller SpecRequest PlanReply EventsRequest ApplyReport ApplyStep
         LogsRequest LogSelection ExecInput ExecBegin TerminalSize ExecOutput ExecEnd LogData
         SetSchedulingRequest RemoveHostRequest Changed StartOperationRequest Started SteerOperationRequest
-        RestoreRequest KeptDataRequest KeptRequest
+        RestoreRequest KeptDataRequest KeptRequest RequestBackupRequest ImportPlatformRequest
         OperationRequest OperationsRequest RemoveServiceRequest ConnRequest SecretsRequest CreateTokenRequest Token
         IssueOperatorRequest OperatorsRequest RevokeRequest Revoked Issued ExplainRequest WhatIfRequest
         CoordinatorsRequest CaRequest RotateCaRequest RemoveCoordinatorRequest SaveSnapshotRequest SnapshotData SettleHostRequest

@@ -206,12 +206,7 @@ pub fn third() -> Vec<Example> {
         .chain(connections())
         .chain(stored_logs())
         .chain([apply_report()])
-        .chain([Example::of(muster_proto::control::UpgradeServiceRequest {
-            caller: caller(),
-            service: "db".into(),
-            to: "17".into(),
-            rehearse: true,
-        })])
+        .chain(backups())
         .collect()
 }
 
@@ -250,5 +245,39 @@ fn stored_logs() -> [Example; 2] {
     [
         Example::of(LogsRequest { selection, ..LogsRequest::default() }),
         Example::of(LogData { header: true, notice: "from the log store".into(), ..LogData::default() }),
+    ]
+}
+
+fn backups() -> [Example; 6] {
+    use muster_proto::control::{
+        ImportPlatformRequest, KeptDataRequest, KeptRequest, RequestBackupRequest, RestoreRequest,
+        UpgradeServiceRequest,
+    };
+    [
+        Example::of(UpgradeServiceRequest {
+            caller: caller(),
+            service: "db".into(),
+            to: "17".into(),
+            rehearse: true,
+        }),
+        Example::of(RequestBackupRequest {
+            caller: caller(),
+            service: "db".into(),
+            full: true,
+            verify: true,
+            backup: "20260301-030002F".into(),
+            lineage: "20260301T030000Z".into(),
+        }),
+        Example::of(RestoreRequest {
+            caller: caller(),
+            service: "db".into(),
+            as_name: "copy".into(),
+            source_json: b"{}".to_vec().into(),
+            confirm_lost: true,
+            empty: true,
+        }),
+        Example::of(KeptDataRequest {}),
+        Example::of(KeptRequest { caller: caller(), id: "3".into() }),
+        Example::of(ImportPlatformRequest { caller: caller(), step: b"{}".to_vec().into() }),
     ]
 }

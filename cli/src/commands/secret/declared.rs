@@ -38,7 +38,9 @@ pub async fn set(app: &App, args: &SetSecretArgs) -> Result<Exit> {
     let undeclared = declaration.as_ref().is_some_and(|it| it.source == SecretSource::Undeclared);
     let text = match (changed, users) {
         (false, _) => format!("Secret {name} already has this value."),
-        _ if undeclared && [BACKUP_ACCESS_KEY, BACKUP_SECRET_KEY, BACKUP_PASSPHRASE].contains(&name.as_str()) => {
+        _ if undeclared
+            && [BACKUP_ACCESS_KEY, BACKUP_SECRET_KEY, BACKUP_PASSPHRASE].contains(&name.as_str()) =>
+        {
             format!("Stored secret {name}. It is used once the spec has a `backup:` section.")
         }
         _ if undeclared => {

@@ -9,7 +9,9 @@ use muster_model::backup::{
 };
 use muster_model::ids::MemberId;
 use muster_model::plan::MemberPlan;
-use muster_model::spec::{BACKUP_ACCESS_KEY, BACKUP_PASSPHRASE, BACKUP_SECRET_KEY, declared_secret};
+use muster_model::spec::{
+    BACKUP_ACCESS_KEY, BACKUP_PASSPHRASE, BACKUP_SECRET_KEY, BACKUP_SERVICE, declared_secret,
+};
 use muster_model::time::Timestamp;
 use serde_json::{Value, json};
 
@@ -111,7 +113,8 @@ impl World {
     /// Applies these services with a repository and further backup settings, and sets the repository's secrets.
     pub fn apply_with_backups(&mut self, services: &Value, settings: &Value) {
         let backup = with(json!({ "repository": "https://s3.example.com/backups" }), settings);
-        let spec = json!({ "muster": 1, "platform": "demo", "backup": backup, "services": services });
+        let networks = json!({ BACKUP_SERVICE: { "subnet": "172.31.60.0/22" } });
+        let spec = json!({ "muster": 1, "platform": "demo", "networks": networks, "backup": backup, "services": services });
         self.apply_spec(&Arc::new(serde_json::from_value(spec).unwrap()));
         for secret in [BACKUP_ACCESS_KEY, BACKUP_SECRET_KEY, BACKUP_PASSPHRASE] {
             let name = declared_secret(&name(secret));

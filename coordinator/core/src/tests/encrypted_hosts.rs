@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use muster_model::ids::BootId;
 use muster_model::observed::{Encryption, HostFacts};
 use muster_model::time::Millis;
 use serde_json::json;
@@ -17,7 +16,7 @@ fn report(world: &mut World, number: usize, encryption: Encryption) {
     let host = host_id(number);
     let row = &world.state.hosts[&host];
     let facts = Arc::new(HostFacts { encryption, ..(*row.facts).clone() });
-    let (boot, engine) = (BootId(format!("boot-{number}")), row.engine);
+    let (boot, engine) = (row.boot.clone().unwrap(), row.engine);
     world.must(CommandKind::HostFacts { host, boot, facts, engine, conditions: Vec::new() });
 }
 

@@ -148,7 +148,7 @@ fn the_primary_stops_last_and_its_host_gets_the_new_version() {
         assert!(!is_ordered || state.members[&primary].is_halted());
         is_ordered
     });
-    assert_eq!(world.await_end(id.0), OperationState::Done);
+    assert_eq!(world.await_swap(id.0), OperationState::Done);
     let (new, first) = world.state.members_of(&name(DB))[&1];
     assert!(!old.contains(&new) && first.host == host && world.state.kept.contains_key(&id.0));
     assert_eq!(first.rendering.as_ref().unwrap().rendered.image, "muster/postgres:17");
@@ -162,7 +162,7 @@ fn a_cancelled_upgrade_starts_the_old_primary_first() {
     let id = start(&mut world, false);
     world.run_until("all have stopped", |state| is_converting(state, id));
     world.must(CommandKind::SteerOperation { operation: id, verb: Verb::Cancel });
-    world.lead();
+    world.run_until("it resumes", |state| !is_converting(state, id));
     let started = old.iter().filter(|id| world.state.members[id].started);
     assert_eq!(started.collect::<Vec<_>>(), [&primary]);
     assert_eq!(world.await_end(id.0), OperationState::Cancelled);

@@ -94,7 +94,7 @@ impl World {
     }
 
     /// The fake engines forget the old cluster when its members leave.
-    fn await_swap(&mut self, id: u64) -> OperationState {
+    pub fn await_swap(&mut self, id: u64) -> OperationState {
         self.run_until("the swap", |state| matches!(step(state, id), Some(SwapStep::Replace { .. })));
         (self.leaders, self.locks) = (Default::default(), locks::Locks::default());
         self.await_end(id)

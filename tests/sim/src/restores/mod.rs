@@ -17,7 +17,9 @@ use muster_core::state::platform_backup::PlatformSnapshot;
 use muster_core::state::{BackupChange, OperationKind, Outcome, SwapStep};
 use muster_model::backup::{Source, Target};
 use muster_model::ids::{MemberId, OperationId};
-use muster_model::spec::{BACKUP_ACCESS_KEY, BACKUP_PASSPHRASE, BACKUP_SECRET_KEY, declared_secret};
+use muster_model::spec::{
+    BACKUP_ACCESS_KEY, BACKUP_PASSPHRASE, BACKUP_SECRET_KEY, BACKUP_SERVICE, declared_secret,
+};
 use serde_json::json;
 
 use self::containers::{Containers, DAMAGED, restored};
@@ -98,7 +100,8 @@ impl Run {
         world.enter(CommandKind::RaiseFormat { to: STATE_FORMAT });
         let app = json!({ "kind": "app", "image": "demo/wiki:1", "replicas": replicas, "backup": true, "volumes": ["data:/data"] });
         let backup = json!({ "repository": "https://s3.example.com/backups" });
-        let spec = json!({ "muster": 1, "platform": "demo", "backup": backup, "services": { APP: app } });
+        let networks = json!({ BACKUP_SERVICE: { "subnet": "172.31.60.0/22" } });
+        let spec = json!({ "muster": 1, "platform": "demo", "networks": networks, "backup": backup, "services": { APP: app } });
         world.apply_spec(serde_json::from_value(spec).expect("a literal spec"));
         for secret in [BACKUP_ACCESS_KEY, BACKUP_SECRET_KEY, BACKUP_PASSPHRASE] {
             let name = declared_secret(&name(secret));
