@@ -52,7 +52,8 @@ fn round(shared: &Shared, known: &Sizes) -> Sizes {
         directory.bytes = shared.volumes.measure(directory);
     }
     report(shared, &found);
-    let problem = problem.or(shared.volumes.clear().err());
+    let cleared = shared.volumes.clear();
+    let problem = problem.or_else(|| cleared.err());
     let condition = problem.map(|text| Condition { code: "quarantine".to_owned(), text });
     shared.say("quarantine", condition.into_iter().collect());
     found.iter().map(|it| (it.directory(), it.bytes)).collect()

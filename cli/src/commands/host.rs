@@ -193,7 +193,7 @@ async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Ex
 fn kept_warning(host: &Name, kept: &[KeptView]) -> Option<String> {
     let describe = |one: &KeptView| match &one.service {
         Some(service) => format!("{} ({service})", clean(&one.id)),
-        None => clean(&one.id).to_string(),
+        None => clean(&one.id),
     };
     let lost: Vec<String> = kept.iter().filter(|one| one.hosts.contains(host)).map(describe).collect();
     (!lost.is_empty()).then(|| {

@@ -17,7 +17,7 @@ fn stored(body: &str) -> PlatformSpec {
 }
 
 fn name(text: &str) -> Name {
-    Name::new(text).unwrap()
+    Name::new(text).expect("a valid name")
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub const TURNS: &[&str] = &[
     "gateway-load",
     "app-jobs",
     "stable-name",
+    "backup-postgres",
+    "backup-volumes",
 ];
 
 /// Part of every run, each on a small platform of its own.
@@ -46,12 +48,11 @@ const ALWAYS: &[&str] = &["app-secrets", "catalog", "gateway"];
 
 /// Only `--all` includes these: they run long, or their images take long to build.
 pub const LONG: &[&str] = &[
-    "backup-recover",
     "backup-interrupted",
-    "backup-postgres",
+    "backup-mariadb",
+    "backup-recover",
     "backup-redis",
     "backup-s3",
-    "backup-volumes",
     "backup-upgrade-mariadb",
     "backup-upgrade-postgres",
     "backup-upgrade-preview",
@@ -59,7 +60,6 @@ pub const LONG: &[&str] = &[
     "logical-replication",
     "logs",
     "mariadb-grow",
-    "backup-mariadb",
     "mariadb-owner",
     "monitoring",
     "per-host",

@@ -16,13 +16,13 @@ use crate::commands::exec;
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
 
-/// The program in the container.
+/// The command in the container.
 const PROGRAM: &str = "muster-backup";
 /// How long a container that is starting is waited for.
 const STARTUP: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(500);
 
-/// What the program prints when it fails.
+/// What the command prints when it fails.
 #[derive(Deserialize)]
 struct Failed {
     error: BackupError,

@@ -107,7 +107,8 @@ pub async fn read(app: &App, args: &RecoverArgs, access: &RepositoryAccess) -> R
         Secret::new(json!({ "access": access, "at": args.at, "snapshot": args.snapshot }).to_string());
     let recipe = recipes::named(RECIPE)?;
     // Without --pull=never, Docker would look for Muster's image on Docker Hub.
-    let image = args.image.as_deref().map_or(["--pull=never", recipe.image()], |own| ["--pull=missing", own]);
+    let image =
+        args.image.as_deref().map_or_else(|| ["--pull=never", recipe.image()], |own| ["--pull=missing", own]);
     let argv: Vec<&str> = RUN.split_whitespace().chain(image).chain(READER).collect();
     let output = if !args.read_on_server && docker::architecture().await.is_some() {
         if args.image.is_none() && !has_image(recipe.image()).await? {

@@ -6,7 +6,7 @@ use crate::backup::BackupInfo;
 use crate::ids::Name;
 use crate::time::Timestamp;
 
-/// Why data was set aside.
+/// Why data was kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeptReason {
@@ -48,7 +48,7 @@ pub struct KeptView {
     pub kind: String,
     /// The engine's version, if it has one.
     pub version: Option<String>,
-    /// Why it was set aside.
+    /// Why it was kept.
     pub reason: KeptReason,
     /// When.
     pub at: Timestamp,

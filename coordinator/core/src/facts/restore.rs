@@ -77,7 +77,8 @@ pub fn order(state: &State, owner: &Name, _slot: u32) -> Option<Order> {
             let source = restore.source.clone();
             Some(match operation.swap_step()? {
                 SwapStep::Load => {
-                    let backup = result(operation).backup.map(|staged| staged.id).or(source.backup.clone());
+                    let backup =
+                        result(operation).backup.map(|staged| staged.id).or_else(|| source.backup.clone());
                     Order { number: load_order(id), work: Work::Load { source: Source { backup, ..source } } }
                 }
                 _ => Order { number: id.0, work: Work::Stage { source, thorough: false, upgrade_to: None } },

@@ -197,7 +197,7 @@ fn is_free(state: &State, name: &Name, row: &Service, kind: &OperationKind) -> R
     holder.map_or(Ok(()), |(id, holder)| Err(busy(id.0, holder.kind.title())))
 }
 
-/// The present data is not set aside for a set that cannot start.
+/// The present data is not replaced by a set that cannot start.
 fn is_in_place(state: &State, set: &KeptSet) -> Result<(), Reason> {
     let mut has_data = false;
     for (id, member) in &set.members {

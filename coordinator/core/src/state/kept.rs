@@ -19,7 +19,7 @@ pub const KEPT_MAX: usize = 100;
 pub struct KeptSet {
     /// The service in the spec.
     pub service: Name,
-    /// Why it was set aside.
+    /// Why it was kept.
     pub reason: KeptReason,
     /// When.
     pub at: Timestamp,

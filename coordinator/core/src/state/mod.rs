@@ -127,7 +127,7 @@ pub struct State {
     /// The snapshots of the spec and the secrets in the backup repository.
     #[serde(default, skip_serializing_if = "platform_backup::PlatformBackup::is_empty")]
     pub platform_backup: platform_backup::PlatformBackup,
-    /// Data that was set aside, by the number of the operation that did so.
+    /// Kept data, by the number of the operation that kept it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept: BTreeMap<u64, Arc<KeptSet>>,
     /// What each host is still to delete from its quarantine.

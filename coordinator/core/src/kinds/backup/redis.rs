@@ -17,7 +17,8 @@ const TOOLS_MEMORY: u64 = 384 * parts::MIB;
 
 pub fn image(spec: &ServiceSpec) -> String {
     let settings = Settings::of(spec);
-    let version = settings.engine.version.map_or(settings.flavour.versions().default, |version| version.name);
+    let version =
+        settings.engine.version.map_or_else(|| settings.flavour.versions().default, |version| version.name);
     format!("muster/backup:1-{}-{version}", engine(settings))
 }
 

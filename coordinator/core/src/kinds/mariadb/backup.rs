@@ -39,7 +39,7 @@ fn archives_log(spec: &ServiceSpec) -> bool {
 }
 
 /// The accounts that the supervisor maintains.
-pub(super) fn users<'a>(spec: &'a ServiceSpec) -> impl Iterator<Item = &'a str> {
+pub(super) fn users(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     Settings::of(spec).users.iter().map(String::as_str).chain(spec.is_backed_up().then_some(ACCOUNT))
 }
 

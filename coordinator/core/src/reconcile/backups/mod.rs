@@ -110,7 +110,7 @@ impl<'a> Backups<'a> {
 
     /// The acts of the first step that has something to do.
     fn next(&self) -> Vec<Act> {
-        let steps: [fn(&Self) -> Option<Vec<Act>>; 7] = [
+        let steps = [
             Self::lineage,
             Self::follow,
             Self::archive,

@@ -1,4 +1,4 @@
-//! The swap itself: sets the stopped data aside, and puts other data in its place.
+//! The swap itself: keeps the stopped data, and puts other data in its place.
 
 use std::sync::Arc;
 

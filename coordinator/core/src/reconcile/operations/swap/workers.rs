@@ -16,6 +16,7 @@ use crate::state::{Member, SwapChange, SwapStep};
 const HOST_PATIENCE: Millis = Millis::seconds(180);
 
 /// Where an order stands.
+#[expect(clippy::large_enum_variant, reason = "it is returned once per round and never stored")]
 pub enum Progress {
     /// It has not ended; this is the operation's next advance, if it has one.
     Pending(Option<Advance>),
