@@ -286,10 +286,11 @@ fn a_routed_member_leaves_the_gateways_before_it_is_stopped() {
 
 #[test]
 fn an_app_starts_again_however_its_backup_ends() {
-    let endings: [(&str, u64, fn(&mut World)); 6] = [
+    type Ending = (&'static str, u64, fn(&mut World));
+    let endings: [Ending; 6] = [
         ("the time limit", 605, |_| {}),
         ("a failure", 5, |world| {
-            (world.programs.backups.hang_at, world.programs.backups.fail_backups) = (None, true)
+            (world.programs.backups.hang_at, world.programs.backups.fail_backups) = (None, true);
         }),
         ("a dead container", 5, |world| world.programs.backups.killed = true),
         ("an operation", 5, |world| _ = world.request(APP, OperationKind::Restart { slot: None })),
