@@ -1,8 +1,5 @@
 """Checks access to the bucket. The tools retry for minutes and report such failures only as text."""
-import hashlib
-import hmac
 import ssl
-import time
 import urllib.error
 import urllib.parse
 import urllib.request
@@ -10,21 +7,15 @@ from xml.etree import ElementTree
 
 from .config import Repository, secret
 from .errors import Failure
+from .signature import EMPTY_PAYLOAD, Signer
 
 
 def signed_request(repository: Repository, query: dict[str, str]) -> urllib.request.Request:
-    """A GET of the bucket with an AWS signature of version 4."""
-    path, now = f"/{repository.bucket}", time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    encoded = urllib.parse.urlencode(sorted(query.items()), quote_via=urllib.parse.quote)
-    empty, scope = hashlib.sha256().hexdigest(), f"{now[:8]}/{repository.region}/s3/aws4_request"
-    headers = {"host": urllib.parse.urlsplit(repository.endpoint).netloc, "x-amz-content-sha256": empty, "x-amz-date": now}
-    names = ";".join(headers)
-    canonical = "\n".join(["GET", path, encoded, *(f"{name}:{value}" for name, value in headers.items()), "", names, empty])
-    key = f"AWS4{secret('secret-key')}".encode()
-    for part in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"]:
-        key = hmac.digest(key, part.encode(), "sha256")
-    headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={secret('access-key')}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
-    return urllib.request.Request(f"{repository.endpoint}{path}?{encoded}", headers=headers)
+    """A GET of the bucket."""
+    host = urllib.parse.urlsplit(repository.endpoint).netloc
+    signer = Signer(host, repository.region, secret("access-key"), secret("secret-key"), EMPTY_PAYLOAD)
+    target, headers = signer.sign("GET", f"/{repository.bucket}", query, {})
+    return urllib.request.Request(f"{repository.endpoint}{target}", headers=headers)
 
 
 def check_access(repository: Repository) -> None:

@@ -4,15 +4,14 @@ rclone cannot be used on this side: it skips keys that end in `/`, drops tags, a
 in separate requests, between which the object can change.
 """
 import base64
-import hashlib
-import hmac
 import http.client
 import threading
-import time
 import urllib.parse
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from xml.etree import ElementTree
+
+from ..signature import UNSIGNED_PAYLOAD, Signer
 
 REGION = "us-east-1"
 TIMEOUT_SECONDS = 120
@@ -82,25 +81,12 @@ class Listed:
 class Client(Endpoint):
     def __init__(self, address: str, user: str, password: str) -> None:
         super().__init__(address)
-        self.user, self.password = user, password
+        self.signer = Signer(address, REGION, user, password, UNSIGNED_PAYLOAD)
 
     def request(self, method: str, path: str, query: Mapping[str, str] | None = None,
                 headers: Mapping[str, str] | None = None, body: Iterable[bytes] | None = None) -> http.client.HTTPResponse:
-        """Sends a request with an AWS signature of version 4."""
-        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-        scope = f"{now[:8]}/{REGION}/s3/aws4_request"
-        path = urllib.parse.quote(path, errors="surrogateescape")
-        search = urllib.parse.urlencode(sorted((query or {}).items()), quote_via=urllib.parse.quote, errors="surrogateescape")
-        sent = {**(headers or {}), "host": self.address, "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
-        names = sorted(sent)
-        lines = [f"{name}:{' '.join(sent[name].split())}" for name in names]
-        canonical = "\n".join([method, path, search, *lines, "", ";".join(names), "UNSIGNED-PAYLOAD"])
-        digest = hashlib.sha256(canonical.encode("latin-1")).hexdigest()
-        key = f"AWS4{self.password}".encode()
-        for part in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{digest}"]:
-            key = hmac.digest(key, part.encode(), "sha256")
-        sent["authorization"] = f"AWS4-HMAC-SHA256 Credential={self.user}/{scope}, SignedHeaders={';'.join(names)}, Signature={key.hex()}"
-        return self.send(method, f"{path}?{search}" if search else path, sent, body)
+        target, sent = self.signer.sign(method, path, query or {}, headers or {})
+        return self.send(method, target, sent, body)
 
     def buckets(self) -> list[str]:
         document = ElementTree.fromstring(self.request("GET", "/").read())
