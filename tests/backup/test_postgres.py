@@ -190,6 +190,24 @@ class Archive(PostgresLab):
         self.assertEqual(self.restored(worker, before), list("abcdef"))
         self.assertEqual(self.refused(worker, "latest", backups[1]), "archive-gap")
 
+    def test_a_backup_whose_wal_is_dropped_fails_at_once(self):
+        member = self.primary()
+        member.drain()
+        archiver = member.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'archiver'")
+        member.shell(f"kill -STOP {archiver}")
+        member.sidecar.assign(backup_work())
+        wait("WAL that the backup waits for", lambda: member.shell("ls $PGDATA/pg_wal/archive_status").count(".ready") and member.sql(
+            "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'pgBackRest [backup]'") == "1")
+        docker("pause", member.sidecar.name)
+        member.shell(f"kill -CONT {archiver}")
+        member.write_segments(14)
+        member.shell("rm /data/spool/0*; touch /data/spool/gap")
+        docker("unpause", member.sidecar.name)
+        self.assertEqual(member.sidecar.await_state("done", seconds=60)["error"]["code"], "wal-dropped")
+        member.write("a")
+        member.back_up()
+        self.assertEqual(self.restored(self.worker(), thorough=True), ["a"])
+
     def test_a_killed_backup_does_not_count_and_is_repeated(self):
         member = self.primary()
         member.write("a")

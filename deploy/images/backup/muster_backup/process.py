@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -69,18 +70,26 @@ def start(argv: Sequence[str], env: Mapping[str, str] | None = None, stdin: int 
 
 
 def run(argv: Sequence[str], env: Mapping[str, str] | None = None, text: str | None = None,
-        on_line: Callable[[str], None] | None = None, cwd: Path | str | None = None) -> str:
-    """Returns the tool's standard output, or passes it to `on_line`. `text` is its standard input."""
+        on_line: Callable[[str], None] | None = None, cwd: Path | str | None = None, must_stop: Callable[[], bool] | None = None) -> str:
+    """Returns the tool's standard output, or passes it to `on_line`. `text` is its standard input. `must_stop` is polled."""
     with start(argv, env, subprocess.DEVNULL if text is None else subprocess.PIPE, cwd=cwd) as process:
         assert process.stdout
         if process.stdin and text is not None:
             threading.Thread(target=feed, args=(process.stdin, text), daemon=True).start()
             process.stdin = None
+        if must_stop:
+            threading.Thread(target=_terminate_when, args=(process, must_stop), daemon=True).start()
         if on_line is None:
             return process.stdout.read().decode(errors="replace")
         for line in process.stdout:
             on_line(line.decode(errors="replace").rstrip("\n"))
     return ""
+
+
+def _terminate_when(process: "subprocess.Popen[bytes]", condition: Callable[[], bool]) -> None:
+    while process.returncode is None and not condition():
+        time.sleep(0.5)
+    process.terminate()
 
 
 def feed(stream: IO[bytes], text: str) -> None:

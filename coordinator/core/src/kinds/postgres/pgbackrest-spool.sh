@@ -10,12 +10,13 @@ drop() {
     exit 0
 }
 
-# The spool may take a tenth of the disk, and must leave a tenth free. Its first 64 MiB are always allowed.
+# The spool may take a tenth of the disk, and must leave a tenth or 5 GiB free, whichever is less. Its first 64 MiB are always allowed.
 is_full() {
     # shellcheck disable=SC2046
     set -- $(stat -f -c '%S %b %a' "$spool") $(du -sk "$spool" 2>/dev/null)
     tenth=$(($1 * $2 / 10)) free=$(($1 * $3)) used=$((${4:-0} * 1024))
-    [ "$used" -ge 67108864 ] && { [ "$used" -ge "$tenth" ] || [ "$free" -lt "$tenth" ]; }
+    reserve=$((tenth < 5368709120 ? tenth : 5368709120))
+    [ "$used" -ge 67108864 ] && { [ "$used" -ge "$tenth" ] || [ "$free" -lt "$reserve" ]; }
 }
 
 case $name in *.partial | *.backup) exit 0 ;; esac # recovery reads neither

@@ -28,6 +28,8 @@ from .wal import (
 READY_FILE = Path("/tmp/archive-ready")
 # Created by a backup, and removed when the report reflects that backup.
 AUDIT_FILE = Path("/tmp/archive-audit")
+# Holds the number of the first segment that the running backup may need. Removed when such a segment is lost.
+NEEDED_FILE = Path("/tmp/archive-needed")
 AUDIT_SECONDS, AUDIT_GAP_SECONDS, RETRY_SECONDS, PUBLISH_SECONDS = 900, 30, 3, 5
 # More files than this in the spool are a backlog.
 BACKLOG = 16
@@ -197,8 +199,12 @@ class Archiver:
         self.history = history = History.parse(current.timeline, file.read_text(errors="replace") if file.exists() else "")
         write_private(READY_FILE, self.location.lineage)
         backups = [one for one in catalog.backups if history.contains(one.last.timeline, one.stop_lsn)]
-        lost = self._fill(catalog, history, range(backups[0].first.number, current.number)) if backups else []
-        has_gap = bool(lost) and lost[-1].number >= backups[-1].first.number
+        needed = _needed_segment()
+        first = backups[0].first.number if backups else needed or current.number
+        lost = self._fill(catalog, history, range(first, current.number))
+        if needed and lost and lost[-1].number >= needed == _needed_segment():
+            NEEDED_FILE.unlink(missing_ok=True)
+        has_gap = bool(lost and backups) and lost[-1].number >= backups[-1].first.number
         self.gap_since = (self.gap_since or now_ms()) if has_gap else None
         self.needs_backup = has_gap or not backups or backups[-1].last.timeline != current.timeline
         self.audit_at = time.monotonic() + (AUDIT_GAP_SECONDS if has_gap else AUDIT_SECONDS)
@@ -242,6 +248,13 @@ class Archiver:
             "needs_backup": self.needs_backup and not is_behind,
             "needs_lineage": isinstance(self.error, Conflict),
         }
+
+
+def _needed_segment() -> int | None:
+    try:
+        return int(NEEDED_FILE.read_text())
+    except FileNotFoundError:
+        return None
 
 
 def _rounded(size: int) -> int:

@@ -7,9 +7,11 @@ from pathlib import Path
 from ..config import now_ms
 from ..driver import Result, Run
 from ..errors import Failure
-from ..process import ToolError
-from .archiver import AUDIT_FILE, READY_FILE, database_options
+from ..process import ToolError, write_private
+from . import server
+from .archiver import AUDIT_FILE, NEEDED_FILE, POSITION, READY_FILE, database_options
 from .pgbackrest import Backup, PgBackRest
+from .wal import Segment
 
 FULL_EVERY_MS = 7 * 24 * 3600 * 1000
 # After backups are turned on, the primary archives only when the rolling update has reached it.
@@ -24,11 +26,7 @@ def take(run: Run, volume: Path, tool: PgBackRest) -> Result:
         raise Failure("not-archiving", "this member is not the primary, or does not archive WAL", "see the service in `muster status`")
     expire_before = run.work["expire_before"]
     kind = "full" if run.work["full"] or _is_full_due(_backups(tool), expire_before) else "diff"
-    phase = "copying all files" if kind == "full" else "copying changed files"
-    run.progress(phase)
-    # Without --no-resume, files of an interrupted backup would be reused without being read back.
-    options = [f"--type={kind}", "--start-fast", "--no-resume", "--no-expire-auto", f"--archive-timeout={ARCHIVE_SECONDS}"]
-    tool.run_with_progress(lambda percent: run.progress(phase, percent), "backup", *options, *database_options(volume))
+    _copy(run, volume, tool, kind)
     AUDIT_FILE.touch()
     backups = _backups(tool)
     run.progress("expiring old backups")
@@ -39,6 +37,26 @@ def take(run: Run, volume: Path, tool: PgBackRest) -> Result:
         result.checks.append(f"old backups were not expired: {error.message}")
     _wait(run, "checking the archive", AUDIT_SECONDS, lambda: not AUDIT_FILE.exists())
     return result
+
+
+def _copy(run: Run, volume: Path, tool: PgBackRest, kind: str) -> None:
+    phase = "copying all files" if kind == "full" else "copying changed files"
+    run.progress(phase)
+    # Without --no-resume, files of an interrupted backup would be reused without being read back.
+    options = [f"--type={kind}", "--start-fast", "--no-resume", "--no-expire-auto", f"--archive-timeout={ARCHIVE_SECONDS}"]
+    rows = server.query(volume, POSITION)
+    write_private(NEEDED_FILE, str(Segment.parse(rows[0][0]).number if rows else 0))
+    try:
+        # pgBackRest would wait for a lost segment until its timeout.
+        tool.run_with_progress(lambda percent: run.progress(phase, percent), "backup", *options, *database_options(volume),
+                               must_stop=lambda: not NEEDED_FILE.exists())
+    except ToolError:
+        if NEEDED_FILE.exists():
+            raise
+        raise Failure("wal-dropped", "WAL that this backup needs was dropped before it could be archived",
+                      "the backup is retried; if this recurs, free disk space or use a faster repository") from None
+    finally:
+        NEEDED_FILE.unlink(missing_ok=True)
 
 
 def expire(tool: PgBackRest, backups: list[Backup], before: int, keep: list[str]) -> Backup:

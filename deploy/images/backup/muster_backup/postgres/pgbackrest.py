@@ -91,12 +91,12 @@ class PgBackRest:
     def run(self, *arguments: str) -> str:
         return process.run(["pgbackrest", "--no-config", *arguments], self.environment())
 
-    def run_with_progress(self, progress: Callable[[float], None], *arguments: str) -> None:
+    def run_with_progress(self, progress: Callable[[float], None], *arguments: str, must_stop: Callable[[], bool] | None = None) -> None:
         def on_line(line: str) -> None:
             if percent := _PERCENT.search(line):
                 progress(float(percent[1]))
 
-        process.run(["pgbackrest", "--no-config", "--log-level-console=detail", *arguments], self.environment(), on_line=on_line)
+        process.run(["pgbackrest", "--no-config", "--log-level-console=detail", *arguments], self.environment(), on_line=on_line, must_stop=must_stop)
 
     def stanza(self) -> Stanza | None:
         # With a wrong key, the message quotes raw bytes.
