@@ -65,8 +65,9 @@ fn question(upgrade: &MajorUpgradeView) -> String {
     let MajorUpgradeView { service, engine, from, to, pause, .. } = upgrade;
     let preview =
         if upgrade.preview { " That version is a preview, without timely security updates." } else { "" };
+    let warnings: String = upgrade.warnings.iter().map(|warning| format!(" {warning}")).collect();
     clean(&format!(
-        "Upgrade {service} from {engine} {from} to {to}, after a backup and a rehearsal?{preview} Expected pause: {pause}."
+        "Upgrade {service} from {engine} {from} to {to}, after a backup and a rehearsal?{preview}{warnings} Expected pause: {pause}."
     ))
 }
 

@@ -23,4 +23,7 @@ pub struct MajorUpgradeView {
     pub pause: String,
     /// The images that it needs.
     pub images: Vec<String>,
+    /// What it does not carry over.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }

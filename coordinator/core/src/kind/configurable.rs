@@ -39,6 +39,11 @@ pub trait Configurable: Sync {
         None
     }
 
+    /// What a major upgrade does not carry over, in one sentence each.
+    fn upgrade_warnings(&self, _spec: &ServiceSpec) -> Vec<String> {
+        Vec::new()
+    }
+
     /// What `defaults: 2` changes for this service, one short line each; absent if the kind has no `defaults` setting.
     fn newer_defaults(&self, _spec: &ServiceSpec) -> Option<Vec<&'static str>> {
         None

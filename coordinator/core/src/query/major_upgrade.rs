@@ -7,6 +7,7 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::MajorUpgradeView;
 
 use super::engine_pins::{image, versions_of};
+use crate::facts::kind_of;
 use crate::facts::upgrade::{self, UpgradePath};
 use crate::kind::Problem;
 use crate::kind::settings::Fields;
@@ -34,6 +35,7 @@ pub fn preview(
     let mut images = vec![path.to.image.to_owned()];
     images.extend(helpers.filter_map(|child| image(&child.spec).map(str::to_owned)));
     images.dedup();
+    let configurable = kind_of(service).and_then(|kind| kind.configurable());
     Ok(MajorUpgradeView {
         service: name.clone(),
         engine: path.engine.to_owned(),
@@ -43,6 +45,7 @@ pub fn preview(
         rolling: path.is_rolling(),
         pause: pause(state, name, service, &path),
         images,
+        warnings: configurable.map(|kind| kind.upgrade_warnings(&service.spec)).unwrap_or_default(),
     })
 }
 

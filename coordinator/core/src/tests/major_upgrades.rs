@@ -170,3 +170,17 @@ fn a_cancelled_upgrade_starts_the_old_primary_first() {
     assert!(members(&world.state) == old && world.state.kept.is_empty());
     assert!(!world.state.services[&name(DB)].spec.settings.contains_key("version"));
 }
+
+#[test]
+fn the_preview_warns_of_dropped_slots_only_with_logical_replication() {
+    let world = backed_up();
+    let warnings = |row: &crate::state::Service| {
+        preview(&world.state, (&name(DB), row), "17", world.now).unwrap().warnings
+    };
+    let mut row = world.state.services[&name(DB)].clone();
+    assert!(warnings(&row).is_empty());
+    let settings = &mut std::sync::Arc::make_mut(&mut row.spec).settings;
+    settings.insert("defaults".to_owned(), json!(2));
+    settings.insert("parameters".to_owned(), json!({ "wal_level": "logical" }));
+    assert!(warnings(&row)[0].contains("slots are dropped"));
+}

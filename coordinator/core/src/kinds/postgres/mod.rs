@@ -276,6 +276,11 @@ impl Configurable for Postgres {
         Some(&settings::VERSIONS)
     }
 
+    fn upgrade_warnings(&self, spec: &ServiceSpec) -> Vec<String> {
+        let warning = "Logical replication slots are dropped, so each consumer needs a new snapshot.";
+        Settings::of(spec).logical.enabled.then(|| warning.to_owned()).into_iter().collect()
+    }
+
     fn newer_defaults(&self, _spec: &ServiceSpec) -> Option<Vec<&'static str>> {
         Some(vec![
             "proxies keep the sessions of a slow or lagging member, and follow `max_connections`",
