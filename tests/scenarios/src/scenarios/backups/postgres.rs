@@ -64,7 +64,8 @@ pub fn settled(platform: &Platform) -> Result<String> {
 
 /// Starts a writer on [`SERVICE`].
 pub fn start_writer(platform: &Platform, port: u16) -> Result<Writer> {
-    let host = platform.hosts()?.into_iter().next().context("no host")?;
+    // A host without a member may have no route into the service's network.
+    let (_, host) = platform.leader(SERVICE)?;
     let writer = Writer::start(host, "backup", &connections_of(platform, SERVICE, "write")?, port)?;
     writer.wait_steady().map(|()| writer)
 }
