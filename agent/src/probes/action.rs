@@ -74,6 +74,7 @@ pub async fn perform(
             let sent = runtime.signal(container, signal).await;
             sent.map(|()| String::new()).map_err(|error| error.to_string())
         }
+        Act::EtcdRevoke { endpoints, lease } => request::etcd_release::revoke(endpoints, lease, limit).await,
         Act::EtcdDelete { endpoints, key, value } => {
             let done = tokio::time::timeout(limit, etcd::delete(endpoints, key, value, limit)).await;
             let late = |_| format!("no response within {limit:?}");

@@ -179,6 +179,7 @@ async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
             let fill = Disk::new(&free_space_root(shared, &member)).fill().map_err(NotDone::Failed)?;
             Ok(fill.free.to_string())
         }
+        TaskKind::EtcdRelease(release) => request::etcd_release::release(release, limit).await,
         TaskKind::Freeze { for_ms } => injector::freeze(shared, task.member, Millis(*for_ms)).await,
         TaskKind::KillHost { for_ms } => injector::darken(shared, Millis(*for_ms)).await,
         TaskKind::Kill { hold_ms } => kill(shared, task.member, Millis(*hold_ms)).await,

@@ -1,5 +1,6 @@
 //! etcd's v3 JSON gateway: keys under a prefix, and the guarded deletion of one key. Keys and values are base64 there.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -20,17 +21,32 @@ const PER_ENDPOINT: Duration = Duration::from_millis(1500);
 
 /// Keys under a prefix.
 pub(super) async fn range(endpoints: &[SocketAddr], prefix: &str, limit: Duration) -> Result<Answer, String> {
-    let body = json!({ "key": STANDARD.encode(prefix), "range_end": STANDARD.encode(range_end(prefix)) });
-    let found = post(endpoints, "/v3/kv/range", &body, limit).await?;
     let mut object = Map::new();
-    for kv in found["kvs"].as_array().into_iter().flatten() {
-        let key = decode(&kv["key"])?;
-        let value = decode(&kv["value"])?;
-        let name = key.strip_prefix(prefix).unwrap_or(&key).to_owned();
-        let value = serde_json::from_str(&value).unwrap_or(Value::String(value));
-        object.insert(name, value);
+    for (name, kv) in read_prefix(endpoints, prefix, limit).await? {
+        object.insert(name, value_of(&kv)?);
     }
     Ok(Answer { ok: true, code: Some(200), body: Value::Object(object).to_string() })
+}
+
+/// The gateway's entries under a prefix, by the rest of their keys.
+pub(super) async fn read_prefix(
+    endpoints: &[SocketAddr],
+    prefix: &str,
+    limit: Duration,
+) -> Result<BTreeMap<String, Value>, String> {
+    let body = json!({ "key": STANDARD.encode(prefix), "range_end": STANDARD.encode(range_end(prefix)) });
+    let found = post(endpoints, "/v3/kv/range", &body, limit).await?;
+    let entries = found["kvs"].as_array().into_iter().flatten().map(|kv| {
+        let key = decode(&kv["key"])?;
+        Ok((key.strip_prefix(prefix).unwrap_or(&key).to_owned(), kv.clone()))
+    });
+    entries.collect()
+}
+
+/// An entry's value, parsed if it is JSON.
+pub(super) fn value_of(kv: &Value) -> Result<Value, String> {
+    let value = decode(&kv["value"])?;
+    Ok(serde_json::from_str(&value).unwrap_or(Value::String(value)))
 }
 
 /// Deletes a key in one transaction if it has this value and was not written since it was read; then reads it back.
@@ -71,7 +87,12 @@ pub async fn delete(endpoints: &[SocketAddr], key: &str, value: &str, limit: Dur
 }
 
 /// The first endpoint that answers with 200 wins.
-async fn post(endpoints: &[SocketAddr], path: &str, body: &Value, limit: Duration) -> Result<Value, String> {
+pub(super) async fn post(
+    endpoints: &[SocketAddr],
+    path: &str,
+    body: &Value,
+    limit: Duration,
+) -> Result<Value, String> {
     let mut last = "no etcd endpoint is known".to_owned();
     for endpoint in endpoints {
         let request = Request::post(path)

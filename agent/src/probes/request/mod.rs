@@ -1,6 +1,7 @@
 //! Sends the request of a health check or guard within its deadline, and returns a bounded, uninterpreted response.
 
 pub mod etcd;
+pub mod etcd_release;
 pub mod http;
 mod resp;
 mod s3;
@@ -125,6 +126,9 @@ async fn ask_it(
         Ask::Resp(ask) => resp::ask(target, ask, limit).await,
         Ask::S3(ask) => s3::ask(target, ask, limit).await,
         Ask::Setup(ask) => super::setup::ask(target, ask).await,
+        Ask::EtcdThenHttp { endpoints, key, then } => {
+            etcd_release::then_http(target, (endpoints, key), then, limit).await
+        }
         Ask::EtcdRange { endpoints, prefix } => etcd::range(endpoints, prefix, limit).await,
     }
 }

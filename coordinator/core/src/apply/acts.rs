@@ -96,6 +96,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
             let text = reason::member_unfenced(member);
             change(state, name, *member, meta, &text, |row| row.shut_out = None)
         }
+        Act::Fence { host, change } => super::fence::change(state, name, host, change, meta),
         Act::Unguard { member } => self::member(state, name, *member).map(|row| row.unguarded = true),
         Act::Retire { member, why, destroy, lost } => {
             retire(state, name, *member, why, (*destroy, *lost), meta)
@@ -192,6 +193,9 @@ fn forget(state: &mut State, name: &Name, meta: LogMeta) -> Result<(), Refusal> 
         return Err(unfit(&refusals::service_not_empty(name)));
     }
     let row = state.services.remove(name).ok_or_else(|| unknown("service", name))?;
+    for (_, task) in row.fences.values().filter_map(|fence| fence.asked.as_ref()) {
+        state.tasks.remove(task);
+    }
     if row.internal.is_none() {
         event(state, meta, name.as_str(), &reason::service_deleted());
     }

@@ -46,6 +46,8 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
         liveness: Liveness::Down,
         since: meta.at,
         returned: false,
+        silence: None,
+        lost_at: None,
         boot: None,
         scheduling: Scheduling::Open,
         outage_accepted: false,
@@ -120,6 +122,7 @@ pub fn liveness(
     if changed {
         host.liveness = liveness;
         host.since = meta.at;
+        (host.silence, host.lost_at) = (None, None);
         host.returned = host.is_up() && host.boot.is_some() && !host.is_in_maintenance();
     }
     let other_boot = boot.is_some() && host.boot.as_ref() != boot;
@@ -129,8 +132,10 @@ pub fn liveness(
     host.version = meta.index;
     let name = host.name.to_string();
     // What was seen before belongs to another boot or may be old: nothing is known until the agent reports.
+    let keeps_primaries = liveness == Liveness::Down && state.pins_images();
     for member in state.members.values_mut().filter(|m| m.host == *id) {
-        member.observed = None;
+        let last = member.observed.take().filter(|seen| seen.running && super::primaries::has_role(seen));
+        member.last_primary = last.filter(|_| keeps_primaries).map(Box::new);
     }
     touch_services_on(state, id, meta.index);
     let text = match (liveness, other_boot) {

@@ -10,6 +10,7 @@ mod backups;
 mod ca;
 mod claims;
 mod coordinator;
+mod fence;
 mod host;
 mod images;
 mod job;
@@ -95,6 +96,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::HostLiveness { host, liveness, boot } => {
             host::liveness(state, host, *liveness, boot.as_ref(), meta)?;
         }
+        Kind::HostSilence { host, silence } => fence::silence(state, host, *silence, meta)?,
         Kind::HostFacts { host, boot, facts, engine, conditions } => {
             host::facts(state, host, boot, facts, *engine, conditions, meta)?;
         }
@@ -123,9 +125,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
             host::publish(state, host, *counter, hash, (dropped, told))?;
         }
         Kind::StartOperation { service, kind, seen } => {
-            if let Some(seen) = seen {
-                fresh(state, service, *seen)?;
-            }
+            seen.map(|seen| fresh(state, service, seen)).transpose()?;
             return operation::start(state, service, kind, actor, meta).map(started);
         }
         Kind::Advance(advance) => operation::advance(state, advance, meta)?,

@@ -260,7 +260,7 @@ pub fn advance(state: &mut State, new: &Advance, meta: LogMeta) -> Result<(), Re
     acts::all(state, &new.acts, meta)?;
     take_back_tasks(state, new);
     for draft in new.task.iter().chain(&new.more_tasks) {
-        give_task(state, new.operation, draft)?;
+        give_task(state, Some(new.operation), draft)?;
     }
     let Some(operation) = state.operations.get_mut(&new.operation) else { return Ok(()) };
     operation.epoch += 1;
@@ -306,8 +306,12 @@ fn take_back_tasks(state: &mut State, new: &Advance) {
     if !new.clear_tasks && new.task.is_none() {
         return;
     }
-    let done: Vec<_> =
-        state.tasks.iter().filter(|(_, row)| row.operation == new.operation).map(|(id, _)| *id).collect();
+    let done: Vec<_> = state
+        .tasks
+        .iter()
+        .filter(|(_, row)| row.operation == Some(new.operation))
+        .map(|(id, _)| *id)
+        .collect();
     for id in done {
         let answer = state.tasks.remove(&id).and_then(|row| row.answer);
         let operation = state.operations.get_mut(&new.operation);
@@ -320,7 +324,11 @@ fn take_back_tasks(state: &mut State, new: &Advance) {
     }
 }
 
-fn give_task(state: &mut State, operation: OperationId, draft: &TaskDraft) -> Result<(), Refusal> {
+pub(super) fn give_task(
+    state: &mut State,
+    operation: Option<OperationId>,
+    draft: &TaskDraft,
+) -> Result<muster_model::ids::TaskId, Refusal> {
     let member = state.members.get(&draft.member).ok_or_else(|| unknown("member", draft.member))?;
     let host = member.host.clone();
     let id = state.next_task.next();
@@ -333,7 +341,7 @@ fn give_task(state: &mut State, operation: OperationId, draft: &TaskDraft) -> Re
         timeout_ms: draft.timeout_ms,
     };
     state.tasks.insert(id, TaskRow { host, task, operation, answer: None });
-    Ok(())
+    Ok(id)
 }
 
 /// Words of operators that a procedure keeps.
@@ -413,7 +421,7 @@ const fn word(verb: Verb) -> &'static str {
 
 fn end(state: &mut State, id: OperationId, outcome: Outcome, status: &Reason, meta: LogMeta) {
     let stored = storable(state, status);
-    state.tasks.retain(|_, row| row.operation != id);
+    state.tasks.retain(|_, row| row.operation != Some(id));
     let Some(operation) = state.operations.get_mut(&id) else { return };
     operation.outcome = Some((meta.at, outcome));
     operation.epoch += 1;

@@ -152,6 +152,8 @@ pub fn new_service(spec: Arc<ServiceSpec>, index: LogIndex) -> Service {
         cleared: BTreeSet::new(),
         job: JobState::default(),
         primaries: Default::default(),
+        fences: Default::default(),
+        last_fence: None,
         version: index,
     }
 }

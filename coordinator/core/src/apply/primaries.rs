@@ -63,7 +63,7 @@ pub fn note(state: &mut State, id: MemberId, new: &Observed, at: Timestamp) {
     }
 }
 
-fn has_role(seen: &Observed) -> bool {
+pub(super) fn has_role(seen: &Observed) -> bool {
     seen.role.as_deref().is_some_and(|role| PRIMARY_ROLES.contains(&role))
 }
 

@@ -13,6 +13,7 @@ pub fn of(what: &CommandKind) -> String {
             format!("register host {} ({}) at {}", host.name, host.id, host.address)
         }
         CommandKind::HostLiveness { host, liveness, .. } => format!("host {host} is {liveness:?}"),
+        CommandKind::HostSilence { host, silence } => format!("silence of host {host}: {silence:?}"),
         CommandKind::HostFacts { host, .. } => format!("facts of host {host}"),
         CommandKind::HostInventory { host, found: None } => format!("inventory of host {host} is settled"),
         CommandKind::HostInventory { host, .. } => format!("inventory of host {host}"),

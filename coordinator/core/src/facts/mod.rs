@@ -3,6 +3,7 @@
 pub mod backends;
 pub mod backups;
 pub mod drill;
+pub(crate) mod fences;
 pub(crate) mod fencing;
 pub mod growth;
 pub mod jobs;
@@ -117,6 +118,7 @@ fn member_facts(state: &State, id: MemberId, member: &Member, now: Timestamp) ->
         missing: host_up && member.is_missing(),
         had_data: member.has_data,
         lost: host_up && member.has_lost_data(),
+        fenced: fences::is_held(state, id, member),
         kept: host_up && member.is_kept(),
         shut_out: member
             .shut_out

@@ -62,6 +62,8 @@ pub struct MemberFacts {
     pub kept: bool,
     /// Its peers are to have nothing to do with it.
     pub shut_out: Option<ShutOut>,
+    /// It is an old primary that the other hosts refuse until its agent confirms a restart.
+    pub fenced: bool,
 }
 
 /// A member that is about to be given up.

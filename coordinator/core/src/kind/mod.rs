@@ -18,6 +18,7 @@ mod drillable;
 pub mod engine_version;
 mod facts;
 mod failover;
+mod fencing;
 pub(crate) mod front;
 pub(crate) mod growth;
 mod layout;
@@ -46,6 +47,7 @@ pub use context::{Peer, RenderContext, Used};
 pub use drillable::{Drillable, WriterEngine};
 pub use facts::{MemberFacts, ServiceFacts, ShutOut};
 pub use failover::Failover;
+pub use fencing::{Fencing, HostLoss, Promotion};
 pub use layout::{Apart, Child, HostPort, Layout, SecretNeed};
 pub use lifecycle::{Lifecycle, UpdateStep};
 pub use parts::{GETS_TO_KNOW, REPLACE_DATA_AFTER, others_tell, why_not_ready};
@@ -170,6 +172,11 @@ pub trait Kind: Lifecycle {
 
     /// See [`Failover`].
     fn failover(&self) -> Option<&dyn Failover> {
+        None
+    }
+
+    /// See [`Fencing`].
+    fn fencing(&self) -> Option<&dyn Fencing> {
         None
     }
 

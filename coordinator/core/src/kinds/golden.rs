@@ -327,6 +327,7 @@ pub fn member(slot: u32, role: &str, ready: bool) -> MemberFacts {
         lost: false,
         kept: false,
         shut_out: None,
+        fenced: false,
     }
 }
 

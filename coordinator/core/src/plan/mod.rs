@@ -28,7 +28,7 @@ use serde::Serialize;
 
 use self::links::AllLinks;
 use self::others::Others;
-use crate::facts::fencing;
+use crate::facts::{fences, fencing};
 use crate::images;
 use crate::kind::CA_SECRET;
 use crate::state::secret_is_of;
@@ -47,6 +47,7 @@ pub struct Plans<'a> {
     /// By network.
     blocks: BTreeMap<&'a Name, Others<'a, Ipv4Net>>,
     shut_out: Vec<&'a Member>,
+    fenced: Vec<&'a Member>,
     /// Of the versions of secrets that were changed: a plan names secrets, but not their values.
     secrets: u64,
     links: AllLinks<'a>,
@@ -62,6 +63,7 @@ impl<'a> Plans<'a> {
             peers: Others::new(peers(state)),
             blocks: state.blocks.iter().map(|(name, blocks)| (name, owned(blocks))).collect(),
             shut_out: fencing::members(state),
+            fenced: fences::members(state),
             secrets: mark_of(&changed_secrets(state)),
             links: AllLinks::of(state),
         }
@@ -109,11 +111,15 @@ impl<'a> Plans<'a> {
         let active: Vec<(MemberId, &Member)> =
             state.members_on(host).filter(|(_, member)| member.is_planned()).collect();
         let tasks = state.tasks.values().filter(|row| row.host == *host && row.answer.is_none());
+        let mut shut_out = fencing::refused_by(state, host, &self.shut_out);
+        shut_out.extend(fences::refused_by(state, host, &self.fenced));
+        shut_out.sort_unstable();
+        shut_out.dedup();
         let network = HostNetwork {
             mesh: mesh(state, host),
             networks: networks(state, host),
             rules: [rules::rules(state, &active), telemetry::metrics::rules(state, host)].concat(),
-            shut_out: fencing::refused_by(state, host, &self.shut_out),
+            shut_out,
         };
         let remote = network.networks.iter().filter_map(|network| self.blocks.get(&network.name));
         let images = active.iter().map(|(id, member)| (*id, images::of_member(state, member)));
@@ -125,7 +131,12 @@ impl<'a> Plans<'a> {
             remote: remote.map(|blocks| blocks.mark(host)).collect(),
             network,
             members: active.iter().filter_map(|(id, member)| line(state, *id, member)).collect(),
-            unguarded: active.iter().filter(|(_, row)| !is_guarded(state, row)).map(|(id, _)| *id).collect(),
+            unguarded: active
+                .iter()
+                .filter(|(id, row)| !is_guarded(state, *id, row))
+                .map(|(id, _)| *id)
+                .collect(),
+            probes: active.iter().filter_map(|(id, row)| Some((*id, fences::probe(state, row)?))).collect(),
             discard: discarded(state, host),
             purge: state.purges.get(host).into_iter().flatten().copied().collect(),
             inherits: active.iter().filter_map(|(id, member)| Some((*id, member.inherits?))).collect(),
@@ -153,6 +164,8 @@ struct Outline<'a> {
     members: Vec<Line<'a>>,
     /// Members that are stopped without asking their guard.
     unguarded: Vec<MemberId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    probes: Vec<(MemberId, muster_model::plan::ProbeSpec)>,
     discard: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     purge: Vec<muster_model::plan::Purge>,
@@ -209,25 +222,27 @@ fn runs(state: &State, member: &Member) -> bool {
 }
 
 /// Its guard, if it has one, is asked before it is stopped. What a procedure stops, or an operator accepts to be stopped, is
-/// stopped whatever it takes away.
-fn is_guarded(state: &State, member: &Member) -> bool {
+/// stopped whatever it takes away, and so is a fenced primary.
+fn is_guarded(state: &State, id: MemberId, member: &Member) -> bool {
     let accepted = state.hosts.get(&member.host).is_some_and(|host| host.resting && host.outage_accepted);
-    let guarded = member.started && !member.unguarded && !accepted;
+    let guarded = member.started && !member.unguarded && !accepted && !fences::is_held(state, id, member);
     guarded || member.rendering.as_ref().is_none_or(|rendering| rendering.guard.is_none())
 }
 
 fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<MemberPlan> {
     let member = state.members.get(&id)?;
     let rendering = member.rendering.as_ref()?;
+    let mut rendered = (*rendering.rendered).clone();
+    rendered.probes.extend(fences::probe(state, member));
     Some(MemberPlan {
         slot: member.slot.clone(),
         member: id,
         revision: rendering.revision,
-        rendered: (*rendering.rendered).clone(),
+        rendered,
         addresses: member.addresses.clone(),
         run: if runs(state, member) { Run::Running } else { Run::Stopped },
         guard: rendering.guard.as_deref().cloned(),
-        unguarded: !is_guarded(state, member),
+        unguarded: !is_guarded(state, id, member),
         restarts: member.restarts,
         has_data: member.has_data,
         inherits: member.inherits,
@@ -336,7 +351,7 @@ fn of_act(act: &Act) -> Vec<String> {
         Act::Http(http) => of_http(http),
         Act::Resp(resp) => of_resp(resp),
         Act::S3(s3) => of_s3(s3),
-        Act::Exec { .. } | Act::Signal { .. } | Act::EtcdDelete { .. } => Vec::new(),
+        Act::Exec { .. } | Act::Signal { .. } | Act::EtcdDelete { .. } | Act::EtcdRevoke { .. } => Vec::new(),
     }
 }
 
@@ -361,7 +376,9 @@ fn of_s3(s3: &S3Ask) -> Vec<String> {
 
 fn of_probe(probe: &Probe) -> Vec<String> {
     match &probe.ask {
-        Ask::Http(http) | Ask::HttpEach { ask: http, .. } => of_http(http),
+        Ask::Http(http) | Ask::HttpEach { ask: http, .. } | Ask::EtcdThenHttp { then: http, .. } => {
+            of_http(http)
+        }
         Ask::Sql(sql) => vec![sql.secret.clone()],
         Ask::Resp(resp) => of_resp(resp),
         Ask::S3(s3) => of_s3(s3),

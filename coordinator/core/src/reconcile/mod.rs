@@ -65,6 +65,8 @@ impl Reconciler {
 
 /// All of them.
 pub const ALL: &[(&str, Reconciler)] = &[
+    // First: of several decisions about one service, only the first takes effect in a round.
+    ("fence", Reconciler::Times(members::fence::fence)),
     ("expand", Reconciler::Changes(members::expand::expand)),
     ("retire", Reconciler::Times(members::retire::retire)),
     ("follow", Reconciler::Changes(members::follow::follow)),

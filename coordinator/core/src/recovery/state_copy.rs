@@ -176,6 +176,8 @@ fn host_row(host: &Host) -> Host {
         liveness: Liveness::Down,
         since: Timestamp(0),
         returned: false,
+        silence: None,
+        lost_at: None,
         boot: None,
         facts: Arc::new(facts),
         engine: (true, Timestamp(0)),

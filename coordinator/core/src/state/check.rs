@@ -119,8 +119,12 @@ impl State {
             }
         }
         for (id, task) in &self.tasks {
-            let owner = self.operations.get(&task.operation);
-            if owner.is_none_or(|op| op.outcome.is_some()) {
+            let mut fences = self.services.values().flat_map(|service| service.fences.values());
+            let has_owner = match task.operation {
+                Some(owner) => self.operations.get(&owner).is_some_and(|op| op.outcome.is_none()),
+                None => fences.any(|fence| fence.asked.as_ref().is_some_and(|(_, asked)| asked == id)),
+            };
+            if !has_owner {
                 found.push(Violation(format!("task {id} belongs to no running operation")));
             }
         }

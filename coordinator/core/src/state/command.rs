@@ -95,6 +95,13 @@ pub enum CommandKind {
         /// The agent's run, if it is up.
         boot: Option<BootId>,
     },
+    /// What the other hosts report about a host that is down.
+    HostSilence {
+        /// The host.
+        host: HostId,
+        /// Absent if one of them reaches it.
+        silence: Option<super::Silence>,
+    },
     /// What an agent says of its host.
     HostFacts {
         /// The host.
@@ -609,6 +616,13 @@ pub enum Act {
     LetIn {
         /// The member.
         member: MemberId,
+    },
+    /// A step of the service's fence around a lost host.
+    Fence {
+        /// The host.
+        host: HostId,
+        /// The step.
+        change: super::FenceChange,
     },
     /// The member is stopped without asking its guard, as it was last told to be.
     Unguard {

@@ -20,6 +20,16 @@ pub enum Liveness {
     Down,
 }
 
+/// For how long a host that is down has answered none of the other hosts' pings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Silence {
+    /// For at least a second: it may be fenced.
+    Unreachable,
+    /// For the detection timeout: its primaries may be replaced.
+    Lost,
+}
+
 /// One host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Host {
@@ -42,6 +52,12 @@ pub struct Host {
     /// It is up after an unplanned outage, as opposed to after joining or maintenance.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub returned: bool,
+    /// Absent while it is up, or another host still reaches it. Only in state format 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silence: Option<Silence>,
+    /// Since when it is [`Silence::Lost`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_at: Option<Timestamp>,
     /// The agent's run; absent = never connected.
     pub boot: Option<BootId>,
     /// Written by operators.

@@ -151,7 +151,10 @@ pub struct Member {
     pub inherits: Option<MemberId>,
     /// What was seen last in the present boot of its host; absent = unknown.
     pub observed: Option<Observed>,
-    /// When that was.
+    /// While its host is down: the last observation, if it showed a running primary. Only in state format 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_primary: Option<Box<Observed>>,
+    /// When `observed` last changed.
     pub observed_at: Timestamp,
     /// The last start that was seen, also in an earlier boot; absent = none since this is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -188,6 +191,7 @@ impl Member {
             has_data: false,
             inherits: None,
             observed: None,
+            last_primary: None,
             observed_at: at,
             last_start: None,
             seen_under: 0,

@@ -6,6 +6,7 @@ mod ca;
 mod check;
 pub mod command;
 pub mod downgrade;
+mod fence;
 pub mod format;
 mod host;
 mod job;
@@ -42,7 +43,8 @@ pub use backups::{
 pub use blocks::{Block, Blocks};
 pub use ca::{CA_KEY, CaFollower, CaRotation, CaRow};
 pub use check::Violation;
-pub use host::{Host, Liveness};
+pub use fence::{Fence, FenceChange, FenceStage, FenceTimes};
+pub use host::{Host, Liveness, Silence};
 pub use job::{JobChange, JobResult, JobRun, JobState, NextRun, RunEnd, Trigger};
 pub use kept::{KEPT_MAX, KeptSet};
 pub use member::{Drain, DrainChange, Member, Phase, Rendering, Start};

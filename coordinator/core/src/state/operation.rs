@@ -302,8 +302,8 @@ pub struct TaskRow {
     pub host: HostId,
     /// What is done.
     pub task: Task,
-    /// Whose it is.
-    pub operation: OperationId,
+    /// Whose it is; absent for the task of a fence.
+    pub operation: Option<OperationId>,
     /// The answer, once it came.
     pub answer: Option<(Timestamp, TaskOutcome)>,
 }

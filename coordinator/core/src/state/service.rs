@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_model::ids::{LogIndex, Name, OperationId, Revision};
+use muster_model::ids::{HostId, LogIndex, Name, OperationId, Revision};
 use muster_model::spec::ServiceSpec;
 use serde::{Deserialize, Serialize};
 
-use super::{JobState, Pins, Primaries};
+use super::{Fence, FenceTimes, JobState, Pins, Primaries};
 
 /// Earlier specs kept for a rollback.
 pub const PREVIOUS_KEPT: usize = 10;
@@ -86,6 +86,12 @@ pub struct Service {
     /// The changes of its primaries, if it is a database.
     #[serde(default, skip_serializing_if = "Primaries::is_empty")]
     pub primaries: Primaries,
+    /// Its fences, by the lost host.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fences: BTreeMap<HostId, Fence>,
+    /// The course of the latest one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_fence: Option<FenceTimes>,
     /// Last entry that changed anything that decisions about it read.
     pub version: LogIndex,
 }

@@ -9,6 +9,7 @@ mod databases;
 mod decide;
 mod declared;
 mod extensions;
+mod fencing;
 mod front;
 mod logical;
 mod logical_state;
@@ -37,6 +38,7 @@ mod takeover;
 mod tests;
 #[cfg(test)]
 mod upkeep_tests;
+mod witness;
 
 use std::collections::BTreeMap;
 
@@ -61,8 +63,8 @@ use crate::kind::settings_schema::describe;
 use crate::kind::tls;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
-    Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
-    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Child, Configurable, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, Peer, Policy,
+    Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
     Survivability, UpdateStep, WriterEngine, parts,
 };
 use crate::model::observed::Observed;
@@ -185,7 +187,11 @@ impl Kind for Postgres {
     }
 
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
-        declared::observe(observe::interpret(spec, status), status)
+        witness::observe(declared::observe(observe::interpret(spec, status), status), status)
+    }
+
+    fn carry_over(&self, last: &Observed, new: Observed) -> Observed {
+        witness::carry_over(last, new)
     }
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
@@ -205,6 +211,10 @@ impl Kind for Postgres {
     }
 
     fn failover(&self) -> Option<&dyn Failover> {
+        Some(self)
+    }
+
+    fn fencing(&self) -> Option<&dyn Fencing> {
         Some(self)
     }
 

@@ -3,6 +3,7 @@
 pub(super) mod bootstrap;
 pub(super) mod dependencies;
 pub(super) mod expand;
+pub(super) mod fence;
 pub(super) mod follow;
 pub(super) mod place;
 pub(super) mod reason;

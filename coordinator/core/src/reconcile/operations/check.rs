@@ -64,7 +64,7 @@ fn newest_rendering(turn: &Turn<'_>, facts: &ServiceFacts<'_>, id: MemberId) -> 
 /// Waits for the verdict.
 pub fn await_verdict(turn: &Turn<'_>, revision: Revision) -> Option<Advance> {
     let service = turn.state.services.get(&turn.operation.service)?;
-    let task = turn.state.tasks.values().find(|task| task.operation == turn.id);
+    let task = turn.state.tasks.values().find(|task| task.operation == Some(turn.id));
     let works = |host| turn.state.hosts.get(host).is_some_and(Host::works);
     let Some(task) = task.filter(|task| revision == service.revision && works(&task.host)) else {
         return Some(turn.to(Step::Choose, None, reason::check_restarted()));

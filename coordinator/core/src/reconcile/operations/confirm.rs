@@ -57,7 +57,8 @@ fn tasks(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Vec<Task
 /// Waits for the actions, and until every member can have asked for a restart.
 pub fn await_actions(turn: &Turn<'_>, facts: &ServiceFacts<'_>, revision: Revision) -> Option<Advance> {
     let service = turn.state.services.get(facts.name)?;
-    let tasks: Vec<&TaskRow> = turn.state.tasks.values().filter(|task| task.operation == turn.id).collect();
+    let tasks: Vec<&TaskRow> =
+        turn.state.tasks.values().filter(|task| task.operation == Some(turn.id)).collect();
     let member = |task: &TaskRow| facts.members.iter().find(|it| it.member == task.task.member && it.host_up);
     if revision != facts.revision || tasks.is_empty() || tasks.iter().any(|task| member(task).is_none()) {
         return Some(turn.to(Step::Choose, None, reason::check_restarted()));

@@ -238,7 +238,7 @@ impl Drill<'_> {
 
     /// The fault is done when the last of its tasks is.
     fn await_fault(&self) -> Option<Advance> {
-        let rows = self.turn.state.tasks.values().filter(|row| row.operation == self.turn.id);
+        let rows = self.turn.state.tasks.values().filter(|row| row.operation == Some(self.turn.id));
         let mut done_at = Some(self.turn.operation.step_since);
         for row in rows {
             match &row.answer {

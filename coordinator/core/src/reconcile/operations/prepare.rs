@@ -44,7 +44,7 @@ fn await_dependency(turn: &Turn<'_>, dependency: &Name, why: &Reason) -> Option<
 
 /// Waits for the answers to the account tasks.
 pub fn await_accounts(turn: &Turn<'_>, revision: Revision, newest: Revision) -> Option<Advance> {
-    let tasks = || turn.state.tasks.values().filter(|task| task.operation == turn.id);
+    let tasks = || turn.state.tasks.values().filter(|task| task.operation == Some(turn.id));
     if revision != newest || tasks().next().is_none() {
         return Some(turn.to(Step::Choose, None, reason::prerequisites_changed()));
     }

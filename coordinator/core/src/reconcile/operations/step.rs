@@ -68,7 +68,7 @@ impl<'a> Turn<'a> {
 
     /// The answer of its task, if it has one. The outer option: it has a task.
     pub fn answer(&self) -> Option<Option<&'a TaskOutcome>> {
-        let row = self.state.tasks.values().find(|row| row.operation == self.id)?;
+        let row = self.state.tasks.values().find(|row| row.operation == Some(self.id))?;
         Some(row.answer.as_ref().map(|(_, outcome)| outcome))
     }
 
