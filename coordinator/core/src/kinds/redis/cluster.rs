@@ -102,10 +102,10 @@ impl Node<'_> {
     }
 }
 
-/// Everybody who was seen, by slot.
+/// Everybody who was seen, by slot. A fenced primary is left out: it cannot learn of its successor, and still claims its hash slots.
 pub fn nodes<'a>(service: &'a ServiceFacts<'_>) -> Vec<Node<'a>> {
     let node = |fact: &'a MemberFacts| {
-        let seen = fact.seen.as_ref().filter(|seen| seen.running)?;
+        let seen = fact.seen.as_ref().filter(|seen| seen.running && !fact.fenced)?;
         let text = |key: &str| seen.facts.get(key).map(String::as_str);
         let at = text(AT)?.parse().ok()?;
         let is_followed = |other: &&MemberFacts| {

@@ -84,6 +84,7 @@ pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     };
     match settings.mode {
         Mode::Single => Vec::new(),
+        Mode::Replicated if settings.is_automatic() => vec![asynchronous, "failover: automatic".to_owned()],
         Mode::Replicated => vec![asynchronous],
         Mode::Cluster => {
             let masters = nodes(service).iter().filter(|n| n.leads() && parts::is_ready(n.fact)).count();
@@ -392,7 +393,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
         return result;
     }
     if settings.mode == Mode::Replicated {
-        return replicated::survivability(service);
+        return replicated::survivability(service, settings);
     }
     let nodes = nodes(service);
     // Before anybody was seen, or while a shard's master is not: the one that it will be.

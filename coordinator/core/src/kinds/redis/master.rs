@@ -12,9 +12,10 @@ use serde_json::{Value, json};
 
 use super::need::{Need, Step, commands};
 use super::observe::{FULL, REPLICA};
+use super::repair::began;
 use super::settings::Settings;
 use super::succession::{Loss, forgetful, has_keys, heirs};
-use super::term::{self, KEY, NOBODY, Term};
+use super::term::{self, KEY, NOBODY, NOBODY_YET, Term};
 use super::{PORT, occupied, reason, render};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 use crate::model::observed::Observed;
@@ -41,6 +42,7 @@ pub fn need(
     let leader = term::leader(service);
     adopt(service, settings, recorded)
         .or_else(|| depose(service, settings, leader))
+        .or_else(|| if leader.is_none() { detach(service, settings, recorded) } else { None })
         .or_else(|| if leader.is_none() { lead(service, settings, recorded, answers) } else { None })
         .or_else(|| leader.and_then(|leader| follow(service, settings, leader)))
         .or_else(|| leader.and_then(|leader| write(service, settings, recorded, leader)))
@@ -157,6 +159,22 @@ fn depose(service: &ServiceFacts<'_>, settings: &Settings, leader: Option<&Membe
     Some(Need::task("depose", format!("{stale} no longer leads"), reason::demoting(&stale), task))
 }
 
+/// A former primary that restarted before its successor was promoted. Its start script would resume the old term once all other
+/// members have restarted too. After an automatic failover, no operator keeps its host off until then.
+fn detach(service: &ServiceFacts<'_>, settings: &Settings, recorded: Term) -> Option<Need> {
+    let may_resume = |m: &&MemberFacts| {
+        let was_primary =
+            term::said(m).is_some_and(|said| said.member == m.member && said.epoch < recorded.epoch);
+        was_primary && m.member != recorded.member && term::follows(m) == Some(NOBODY)
+    };
+    let old = service.members.iter().find(may_resume).filter(|_| settings.is_automatic())?;
+    let name = title(service, old);
+    let guard =
+        guard(service, format!("{name} is a replica"), vec![role(None)], vec![is_role("slave", None)]);
+    let task = commands(service, old.member, Some(guard), vec![replica_of(NOBODY_YET, None)]);
+    Some(Need::task("promote", format!("{name} is detached"), reason::detaching(&name), task))
+}
+
 /// Nobody leads: the recorded member does so again if it has its data, otherwise another one must.
 fn lead(
     service: &ServiceFacts<'_>,
@@ -271,6 +289,15 @@ fn resume(
             return Some(succeed(service, given, loss));
         }
     }
+    // With `min_replicas`, writes wait for the replicas, so those do not wait for the new primary's next health check.
+    let label = format!("{primary} leads");
+    let was_promoted = answers.last().is_some_and(|(last, outcome)| {
+        began(last, &label).is_some() && matches!(outcome, TaskOutcome::Done { .. })
+    });
+    let attach = (was_promoted && settings.is_automatic()).then(|| follow(service, settings, member));
+    if let Some(attach) = attach.flatten() {
+        return Some(attach);
+    }
     // Safety: whoever it is linked to takes writes, though nobody here sees that one: it came back after an operator's word
     // that it is off, or between that and the next term.
     let unlinked = parts::equals("/info/master_link_status", "down");
@@ -292,7 +319,7 @@ fn resume(
     let lead = render::call("lead", "REPLICAOF NO ONE");
     let task = commands(service, member.member, Some(guard), written(settings, recorded, Some(lead)));
     let procedure = if first { "create" } else { "lead" };
-    Some(Need::task(procedure, format!("{primary} leads"), reason::promoting(&primary), task))
+    Some(Need::task(procedure, label, reason::promoting(&primary), task))
 }
 
 /// Everybody else follows the leader.

@@ -6,6 +6,10 @@ mod conditions;
 mod config;
 mod connection;
 mod decide;
+mod fencing;
+mod forced_election;
+#[cfg(test)]
+mod forced_election_tests;
 mod front;
 mod grow;
 mod guard;
@@ -63,8 +67,8 @@ use crate::kind::settings_schema::describe;
 use crate::kind::tls;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
-    Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
-    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Child, Configurable, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, Peer, Policy,
+    Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
     Survivability, UpdateStep, WriterEngine, growth, parts,
 };
 use crate::model::observed::Observed;
@@ -181,6 +185,10 @@ impl Kind for Redis {
         Some(self)
     }
 
+    fn fencing(&self) -> Option<&dyn Fencing> {
+        Some(self)
+    }
+
     fn procedures(&self) -> Option<&dyn Procedures> {
         Some(self)
     }
@@ -275,6 +283,9 @@ impl Configurable for Redis {
             changes.push("replication buffers and timeouts grow with `maxmemory`");
             changes.push("a replica counts as in sync only if its primary confirms it");
         }
+        if mode == Mode::Cluster {
+            changes.push("after a host is lost and fenced, the election does not wait for `node_timeout`");
+        }
         if mode == Mode::Replicated {
             changes.push("the proxies keep sessions open while the primary is busy");
         }
@@ -325,16 +336,11 @@ impl Configurable for Redis {
 
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
         let settings = Settings::of(spec);
-        let said = format!(
-            "{name}: one primary, {} replicas; failover waits until the old primary's agent confirms that it has stopped, or you \
-             confirm that it is powered off, because an unreachable host may still accept writes",
-            settings.replicas
-        );
         let plain = format!(
             "{name}: client connections do not use TLS (the mesh encrypts traffic between hosts), because Redis Cluster before 7.2 \
              redirects TLS clients to plaintext ports; a new service with `version: \"8.0\"` or `flavour: valkey` has TLS"
         );
-        let replicated = (settings.mode == Mode::Replicated).then_some(said);
+        let replicated = (settings.mode == Mode::Replicated).then(|| replicated::remark(name, settings));
         let published = publish::remark(name, settings.publish.as_ref(), settings.mode == Mode::Replicated);
         replicated.into_iter().chain(settings.lacks_tls().then_some(plain)).chain(published).collect()
     }
@@ -408,6 +414,10 @@ impl SecretRotation for Redis {
 impl Drillable for Redis {
     fn writer(&self) -> WriterEngine {
         WriterEngine::Redis
+    }
+
+    fn may_lose_writes(&self, _spec: &ServiceSpec) -> bool {
+        true
     }
 }
 

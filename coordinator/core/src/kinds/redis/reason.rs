@@ -160,10 +160,30 @@ muster_model::reasons! {
     "redis-starting-former-primary" fn starting_former_primary(member: &str) => "starting {member} again as a replica";
     "redis-no-candidate" fn no_candidate(service: &Name) => "no other member of {service} can become the primary now";
     "redis-awaiting-primary" fn awaiting_primary(member: &str) => "waiting for {member} to recover before failing over";
+    "redis-awaiting-fence" fn awaiting_fence(located: &str) => "waiting for the other hosts to fence {located}";
+    "redis-detaching" fn detaching(member: &str) => "preventing former primary {member} from resuming its role";
     "redis-reading-offsets" fn reading_offsets() => "reading the replication offsets of the replicas";
     "redis-retrying-offsets" fn retrying_offsets() => "waiting to read the replication offsets again";
     "redis-offsets-unavailable" fn offsets_unavailable(service: &Name) =>
         "the replicas of {service} do not report their replication offsets";
+}
+
+// Why a lost host is not fenced, or its fence does not lead to a promotion.
+muster_model::reasons! {
+    "redis-fence-needs-defaults" fn fence_needs_defaults() =>
+        "only with `defaults: 2` does a primary report which replicas are in sync";
+    "redis-last-report-outdated" fn last_report_outdated(located: &str) =>
+        "the last report of {located} is too old to show which replicas are in sync";
+    "redis-clients-beside-primary" fn clients_beside_primary(located: &str) =>
+        "{located} may accept writes from clients on its own host without limit; `min_replicas: 1` prevents that";
+    "redis-replica-not-responding" fn replica_not_responding(located: &str) => "replica {located} is not responding";
+    "redis-too-few-voters" fn too_few_voters(voters: usize, all: usize) =>
+        "{voters} of {all} primaries are left, too few for an election";
+    "redis-already-elected" fn already_elected() => "the cluster has already elected a new primary";
+    "redis-election-not-forced" fn election_not_forced(shard: u32) =>
+        "shard {shard} is already holding an election, or its replica has restarted or lost its link too long ago";
+    "redis-forced-election-failed" fn forced_election_failed(shard: u32) =>
+        "the forced election of shard {shard} produced no primary";
 }
 
 // Questions to an operator. A confirmation applies to one code with exactly this data.

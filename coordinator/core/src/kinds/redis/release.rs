@@ -8,7 +8,26 @@ use super::settings::Settings;
 use crate::kind::{RenderContext, parts};
 
 /// Longest time that a replica may have been without its master, in whole seconds: what the master took since is on its own disk only.
-const APART_MAX: u32 = 1;
+const APART_MAX: u64 = 1;
+
+/// The fields of `INFO` that describe a replica's link.
+pub fn link() -> RespCall {
+    let fields = [
+        "role",
+        "loading",
+        "master_host",
+        "master_link_status",
+        "master_link_down_since_seconds",
+        "master_sync_in_progress",
+    ];
+    RespCall { keep: RespKeep::Fields(fields.map(str::to_owned).to_vec()), ..call("info", "INFO") }
+}
+
+/// Holds if the answer to [`link`] shows that it went down within so many seconds.
+pub fn down_for_at_most(seconds: u64) -> Predicate {
+    let down_for = |seconds: u64| parts::equals("/info/master_link_down_since_seconds", &seconds.to_string());
+    Predicate::Any((0..=seconds).map(down_for).collect())
+}
 
 /// Asks the first other member of the shard to stand for election without the delays of one that has to find out. The masters vote
 /// as ever. Absent where a shard has one member.
@@ -21,31 +40,23 @@ pub fn release(context: &RenderContext<'_>, settings: &Settings) -> Option<Relea
     let heir = near.filter(|peer| peer.member != me.member).min_by_key(|peer| peer.slot)?;
     let at = parts::address(heir, &settings.network);
     let there = |call: RespCall| RespCall { address: Some(at), ..call };
-    let fields = [
-        "role",
-        "loading",
-        "master_host",
-        "master_link_status",
-        "master_link_down_since_seconds",
-        "master_sync_in_progress",
-    ];
-    let info =
-        RespCall { keep: RespKeep::Fields(fields.map(str::to_owned).to_vec()), ..call("info", "INFO") };
-    let apart = |seconds: u32| parts::equals("/info/master_link_down_since_seconds", &seconds.to_string());
     let accept = Predicate::All(vec![
         parts::equals("/info/role", "slave"),
         parts::equals("/info/loading", "0"),
         parts::equals("/info/master_host", &parts::address(me, &settings.network).to_string()),
         parts::equals("/info/master_link_status", "down"),
         parts::equals("/info/master_sync_in_progress", "0"),
-        Predicate::Any((0..=APART_MAX).map(apart).collect()),
+        down_for_at_most(APART_MAX),
         parts::equals("/cluster/cluster_state", "ok"),
     ]);
     let ask = |calls| admin(context.service, calls);
     Some(ReleaseSpec {
         guard: Guard {
             name: "a replica has just lost its link to this master".to_owned(),
-            probe: Probe { timeout_ms: 1_000, ask: Ask::Resp(ask(vec![there(info), there(cluster_info())])) },
+            probe: Probe {
+                timeout_ms: 1_000,
+                ask: Ask::Resp(ask(vec![there(link()), there(cluster_info())])),
+            },
             accept,
         },
         act: Act::Resp(ask(vec![there(call("failover", "CLUSTER FAILOVER FORCE"))])),

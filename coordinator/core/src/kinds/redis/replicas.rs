@@ -105,6 +105,11 @@ pub fn observe_receiving(seen: &mut Observed, info: &Value) {
 
 /// Whether the primary was asked about its replicas, and does not list the one at this address as in sync.
 pub fn denies(primary: &MemberFacts, replica: Ipv4Addr) -> bool {
-    let confirmed = primary.seen.as_ref().and_then(|seen| seen.facts.get(CONFIRMED));
-    confirmed.is_some_and(|list| !list.split(',').any(|address| address.parse() == Ok(replica)))
+    primary.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(CONFIRMED) && !confirms(seen, replica))
+}
+
+/// Whether this report of a primary lists the replica at this address as in sync.
+pub fn confirms(primary: &Observed, replica: Ipv4Addr) -> bool {
+    let confirmed = primary.facts.get(CONFIRMED);
+    confirmed.is_some_and(|list| list.split(',').any(|address| address.parse() == Ok(replica)))
 }

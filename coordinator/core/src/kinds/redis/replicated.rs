@@ -1,6 +1,6 @@
 //! Health, safety checks and switchover of a replicated service: one primary, its replicas and the proxies.
 
-use muster_model::ids::{HostId, MemberId};
+use muster_model::ids::{HostId, MemberId, Name};
 use muster_model::plan::{Act, Predicate, RespCall, Task, TaskKind};
 use muster_model::reason::Reason;
 use muster_model::view::{Health, HealthWord};
@@ -8,7 +8,7 @@ use muster_model::view::{Health, HealthWord};
 use super::reason::{self, slot_name};
 use super::settings::Settings;
 use super::term::{self, Term, in_sync, leader};
-use super::{PORT, master, occupied, render};
+use super::{PORT, master, occupied, render, replicas};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, parts};
 
 /// The master waits this long at most for the replica to have everything; then it goes on as before.
@@ -161,7 +161,41 @@ fn hand_over(
     }
 }
 
-pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
+/// Why the loss of the primary's host would stop writes despite `failover: automatic`.
+fn blocks_failover(service: &ServiceFacts<'_>, settings: &Settings, master: &MemberFacts) -> Option<String> {
+    let family = || service.members.iter().chain(service.children.values().flat_map(|child| &child.members));
+    // When several hosts or a zone are lost together, their members are given one host id.
+    let is_lost = |m: &&MemberFacts| m.host_name != master.host_name && (m.host == master.host || !m.host_up);
+    if let Some(other) = family().find(is_lost) {
+        return Some(format!("host {} could not confirm the fence", other.host_name));
+    }
+    let is_candidate = |m: &&MemberFacts| {
+        m.host != master.host && parts::may_serve(m) && !replicas::denies(master, term::address(m, settings))
+    };
+    let synced = service.members.iter().filter(is_candidate).count();
+    (synced <= settings.min_replicas as usize).then(|| "too few replicas are in sync".to_owned())
+}
+
+/// What `muster plan` says about the failover.
+pub fn remark(name: &Name, settings: &Settings) -> String {
+    let failover = match (settings.is_automatic(), settings.min_replicas) {
+        (false, _) => {
+            "failover waits until the old primary's agent confirms that it has stopped, or you confirm that it is powered off, \
+             because an unreachable host may still accept writes; see `failover: automatic`"
+        }
+        (true, 0) => {
+            "failover is automatic once the other hosts have fenced the primary's host, unless a client runs on that host; it needs \
+             a majority of the coordinators, and every replica must respond"
+        }
+        (true, _) => {
+            "failover is automatic once the other hosts have fenced the primary's host; it needs a majority of the coordinators, \
+             and every replica must respond"
+        }
+    };
+    format!("{name}: one primary, {} replicas; {failover}", settings.replicas)
+}
+
+pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Survivability {
     let mut result = Survivability::default();
     // Before anybody leads: the one that will first.
     let master = leader(service).or_else(|| service.members.first());
@@ -172,12 +206,25 @@ pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
         }
     };
     if let Some(master) = master {
-        let why = format!(
-            "it runs the primary {}/{}: failover waits until its agent confirms the stop, or you confirm that it is powered off",
-            service.name, master.slot
-        );
-        stop(&master.host, &why, false);
-        result.needs_word.insert(master.host.clone());
+        let why = |cause: &str| {
+            format!(
+                "it runs the primary {}/{}{cause}: failover waits until its agent confirms the stop, or you confirm that it is \
+                 powered off",
+                service.name, master.slot
+            )
+        };
+        let cause = match settings.is_automatic() {
+            true => blocks_failover(service, settings, master).map(|cause| format!(", and {cause}")),
+            false => Some(String::new()),
+        };
+        if let Some(cause) = cause {
+            stop(&master.host, &why(&cause), false);
+            result.needs_word.insert(master.host.clone());
+        } else if settings.min_replicas == 0 {
+            result
+                .needs_word_with_clients
+                .insert(master.host.clone(), why(" and a client, and `min_replicas` is 0"));
+        }
     }
     for (host, left) in parts::left_without_host(service.members.iter()) {
         if left == 0 {
@@ -195,5 +242,11 @@ pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
      most those since its replication link was last up (`min_replicas` limits that to 5 s); and the last second of writes if the \
      primary's host loses power and the same member becomes the primary again"
         .clone_into(&mut result.may_lose);
+    if settings.is_automatic() {
+        result.may_lose.push_str(match settings.min_replicas {
+            0 => "; and all that a partitioned primary accepts from processes on its own host that Muster does not run",
+            _ => "; and what a partitioned primary accepts from clients on its own host, for up to 7 s",
+        });
+    }
     result
 }

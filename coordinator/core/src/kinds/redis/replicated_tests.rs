@@ -25,6 +25,7 @@ use crate::model::observed::Observed;
 use crate::model::procedure::{OPERATORS_WORD, Procedure};
 
 mod deleted;
+mod fenced;
 mod hand_overs;
 
 const SPEC: &str = r#"{"kind":"redis","network":"dbnet","mode":"replicated","replicas":2}"#;

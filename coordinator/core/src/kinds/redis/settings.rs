@@ -59,6 +59,16 @@ pub enum Mode {
     Cluster,
 }
 
+/// What lets a replicated service promote a replica when the primary's host is unreachable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum FailoverPolicy {
+    /// An operator's confirmation that the host is powered off.
+    Manual,
+    /// A fence that all other hosts confirm, where that bounds the loss. Otherwise an operator's confirmation.
+    Automatic,
+}
+
 /// The server that the image contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -150,6 +160,7 @@ pub struct Settings {
     pub node_timeout: Millis,
     /// A master with fewer replicas in sync refuses writes.
     pub min_replicas: u32,
+    pub failover: FailoverPolicy,
     /// Memory for data; absent = a share of the member's limit.
     pub maxmemory: Option<Size>,
     pub eviction: Eviction,
@@ -196,6 +207,7 @@ impl Settings {
         let proxy_image = parts::image(fields, "proxy_image", proxy_image);
         let node_timeout = node_timeout(fields);
         let min_replicas = fields.number("min_replicas", 0, 5).unwrap_or(0) as u32;
+        let failover = fields.get("failover", "use manual or automatic").unwrap_or(FailoverPolicy::Manual);
         let maxmemory = fields.get("maxmemory", "use a size such as 256MiB");
         let help = "use noeviction, volatile-ttl, or allkeys- or volatile- followed by lru, lfu or random";
         let eviction = fields.get("eviction", help).unwrap_or(Eviction::Noeviction);
@@ -240,6 +252,7 @@ impl Settings {
             proxy_image,
             node_timeout,
             min_replicas,
+            failover,
             maxmemory,
             eviction,
             tls,
@@ -250,7 +263,36 @@ impl Settings {
             rights,
         };
         settings.check_cluster_parameters(fields);
+        settings.check_failover(fields);
         settings
+    }
+
+    /// Whether a fence replaces the operator's confirmation.
+    pub fn is_automatic(&self) -> bool {
+        self.mode == Mode::Replicated && self.failover == FailoverPolicy::Automatic
+    }
+
+    /// Refuses `failover: automatic` where no failover could succeed.
+    fn check_failover(&self, fields: &mut Fields<'_>) {
+        if !self.is_automatic() {
+            return;
+        }
+        if self.defaults < Defaults::V2 {
+            let message = "needs `defaults: 2`, with which a primary reports which replicas are in sync";
+            fields.problem("failover", message, "add `defaults: 2` to this service");
+        } else if self.min_replicas == self.replicas {
+            fields.problem(
+                "failover",
+                "after a failover, the new primary would have fewer replicas than `min_replicas` and reject writes",
+                "add a replica, or lower `min_replicas`",
+            );
+        } else if self.publish.is_some() && self.min_replicas == 0 {
+            fields.problem(
+                "failover",
+                "a partitioned primary would keep accepting writes through the published port",
+                "set `min_replicas: 1` with at least 2 `replicas`, or remove `publish`",
+            );
+        }
     }
 
     fn check_cluster_parameters(&self, fields: &mut Fields<'_>) {
@@ -298,10 +340,13 @@ impl Settings {
 
 fn refuse_other_modes(fields: &mut Fields<'_>, mode: Mode) {
     let unsupported: &[&str] = match mode {
-        Mode::Single => &["shards", "replicas", "node_timeout", "min_replicas", "proxy_image"],
+        Mode::Single => &["shards", "replicas", "node_timeout", "min_replicas", "proxy_image", "failover"],
         Mode::Replicated => &["shards", "node_timeout"],
         Mode::Cluster => &["proxy_image"],
     };
+    if mode == Mode::Cluster && fields.has("failover") {
+        fields.problem("failover", "a cluster always fails over automatically", "remove it");
+    }
     for key in unsupported {
         if fields.has(key) {
             fields.problem(key, "not supported in this mode", "remove it, or change `mode`");

@@ -1,5 +1,5 @@
 //! Failover of a replicated service. The most advanced replica is promoted, and only after the old primary's agent or an operator
-//! has confirmed that it accepts no writes. Also adopts a term that is in the data but not in the platform state.
+//! has confirmed that it accepts no writes, or the other hosts have fenced it. Also adopts a term that is in the data but not in the platform state.
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::repair::began;
 use super::settings::Settings;
 use super::term::{self, KEY, NOBODY_YET, RECORD, Term};
-use super::{master, occupied, reason, render};
+use super::{fencing, master, occupied, reason, render};
 use crate::kind::defaults::Defaults;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::state::command::TaskDraft;
@@ -41,7 +41,7 @@ pub enum Loss {
     Ended,
     /// It runs and does not answer.
     Hung,
-    /// Nobody answers for it: it may take writes.
+    /// Its host is unreachable, or it is fenced and has not restarted yet: it may take writes.
     Silent,
     /// It is no member any more: an operator said so.
     Gone,
@@ -50,7 +50,7 @@ pub enum Loss {
 impl Loss {
     /// How this member was lost; `Err(None)` = nothing can be said yet.
     pub fn of(service: &ServiceFacts<'_>, member: &MemberFacts) -> Result<(), Option<Self>> {
-        if !member.host_up {
+        if !member.host_up || member.fenced {
             return Err(Some(Self::Silent));
         }
         if member.stopped || member.lost {
@@ -85,10 +85,11 @@ pub fn succeed(
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
     let old = service.members.iter().find(|m| m.member == last.member);
-    if let Some(old) = old.filter(|_| loss == Loss::Silent) {
+    if let Some(old) = old.filter(|old| loss == Loss::Silent && !old.fenced) {
         let question = ask_about_primary(service, old);
         if !question.is_answered(answers) {
-            return question;
+            let wait = || ProcedureStep::Wait(reason::awaiting_fence(&parts::title(service, old)));
+            return if fencing::is_expected(service, settings, old) { wait() } else { question };
         }
     }
     let nameless: Vec<&MemberFacts> = service.members.iter().filter(|m| term::has_none(m)).collect();
@@ -140,8 +141,10 @@ pub fn succeed(
         let value = last.next(heir);
         return ProcedureStep::Record { key: RECORD.to_owned(), value };
     }
+    // Offsets that were read before the host was lost are no failed attempt.
+    let is_attempt = |at: Timestamp| old.is_none_or(|old| !old.fenced || at >= old.host_since);
     match asked.last() {
-        Some((at, _)) if service.now.since(*at) < RETRY_AFTER => {
+        Some((at, _)) if service.now.since(*at) < RETRY_AFTER && is_attempt(*at) => {
             ProcedureStep::Wait(reason::retrying_offsets())
         }
         _ if asked.len() >= ASKS_MAX => {

@@ -88,6 +88,16 @@ fn is_gone(service: &ServiceFacts<'_>, settings: &Settings, master: &MemberFacts
 }
 
 fn ask_offsets(service: &ServiceFacts<'_>, shard: u32, orphans: &[&Node<'_>]) -> Need {
+    Need::task(
+        NAME,
+        offsets_label(shard),
+        reason::reading_shard_offsets(shard),
+        read_offsets(service, orphans),
+    )
+}
+
+/// The task whose answer [`most_advanced`] reads.
+pub fn read_offsets(service: &ServiceFacts<'_>, orphans: &[&Node<'_>]) -> Box<TaskDraft> {
     let calls = orphans.iter().map(|node| {
         let info = render::replication();
         muster_model::plan::RespCall {
@@ -97,8 +107,7 @@ fn ask_offsets(service: &ServiceFacts<'_>, shard: u32, orphans: &[&Node<'_>]) ->
         }
     });
     let by = orphans.first().map_or(muster_model::ids::MemberId(0), |node| node.fact.member);
-    let task = commands(service, by, None, calls.collect());
-    Need::task(NAME, offsets_label(shard), reason::reading_shard_offsets(shard), task)
+    commands(service, by, None, calls.collect())
 }
 
 fn offsets_label(shard: u32) -> String {
@@ -112,12 +121,16 @@ fn furthest<'n, 'a>(
     answers: &[(String, TaskOutcome)],
 ) -> Option<&'n Node<'a>> {
     let what = offsets_label(shard);
-    let told = answers.iter().rev().find_map(|(label, outcome)| match outcome {
-        TaskOutcome::Done { answer } if repair::began(label, &what).is_some() => {
-            serde_json::from_str::<Value>(answer).ok()
-        }
+    let answer = answers.iter().rev().find_map(|(label, outcome)| match outcome {
+        TaskOutcome::Done { answer } if repair::began(label, &what).is_some() => Some(answer),
         _ => None,
     })?;
+    most_advanced(orphans, answer)
+}
+
+/// The replica with the highest offset; absent unless all have reported one.
+pub fn most_advanced<'n, 'a>(orphans: &[&'n Node<'a>], answer: &str) -> Option<&'n Node<'a>> {
+    let told: Value = serde_json::from_str(answer).ok()?;
     let offset = |node: &Node<'_>| -> Option<u64> {
         told[format!("info-{}", node.fact.slot)]["slave_repl_offset"].as_str()?.parse().ok()
     };

@@ -206,6 +206,7 @@ pub(super) fn node(slot: u32, host: u32, of: Result<u32, u32>) -> MemberFacts {
         lost: false,
         kept: false,
         shut_out: None,
+        fenced: false,
     }
 }
 

@@ -14,7 +14,7 @@ use crate::kind::{Kind, ProcedureStep, ServiceFacts, growth, rotate};
 use crate::model::drill::DrillStep;
 use crate::model::procedure::{OPERATORS_WORD, Procedure, ProcedureProgress};
 use crate::state::command::{Act, Advance, Command, CommandKind};
-use crate::state::{Member, NeedsOperator, Operation, OperationKind, Outcome, State, Step};
+use crate::state::{FenceStage, Member, NeedsOperator, Operation, OperationKind, Outcome, State, Step};
 
 /// Longest wait of a procedure for something that its kind waits for.
 const WAIT_SPAN: Millis = Millis::seconds(900);
@@ -56,6 +56,12 @@ fn due_in_family<'a>(
     })
 }
 
+/// When a fence last allowed a failover of this service. That failover does not wait for the pause after earlier steps.
+fn fenced_at(state: &State, service: &Name) -> Option<Timestamp> {
+    let fences = state.services.get(service)?.fences.values();
+    fences.filter(|fence| fence.stage == FenceStage::Holding).map(|fence| fence.since).max()
+}
+
 fn just_ended(state: &State, service: &Name, procedure: &Procedure, now: Timestamp) -> bool {
     let same = |operation: &&Operation| {
         let kind = &operation.kind;
@@ -68,7 +74,7 @@ fn just_ended(state: &State, service: &Name, procedure: &Procedure, now: Timesta
             Outcome::Cancelled if procedure.can_wait => PAUSE,
             _ => PAUSE_FAILED,
         };
-        now.since(at) < pause
+        now.since(at) < pause && fenced_at(state, service).is_none_or(|fenced| at >= fenced)
     })
 }
 
@@ -85,7 +91,11 @@ pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
         (_, Step::Switching { .. }) => operation.needs_operator.is_some(),
         (_, Step::Removing | Step::Surge { .. } | Step::Accounts { .. } | Step::Job { .. }) => false,
     };
-    if !fits || turn.now.since(operation.step_since) < PAUSE {
+    // Only once for each fence, so that a procedure that fails at once is not repeated without a pause.
+    let is_urgent = fenced_at(turn.state, turn.root()).is_some_and(|fenced| {
+        operation.step_since < fenced || operation.procedure.is_none() && turn.now.since(fenced) < PAUSE
+    });
+    if !fits || turn.now.since(operation.step_since) < PAUSE && !is_urgent {
         return None;
     }
     // One whose member is shut out already waits for nothing but that.

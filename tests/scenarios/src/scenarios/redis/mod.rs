@@ -1,5 +1,6 @@
 //! Redis Cluster and replicated Redis.
 
 pub mod cluster;
+pub mod fenced;
 pub mod interrupted_reshard;
 pub mod replicated;

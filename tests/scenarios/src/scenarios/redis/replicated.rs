@@ -167,7 +167,7 @@ fn members(platform: &Platform) -> Result<Vec<MemberView>> {
     Ok(platform.wait_healthy(&name(platform), WHOLE)?.members)
 }
 
-fn is_master(member: &MemberView) -> bool {
+pub(super) fn is_master(member: &MemberView) -> bool {
     member.role.as_deref() == Some("master")
 }
 
@@ -317,7 +317,7 @@ fn min_replicas(platform: &Platform) -> Result<Value> {
 }
 
 /// What the member's own server says of its role, asked inside its container.
-fn role(host: &Host, member: &MemberView) -> Result<String> {
+pub(super) fn role(host: &Host, member: &MemberView) -> Result<String> {
     let script =
         "REDISCLI_AUTH=$(cat /muster/secrets/admin) redis-cli --user muster-admin --no-auth-warning role";
     let said = host.docker(&["exec", &container(host, member)?, "sh", "-c", script], DOCKER)?;

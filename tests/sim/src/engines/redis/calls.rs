@@ -6,9 +6,9 @@ use muster_model::ids::MemberId;
 use muster_model::plan::{RespAsk, RespKeep};
 use serde_json::{Map, Value, json};
 
-use super::Redis;
 use super::node::{HASH_SLOTS, Id, Open, has, slot_of, without};
-use crate::engines::{Moment, Said, no, yes};
+use super::{Redis, is_fenced};
+use crate::engines::{Moment, REDIS, Said, links, no, yes};
 use crate::host::FakeHost;
 use crate::plant::Plant;
 
@@ -17,6 +17,9 @@ const BAN: u64 = 60_000;
 
 /// Node timeouts between two times that a replica asks for votes.
 const RETRY: u64 = 4;
+
+/// The longest time without its master after which a replica may still be forced behind a fence.
+const FORCED_APART_MAX: u64 = 16_000;
 
 /// One command's result: a value, or the server's error.
 type Answer = Result<Value, String>;
@@ -67,7 +70,7 @@ impl Redis {
         match address {
             None => process(&member).map(|_| member),
             Some(address) => self.processes.iter().find_map(|(id, p)| {
-                let near = crate::engines::reach(&hosts[from], &hosts[p.host], now);
+                let near = links(&hosts[from], &hosts[p.host], REDIS, now);
                 (p.at == address && !p.held && near).then_some(*id)
             }),
         }
@@ -83,7 +86,13 @@ impl Redis {
                 let mut info = json!({ "loading": "0", "aof_last_write_status": "ok" });
                 info["uptime_in_seconds"] = json!(((now - process.since) / 1_000).to_string());
                 match node.own().master {
-                    None => info["role"] = json!("master"),
+                    None => {
+                        info["role"] = json!("master");
+                        if matches!(keep, RespKeep::Fields(names) if names.iter().any(|name| name == "slave0"))
+                        {
+                            self.list_replicas(&mut info, node.id, now);
+                        }
+                    }
                     Some(id) => {
                         let master = node.table.get(&id).map_or_else(String::new, |row| row.at.to_string());
                         let apart = (now - process.heard) / 1_000;
@@ -106,6 +115,19 @@ impl Redis {
             ["DBSIZE"] => Ok(json!(node.data.iter().filter(|value| **value > 0).count())),
             ["SET", key, _] => self.set(member, key),
             _ => Err(format!("ERR not simulated: {}", words.join(" "))),
+        }
+    }
+
+    /// Adds a master's lines about its replicas. Offsets are not modelled: a linked replica is one step behind.
+    fn list_replicas(&self, info: &mut Value, master: Id, now: u64) {
+        info["master_repl_offset"] = json!("0");
+        let replicas = self.processes.iter().filter(|(id, _)| self.nodes[*id].own().master == Some(master));
+        let links = replicas.filter_map(|(_, replica)| Some((replica, replica.link?)));
+        for (line, (replica, until)) in links.enumerate() {
+            let state = if until <= now { "online" } else { "wait_bgsave" };
+            let (at, lag) = (replica.at, (now - replica.heard) / 1_000);
+            info[format!("slave{line}")] =
+                json!(format!("ip={at},port=6379,state={state},offset=0,lag={lag}"));
         }
     }
 
@@ -226,7 +248,7 @@ impl Redis {
                 && taken.any(|a| Some(*a) == address)
                 && !self.processes.values().any(|p| Some(p.at) == address)
         }) && !moment.hosts.iter().any(|host| {
-            let redis = |c: &&crate::host::Container| c.seen.slot.service.as_str() == crate::engines::REDIS;
+            let redis = |c: &&crate::host::Container| c.seen.slot.service.as_str() == REDIS;
             host.containers
                 .values()
                 .filter(redis)
@@ -333,12 +355,24 @@ impl Redis {
         let seen = self.seen(moment);
         if self.votes(&seen, member, master) {
             self.account(member, master);
+            self.supersede(moment, member, master);
             self.promote(member, master);
             self.tell(&seen, member);
         } else if let Some(process) = self.processes.get_mut(&member) {
             process.quiet_until = moment.now + RETRY * self.timeout;
         }
         Ok(json!("OK"))
+    }
+
+    /// A forced election skips the check of the data's age, and the master may still run.
+    fn supersede(&mut self, moment: &Moment<'_>, member: MemberId, master: Id) {
+        let old = self.nodes.iter().find(|(_, node)| node.id == master).map(|(old, _)| *old);
+        let Some(old) = old.filter(|old| is_fenced(moment.hosts, *old)) else { return };
+        let apart = moment.now - self.processes[&member].heard;
+        if apart > FORCED_APART_MAX {
+            self.lost = Some(format!("member {member} was forced after {apart} ms without its master"));
+        }
+        self.processes.entry(old).and_modify(|process| process.superseded = Some(moment.now));
     }
 
     /// A replica makes itself master without a vote.

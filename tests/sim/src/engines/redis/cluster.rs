@@ -6,7 +6,7 @@ use muster_model::ids::MemberId;
 
 use super::node::{ALL, HASH_SLOTS, Id, KEYS, Ranges, Row, count, has, slot_of};
 use super::{COPY, Redis};
-use crate::engines::Moment;
+use crate::engines::{Moment, REDIS};
 use crate::world::TICK;
 
 /// A replica that was apart from its master for so many node timeouts is not elected.
@@ -30,7 +30,9 @@ impl Redis {
         for (one, process) in alive() {
             for (other, theirs) in alive().filter(|(other, _)| *other != one) {
                 let row = self.nodes[one].table.get(&self.nodes[other].id);
-                if row.is_some_and(|row| row.at == theirs.at) && moment.reach(process.host, theirs.host) {
+                if row.is_some_and(|row| row.at == theirs.at)
+                    && moment.links(process.host, theirs.host, REDIS)
+                {
                     seen.insert((*one, *other));
                 }
             }
@@ -291,7 +293,7 @@ impl Redis {
         let own = node.own_mut();
         (own.master, own.slots, own.epoch) = (None, slots, epoch);
         if let Some(process) = self.processes.get_mut(&member) {
-            process.link = None;
+            (process.link, process.superseded) = (None, None);
         }
     }
 

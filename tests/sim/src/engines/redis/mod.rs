@@ -47,6 +47,12 @@ fn address(host: &FakeHost, member: MemberId) -> Option<Ipv4Addr> {
     host.containers.get(&member)?.seen.addresses.values().next().copied()
 }
 
+/// Whether some host refuses this member's address.
+pub(super) fn is_fenced(hosts: &[FakeHost], member: MemberId) -> bool {
+    let Some(at) = hosts.iter().find_map(|host| address(host, member)) else { return false };
+    hosts.iter().filter_map(|host| host.agent.plan()).any(|plan| plan.network.shut_out.contains(&at))
+}
+
 impl Redis {
     /// With a planted bug, or without.
     pub fn new(plant: Option<Plant>) -> Self {
@@ -116,6 +122,7 @@ impl Redis {
             since: moment.now,
             quiet_until: 0,
             ok_since: None,
+            superseded: None,
             over: false,
         };
         self.processes.insert(member, process);
@@ -144,7 +151,7 @@ impl Redis {
         let peers = file(&moment.hosts[host], member, "/muster/peers");
         let answers = move |process: &Process| {
             let asked = peers.lines().any(|line| line.parse() == Ok(process.at));
-            asked && !process.held && moment.reach(host, process.host)
+            asked && !process.held && moment.links(host, process.host, REDIS)
         };
         let others =
             self.processes.iter().filter(move |(other, process)| **other != member && answers(process));
@@ -171,7 +178,12 @@ impl Redis {
             let mut owners = Vec::new();
             for (member, process) in self.processes.iter().filter(|(_, process)| process.ok_since.is_some()) {
                 let node = &self.nodes[member];
-                if self.alone || (node.leads() && has(&node.own().slots, slot_of(key))) {
+                // What its own host's clients write is lost, so the documented bound applies.
+                if let Some(since) = process.superseded.filter(|_| node.leads()) {
+                    if now - since > self.timeout * 3 / 2 {
+                        return Err(format!("fenced member {member} takes writes for {} ms", now - since));
+                    }
+                } else if self.alone || (node.leads() && has(&node.own().slots, slot_of(key))) {
                     owners.push((*member, process.host));
                 }
             }

@@ -256,6 +256,8 @@ pub struct Process {
     pub quiet_until: u64,
     /// It sees the cluster as complete since then.
     pub ok_since: Option<u64>,
+    /// When its replica won a forced election while it was fenced.
+    pub superseded: Option<u64>,
     /// It was told to stop.
     pub over: bool,
 }

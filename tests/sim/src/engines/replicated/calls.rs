@@ -10,7 +10,7 @@ use super::Replicated;
 use super::process::{HandOver, Process, Role};
 use super::rows::Content;
 use super::script::BUSY;
-use crate::engines::{Moment, Said, no, yes};
+use crate::engines::{Moment, REPLICATED, Said, links, no, yes};
 use crate::host::FakeHost;
 
 /// One command's result: a value, or the server's error.
@@ -55,7 +55,7 @@ impl Replicated {
         match address {
             None => self.processes.contains_key(&member).then_some(member),
             Some(address) => self.processes.iter().find_map(|(id, p)| {
-                let near = crate::engines::reach(&hosts[from], &hosts[p.host], now);
+                let near = links(&hosts[from], &hosts[p.host], REPLICATED, now);
                 (p.at == address && near).then_some(*id)
             }),
         }

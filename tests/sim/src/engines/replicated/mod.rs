@@ -4,6 +4,7 @@
 //! Before a growth, the only server has `mode: single` and starts as the master.
 
 mod calls;
+mod fence;
 mod process;
 mod rows;
 mod script;
@@ -46,6 +47,8 @@ pub struct Replicated {
     terms: BTreeMap<u64, MemberId>,
     /// Hosts that an operator spoke of, and when.
     words: BTreeMap<usize, u64>,
+    /// The last master, if it has been fenced since it last served other hosts.
+    fenced: Option<MemberId>,
     wrong: Option<String>,
 }
 
@@ -75,6 +78,7 @@ impl Replicated {
         self.settle(moment);
         self.copy(moment);
         self.hand_over(moment);
+        self.watch_fences(moment)?;
         self.write(moment)?;
         self.wrong.take().map_or(Ok(()), Err)
     }
@@ -170,7 +174,7 @@ impl Replicated {
 
     /// Who answers at an address, as seen from a host.
     fn at(&self, moment: &Moment<'_>, from: usize, address: Ipv4Addr) -> Option<(MemberId, &Process)> {
-        let near = |p: &Process| p.at == address && moment.reach(from, p.host);
+        let near = |p: &Process| p.at == address && moment.links(from, p.host, REPLICATED);
         self.processes.iter().find(|(_, process)| near(process)).map(|(id, process)| (*id, process))
     }
 
@@ -227,7 +231,7 @@ impl Replicated {
                         complete
                             && p.role == Role::Follows(own)
                             && p.linked(now)
-                            && moment.reach(host, p.host)
+                            && moment.links(host, p.host, REPLICATED)
                     });
                     let address = has_all.map(|p| p.at);
                     let Some(process) = self.processes.get_mut(&member) else { continue };
@@ -240,7 +244,9 @@ impl Replicated {
                     }
                 }
                 Some(HandOver::Asks { to }) => {
-                    let Some(heir) = self.processes.get(&to).filter(|p| moment.reach(host, p.host)) else {
+                    let Some(heir) =
+                        self.processes.get(&to).filter(|p| moment.links(host, p.host, REPLICATED))
+                    else {
                         continue;
                     };
                     // Only a replica in the same stream takes over; another one refuses, and the old master goes on.
@@ -275,7 +281,7 @@ impl Replicated {
     fn write(&mut self, moment: &Moment<'_>) -> Result<(), String> {
         let now = moment.now;
         let masters: Vec<MemberId> =
-            self.processes.iter().filter(|(_, p)| p.leads()).map(|(id, _)| *id).collect();
+            self.processes.iter().filter(|(_, p)| p.leads() && !p.superseded).map(|(id, _)| *id).collect();
         let unknown = |id: &&MemberId| !self.is_spoken_of(self.processes[*id].host, now);
         if masters.iter().filter(unknown).count() > 1 {
             return Err(format!("members {masters:?} are masters at the same time"));
@@ -320,6 +326,7 @@ impl Replicated {
         if disk.head.is_none() && !lost.iter().all(torn) {
             return Err(format!("member {member} leads and is empty"));
         }
+        self.check_fenced_loss(member, &lost)?;
         for row in lost {
             let (at, number) = (self.rows.at(row), self.rows.number(row));
             let torn = |id: MemberId| self.is_torn(id, at);
@@ -337,7 +344,8 @@ impl Replicated {
             }
             let better = self.processes.iter().find(|(other, process)| {
                 let readable = moment.hosts[process.host].engine(now)
-                    && moment.reach(self.processes[&member].host, process.host)
+                    && moment.links(self.processes[&member].host, process.host, REPLICATED)
+                    && self.fenced != Some(**other)
                     && !self.is_spoken_of(process.host, now);
                 let has = self.rows.contains(self.disks[*other].head, row);
                 readable && has && (Some(**other) == self.last || !self.looks_alike(member, **other))
@@ -346,7 +354,7 @@ impl Replicated {
                 return Err(format!("member {member} leads without row {number}, which member {other} has"));
             }
         }
-        self.newest = disk.head;
+        (self.newest, self.fenced) = (disk.head, None);
         Ok(())
     }
 

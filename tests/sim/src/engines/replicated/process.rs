@@ -15,6 +15,8 @@ pub struct Disk {
     pub synced: Option<Row>,
     /// When it last had everything that its master had.
     pub taken: u64,
+    /// When other hosts could last reach it as a master.
+    pub reached: u64,
     /// When its host's power was cut, and took the end of its log with it.
     pub cuts: Vec<u64>,
 }
@@ -62,6 +64,8 @@ pub struct Process {
     pub hand_over: Option<HandOver>,
     /// It was made master and has not written since. True inside = by a hand-over that waits for everything.
     pub made: Option<bool>,
+    /// Another member became the master while this one was fenced.
+    pub superseded: bool,
     /// It was told to stop.
     pub over: bool,
     /// Its clients run long scripts, and one is running.
@@ -88,6 +92,7 @@ impl Process {
             syncs: false,
             hand_over: None,
             made: None,
+            superseded: false,
             over: false,
             has_scripts: false,
             busy: false,
@@ -118,6 +123,7 @@ impl Process {
         if self.role != Role::Follows(master) {
             (self.role, self.link, self.coming, self.made) = (Role::Follows(master), None, None, None);
         }
+        self.superseded = false;
         self.settles &= master == Ipv4Addr::LOCALHOST;
     }
 

@@ -1,0 +1,100 @@
+//! Decides whether a lost host is fenced. A cluster then forces an election. In a replicated service with `failover: automatic`,
+//! the fence replaces the operator's confirmation, and `succession` promotes a replica as usual.
+
+use muster_model::ids::MemberId;
+use muster_model::observed::TaskOutcome;
+use muster_model::reason::Reason;
+use muster_model::time::Millis;
+
+use super::settings::{Mode, Settings};
+use super::{Redis, forced_election, reason, replicas, term};
+use crate::kind::defaults::Defaults;
+use crate::kind::{Fencing, HostLoss, MemberFacts, Promotion, ServiceFacts, growth, parts};
+
+/// For how long after its host went down a primary's last report shows which replicas are in sync. A primary can outlive its
+/// agent, and lose its replicas unnoticed.
+pub const REPORT_VALID: Millis = Millis::seconds(15);
+
+impl Fencing for Redis {
+    fn primaries(&self, loss: &HostLoss<'_>) -> Vec<MemberId> {
+        let settings = Settings::of(loss.service.spec);
+        let lost = loss.service.members.iter().filter(|member| loss.last_seen.contains_key(&member.member));
+        let must_move = |member: &&MemberFacts| match settings.mode {
+            Mode::Cluster => forced_election::is_needed(loss, member),
+            Mode::Replicated => settings.is_automatic() && is_current_primary(loss.service, member),
+            Mode::Single => false,
+        };
+        lost.filter(|_| loss.service.formed).filter(must_move).map(|member| member.member).collect()
+    }
+
+    fn may_fence(&self, loss: &HostLoss<'_>, primaries: &[MemberId]) -> Result<(), Reason> {
+        let (service, settings) = (loss.service, Settings::of(loss.service.spec));
+        if settings.defaults < Defaults::V2 {
+            return Err(reason::fence_needs_defaults());
+        }
+        for old in service.members.iter().filter(|member| primaries.contains(&member.member)) {
+            if service.now.since(old.host_since) >= REPORT_VALID {
+                return Err(reason::last_report_outdated(&parts::title(service, old)));
+            }
+            match settings.mode {
+                Mode::Cluster => forced_election::check(loss, settings, old)?,
+                Mode::Replicated | Mode::Single => check_replicated(loss, settings, old)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Replication is asynchronous, so only the fence keeps a client from the old primary.
+    fn awaits_clients(&self) -> bool {
+        true
+    }
+
+    fn promote(
+        &self,
+        loss: &HostLoss<'_>,
+        primaries: &[MemberId],
+        answers: &[(String, TaskOutcome)],
+    ) -> Promotion {
+        let settings = Settings::of(loss.service.spec);
+        match settings.mode {
+            Mode::Cluster => forced_election::next(loss, settings, primaries, answers),
+            // Only the service's procedure records terms, so that there are never two successors.
+            Mode::Replicated | Mode::Single => Promotion::Done,
+        }
+    }
+}
+
+fn is_current_primary(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    growth::founder(service).is_none()
+        && term::recorded(service).is_some_and(|term| term.member == member.member)
+        && term::leader(service).is_none()
+}
+
+fn check_replicated(loss: &HostLoss<'_>, settings: &Settings, old: &MemberFacts) -> Result<(), Reason> {
+    let service = loss.service;
+    // Safety: no fence separates a primary from the clients on its own host. Only `min_replicas` stops their writes, and a
+    // primary that awaits an update may not have that setting yet.
+    let stops_alone = settings.min_replicas > 0 && old.current;
+    if (loss.has_clients || settings.publish.is_some()) && !stops_alone {
+        return Err(reason::clients_beside_primary(&parts::title(service, old)));
+    }
+    let others = || service.members.iter().filter(|member| member.member != old.member);
+    if let Some(unread) = others().find(|member| term::is_unread(member)) {
+        return Err(reason::replica_not_responding(&parts::title(service, unread)));
+    }
+    let was_synced = |replica: &MemberFacts| {
+        let address = term::address(replica, settings);
+        term::follows(replica) == Some(term::address(old, settings))
+            && term::is_recent(service, replica)
+            && loss.last_seen.get(&old.member).is_some_and(|last| replicas::confirms(last, address))
+    };
+    if !others().any(was_synced) {
+        return Err(reason::no_synced_replica(&reason::slot_name(service, old.slot)));
+    }
+    Ok(())
+}
+
+/// Whether a fence may still make the question to an operator unnecessary.
+pub fn is_expected(service: &ServiceFacts<'_>, settings: &Settings, old: &MemberFacts) -> bool {
+    settings.is_automatic() && !old.host_up && service.now.since(old.host_since) < REPORT_VALID
+}
