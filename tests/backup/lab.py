@@ -12,8 +12,9 @@ import uuid
 from pathlib import Path
 
 PACKAGE = Path(__file__).resolve().parents[2] / "deploy/images/backup/muster_backup"
-REPOSITORY = Path(os.environ["MUSTER_REPOSITORY_DIR"])
-ENDPOINT = os.environ["MUSTER_REPOSITORY_ENDPOINT"]
+# Unset in tests/fencing, which uses only the containers.
+REPOSITORY = Path(os.environ.get("MUSTER_REPOSITORY_DIR", ""))
+ENDPOINT = os.environ.get("MUSTER_REPOSITORY_ENDPOINT", "")
 BUCKET = "backups"
 LINEAGE = "20260101T000000Z"
 

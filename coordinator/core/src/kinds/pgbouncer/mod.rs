@@ -22,6 +22,8 @@ use crate::model::observed::Observed;
 const IMAGE: &str = "muster/pgbouncer:1.24";
 /// The port for clients.
 pub const PORT: u16 = 6432;
+/// Seconds after which a paused pooler resumes, whoever paused it.
+pub const PAUSE_LIMIT_SECONDS: u64 = 30;
 
 /// When a server connection returns to the pool.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

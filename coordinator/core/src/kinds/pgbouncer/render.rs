@@ -8,7 +8,7 @@ use muster_model::plan::{
 };
 use muster_model::spec::ServiceSpec;
 
-use super::{PORT, PoolMode, Settings};
+use super::{PAUSE_LIMIT_SECONDS, PORT, PoolMode, Settings};
 use crate::kind::tls::{self, Tls};
 use crate::kind::{RenderContext, connection, parts};
 
@@ -17,8 +17,7 @@ const TEMPLATE: &str = include_str!("pgbouncer.ini");
 pub const ADMIN: &str = "muster_admin";
 /// The health check.
 pub const ALIVE: &str = "alive";
-/// PgBouncer does not raise its own limit of open files.
-const START: &str = "ulimit -n \"$(ulimit -Hn)\"; exec /usr/sbin/pgbouncer /muster/pgbouncer.ini";
+const TIMER: &str = "/muster/pause-timer.pl";
 /// The memory of one client with TLS, in bytes.
 const CLIENT_BYTES: u64 = 64 * 1_024;
 
@@ -30,10 +29,13 @@ pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
 }
 
 pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
-    let signal = |name: &str, signal: &str| {
-        let run = Act::Signal { signal: signal.to_owned() };
-        (name.to_owned(), ActionSpec { guard: None, run, timeout_ms: 5_000 })
-    };
+    // PgBouncer does not raise its own limit of open files.
+    let start = format!(
+        "perl {TIMER} /tmp/.s.PGSQL.{PORT} {PAUSE_LIMIT_SECONDS} & \
+         ulimit -n \"$(ulimit -Hn)\"; exec /usr/sbin/pgbouncer /muster/pgbouncer.ini"
+    );
+    let reload =
+        ActionSpec { guard: None, run: Act::Signal { signal: "SIGHUP".to_owned() }, timeout_ms: 5_000 };
     let console = SqlAsk {
         engine: SqlEngine::Postgres,
         port: PORT,
@@ -45,7 +47,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     Rendered {
         image: settings.pool.image.clone(),
         content: None,
-        command: ["/bin/sh", "-c", START].map(str::to_owned).to_vec(),
+        command: ["/bin/sh", "-c", &start].map(str::to_owned).to_vec(),
         first_command: None,
         env: BTreeMap::new(),
         user: UserIds { uid: 5432, gid: 5432 },
@@ -58,11 +60,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
         stop: StopSpec { signal: "SIGINT".to_owned(), timeout_ms: 10_000 },
         ports: vec![parts::port(PORT, Audience::Network)],
         probes: vec![parts::probe(ALIVE, 2_000, 2_000, Ask::Sql(console))],
-        actions: BTreeMap::from([
-            signal("reload", "SIGHUP"),
-            signal("pause", "SIGUSR1"),
-            signal("resume", "SIGUSR2"),
-        ]),
+        actions: BTreeMap::from([("reload".to_owned(), reload)]),
         release: None,
         system_id: None,
         options: Default::default(),
@@ -88,6 +86,7 @@ fn files(settings: &Settings) -> Vec<FileSpec> {
         parts::file("/muster/pgbouncer.ini", config(settings), 0o444, reload()),
         parts::file("/muster/hba.conf", hba, 0o444, reload()),
         parts::file("/muster/users.txt", users.concat(), 0o400, reload()),
+        parts::file(TIMER, include_str!("pause-timer.pl").to_owned(), 0o444, OnChange::Restart),
         // The owner's name is added to the hosts file of a member that has `/muster/names`.
         parts::file("/etc/hosts", "127.0.0.1 localhost\n".to_owned(), 0o444, OnChange::None),
         parts::file("/muster/names", "/etc/hosts\n".to_owned(), 0o444, OnChange::Restart),

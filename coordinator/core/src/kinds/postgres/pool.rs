@@ -1,22 +1,29 @@
-//! The `pool` setting: a PgBouncer child service, and its address.
+//! The `pool` setting: a PgBouncer child service, its address, and its pause during a switchover.
 
 use std::collections::BTreeMap;
 
 use muster_model::ids::Name;
+use muster_model::plan::{Act, Task, TaskKind};
 use muster_model::spec::ServiceSpec;
 use serde_json::{Value, json};
 
 use super::settings::{Mode, Settings};
+use super::{PORT, REST_PORT, WRITE_PORT};
 use crate::kind::connection::{Connection, Login, ServiceAddress};
 use crate::kind::settings::Fields;
-use crate::kind::{Child, Peer, parts};
-use crate::kinds::pgbouncer::{self, Pool};
+use crate::kind::{Child, MemberFacts, Peer, ServiceFacts, parts};
+use crate::kinds::pgbouncer::{self, Pool, PoolMode};
 use crate::state::ChildOrder;
 
 /// The child's role.
 pub const ROLE: &str = "pool";
 /// Server connections that are left for Muster's own users.
 const RESERVED_CONNECTIONS: u64 = 10;
+const SWITCHOVER: &str = include_str!("switchover.py");
+/// Seconds that open transactions get to finish before a switchover. All other clients wait meanwhile.
+const DRAIN_SECONDS: f64 = 5.0;
+/// The same in session mode, where a server connection is not released until its client leaves.
+const SESSION_DRAIN_SECONDS: f64 = 0.1;
 
 fn poolers(mode: Mode) -> u64 {
     if mode == Mode::Ha { 2 } else { 1 }
@@ -107,4 +114,86 @@ pub fn remark(name: &Name, settings: &Settings) -> Option<String> {
              lower `pool.size` if all users are busy at once"
         )
     })
+}
+
+/// Wraps Patroni's switchover request in a script that pauses the poolers around it. Without a ready pooler, the task is
+/// unchanged. One task does it all, so that the pause includes no round trip to the coordinators and needs none to end.
+pub fn paused_switchover(
+    service: &ServiceFacts<'_>,
+    settings: &Settings,
+    to: &MemberFacts,
+    task: Task,
+) -> Task {
+    let address = |member: &MemberFacts, port: u16| {
+        Some(format!("{}:{port}", member.addresses.get(&settings.network)?))
+    };
+    let ready = |role: &str, port: u16| -> Vec<String> {
+        let members =
+            service.children.get(&parts::known_name(role)).into_iter().flat_map(|child| &child.members);
+        members.filter(|member| parts::is_ready(member)).filter_map(|member| address(member, port)).collect()
+    };
+    let poolers = ready(ROLE, pgbouncer::PORT);
+    let (Some(pool), Some(candidate), TaskKind::Act { act: Act::Http(request) }, false) =
+        (&settings.pool, address(to, PORT), &task.what, poolers.is_empty())
+    else {
+        return task;
+    };
+    let plan = json!({
+        "patroni": format!("127.0.0.1:{REST_PORT}"),
+        "request": request.body,
+        "candidate": candidate,
+        "poolers": poolers,
+        "proxies": ready("proxy", WRITE_PORT),
+        "drain_seconds": if pool.mode == PoolMode::Session { SESSION_DRAIN_SECONDS } else { DRAIN_SECONDS },
+        "pause_seconds": pgbouncer::PAUSE_LIMIT_SECONDS,
+    });
+    let argv = ["/opt/patroni/bin/python", "-c", SWITCHOVER, &plan.to_string()].map(str::to_owned).to_vec();
+    // The script's checkpoint comes before the pause.
+    Task { what: TaskKind::Exec { argv }, timeout_ms: task.timeout_ms + 10_000, ..task }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Postgres;
+    use super::*;
+    use crate::kind::Failover;
+    use crate::kinds::golden::{facts, member, name, spec};
+
+    /// The switchover of a service with these settings, whose poolers have this readiness.
+    fn switchover(settings: &str, poolers: [bool; 2]) -> Task {
+        let at = |subnet: u8, slot: u8, role: &str, ready: bool| MemberFacts {
+            addresses: BTreeMap::from([(name("dbnet"), [10, 0, subnet, slot].into())]),
+            ..member(slot.into(), role, ready)
+        };
+        let (db, spec) = (name("db"), spec(&format!(r#"{{"kind":"postgres"{settings}}}"#)));
+        let mut service = facts(&db, &spec, vec![at(1, 1, "leader", true), at(1, 2, "sync_standby", true)]);
+        for (role, subnet, [first, second]) in [("proxy", 2, [false, true]), (ROLE, 3, poolers)] {
+            let members = vec![at(subnet, 1, "", first), at(subnet, 2, "", second)];
+            service.children.insert(name(role), facts(&db, &spec, members));
+        }
+        Failover::switchover(&Postgres, &service, None).unwrap()
+    }
+
+    fn plan(task: &Task) -> Value {
+        let TaskKind::Exec { argv } = &task.what else { panic!("no script: {task:?}") };
+        serde_json::from_str(&argv[3]).unwrap()
+    }
+
+    #[test]
+    fn a_switchover_pauses_the_ready_poolers_under_the_same_guard() {
+        let (plain, pooled) = (switchover("", [true, true]), switchover(r#","pool":true"#, [true, false]));
+        assert!(matches!(plain.what, TaskKind::Act { act: Act::Http(_) }));
+        assert_eq!((pooled.member, &pooled.guard), (plain.member, &plain.guard));
+        let plan = plan(&pooled);
+        assert_eq!(plan["poolers"], json!(["10.0.3.1:6432"]));
+        assert_eq!(plan["proxies"], json!(["10.0.2.2:5000"]));
+        assert_eq!(plan["candidate"], "10.0.1.2:5432");
+        assert_eq!(switchover(r#","pool":true"#, [false, false]).what, plain.what);
+    }
+
+    #[test]
+    fn a_switchover_does_not_wait_for_sessions() {
+        let drain = |pool: &str| plan(&switchover(pool, [true, true]))["drain_seconds"].as_f64().unwrap();
+        assert!(drain(r#","pool":{"mode":"session"}"#) < 1.0 && drain(r#","pool":true"#) > 1.0);
+    }
 }

@@ -2,6 +2,7 @@
 
 use muster_model::ids::Name;
 use muster_model::observed::TaskOutcome;
+use muster_model::plan::TaskKind;
 use muster_model::reason::Reason;
 use muster_model::time::Millis;
 
@@ -70,7 +71,7 @@ pub fn switching(
     from: Option<u32>,
     to: Option<u32>,
 ) -> Option<Advance> {
-    if let Some(leader) = moved(facts, kind, from, to) {
+    if let Some(leader) = moved(facts, kind, from, to).filter(|_| !is_script_running(turn, facts)) {
         return Some(arrived(turn, facts, kind, leader));
     }
     match turn.answer() {
@@ -80,6 +81,17 @@ pub fn switching(
         Some(Some(TaskOutcome::Done { .. })) => turn.wait(SWITCH_SPAN, &reason::awaiting_primary()),
         Some(None) | None => turn.wait(SWITCH_SPAN, &reason::awaiting_agent()),
     }
+}
+
+/// Whether the script that resumes the poolers still runs. The next step may stop its container, which would leave them
+/// paused until their timers expire.
+fn is_script_running(turn: &Turn<'_>, facts: &ServiceFacts<'_>) -> bool {
+    let mut open =
+        turn.state.tasks.values().filter(|row| row.operation == Some(turn.id) && row.answer.is_none());
+    let is_up = |id| facts.members.iter().any(|member| member.member == id && member.host_up);
+    facts.children.keys().any(|role| role.as_str() == "pool")
+        && turn.operation.deadline.is_some_and(|deadline| turn.now < deadline)
+        && open.any(|row| matches!(row.task.what, TaskKind::Exec { .. }) && is_up(row.task.member))
 }
 
 /// Who leads, if that is who was to.

@@ -1,0 +1,134 @@
+"""Performs a switchover while the service's poolers are paused. Runs in the primary's container.
+
+The argument is the JSON of `paused_switchover` in pool.rs. A pooler or proxy that fails never prevents the switchover.
+If this process dies, each pooler's own timer resumes it.
+"""
+import base64
+import contextlib
+import json
+import sys
+import threading
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterable
+from concurrent import futures
+from pathlib import Path
+from typing import Any
+
+import psycopg  # type: ignore[import-not-found]
+
+PLAN = json.loads(sys.argv[1])
+CHECKPOINT_SECONDS = 10
+# The longest wait for a pooler's console, and for the other proxies once one of them leads to the primary.
+STRAGGLER_SECONDS = 2
+POLL_SECONDS = 0.02
+
+
+def secret(name: str) -> str:
+    return Path("/muster/secrets", name).read_text().strip()
+
+
+def start(work: Callable[..., Any], *arguments: Any) -> futures.Future[Any]:
+    """Runs `work` in a thread that, unlike an executor's, cannot keep the process alive."""
+    future: futures.Future[Any] = futures.Future()
+
+    def run() -> None:
+        try:
+            future.set_result(work(*arguments))
+        except (OSError, psycopg.Error) as error:
+            future.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return future
+
+
+def results(started: Iterable[futures.Future[Any]], seconds: float) -> list[Any]:
+    """The results of those that succeed in time."""
+    return [future.result() for future in futures.wait(started, seconds).done if not future.exception()]
+
+
+def connect(address: str, user: str, database: str) -> Any:
+    host, port = address.rsplit(":", 1)
+    return psycopg.connect(host=host, port=port, user=user, dbname=database, password=secret("probe"), autocommit=True,
+                           prepare_threshold=None, connect_timeout=STRAGGLER_SECONDS)
+
+
+def checkpoint() -> None:
+    """Shortens the checkpoint of the shutdown, which clients wait for."""
+    with psycopg.connect("host=/run/postgresql user=postgres dbname=postgres", autocommit=True) as db:
+        db.execute("CHECKPOINT")
+
+
+class Pooler:
+    """Two connections to an admin console, because PAUSE blocks its own until all transactions have ended."""
+
+    def __init__(self, address: str) -> None:
+        self.pausing, self.resuming = (connect(address, "muster_admin", "pgbouncer") for _ in range(2))
+        clients = self.resuming.cursor(row_factory=psycopg.rows.dict_row).execute("SHOW CLIENTS")
+        self.has_timer = any(client.get("application_name") == "pause-timer" for client in clients)
+
+    def pause(self) -> None:
+        self.pausing.execute("PAUSE")
+
+    def resume(self) -> None:
+        self.resuming.execute("RESUME")
+
+
+def switch_over() -> tuple[bool, str]:
+    """Whether Patroni reports success, and its response."""
+    login = base64.b64encode(f"muster:{secret('restapi')}".encode()).decode()
+    request = urllib.request.Request(f"http://{PLAN['patroni']}/switchover", PLAN["request"].encode(),
+                                     {"Authorization": f"Basic {login}", "Content-Type": "application/json"})
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+            return True, response.read().decode()
+    except urllib.error.HTTPError as error:
+        return False, f"{error.code}: {error.read().decode()}"
+
+
+def await_primary(address: str, keeps_connection: bool) -> None:
+    """Returns once the server at this address has left recovery. A proxy chooses a server for each connection."""
+    while True:
+        with contextlib.suppress(psycopg.Error), connect(address, "muster_probe", "postgres") as db:
+            while True:
+                if not db.execute("SELECT pg_is_in_recovery()").fetchone()[0]:
+                    return
+                if not keeps_connection:
+                    break
+                time.sleep(POLL_SECONDS)
+        time.sleep(POLL_SECONDS if not keeps_connection else 1)
+
+
+def await_path(switchover: futures.Future[Any], deadline: float) -> None:
+    """Waits until the proxies lead to the new primary, or to the old one if the switchover has failed."""
+    promotion = start(await_primary, PLAN["candidate"], True)
+    futures.wait([promotion, switchover], deadline - time.monotonic(), futures.FIRST_COMPLETED)
+    # PgBouncer fails its waiting clients if a login fails, and would keep a connection to a server in recovery.
+    paths = [start(await_primary, proxy, False) for proxy in PLAN["proxies"]]
+    futures.wait(paths, deadline - time.monotonic(), futures.FIRST_COMPLETED)
+    futures.wait(paths, min(STRAGGLER_SECONDS, deadline - time.monotonic()))
+
+
+def main() -> int:
+    results([start(checkpoint)], CHECKPOINT_SECONDS)
+    reached = results([start(Pooler, address) for address in PLAN["poolers"]], STRAGGLER_SECONDS)
+    poolers = [pooler for pooler in reached if pooler.has_timer]
+    began = time.monotonic()
+    deadline = began + PLAN["pause_seconds"]
+    try:
+        drained = results([start(pooler.pause) for pooler in poolers], PLAN["drain_seconds"])
+        switchover = start(switch_over)
+        if poolers:
+            await_path(switchover, deadline)
+    finally:
+        results([start(pooler.resume) for pooler in poolers], STRAGGLER_SECONDS)
+    paused = time.monotonic() - began
+    succeeded, response = switchover.result() if not switchover.exception() else (False, str(switchover.exception()))
+    print(f"{response}; {len(poolers)} of {len(PLAN['poolers'])} poolers paused for {paused:.2f} s, "
+          f"{len(poolers) - len(drained)} with open transactions")
+    return 0 if succeeded else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
