@@ -209,6 +209,34 @@ groups:
           summary: "The log archive of {{ $labels.service }} has a gap."
           runbook_url: "{{ $externalLabels.runbook }}#backuparchivegap"
 
+  - name: muster-drills
+    rules:
+      - alert: DrillMissedThreshold
+        expr: max by (drill, service) (muster_drill_result{result="missed"}) == 1
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The drill {{ $labels.drill }} on {{ $labels.service }} missed a threshold."
+          runbook_url: "{{ $externalLabels.runbook }}#drillmissedthreshold"
+
+      - alert: DrillFailed
+        expr: max by (drill, service) (muster_drill_result{result="failed"}) == 1
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The drill {{ $labels.drill }} on {{ $labels.service }} could not complete."
+          runbook_url: "{{ $externalLabels.runbook }}#drillfailed"
+
+      # The delay lets a run finish that started late in its window.
+      - alert: DrillOverdue
+        expr: max by (drill, service) (muster_drill_overdue) == 1
+        for: 15m
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The drill {{ $labels.drill }} on {{ $labels.service }} has not run for too long."
+          runbook_url: "{{ $externalLabels.runbook }}#drilloverdue"
+
   - name: muster-hosts
     rules:
       - alert: HostDown

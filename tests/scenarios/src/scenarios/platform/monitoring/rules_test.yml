@@ -240,6 +240,30 @@ tests:
           - { labels: '{alertname="JobFailed", service="backup"}', value: 1 }
           - { labels: '{alertname="KeycloakClusterSplit", service="auth"}', value: 1 }
 
+  - name: scheduled drills
+    interval: 1m
+    input_series:
+      - { series: 'muster_drill_result{drill="a", service="db", result="passed"}', values: 1x4 0x19 1x20 }
+      - { series: 'muster_drill_result{drill="a", service="db", result="missed"}', values: 0x4 1x19 0x20 }
+      - { series: 'muster_drill_overdue{drill="a", service="db"}', values: 1x4 0x40 }
+      - { series: 'muster_drill_result{drill="b", service="cache", result="failed"}', values: 0x4 1x19 0x20 }
+      - { series: 'muster_drill_skipped{drill="c", service="files"}', values: 1x45 }
+      - { series: 'muster_drill_overdue{drill="c", service="files"}', values: 0x4 1x19 0x20 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 4m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="DrillMissedThreshold", service="db"}', value: 1 }
+          - { labels: '{alertname="DrillFailed", service="cache"}', value: 1 }
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - { labels: '{alertname="DrillMissedThreshold", service="db"}', value: 1 }
+          - { labels: '{alertname="DrillFailed", service="cache"}', value: 1 }
+          - { labels: '{alertname="DrillOverdue", service="files"}', value: 1 }
+      - { expr: *firing, eval_time: 30m, exp_samples: [] }
+
   - name: hosts
     interval: 1m
     input_series:

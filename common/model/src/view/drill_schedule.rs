@@ -1,0 +1,82 @@
+//! The state of a scheduled drill, as operators are shown it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{Name, OperationId};
+use crate::time::Timestamp;
+
+/// One entry of the spec's `drills`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrillScheduleView {
+    /// Its name.
+    pub name: Name,
+    /// The service that it tests.
+    pub service: Name,
+    /// Its cron expression, followed by its time zone if it has one.
+    pub schedule: String,
+    /// When its next window opens; in the past while it waits for another drill.
+    pub next: Option<Timestamp>,
+    /// The operation of the run in progress.
+    pub running: Option<OperationId>,
+    /// The last run that had a result.
+    pub last: Option<DrillRun>,
+    /// The last window without a result, if it is newer than `last`.
+    pub skipped: Option<DrillSkip>,
+    /// It has had no result for too long.
+    pub overdue: bool,
+}
+
+/// The result of a scheduled run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrillRun {
+    /// Its operation, which identifies its report.
+    pub operation: OperationId,
+    /// When it ended.
+    pub ended: Timestamp,
+    /// How it ended.
+    pub result: DrillVerdict,
+    /// The longest time without an acknowledged write.
+    pub rto_ms: Option<u64>,
+    /// Acknowledged writes that were lost.
+    pub lost: Option<u64>,
+    /// The missed thresholds or the failure; empty if it passed.
+    pub detail: String,
+}
+
+/// How a scheduled run ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DrillVerdict {
+    /// It met its thresholds.
+    Passed,
+    /// It missed a threshold.
+    Missed,
+    /// It could not complete its measurement.
+    Failed,
+}
+
+impl DrillVerdict {
+    /// Every value.
+    pub const ALL: [Self; 3] = [Self::Passed, Self::Missed, Self::Failed];
+
+    /// Its name in JSON and in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Passed => "passed",
+            Self::Missed => "missed",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// A window in which the drill did not run, or was cancelled.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrillSkip {
+    /// When that was decided.
+    pub at: Timestamp,
+    /// The stable code of `text`.
+    pub code: String,
+    /// The reason.
+    pub text: String,
+}
