@@ -32,6 +32,7 @@ use crate::control::enroll::hello;
 use crate::control::exec::ExecSessions;
 use crate::control::identity_dir::{Coordinator, Link};
 use crate::control::logs::Readers;
+use crate::control::silent_coordinators::{SilentHosts, is_worth_trying};
 use crate::control::tunnel::Tunnels;
 use crate::images::queries::Queries;
 use crate::network::reset::tracker::DownHost;
@@ -43,11 +44,15 @@ use crate::storage::files::SecretMap;
 const BEAT: Duration = Duration::from_millis(500);
 /// Changes within this time go together.
 const COALESCE: Duration = Duration::from_millis(100);
+/// The same while a host is down: a failover may be waiting for the report.
+const COALESCE_IN_OUTAGE: Duration = Duration::from_millis(10);
 /// A report goes out at least this often.
 const REPORT: Duration = Duration::from_secs(10);
 /// Without a word for this long the coordinator is gone: it acknowledges every beat. Shorter than any silence that counts as
 /// *down*: a connection that broke without a sign must not cost a healthy host its members.
 const SILENCE: Duration = Duration::from_secs(2);
+/// The same if the coordinator's host has also stopped responding to ping.
+const SILENCE_OF_LOST: Duration = Duration::from_secs(1);
 /// The same while other things come, but no answer to a beat: what this host says may be lost on its way.
 const UNANSWERED: Duration = Duration::from_secs(3);
 /// First and longest wait between two attempts.
@@ -100,12 +105,12 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, over: &CancellationTok
         local.drain(Duration::from_secs(1)).await.ok();
         let Some(end) = end else { return };
         refused = matches!(end, End::Unwanted(_)).then(|| refused.unwrap_or_else(Instant::now));
+        let mut redirect = None;
         match end {
             End::NotLeader(leader) if !leader.is_empty() => {
                 tracing::debug!(leader, "redirected to the leader");
-                link.endpoints.try_first(&leader);
-                // A hint may be wrong, and then the next one too: never a busy loop.
-                wait = wait.max(AGAIN.0);
+                let worth = over.run_until_cancelled(is_worth_trying(shared, link, &leader)).await;
+                redirect = (worth == Some(true)).then_some(leader);
             }
             End::NotLeader(_) => try_next(link),
             End::Broke(why) => {
@@ -120,6 +125,15 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, over: &CancellationTok
                 }
                 try_next(link);
             }
+        }
+        let silent = SilentHosts::of(shared);
+        silent.try_last(&link.endpoints);
+        if let Some(leader) = redirect {
+            link.endpoints.try_first(&leader);
+        }
+        // The next leader needs this host's report to declare the last one's host lost.
+        if silent.just_lost_any(&link.endpoints) {
+            wait = AGAIN.0;
         }
         let unwanted = refused.is_some_and(|since| since.elapsed() >= REFUSED_FOR);
         let pause = jittered(if unwanted { UNWANTED } else { wait });
@@ -174,13 +188,16 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
     let programs = ExecSessions::new(Arc::clone(shared), Arc::clone(link), local.clone());
     let tunnels = Tunnels::new(Arc::clone(shared), Arc::clone(link), local.clone());
     let began = Instant::now();
-    let mut answered = began;
+    let (mut answered, mut heard) = (began, began);
+    // Connecting moves the endpoints that failed to the end.
+    let coordinator = link.endpoints.list().first().cloned().unwrap_or_default();
     // The newest plan, while the disk refuses it: the leader has sent it, and sends it no second time.
     let mut unstored: Option<(PlanUpdate, Instant)> = None;
     loop {
-        let until = (Instant::now() + SILENCE).min(answered + UNANSWERED);
+        let until = (heard + SILENCE).min(answered + UNANSWERED);
         let word = tokio::select! {
             word = tokio::time::timeout_at(until, inbound.message()) => word,
+            () = until_lost(shared, &coordinator, heard) => return End::Broke("the leader's host is unreachable".to_owned()),
             () = ended.cancelled() => return End::Broke("the outgoing stream is closed".to_owned()),
             () = shared.until_silent(true) => return End::Broke("a drill suspended this host's heartbeats".to_owned()),
         };
@@ -229,6 +246,17 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
             Some(to_agent::Message::NotLeader(hint)) => return End::NotLeader(hint.leader),
             Some(to_agent::Message::Welcome(_)) | None => {}
         }
+        heard = Instant::now();
+    }
+}
+
+/// Waits until the coordinator has been silent since `heard`, and its host does not respond to ping either.
+async fn until_lost(shared: &Shared, coordinator: &str, heard: Instant) {
+    tokio::time::sleep_until(heard + SILENCE_OF_LOST).await;
+    let mut silences = shared.peers.silences.subscribe();
+    while !SilentHosts::of(shared).just_lost(coordinator) {
+        // The sender is a part of `shared`, so this cannot fail.
+        silences.changed().await.ok();
     }
 }
 
@@ -354,7 +382,9 @@ impl Speaker {
     async fn run(mut self) -> Result<(), String> {
         let mut beats = tokio::time::interval(self.beat);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut silences = self.shared.peers.silences.subscribe();
         let mut sequence = 0;
+        // The last report, in its comparable form.
         let mut sent: Option<Report> = None;
         let mut sent_at = Instant::now();
         let mut due = sent_at;
@@ -365,14 +395,18 @@ impl Speaker {
                     sequence += 1;
                     Some(self.beat(sequence))
                 }
+                Ok(()) = silences.changed() => {
+                    sequence += 1;
+                    Some(self.beat(sequence))
+                }
                 () = tokio::time::sleep_until(due) => {
                     let report = self.shared.report();
                     due = Instant::now() + REPORT;
-                    let news = sent.as_ref().is_none_or(|old| comparable(old) != comparable(&report));
-                    if news || sent_at.elapsed() + COALESCE >= REPORT {
+                    let stable = comparable(&report);
+                    if sent.as_ref() != Some(&stable) || sent_at.elapsed() + COALESCE >= REPORT {
                         sent_at = Instant::now();
                         let text = serde_json::to_vec(&report).map_err(|error| error.to_string())?;
-                        sent = Some(report);
+                        sent = Some(stable);
                         Some(from_agent::Message::Report(text.into()))
                     } else {
                         due = sent_at + REPORT;
@@ -380,7 +414,9 @@ impl Speaker {
                     }
                 }
                 () = self.shared.changed.notified() => {
-                    due = due.min((sent_at + COALESCE).max(Instant::now() + COALESCE / 10));
+                    let outage = self.shared.resets().any_down(self.shared.clock.now());
+                    let coalesce = if outage { COALESCE_IN_OUTAGE } else { COALESCE };
+                    due = due.min((sent_at + coalesce).max(Instant::now() + coalesce / 10));
                     None
                 }
                 Some(chunk) = self.logs.recv() => Some(from_agent::Message::Log(chunk)),
@@ -393,11 +429,15 @@ impl Speaker {
 
     fn beat(&self, sequence: u64) -> from_agent::Message {
         let generation = self.shared.generation();
+        let silences = self.shared.peers.silences.borrow();
+        let silent_ms = silences.iter().map(|(host, silence)| (host.to_string(), silence.0)).collect();
+        drop(silences);
         from_agent::Message::Beat(Beat {
             sequence,
             incarnation: generation.incarnation,
             plan_counter: generation.counter,
             ca: self.link.tls.credentials().map(|own| own.ca().to_owned()).unwrap_or_default(),
+            silent_ms,
         })
     }
 }

@@ -165,6 +165,8 @@ const AUDIENCE: &str = "type ipv4_addr . inet_proto . inet_service . ipv4_addr; 
 // that is closed loses its open connections too; `ct direction original` leaves answers to published ports alone. Who is shut
 // out loses its open ones as well. Link-local addresses are a provider's: there it tells any caller this server's secrets, and some
 // have their name servers there.
+// The agent's own connections to a fenced address are reset too, so that its health checks select no proxy that members cannot
+// reach. Chain `output` passes resets, because those of chain `refused` leave through it.
 // The agent's metrics port (`AGENT_METRICS_PORT`) is open only to its audience, also for members that may reach the host.
 // A connection to a virtual address was translated only if its member may use the target (`balancer/table.rs`).
 // Beside ranges the protocol is `ip protocol`: for `meta l4proto` nft 1.0.6 adds a swap of one byte, which Linux 7.3 refuses.
@@ -180,6 +182,7 @@ const INET_CHAINS: &str = r#"	chain raw {
 		type filter hook input priority -10; policy accept;
 		jump allow_input
 		iifname != @ours accept
+		ip saddr @shut_out goto refused
 		ct state established,related accept
 		meta nfproto ipv6 drop
 		iifname . ip saddr @segments iifname . ip daddr @segments ip daddr . ip protocol . th dport . ip saddr @audience accept
@@ -204,6 +207,10 @@ const INET_CHAINS: &str = r#"	chain raw {
 		oifname @bridges jump towards_member
 		oifname "muster0" jump towards_mesh
 		iifname "muster0" counter drop
+	}
+	chain output {
+		type filter hook output priority -10; policy accept;
+		ip daddr @shut_out tcp flags & rst == 0 goto refused
 	}
 	chain towards_member {
 		ct status & dnat == dnat ip daddr . meta l4proto . th dport @public accept

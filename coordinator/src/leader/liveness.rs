@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use muster_core::observe::liveness::Tracker;
 use muster_core::state::State;
+use muster_core::state::command::CommandKind;
 use muster_model::ids::HostId;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Liveness;
@@ -16,6 +17,9 @@ use crate::leader::sessions::Sessions;
 
 /// Between two looks; adds at most this much to the time until a host counts as down.
 const LOOK: Duration = Duration::from_millis(100);
+
+/// Shortest time between two checks, however many heartbeats arrive.
+const SPACING: Duration = Duration::from_millis(5);
 
 /// The tracker of this node's present leadership, for views; empty while it does not lead.
 #[derive(Debug, Clone, Default)]
@@ -43,13 +47,17 @@ impl Heard {
     }
 
     fn hear(&self, sessions: &Sessions, now: Timestamp) {
-        let views = sessions.views();
+        let heartbeats = sessions.heartbeats();
         self.with(|tracker| {
             let tracker = tracker.get_or_insert_with(|| Tracker::new(now));
-            for (host, session) in &views {
-                tracker.beat(host, &session.boot, Timestamp(Millis::from(session.beat).0));
+            tracker.close_all_but(|host| heartbeats.contains_key(host));
+            for (host, heartbeat) in heartbeats {
+                let at = Timestamp(Millis::from(heartbeat.at).0);
+                tracker.beat(&host, &heartbeat.boot, at);
+                if let Some(silent) = heartbeat.silent {
+                    tracker.echoes(&host, silent, at);
+                }
             }
-            tracker.close_all_but(|host| views.contains_key(host));
         });
     }
 }
@@ -68,13 +76,22 @@ impl Leader {
                     .unwrap_or_default()
             });
             drop(state);
-            for change in &changes {
+            let (liveness, silences): (Vec<_>, Vec<_>) =
+                changes.iter().partition(|change| matches!(change.what, CommandKind::HostLiveness { .. }));
+            for change in &liveness {
                 self.propose_command(change).await;
             }
-            if !changes.is_empty() {
+            if !liveness.is_empty() {
                 self.tell_who_is_down();
             }
-            tokio::time::sleep(LOOK).await;
+            for change in silences {
+                self.propose_command(change).await;
+            }
+            tokio::select! {
+                biased;
+                () = self.parts.sessions.silence_changed() => tokio::time::sleep(SPACING).await,
+                () = tokio::time::sleep(LOOK) => {}
+            }
         }
     }
 

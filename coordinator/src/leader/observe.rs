@@ -1,17 +1,22 @@
 //! Proposes what agents' reports change; what they mean is the core's decision.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use muster_core::observe::reports::from_report;
 use muster_core::state::CaFollower;
 use muster_core::state::command::CommandKind;
-use muster_model::ids::HostId;
+use muster_model::ids::{HostId, LogIndex};
+use muster_model::observed::Report;
 
 use super::{Leader, TICK};
 use crate::leader::sessions::SessionView;
 
 /// Reports that arrive within this span share one look.
 const GATHER: Duration = Duration::from_millis(50);
+/// The same while a host is down: a failover may be waiting for the report.
+const GATHER_IN_OUTAGE: Duration = Duration::from_millis(2);
 
 impl Leader {
     /// A rotation of the CA waits for the word of every agent.
@@ -25,21 +30,39 @@ impl Leader {
     pub(super) async fn observe(&self) {
         let mut sessions = self.parts.sessions.watch();
         let mut applied = self.parts.consensus.watch_applied();
+        // By host: a report that changed nothing, and the state that it was compared with.
+        let mut settled: BTreeMap<HostId, (LogIndex, Arc<Report>)> = BTreeMap::new();
         loop {
             sessions.mark_unchanged();
             applied.mark_unchanged();
             let (views, ca) = (self.parts.sessions.views(), self.parts.authority.ca_mark());
+            settled.retain(|host, _| views.contains_key(host));
+            let mut rejected = false;
             for (host, session) in views {
                 self.note_ca(&host, &session, &ca).await;
-                let Some(report) = &session.report else { continue };
-                let changes = from_report(&self.parts.replica.state(), &host, report);
+                let Some(report) = session.report else { continue };
+                let state = self.parts.replica.state();
+                if settled.get(&host).is_some_and(|(at, old)| *at == state.index && Arc::ptr_eq(old, &report))
+                {
+                    continue;
+                }
+                let changes = from_report(&state, &host, &report);
+                if changes.is_empty() {
+                    settled.insert(host, (state.index, report));
+                }
+                drop(state);
                 for change in &changes {
-                    self.propose_command(change).await;
+                    rejected |= !self.propose_command(change).await;
                 }
             }
+            // A rejected command is a log entry too, and must not be repeated at the speed of the disk.
+            let gather = || {
+                let outage = self.parts.replica.state().hosts.values().any(|host| !host.is_up());
+                tokio::time::sleep(if outage && !rejected { GATHER_IN_OUTAGE } else { GATHER })
+            };
             tokio::select! {
-                Ok(()) = sessions.changed() => tokio::time::sleep(GATHER).await,
-                Ok(()) = applied.changed() => tokio::time::sleep(GATHER).await,
+                Ok(()) = sessions.changed() => gather().await,
+                Ok(()) = applied.changed() => gather().await,
                 () = tokio::time::sleep(TICK) => {}
             }
         }

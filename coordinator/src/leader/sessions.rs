@@ -2,7 +2,7 @@
 
 mod clones;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,8 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use muster_model::ids::{BootId, Generation, HostId};
 use muster_model::observed::{Condition, Report};
+use muster_model::time::Millis;
 use muster_proto::agents::{LogChunk, LogRequest, NotLeader, ToAgent, to_agent};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 pub use clones::AgentRun;
 use clones::Clones;
@@ -21,6 +22,8 @@ const QUEUE: usize = 64;
 /// Bytes of a member's output that wait for a slow reader: the longest past that an agent sends, with what each chunk costs.
 const WAITING_MAX: usize = 12 << 20;
 const CHUNK_COST: usize = 256;
+/// Silent hosts that are read from one heartbeat: as many as a platform can have.
+const SILENT_MAX: usize = 256;
 
 /// One agent's session.
 #[derive(Debug)]
@@ -29,6 +32,8 @@ struct Session {
     run: AgentRun,
     to: mpsc::Sender<ToAgent>,
     beat: Duration,
+    /// The hosts that do not respond to its pings; absent before its first heartbeat.
+    silent: Option<BTreeMap<HostId, Millis>>,
     /// Newest plan that was handed to the session.
     sent: Generation,
     report: Option<Arc<Report>>,
@@ -122,6 +127,18 @@ impl LogReader {
 pub struct Sessions {
     tables: Arc<Mutex<Tables>>,
     changed: watch::Sender<u64>,
+    silence_changed: Arc<Notify>,
+}
+
+/// The last heartbeat of a session.
+#[derive(Debug)]
+pub struct Heartbeat {
+    /// The agent's run.
+    pub boot: BootId,
+    /// When it arrived, or else when the session started, by the monotonic clock.
+    pub at: Duration,
+    /// The hosts that do not respond to the agent's pings; absent before the first heartbeat.
+    pub silent: Option<BTreeMap<HostId, Millis>>,
 }
 
 /// A session as the leader's duties see it.
@@ -145,7 +162,7 @@ pub struct SessionView {
 
 impl Default for Sessions {
     fn default() -> Self {
-        Self { tables: Arc::default(), changed: watch::Sender::new(0) }
+        Self { tables: Arc::default(), changed: watch::Sender::new(0), silence_changed: Arc::default() }
     }
 }
 
@@ -210,6 +227,7 @@ impl Sessions {
             run,
             to,
             beat: now,
+            silent: None,
             sent: Generation::default(),
             report: None,
             ca: String::new(),
@@ -250,6 +268,35 @@ impl Sessions {
         (session.beat, session.ca) = (now, ca);
         clones.entry(host.clone()).or_default().beat(&session.run, now);
         true
+    }
+
+    /// Records the silent hosts of a heartbeat. Invalid ids are ignored.
+    pub fn silences(&self, host: &HostId, number: u64, silent_ms: &HashMap<String, u64>) {
+        let read = |(id, ms): (&String, &u64)| Some((HostId::new(id.as_str()).ok()?, Millis(*ms)));
+        let silent: BTreeMap<HostId, Millis> = silent_ms.iter().take(SILENT_MAX).filter_map(read).collect();
+        let changed = self.with(host, number, |session| {
+            let before = session.silent.take().unwrap_or_default();
+            before != *session.silent.insert(silent)
+        });
+        if changed == Some(true) {
+            self.silence_changed.notify_one();
+        }
+    }
+
+    /// Waits until an agent reports other silences than before. For one waiter.
+    pub async fn silence_changed(&self) {
+        self.silence_changed.notified().await;
+    }
+
+    /// The last heartbeat of each session.
+    #[must_use]
+    pub fn heartbeats(&self) -> BTreeMap<HostId, Heartbeat> {
+        let last = |session: &Session| Heartbeat {
+            boot: session.run.boot.clone(),
+            at: session.beat,
+            silent: session.silent.clone(),
+        };
+        self.tables().by_host.iter().map(|(host, session)| (host.clone(), last(session))).collect()
     }
 
     /// A report arrived. False = the session is over.
@@ -429,6 +476,17 @@ mod tests {
         let (second, _) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
         assert!(!sessions.report(&host(), first, report.clone()));
         assert!(sessions.report(&host(), second, report));
+    }
+
+    #[test]
+    fn a_session_reports_no_silences_before_its_first_heartbeat_and_only_valid_ones_after() {
+        let sessions = Sessions::default();
+        sessions.open();
+        let (number, _agent) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
+        assert_eq!(sessions.heartbeats()[&host()].silent, None);
+        let other = HostId::new("fedcba9876543210").unwrap();
+        sessions.silences(&host(), number, &[(other.to_string(), 1_200), ("no id".to_owned(), 1)].into());
+        assert_eq!(sessions.heartbeats()[&host()].silent, Some([(other, Millis(1_200))].into()));
     }
 
     #[test]

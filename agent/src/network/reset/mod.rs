@@ -1,7 +1,8 @@
-//! Dead-host reset: connections to members of a host that is down, and dark from where we stand, are refused and
-//! destroyed, so that clients go on at once instead of waiting for a host that says nothing. Promotes nothing.
+//! Pings the other hosts, and measures their silence for the leader. Connections to the members of a host that is down
+//! and unreachable from here are rejected and closed, so that clients do not wait for it. Promotes nothing.
 
 pub(crate) mod echo;
+pub(crate) mod silence;
 pub(crate) mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,16 +14,61 @@ use std::time::Duration;
 use muster_model::ids::HostId;
 use muster_model::observed::Condition;
 use muster_runtime::tasks::TaskGroup;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::sync::{Mutex, Notify, watch};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use self::echo::Echo;
+use self::silence::{Requests, Silences};
 use crate::network::{balancer, dead};
 use crate::state::shared::Shared;
 
 /// Between two questions to each host.
 const ASK_EVERY: Duration = Duration::from_millis(250);
+/// Between two requests to a host that has missed one.
+const ASK_SUSPECTS_EVERY: Duration = Duration::from_millis(50);
+/// Wait after the socket failed.
+const RETRY: Duration = Duration::from_secs(1);
+/// Longest time that closing connections delays the confirmation of a fence.
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 /// Refusals in the kernel are renewed this often; they end there by themselves when this agent is gone.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
+
+/// What this task shares with the others.
+#[derive(Debug, Default)]
+pub struct Peers {
+    /// The hosts that do not respond to ping. Receivers are woken only if the leader must learn of it immediately.
+    pub silences: watch::Sender<Silences>,
+    /// Addresses that are rejected, and whose connections have been closed since. Locked while that is being done.
+    closed: Mutex<BTreeSet<Ipv4Addr>>,
+}
+
+impl Peers {
+    fn publish(&self, now: Silences) {
+        self.silences.send_if_modified(|known| {
+            let urgent = silence::is_urgent(known, &now);
+            *known = now;
+            urgent
+        });
+    }
+}
+
+/// Closes the members' connections to addresses that the firewall has just fenced off.
+///
+/// A failure is only logged: the firewall passes no packet of a connection that remains, and resets it when it is used.
+pub async fn close_connections(shared: &Shared, addresses: &[Ipv4Addr]) {
+    let remaining = async {
+        // The addresses of a lost host were rejected a moment ago, and no connection can have been opened since.
+        let closed = shared.peers.closed.lock().await.clone();
+        let open: Vec<Ipv4Addr> = addresses.iter().filter(|it| !closed.contains(*it)).copied().collect();
+        close(shared, &open).await;
+    };
+    if timeout(CLOSE_WITHIN, remaining).await.is_err() {
+        tracing::warn!(
+            ?addresses,
+            "closing connections to fenced addresses timed out; they are reset when used"
+        );
+    }
+}
 
 /// Asks, judges and resets until the group is cancelled.
 ///
@@ -34,48 +80,80 @@ pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible
 }
 
 async fn keep(shared: &Shared) {
+    let mut logged: Option<Instant> = None;
     loop {
+        let pinged = Notify::new();
+        // Side by side: closing connections must not delay the pings that decide whether the host is lost.
         let ended = match Echo::open() {
-            Ok(echo) => watch(shared, echo).await,
+            Ok(echo) => tokio::select! {
+                error = ping(shared, echo, &pinged) => error,
+                never = reset(shared, &pinged) => match never {},
+            },
             Err(error) => error,
         };
         shared.resets().asked_nobody();
-        tracing::warn!(error = %ended, "cannot ping other hosts; connections to unreachable hosts will not be reset");
+        shared.peers.publish(Silences::new());
+        shared.peers.closed.lock().await.clear();
+        if logged.is_none_or(|at| at.elapsed() >= RETRY * 60) {
+            logged = Some(Instant::now());
+            tracing::warn!(error = %ended, "cannot ping other hosts; connections to unreachable hosts will not be reset");
+        }
         let text =
             format!("cannot ping other hosts ({ended}), so connections to unreachable hosts are not reset");
         shared.say("reset", vec![Condition { code: "no-echo".to_owned(), text }]);
-        tokio::time::sleep(Duration::from_secs(10)).await;
+        tokio::time::sleep(RETRY).await;
     }
 }
 
-/// Works until the socket fails; says how.
-async fn watch(shared: &Shared, mut echo: Echo) -> std::io::Error {
-    let mut ticks = interval(ASK_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut kernel = Kernel::default();
-    let mut peers = addresses(shared);
+/// Pings until the socket fails, and returns the error. Notifies `pinged` after each round to all hosts.
+async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Error {
+    let (mut requests, mut peers) = (Requests::default(), addresses(shared));
+    let mut due = Instant::now();
+    let mut all_due = due;
     loop {
         tokio::select! {
             answer = echo.answer() => match answer {
                 Ok((address, _)) => {
                     if let Some(host) = peers.get(&address) {
                         shared.resets().answer(host, shared.clock.now());
+                        requests.answered(host);
                     }
-                    continue;
                 }
                 Err(error) => return error,
             },
-            _ = ticks.tick() => {
-                peers = addresses(shared);
-                for address in peers.keys() {
+            () = sleep_until(due) => {
+                let all = due >= all_due;
+                if all {
+                    peers = addresses(shared);
+                    requests.retain(&peers.values().cloned().collect());
+                    all_due = due + ASK_EVERY;
+                }
+                let suspects: BTreeSet<HostId> = requests.suspects().cloned().collect();
+                let hosts: Vec<_> = peers.iter().filter(|(_, host)| all || suspects.contains(*host)).collect();
+                for (address, host) in hosts {
                     if let Err(error) = echo.ask(*address).await {
                         return error;
                     }
+                    requests.sent(host, shared.clock.now());
                 }
+                if all {
+                    pinged.notify_one();
+                }
+                let step = if requests.suspects().next().is_some() { ASK_SUSPECTS_EVERY } else { ASK_EVERY };
+                // A late round still leaves its requests time for a response.
+                due = (due + step).max(Instant::now() + step / 2);
             }
-            () = shared.down_wake.notified() => {}
         }
-        let hosts: BTreeSet<HostId> = peers.values().cloned().collect();
+        shared.peers.publish(requests.silences());
+    }
+}
+
+/// Rejects and closes connections to the hosts that are down and unreachable.
+async fn reset(shared: &Shared, pinged: &Notify) -> Infallible {
+    let mut kernel = Kernel::default();
+    pinged.notified().await;
+    loop {
+        let hosts: BTreeSet<HostId> = addresses(shared).into_values().collect();
         let now = shared.clock.now();
         let (wanted, conditions) = {
             let mut resets = shared.resets();
@@ -84,6 +162,10 @@ async fn watch(shared: &Shared, mut echo: Echo) -> std::io::Error {
         };
         shared.say("reset", conditions);
         kernel.bring_to(shared, wanted).await;
+        tokio::select! {
+            () = pinged.notified() => {}
+            () = shared.down_wake.notified() => {}
+        }
     }
 }
 
@@ -98,7 +180,7 @@ fn addresses(shared: &Shared) -> BTreeMap<Ipv4Addr, HostId> {
 #[derive(Default)]
 struct Kernel {
     refused: Option<BTreeSet<Ipv4Addr>>,
-    told: Option<tokio::time::Instant>,
+    told: Option<Instant>,
 }
 
 impl Kernel {
@@ -109,24 +191,34 @@ impl Kernel {
         if same && fresh {
             return;
         }
+        let mut closed = shared.peers.closed.lock().await;
+        closed.clear();
         if let Err(error) = dead::refuse(&wanted).await {
             tracing::error!(%error, "cannot reject connections to unreachable hosts");
             self.refused = None;
             return;
         }
-        self.told = Some(tokio::time::Instant::now());
+        self.told = Some(Instant::now());
         let before = self.refused.replace(wanted.clone()).unwrap_or_default();
         let new: Vec<Ipv4Addr> = wanted.difference(&before).copied().collect();
         if !new.is_empty() {
             tracing::warn!(addresses = ?new, "addresses unreachable; rejecting new connections and closing open ones in every member");
-            let begin = tokio::time::Instant::now();
-            let targets = new.iter().copied().collect();
-            tokio::join!(destroy(shared, &new), balancer::connections::close_in_members(shared, &targets));
+            let begin = Instant::now();
+            close(shared, &new).await;
             tracing::info!(took_ms = begin.elapsed().as_millis(), "connections closed");
         }
         if before.difference(&wanted).next().is_some() {
             tracing::info!(addresses = ?wanted, "some addresses are no longer rejected; the listed ones still are");
         }
+        *closed = wanted;
+    }
+}
+
+/// Closes the members' connections to these addresses, both direct ones and those through a virtual address.
+async fn close(shared: &Shared, addresses: &[Ipv4Addr]) {
+    if !addresses.is_empty() {
+        let targets = addresses.iter().copied().collect();
+        tokio::join!(destroy(shared, addresses), balancer::connections::close_in_members(shared, &targets));
     }
 }
 

@@ -82,6 +82,12 @@ impl Tracker {
         self.told.iter().filter(move |_| counts)
     }
 
+    /// Whether the leader says that any other host is down.
+    #[must_use]
+    pub fn any_down(&self, now: Timestamp) -> bool {
+        self.down(now).next().is_some()
+    }
+
     /// Addresses to which connections are refused now.
     #[must_use]
     pub fn reset(&self, now: Timestamp) -> BTreeSet<Ipv4Addr> {

@@ -4,16 +4,22 @@
 use std::collections::BTreeMap;
 
 use muster_model::ids::{BootId, HostId};
+use muster_model::plan::FENCING;
 use muster_model::spec::Detection;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view;
 
 use crate::facts::brake;
 use crate::state::command::{Command, CommandKind};
-use crate::state::{Host, Liveness, Member, State};
+use crate::state::{Host, Liveness, Member, Silence, State};
 
 /// Silence after which a host is shown as *suspect*; nothing moves because of it.
 pub const SUSPECT_AFTER: Millis = Millis(1_500);
+
+/// Time without a response to ping after which a host that is down is [`Silence::Unreachable`].
+const UNREACHABLE_AFTER: Millis = Millis::seconds(1);
+/// Time that every agent has to reach a new leader, whatever the others report about its host.
+const RECONNECT: Millis = Millis::seconds(1);
 
 /// The same State, with every host that is down as if it had gone down at `at`, if that is later; absent = nothing is different.
 #[must_use]
@@ -107,24 +113,41 @@ struct Heard {
     connected: bool,
 }
 
+/// The result of the other hosts' pings to one host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Testimony {
+    /// Absent if one of them reaches it, or none can tell.
+    Known(Option<Silence>),
+    /// A recent report is missing, as after an election, and the others do not reach the host. The state stays as it is.
+    Incomplete,
+}
+
 /// What the leader has heard. Made new with each term.
 #[derive(Debug, Clone)]
 pub struct Tracker {
     hosts: BTreeMap<HostId, Heard>,
+    /// By reporting host: the time of its last report, and the hosts that did not respond to its pings.
+    echoes: BTreeMap<HostId, (Timestamp, BTreeMap<HostId, Millis>)>,
     began: Timestamp,
 }
 
 impl Tracker {
-    /// A new leader has heard nobody: everyone counts as heard just now, and has twice the time.
+    /// A new leader has heard nobody: everyone counts as heard just now, and has twice the time unless the other hosts
+    /// report it as silent.
     #[must_use]
     pub const fn new(now: Timestamp) -> Self {
-        Self { hosts: BTreeMap::new(), began: now }
+        Self { hosts: BTreeMap::new(), echoes: BTreeMap::new(), began: now }
     }
 
     /// A beat, or the beginning of a session.
     pub fn beat(&mut self, host: &HostId, boot: &BootId, now: Timestamp) {
         let heard = Heard { last: now, boot: Some(boot.clone()), connected: true };
         self.hosts.insert(host.clone(), heard);
+    }
+
+    /// Records for how long other hosts have not responded to the pings of `from`. It reaches those that are not listed.
+    pub fn echoes(&mut self, from: &HostId, silent: BTreeMap<HostId, Millis>, now: Timestamp) {
+        self.echoes.insert(from.clone(), (now, silent));
     }
 
     /// A session ended. Ignored if the host has begun another one with another boot since.
@@ -150,14 +173,58 @@ impl Tracker {
         if self.hosts.contains_key(host) { once } else { Millis(once.0 * 2) }
     }
 
-    /// Hosts whose state is no longer what the coordinators agreed on.
+    fn is_overdue(&self, host: &HostId, detection: Detection, now: Timestamp) -> bool {
+        self.silence(host, now) >= self.limit(host, detection)
+    }
+
+    /// What the other hosts that are up report about a host.
+    fn testimony(&self, state: &State, host: &HostId, detection: Detection, now: Timestamp) -> Testimony {
+        let is_witness = |(id, row): &(&HostId, &Host)| {
+            *id != host && row.is_up() && row.facts.supports(FENCING) && !self.is_overdue(id, detection, now)
+        };
+        let (mut shortest, mut complete) = (None::<Millis>, true);
+        for (witness, _) in state.hosts.iter().filter(is_witness) {
+            match self.echoes.get(witness).filter(|(at, _)| now.since(*at) < SUSPECT_AFTER) {
+                Some((_, silent)) => {
+                    let silence = silent.get(host).copied().unwrap_or_default();
+                    shortest = Some(shortest.map_or(silence, |other| other.min(silence)));
+                }
+                None => complete = false,
+            }
+        }
+        match shortest {
+            Some(silence) if silence < UNREACHABLE_AFTER => Testimony::Known(None),
+            _ if !complete => Testimony::Incomplete,
+            Some(silence) if silence >= detection.down_after() => Testimony::Known(Some(Silence::Lost)),
+            Some(_) => Testimony::Known(Some(Silence::Unreachable)),
+            None => Testimony::Known(None),
+        }
+    }
+
+    /// Whether a host that has not reached this leader was lost before or with the previous one.
+    fn is_lost_unheard(&self, state: &State, host: &HostId, detection: Detection, now: Timestamp) -> bool {
+        !self.hosts.contains_key(host)
+            && now.since(self.began) >= RECONNECT
+            && self.testimony(state, host, detection, now) == Testimony::Known(Some(Silence::Lost))
+    }
+
+    /// Hosts whose state is no longer what the coordinators agreed on. A host's silence follows its liveness.
     #[must_use]
     pub fn transitions(&self, state: &State, now: Timestamp) -> Vec<Command> {
-        let Some(spec) = state.spec() else { return Vec::new() };
-        let mut commands = Vec::new();
+        let Some(detection) = state.spec().map(|spec| spec.detection) else { return Vec::new() };
+        let (mut commands, mut silences) = (Vec::new(), Vec::new());
         for (id, host) in &state.hosts {
-            let silent = self.silence(id, now) >= self.limit(id, spec.detection);
+            let silent =
+                self.is_overdue(id, detection, now) || self.is_lost_unheard(state, id, detection, now);
             let boot = self.hosts.get(id).and_then(|heard| heard.boot.clone()).filter(|_| !silent);
+            let is_down = silent || (!host.is_up() && boot.is_none());
+            if is_down
+                && state.pins_images()
+                && let Testimony::Known(silence) = self.testimony(state, id, detection, now)
+                && silence != host.silence
+            {
+                silences.push(Command::internal(CommandKind::HostSilence { host: id.clone(), silence }));
+            }
             let liveness = match (silent, &boot) {
                 (true, _) if host.is_up() => Liveness::Down,
                 (false, Some(boot)) if !host.is_up() || host.boot.as_ref() != Some(boot) => Liveness::Up,
@@ -165,6 +232,7 @@ impl Tracker {
             };
             commands.push(Command::internal(CommandKind::HostLiveness { host: id.clone(), liveness, boot }));
         }
+        commands.extend(silences);
         commands
     }
 

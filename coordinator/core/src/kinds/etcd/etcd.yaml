@@ -8,9 +8,7 @@ advertise-client-urls: http://@ADDRESS@:2379
 initial-cluster: @CLUSTER@
 initial-cluster-token: @TOKEN@
 initial-cluster-state: @STATE@
-# Between rented servers: slower than the defaults (100/1000 ms), so that a busy neighbour causes no election.
-heartbeat-interval: 250
-election-timeout: 2500
+@TIMERS@
 auto-compaction-mode: periodic
 auto-compaction-retention: 1h
 quota-backend-bytes: @QUOTA@

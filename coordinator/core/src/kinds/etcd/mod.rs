@@ -21,6 +21,7 @@ use muster_model::view::{Health, HealthWord};
 use serde_json::json;
 
 use super::exporter::relay::Page;
+use crate::kind::defaults::Defaults;
 use crate::kind::settings::Fields;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
@@ -67,6 +68,7 @@ struct Settings {
     members: u32,
     network: Name,
     image: String,
+    defaults: Defaults,
 }
 
 impl Settings {
@@ -82,7 +84,8 @@ impl Settings {
         }
         let network = parts::network(&mut fields, "dbnet", platform);
         let image = parts::image(&mut fields, "image", IMAGE);
-        (Self { members, network, image }, fields.finish())
+        let defaults = Defaults::read(&mut fields);
+        (Self { members, network, image, defaults }, fields.finish())
     }
 }
 

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use muster_model::network::Audience;
 use muster_model::plan::{Ask, Limits, OnChange, Rendered, StopSpec, UserIds, VolumeSpec};
+use muster_model::spec::Detection;
 
 use super::{CLIENT_PORT, Settings};
+use crate::kind::defaults::Defaults;
 use crate::kind::{Peer, RenderContext, parts};
 
 /// The server's program, and what it reads.
@@ -20,6 +22,14 @@ pub const QUOTA: u64 = 512 * parts::MIB;
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 2379, gid: 2379 };
 
+/// Timers with which an election starts within the detection timeout of `vps`.
+const SLOW_TIMERS: &str = "\
+    # Between rented servers: slower than the defaults (100/1000 ms), so that a busy neighbour causes no election.\n\
+    heartbeat-interval: 250\n\
+    election-timeout: 2500";
+/// The same for `lan`, from generation 2 on.
+const FAST_TIMERS: &str = "heartbeat-interval: 100\nelection-timeout: 1000";
+
 pub const LIMITS: Limits =
     Limits { memory_bytes: 256 * parts::MIB, cpu_millis: 0, pids: 200, shm_bytes: 16 * parts::MIB };
 
@@ -30,12 +40,14 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
             ..parts::http("POST", CLIENT_PORT, path)
         })
     };
+    // The file also lists the peers, so a change of it restarts no member. This variable does.
+    let marker = has_fast_timers(context, settings).then(|| ("MUSTER_TIMERS".to_owned(), "lan".to_owned()));
     Rendered {
         image: settings.image.clone(),
         content: None,
         command: [SERVER, "--config-file", CONFIG].map(str::to_owned).to_vec(),
         first_command: None,
-        env: BTreeMap::new(),
+        env: marker.into_iter().collect(),
         user: USER,
         files: vec![parts::file(CONFIG, config(context, settings), 0o444, OnChange::None)],
         volumes: vec![VolumeSpec {
@@ -60,6 +72,10 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     }
 }
 
+fn has_fast_timers(context: &RenderContext<'_>, settings: &Settings) -> bool {
+    settings.defaults >= Defaults::V2 && context.platform.detection == Detection::Lan
+}
+
 fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
     let name = |peer: &Peer| parts::member_name(context.service, peer.slot, peer.member);
     let address = |peer: &Peer| parts::address(peer, &settings.network);
@@ -74,6 +90,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .replace("@CLUSTER@", &cluster.join(","))
         // Two platforms, or two services of one, never mix, whatever addresses they use.
         .replace("@TOKEN@", &format!("{}-{}", context.platform_id, context.service))
+        .replace("@TIMERS@", if has_fast_timers(context, settings) { FAST_TIMERS } else { SLOW_TIMERS })
         .replace("@QUOTA@", &QUOTA.to_string())
         // The successor of the only one finds nobody to join.
         .replace("@STATE@", if context.joins_existing && cluster.len() > 1 { "existing" } else { "new" })

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
+use muster_model::spec::Detection;
 use muster_model::time::Timestamp;
 use muster_model::view::HealthWord;
 use serde_json::json;
@@ -36,6 +37,19 @@ fn a_changed_peer_needs_no_new_container() {
     let after = scene.render(0);
     assert_ne!(before.files, after.files);
     assert_eq!(before.container_hash(), after.container_hash());
+}
+
+#[test]
+fn only_the_second_generation_on_a_lan_gets_fast_timers_and_restarts_for_them() {
+    let render = |defaults: u32, detection| {
+        let mut scene = child_of_postgres(&format!(r#"{{"kind":"postgres","defaults":{defaults}}}"#), "etcd");
+        scene.platform.detection = detection;
+        scene.render(0)
+    };
+    let (slow, fast) = (render(1, Detection::Vps), render(2, Detection::Lan));
+    assert_eq!([&render(1, Detection::Lan), &render(2, Detection::Vps)], [&slow, &slow]);
+    assert!(fast.files[0].content.contains("\nheartbeat-interval: 100\nelection-timeout: 1000\n"));
+    assert_ne!(fast.container_hash(), slow.container_hash());
 }
 
 #[test]

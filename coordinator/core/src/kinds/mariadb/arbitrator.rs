@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::settings::{self, Settings as Owner};
 use super::{guard, reason, render};
+use crate::kind::defaults::Defaults;
 use crate::kind::settings::Fields;
 use crate::kind::{
     Child, Kind, Layout, Lifecycle, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts,
@@ -35,6 +36,7 @@ struct Settings {
     image: String,
     /// The service whose third vote it is.
     owner: Name,
+    defaults: Defaults,
 }
 
 impl Settings {
@@ -48,7 +50,8 @@ impl Settings {
         let image = parts::image(&mut fields, "image", settings::IMAGE);
         let owner = fields.get("owner", "use the name of a service of kind `mariadb`");
         let owner = owner.unwrap_or_else(|| parts::known_name("mariadb"));
-        (Self { network, image, owner }, fields.finish())
+        let defaults = Defaults::read(&mut fields);
+        (Self { network, image, owner, defaults }, fields.finish())
     }
 }
 
@@ -63,6 +66,8 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child>
         return None;
     }
     let own = json!({ "network": settings.network, "image": settings.engine.image, "owner": name });
+    let mut own = own.as_object().cloned().unwrap_or_default();
+    settings.defaults.pass_to(&mut own);
     let spec = ServiceSpec {
         kind: parts::known_name("garbd"),
         place: spec.place.clone(),
@@ -72,7 +77,7 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child>
         replace_after: None,
         renamed_from: None,
         backup: None,
-        settings: own.as_object().cloned().unwrap_or_default().into(),
+        settings: own.into(),
         routes: Vec::new(),
     };
     Some(Child { role: parts::known_name(ROLE), spec, order: ChildOrder::AfterOwner })
@@ -109,12 +114,16 @@ impl Kind for Arbitrator {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         let settings = Settings::of(context.spec);
+        // A view change waits for the slowest voter, so new timers need a restart, which a change of the file does not cause.
+        let timers = (settings.defaults >= Defaults::V2).then(|| {
+            ("MUSTER_TIMERS".to_owned(), render::timeouts(context.platform.detection, settings.defaults))
+        });
         Rendered {
             image: settings.image.clone(),
             content: None,
             command: vec!["/usr/bin/garbd".to_owned(), "--cfg".to_owned(), CONFIG.to_owned()],
             first_command: None,
-            env: BTreeMap::new(),
+            env: timers.into_iter().collect(),
             user: UserIds { uid: 3306, gid: 3306 },
             // Read only at its start, as by members: one of them that is replaced restarts nothing.
             files: vec![parts::file(CONFIG, config(context, settings), 0o444, OnChange::None)],
@@ -181,6 +190,6 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         addresses.join(","),
         render::group(context.platform_id, owner),
         parts::member_name(context.service, context.me.slot, context.me.member),
-        render::timeouts(context.platform.detection),
+        render::timeouts(context.platform.detection, settings.defaults),
     )
 }

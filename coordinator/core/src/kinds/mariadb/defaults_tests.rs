@@ -1,13 +1,14 @@
 //! Tests of `defaults: 2`: rendering, rights, parameters and conditions.
 
 use muster_model::plan::Rendered;
+use muster_model::spec::Detection;
 use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
 use super::Mariadb;
 use super::tests::{UUID, cluster};
 use crate::kind::{Kind, ServiceFacts};
-use crate::kinds::golden::{compare, name, owner_of, problems, refused, running, spec};
+use crate::kinds::golden::{arbitrator_of, compare, name, owner_of, problems, refused, running, spec};
 
 fn with(fields: &str) -> String {
     format!(r#"{{"kind":"mariadb","defaults":2,"version":"11.8"{fields}}}"#)
@@ -28,6 +29,22 @@ fn member_json(fields: &str) -> Value {
 #[test]
 fn the_second_generation_matches_its_golden_files() {
     compare("mariadb/defaults-2", &owner_of(&with("")).render(0));
+}
+
+#[test]
+fn members_and_the_arbitrator_restart_with_the_timers_of_another_preset() {
+    let service = with(r#","members":2"#);
+    let scenes =
+        [(owner_of(&service), "/muster/mariadb.cnf"), (arbitrator_of(&service), "/muster/garbd.cnf")];
+    for (mut scene, path) in scenes {
+        let before = scene.render(0);
+        scene.platform.detection = Detection::Lan;
+        let after = scene.render(0);
+        assert!(file(&before, path).contains("suspect_timeout=PT5S;"), "{path}");
+        let timers = "suspect_timeout=PT2.5S;evs.inactive_timeout=PT10S;evs.keepalive_period=PT0.25S;";
+        assert!(file(&after, path).contains(timers), "{path}");
+        assert_ne!(before.container_hash(), after.container_hash(), "{path}");
+    }
 }
 
 #[test]

@@ -240,13 +240,21 @@ pub fn group(platform_id: &str, service: &Name) -> String {
     format!("{platform_id}-{service}")
 }
 
-/// After this long without a word, a member is put out of the view; writes stand still until then.
-pub const fn timeouts(detection: Detection) -> &'static str {
-    match detection {
-        Detection::Lan => "evs.suspect_timeout=PT3S;evs.inactive_timeout=PT10S",
-        Detection::Vps => "evs.suspect_timeout=PT5S;evs.inactive_timeout=PT15S",
-        Detection::Wan => "evs.suspect_timeout=PT10S;evs.inactive_timeout=PT30S",
-    }
+/// Galera's own periods add up to 1.5 s to a view change. It refuses to start with a keepalive period above a third of the
+/// suspect timeout, or a check period above half of it.
+const SHORT_PERIODS: &str =
+    ";evs.keepalive_period=PT0.25S;evs.inactive_check_period=PT0.2S;evs.join_retrans_period=PT0.2S";
+
+/// Galera's timers. A member is evicted after the suspect timeout, and writes stall until then.
+pub fn timeouts(detection: Detection, defaults: Defaults) -> String {
+    let (suspect, inactive) = match detection {
+        Detection::Lan if defaults >= Defaults::V2 => ("2.5", 10),
+        Detection::Lan => ("3", 10),
+        Detection::Vps => ("5", 15),
+        Detection::Wan => ("10", 30),
+    };
+    let periods = if defaults >= Defaults::V2 { SHORT_PERIODS } else { "" };
+    format!("evs.suspect_timeout=PT{suspect}S;evs.inactive_timeout=PT{inactive}S{periods}")
 }
 
 fn cluster(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String {
@@ -255,5 +263,5 @@ fn cluster(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String
         .replace("@NAME@", me)
         .replace("@ADDRESS@", &parts::address(context.me, &settings.network).to_string())
         .replace("@GCACHE@", &(settings.gcache / parts::MIB).to_string())
-        .replace("@TIMEOUTS@", timeouts(context.platform.detection))
+        .replace("@TIMEOUTS@", &timeouts(context.platform.detection, settings.defaults))
 }
