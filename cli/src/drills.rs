@@ -1,51 +1,20 @@
-//! The drills that are built into this binary, and whether an argument names one of them or a file.
+//! Resolves an argument to a built-in drill or a drill file.
 
 use std::path::Path;
 
 use anyhow::Result;
+pub use muster_spec::drills::{ALL, BuiltIn};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Paint;
 use crate::spec_file::SpecFile;
-
-/// A drill that needs no file.
-#[derive(Debug, serde::Serialize)]
-pub struct BuiltIn {
-    /// Its name on the command line.
-    pub name: &'static str,
-    /// What it does, in one line.
-    pub summary: &'static str,
-    /// Its definition, in the format of a drill file.
-    pub yaml: &'static str,
-}
-
-macro_rules! built_in {
-    ($name:literal, $summary:literal) => {
-        BuiltIn {
-            name: $name,
-            summary: $summary,
-            yaml: include_str!(concat!("../../deploy/examples/drills/", $name, ".yaml")),
-        }
-    };
-}
-
-/// All built-in drills.
-pub const ALL: &[BuiltIn] = &[
-    built_in!("kill-primary", "Kill the container of the primary"),
-    built_in!("kill-replica", "Kill the container of a replica"),
-    built_in!("kill-host", "Isolate the host of the primary and kill its members, for 40 s"),
-    built_in!("freeze", "Freeze the container of the primary for 15 s (not for PostgreSQL)"),
-    built_in!("full-outage", "Kill all members at once and keep them down for 10 s"),
-];
 
 /// The built-in drill of this name.
 ///
 /// # Errors
 /// There is none.
 pub fn named(name: &str) -> Result<&'static BuiltIn> {
-    ALL.iter()
-        .find(|drill| drill.name == name)
-        .ok_or_else(|| unknown(format!("no built-in drill `{name}`"), name))
+    muster_spec::drills::named(name).ok_or_else(|| unknown(format!("no built-in drill `{name}`"), name))
 }
 
 /// Reads the drill that `muster drill run` was given. An existing file wins over a built-in drill of the same name.

@@ -2,6 +2,7 @@
 
 mod config;
 mod engine;
+mod latency;
 mod ledger;
 mod reads;
 mod run;
@@ -19,7 +20,7 @@ use crate::config::Config;
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
 
-/// The drill client: writes rows, keys or objects to a service, logs acknowledged writes, and verifies them.
+/// The drill client: writes rows, keys or objects to a service or requests an app, logs acknowledged writes, and verifies them.
 #[derive(Parser)]
 #[command(version = VERSION)]
 struct Cli {

@@ -78,8 +78,9 @@ impl Writer<'_> {
         loop {
             for offset in 0..self.servers.len() {
                 let server = (first + offset) % self.servers.len();
-                if let Ok(session) = self.servers[server].connect().await {
-                    return (session, server);
+                match self.servers[server].connect().await {
+                    Ok(session) => return (session, server),
+                    Err(why) => self.status.failed(&why),
                 }
             }
             tokio::time::sleep(RETRY).await;
@@ -104,7 +105,8 @@ impl Writer<'_> {
             let at = self.status.now_ms();
             self.ledger.answered(item.seq, &outcome, at).context("cannot access the write log")?;
             self.status.count(outcome == Outcome::Acked, at);
-            if outcome != Outcome::Acked {
+            if let Outcome::Unknown(why) = outcome {
+                self.status.failed(&why);
                 return Ok(());
             }
         }

@@ -14,6 +14,7 @@ use crate::time::Clock;
 pub const GAP_MS: u64 = 500;
 /// Acknowledged for so long without a gap is steady.
 const STEADY_MS: u64 = 3_000;
+const ERROR_LEN_MAX: usize = 100;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Default)]
@@ -23,6 +24,7 @@ struct Numbers {
     first_ack_since_gap: Option<u64>,
     last_ack: Option<u64>,
     last_gap_ms: u64,
+    last_error: Option<String>,
 }
 
 /// The numbers of a running writer.
@@ -60,6 +62,11 @@ impl Status {
         numbers.last_ack = Some(at);
     }
 
+    /// Records why the latest write or connection attempt failed.
+    pub fn failed(&self, why: &str) {
+        self.numbers().last_error = Some(why.chars().take(ERROR_LEN_MAX).collect());
+    }
+
     fn json(&self, now: u64) -> String {
         let numbers = self.numbers().clone();
         let fresh = numbers.last_ack.is_some_and(|last| now.saturating_sub(last) <= GAP_MS);
@@ -69,6 +76,7 @@ impl Status {
             "unknown": numbers.unknown,
             "last_ack_ms": numbers.last_ack,
             "last_gap_ms": numbers.last_gap_ms,
+            "last_error": numbers.last_error,
             "steady": fresh && long,
         })
         .to_string()

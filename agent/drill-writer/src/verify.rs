@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::config::Config;
 use crate::engine::{self, Item};
+use crate::latency;
 use crate::ledger::{self, Entries};
 use crate::status::GAP_MS;
 
@@ -29,6 +30,9 @@ const BETWEEN: Duration = Duration::from_secs(3);
 pub async fn verify(config: &Config) -> anyhow::Result<Value> {
     // First the ledger, then the items: what is acknowledged here must be there.
     let entries = ledger::read(&config.ledger).context("cannot access the write log")?;
+    if config.engine == engine::HTTP {
+        return Ok(requests(&entries));
+    }
     let items: Vec<Item> = entries.iter().map(|(seq, entry)| entry.item(*seq)).collect();
     let mut present = read_back(config, &items).await?;
     let mut missing = not_kept(&entries, &present);
@@ -43,6 +47,14 @@ pub async fn verify(config: &Config) -> anyhow::Result<Value> {
     let mut report = compare(&entries, &present);
     report["denied_at_first"] = json!(denied);
     Ok(report)
+}
+
+/// Requests store nothing, so exactly the successful ones count as present.
+fn requests(entries: &Entries) -> Value {
+    let succeeded = entries.iter().filter(|(_, entry)| entry.acked_at().is_some());
+    let mut report = compare(entries, &succeeded.map(|(seq, entry)| (*seq, entry.value.clone())).collect());
+    report["protocol"] = json!(engine::HTTP);
+    report
 }
 
 /// Acknowledged items that are not there as they were written.
@@ -79,7 +91,7 @@ fn compare(entries: &Entries, present: &BTreeMap<u64, String>) -> Value {
     gaps.sort_by_key(|(from, to)| std::cmp::Reverse(to - from));
     let longest = gaps.first().map_or(0, |(from, to)| to - from);
     gaps.retain(|(from, to)| to - from > GAP_MS);
-    let gap_count = gaps.len();
+    let (gap_count, outage) = (gaps.len(), gaps.first().copied());
     gaps.truncate(LIST_MAX);
     gaps.sort_unstable();
     let mut per_endpoint: BTreeMap<&str, u64> = BTreeMap::new();
@@ -98,6 +110,7 @@ fn compare(entries: &Entries, present: &BTreeMap<u64, String>) -> Value {
         "rto_ms": longest,
         "first_ack_ms": acks.first(),
         "last_ack_ms": acks.last(),
+        "latency": latency::series(entries, outage),
         "per_endpoint": per_endpoint.into_iter().take(LIST_MAX).collect::<BTreeMap<_, _>>(),
     })
 }
@@ -168,6 +181,13 @@ mod tests {
         present.insert(8, "other".to_owned());
         let lost = compare(&ledger(), &present);
         assert_eq!((&lost["lost"], &lost["acked_lost"]), (&json!(2), &json!([7, 8])));
+    }
+
+    #[test]
+    fn failed_requests_are_a_gap_and_no_loss() {
+        let report = requests(&ledger());
+        let keys = ["rto_ms", "unknown", "lost", "unacknowledged_present"];
+        assert_eq!(keys.map(|key| report[key].as_u64().unwrap()), [2_000, 2, 0, 0]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use muster_model::plan::{Task, TaskKind};
+use muster_model::plan::{Partition, Task, TaskKind};
 use muster_model::time::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,8 @@ pub enum FaultKind {
     },
     /// Nothing of this host answers: members are killed and cut off, the agent is silent.
     Dark,
+    /// The host is partitioned. The rules expire in the kernel, so the agent only removes their table.
+    Partition(Partition),
 }
 
 impl ActiveFault {

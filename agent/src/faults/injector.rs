@@ -1,17 +1,18 @@
-//! Injects a drill's timed faults: a frozen container, or an unreachable host.
+//! Injects a drill's timed faults: a frozen container, an unreachable host, or a stopped daemon.
 //! The agent reverts them on time without a coordinator, and persists them across its own restart.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_model::ids::MemberId;
-use muster_model::plan::HostPlan;
+use muster_model::ids::{MemberId, TaskId};
+use muster_model::plan::{HOST_FAULT_DELAY, HostFault, HostPlan};
 use muster_model::time::Millis;
 use muster_runtime::tasks::TaskGroup;
 
 use crate::faults::active::{ActiveFault, FaultKind, LASTS_MAX};
 use crate::faults::freezer;
+use crate::faults::units::{self, Daemon};
 use crate::network::dark;
 use crate::probes::action::NotDone;
 use crate::state::shared::{Shared, pause};
@@ -39,6 +40,30 @@ pub async fn freeze(shared: &Shared, member: MemberId, lasts: Millis) -> Result<
 /// It could not be done as a whole; then it is undone.
 pub async fn darken(shared: &Shared, lasts: Millis) -> Result<String, NotDone> {
     begin(shared, lasts, FaultKind::Dark).await
+}
+
+/// Arms a fault that starts after [`HOST_FAULT_DELAY`] and ends without this agent.
+///
+/// # Errors
+/// It could not be armed; then it does not start.
+pub async fn host_fault(
+    shared: &Shared,
+    task: TaskId,
+    fault: &HostFault,
+    lasts: Millis,
+) -> Result<String, NotDone> {
+    let lasts = lasts.min(LASTS_MAX);
+    let daemon = match fault {
+        HostFault::Partition(partition) => {
+            let total = Millis(HOST_FAULT_DELAY.0 + lasts.0);
+            return begin(shared, total, FaultKind::Partition(partition.clone())).await;
+        }
+        HostFault::StopDocker => Daemon::Docker,
+        HostFault::StopAgent => Daemon::Agent,
+        HostFault::KillCoordinator => Daemon::Coordinator,
+    };
+    tracing::warn!(?daemon, %lasts, "injecting drill fault");
+    units::stop_for(daemon, task, lasts).await.map(|()| "done".to_owned())
 }
 
 // Safety of this order: what is on disk is undone by the next agent too, so it is there before anything is done.
@@ -73,6 +98,10 @@ async fn begin(shared: &Shared, lasts: Millis, what: FaultKind) -> Result<String
 async fn apply(shared: &Shared, fault: &ActiveFault) -> Result<(), String> {
     match &fault.what {
         FaultKind::Frozen { switch } => freezer::freeze(switch),
+        FaultKind::Partition(partition) => {
+            let ends = fault.until.since(shared.clock.now());
+            dark::partition(partition, ends).await.map_err(|error| error.to_string())
+        }
         FaultKind::Dark => {
             let plan = shared.state().host.plan().cloned().ok_or("this host has no plan")?;
             shared.state().host.hold_all(fault.until);
@@ -135,7 +164,9 @@ async fn look(shared: &Shared) {
     for fault in over {
         let undone = match &fault.what {
             FaultKind::Frozen { switch } => freezer::thaw(switch),
-            FaultKind::Dark => dark::lift().await.map_err(|error| error.to_string()),
+            FaultKind::Dark | FaultKind::Partition(_) => {
+                dark::lift().await.map_err(|error| error.to_string())
+            }
         };
         if let Err(error) = undone {
             tracing::error!(?fault, error, "cannot revert the drill fault; will retry");

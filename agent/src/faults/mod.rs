@@ -3,3 +3,4 @@
 pub mod active;
 pub mod freezer;
 pub mod injector;
+mod units;

@@ -1,7 +1,10 @@
-//! Cuts this host's members off, for a drill that loses the host. A table of its own, whose entries expire by themselves:
-//! the kernel undoes it even if this agent never comes back.
+//! Isolates this host's members, or partitions the host, for a drill. The entries of its table expire, so the kernel
+//! reverts the fault even if the agent never returns.
+
+use std::net::SocketAddr;
 
 use muster_model::network::HostNetwork;
+use muster_model::plan::{HOST_FAULT_DELAY, Partition};
 use muster_model::time::Millis;
 
 use super::command::{CommandError, run};
@@ -13,6 +16,14 @@ use super::names;
 /// nft failed; nothing is cut off.
 pub async fn cut(plan: &HostNetwork, lasts: Millis) -> Result<(), CommandError> {
     run("nft", &["-f", "-"], &script(plan, lasts)).await.map(drop)
+}
+
+/// Drops mesh and control plane traffic from [`HOST_FAULT_DELAY`] on, until `ends` from now.
+///
+/// # Errors
+/// nft failed; nothing is dropped.
+pub async fn partition(partition: &Partition, ends: Millis) -> Result<(), CommandError> {
+    run("nft", &["-f", "-"], &partition_script(partition, ends)).await.map(drop)
 }
 
 /// Everything passes again.
@@ -53,6 +64,49 @@ fn script(plan: &HostNetwork, lasts: Millis) -> String {
     )
 }
 
+/// Only Muster's own device and ports are matched, so SSH works on any port and through any host.
+fn partition_script(partition: &Partition, ends: Millis) -> String {
+    let mesh = names::DEVICE;
+    let timer = |name: &str, span: Millis| {
+        // A timeout of zero would mean none.
+        let ms = span.0.max(1);
+        format!(
+            "\tset {name} {{ type nf_proto; flags timeout; elements = {{ ipv4 timeout {ms}ms, ipv6 timeout {ms}ms }}; }}\n"
+        )
+    };
+    let chain = |hook: &str, rules: &[String]| {
+        let rules: String = rules.iter().map(|rule| format!("\t\t{rule}\n")).collect();
+        format!(
+            "\tchain {hook} {{
+		type filter hook {hook} priority -30; policy accept;
+		meta nfproto != @armed accept
+		meta nfproto @delayed accept
+{rules}\t}}\n"
+        )
+    };
+    // `way` is the remote end's side of a packet: its source, or its destination.
+    let control = |interface: &str, way: char, other_way: char| {
+        let remote = partition.coordinators.iter().map(move |address: &SocketAddr| {
+            let family = if address.is_ipv4() { "ip" } else { "ip6" };
+            format!("{family} {way}addr {} tcp {way}port {} drop", address.ip(), address.port())
+        });
+        let local = partition.local_ports.iter().map(move |port| format!("tcp {other_way}port {port} drop"));
+        let exempt = [format!("{interface} \"lo\" accept"), format!("tcp {other_way}port 22 accept")];
+        exempt.into_iter().chain(remote).chain(local).collect::<Vec<String>>()
+    };
+    let incoming = format!("iifname \"{mesh}\" drop");
+    let mut forward = vec![incoming.clone()];
+    let mut chains = chain("input", &[vec![incoming], control("iifname", 's', 'd')].concat());
+    if !partition.one_way {
+        forward.push(format!("oifname \"{mesh}\" drop"));
+        // A dropped echo request would be an error on the agent's socket. Dropping the reply has the same effect.
+        let outgoing = format!("oifname \"{mesh}\" meta l4proto != icmp drop");
+        chains.push_str(&chain("output", &[vec![outgoing], control("oifname", 'd', 's')].concat()));
+    }
+    let (armed, delayed) = (timer("armed", ends), timer("delayed", HOST_FAULT_DELAY));
+    format!("{CLEAR}table inet muster_drill {{\n{armed}{delayed}{chains}{}}}\n", chain("forward", &forward))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,5 +115,48 @@ mod tests {
     fn every_entry_ends_by_itself() {
         let text = script(&HostNetwork::default(), Millis(29_500));
         assert!(text.contains("elements = { \"muster0\" timeout 30s };"), "{text}");
+    }
+
+    fn partitioned(one_way: bool) -> String {
+        let coordinators = ["192.0.2.1:7400", "[2001:db8::1]:7401"].map(|one| one.parse().unwrap()).to_vec();
+        partition_script(&Partition { one_way, coordinators, local_ports: vec![7402] }, Millis(32_000))
+    }
+
+    #[test]
+    fn every_chain_of_a_partition_is_behind_both_timers() {
+        let text = partitioned(false);
+        assert!(
+            text.contains("set armed { type nf_proto; flags timeout; elements = { ipv4 timeout 32000ms, "),
+            "{text}"
+        );
+        let gate = "policy accept;\n\t\tmeta nfproto != @armed accept\n\t\tmeta nfproto @delayed accept\n";
+        assert_eq!((text.matches("\tchain ").count(), text.matches(gate).count()), (3, 3), "{text}");
+    }
+
+    #[test]
+    fn a_partition_drops_only_the_mesh_and_the_control_plane() {
+        let drops = |one_way| -> Vec<String> {
+            partitioned(one_way)
+                .lines()
+                .filter_map(|line| Some(line.trim().strip_suffix(" drop")?.to_owned()))
+                .collect()
+        };
+        let incoming = [
+            "iifname \"muster0\"",
+            "ip saddr 192.0.2.1 tcp sport 7400",
+            "ip6 saddr 2001:db8::1 tcp sport 7401",
+            "tcp dport 7402",
+        ];
+        let outgoing = [
+            "oifname \"muster0\" meta l4proto != icmp",
+            "ip daddr 192.0.2.1 tcp dport 7400",
+            "ip6 daddr 2001:db8::1 tcp dport 7401",
+            "tcp sport 7402",
+        ];
+        assert_eq!(drops(true), [&incoming[..], &incoming[..1]].concat());
+        assert_eq!(
+            drops(false),
+            [&incoming[..], &outgoing[..], &incoming[..1], &["oifname \"muster0\""][..]].concat()
+        );
     }
 }

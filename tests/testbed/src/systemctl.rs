@@ -34,6 +34,9 @@ struct Arguments {
     no_block: bool,
     #[arg(long)]
     no_pager: bool,
+    /// For `kill`, whose default of SIGTERM is not emulated.
+    #[arg(long, value_parser = ["SIGKILL"], required_if_eq("action", "kill"))]
+    signal: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -43,6 +46,7 @@ enum Action {
     Disable,
     Start,
     Stop,
+    Kill,
     Restart,
     TryRestart,
     ResetFailed,
@@ -118,6 +122,7 @@ fn change(arguments: &Arguments, units: &[String]) -> Result<()> {
                 (true, false) => Verb::Stop,
             }
         }
+        Action::Kill => return units.iter().try_for_each(|name| request(Verb::Kill, name).map(drop)),
         Action::Start => Verb::Start,
         Action::Stop => Verb::Stop,
         _ => Verb::Restart,

@@ -1,9 +1,11 @@
 //! What a writer needs of an engine: connect, write one value, say which are there. One file per engine, one line in [`servers`].
 
+mod gateway;
 mod mariadb;
 mod postgres;
 mod redis;
 mod s3;
+mod wire;
 
 use std::collections::BTreeMap;
 
@@ -11,6 +13,9 @@ use anyhow::bail;
 use async_trait::async_trait;
 
 use crate::config::Config;
+
+/// The engine that requests an app through its gateway, and stores nothing.
+pub const HTTP: &str = "http";
 
 /// One value to be written: a row, a key or an object, as the engine has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +69,7 @@ pub trait Session {
 /// The engine is unknown, or a connection string is wrong.
 pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
     match config.engine.as_str() {
+        HTTP => gateway::servers(config),
         "mariadb" => mariadb::servers(config),
         "postgres" => postgres::servers(config),
         "redis" => redis::servers(config),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use async_trait::async_trait;
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{
@@ -17,20 +17,14 @@ use bytes::Bytes;
 use futures::future::join_all;
 use http::Request;
 use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use super::wire::{self, Wire};
 use super::{Engine, Item, Outcome, Session};
 use crate::config::Config;
 use crate::secured;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const WRITE_TIMEOUT: Duration = Duration::from_millis(2_000);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const REGION: &str = "us-east-1";
@@ -60,11 +54,7 @@ pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
         let (user, key) = login.split_once(':').context("invalid connection string: no secret key")?;
         let (hosts, bucket) = rest.split_once('/').context("invalid connection string: no bucket")?;
         let bucket = bucket.trim_end_matches('?');
-        for host in hosts.split(',') {
-            let good = host
-                .rsplit_once(':')
-                .is_some_and(|(name, port)| !name.is_empty() && port.parse::<u16>().is_ok());
-            ensure!(good, "invalid connection string: expected HOST:PORT");
+        for host in wire::addresses(hosts)? {
             servers.push(Box::new(Server {
                 address: host.to_owned(),
                 user: user.to_owned(),
@@ -90,34 +80,10 @@ struct Server {
 
 impl Server {
     async fn open(&self) -> Result<Connection, String> {
-        let connect = async {
-            let stream = TcpStream::connect(&self.address).await.map_err(|error| error.to_string())?;
-            stream.set_nodelay(true).map_err(|error| error.to_string())?;
-            match &self.tls {
-                None => spoken(stream).await,
-                Some(tls) => {
-                    let host = self.address.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
-                    let name = ServerName::try_from(host).map_err(|error| error.to_string())?;
-                    spoken(tls.connect(name, stream).await.map_err(|error| error.to_string())?).await
-                }
-            }
-        };
-        let (sender, wire) = timeout(CONNECT_TIMEOUT, connect)
-            .await
-            .map_err(|_| format!("connection timed out after {CONNECT_TIMEOUT:?}"))??;
-        Ok(Connection { server: self.clone(), sender, wire })
+        let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
+        let wire = Wire::open(&self.address, self.tls.as_ref().map(|tls| (tls, host))).await?;
+        Ok(Connection { server: self.clone(), wire })
     }
-}
-
-/// HTTP on an open connection, over TLS or not; the task ends with it.
-async fn spoken<S>(stream: S) -> Result<(SendRequest<Full<Bytes>>, JoinHandle<()>), String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (sender, wire) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-    #[expect(clippy::disallowed_methods, reason = "lives as long as the connection that it moves")]
-    let wire = tokio::spawn(async move { drop(wire.await) });
-    Ok((sender, wire))
 }
 
 #[async_trait(?Send)]
@@ -134,22 +100,14 @@ impl Engine for Server {
 /// An open connection.
 struct Connection {
     server: Server,
-    sender: SendRequest<Full<Bytes>>,
-    wire: JoinHandle<()>,
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.wire.abort();
-    }
+    wire: Wire,
 }
 
 impl Connection {
     async fn call(&mut self, method: &str, key: &str, body: Vec<u8>) -> Result<(u16, Vec<u8>), String> {
         let path = format!("/{}/{key}", self.server.bucket);
         let request = self.signed(method, &path, body)?;
-        self.sender.ready().await.map_err(|error| error.to_string())?;
-        let response = self.sender.send_request(request).await.map_err(|error| error.to_string())?;
+        let response = self.wire.send(request).await?;
         let status = response.status().as_u16();
         let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
         Ok((status, body.to_bytes().to_vec()))

@@ -1,16 +1,21 @@
-//! Whether a drill is safe to run now, and which member it targets.
+//! Whether a drill is safe to run now, what it targets, and which services it measures.
 
-use muster_model::ids::{HostId, Name};
-use muster_model::spec::{FailureDomain, Span};
+pub mod coordinators;
+pub mod hosts;
+mod reason;
+pub mod writer;
+
+use muster_model::ids::{HostId, MemberId};
+use muster_model::reason::{Reason, join};
+use muster_model::spec::Span;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::HealthWord;
 
-use crate::facts::{kind_of, layout_of, service_facts};
-use crate::facts::{reason, survivability};
-use crate::kind::{Kind, MemberFacts, REPLACE_DATA_AFTER, ServiceFacts};
+use crate::facts::{kind_of, reason as general, service_facts};
+use crate::kind::parts::{all_serve, title};
+use crate::kind::{Kind, MemberFacts, ServiceFacts};
 use crate::model::drill::{DrillSpec, Fault, Hand, Target};
 use crate::state::{OperationKind, State};
-use muster_model::reason::{Reason, join};
 
 /// Health is not believed before this: reports of the time before the fault may still be on their way.
 const OBSERVE_LEAST: Millis = Millis::seconds(5);
@@ -22,94 +27,136 @@ impl DrillSpec {
     pub fn counts_after(&self, state: &State) -> Millis {
         let detection = state.spec().map(|spec| spec.detection).unwrap_or_default();
         let lasts = if self.by == Hand::Outside { 0 } else { self.hold.0.0 };
-        let unnoticed = if self.fault == Fault::KillHost { 2 * detection.down_after().0 } else { 0 };
+        let unnoticed = if self.fault.kills_host() { 2 * detection.down_after().0 } else { 0 };
         Millis(OBSERVE_LEAST.0 + lasts + unnoticed)
     }
+}
+
+/// Where a fault is injected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Aim {
+    /// The member; absent if the target is a coordinator.
+    pub member: Option<MemberId>,
+    /// Its host.
+    pub host: HostId,
+    /// Its name in messages.
+    pub title: String,
+}
+
+/// Why a drill can never run with the present spec. It does not depend on the members' state.
+#[must_use]
+pub fn unsupported(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Reason> {
+    if let Some(problem) = spec.problem() {
+        return Some(general::drill_file_invalid(&problem));
+    }
+    let least = spec.counts_after(state);
+    if spec.observe.0 <= least {
+        return Some(general::drill_observe_too_short(Span(least)));
+    }
+    let Some(service) = state.services.get(&spec.service) else {
+        return Some(general::drill_service_not_found(&spec.service));
+    };
+    let facts = service_facts(state, &spec.service, now).zip(kind_of(service));
+    let Some((facts, kind)) = facts else { return Some(general::drill_kind_unknown()) };
+    if kind.drillable().is_none() && kind.routable().is_none() {
+        return Some(general::drill_kind_unsupported(kind.name()));
+    }
+    if (spec.fault.needs_format_3() || kind.drillable().is_none()) && !state.pins_images() {
+        return Some(reason::coordinators_too_old());
+    }
+    let Some(drillable) = kind.drillable() else { return writer::main_request(state, spec).err() };
+    if spec.fault == Fault::KillGatewayHost {
+        return Some(reason::needs_app("`fault: kill-gateway-host`", &spec.service));
+    }
+    if spec.path.is_some() {
+        return Some(reason::needs_app("`path`", &spec.service));
+    }
+    let frozen = || drillable.may_freeze(&facts).err().filter(|_| spec.fault == Fault::Freeze);
+    drillable.writes_as(facts.spec).err().or_else(frozen)
 }
 
 /// Why a drill would be unsafe now, or cannot be done; absent = it may begin. Asked before it is started, when it
 /// begins, and again immediately before the fault.
 #[must_use]
 pub fn refusal(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Reason> {
-    if let Some(problem) = spec.problem() {
-        return Some(reason::drill_file_invalid(&problem));
-    }
-    let least = spec.counts_after(state);
-    if spec.observe.0 <= least {
-        let least = Span(least);
-        return Some(reason::drill_observe_too_short(least));
+    if let Some(why) = unsupported(state, spec, now) {
+        return Some(why);
     }
     if let Some((_, host)) = state.hosts.iter().find(|(_, host)| !host.is_up()) {
-        return Some(reason::drill_host_down(&host.name));
+        return Some(general::drill_host_down(&host.name));
     }
     if let Some((_, host)) = state.hosts.iter().find(|(_, host)| !host.engine.0) {
-        return Some(reason::drill_docker_not_responding(&host.name));
+        return Some(general::drill_docker_not_responding(&host.name));
     }
     if let Some((id, operation)) = state.holder(&spec.service) {
         let own = matches!(&operation.kind, OperationKind::Drill(drill) if **drill == *spec);
         if !own && !operation.is_housekeeping() {
-            return Some(reason::drill_service_busy(id, operation.kind.title()));
+            return Some(general::drill_service_busy(id, operation.kind.title()));
         }
     }
-    let Some(service) = state.services.get(&spec.service) else {
-        return Some(reason::drill_service_not_found(&spec.service));
-    };
-    let facts = service_facts(state, &spec.service, now).zip(kind_of(service));
-    let Some((facts, kind)) = facts else { return Some(reason::drill_kind_unknown()) };
-    let Some(drillable) = kind.drillable() else {
-        return Some(reason::drill_kind_unsupported(kind.name()));
-    };
-    if let Err(why) = drillable.writes_as(facts.spec) {
+    let facts = service_facts(state, &spec.service, now)?;
+    if let Err(why) = all_serve(&facts) {
         return Some(why);
     }
-    if let Err(why) = crate::kind::parts::all_serve(&facts) {
-        return Some(why);
-    }
-    let health = kind.health(&facts);
+    let health = kind_of(state.services.get(&spec.service)?)?.health(&facts);
     if health.word != HealthWord::Healthy {
-        return Some(reason::drill_service_unhealthy(health.word, &join(&health.reasons)));
+        return Some(general::drill_service_unhealthy(health.word, &join(&health.reasons)));
     }
-    let Some(target) = target_of(&facts, kind, spec.target) else {
-        return Some(reason::drill_target_not_found());
-    };
+    if let Some(why) = hosts::fenced(state, &spec.service).or_else(|| hosts::concurrent(state, spec)) {
+        return Some(why);
+    }
+    // The leader records the group once the drill has started, and the drill then asks again.
+    if spec.fault == Fault::KillCoordinator && state.raft_group.is_empty() {
+        return None;
+    }
+    match aim(state, spec, now) {
+        Ok(aim) if spec.fault.is_host_fault() => hosts::refusal(state, &aim.host, spec, now),
+        Ok(_) => None,
+        Err(why) => Some(why),
+    }
+}
+
+/// Where the fault would be injected now.
+///
+/// # Errors
+/// There is no such target.
+pub fn aim(state: &State, spec: &DrillSpec, now: Timestamp) -> Result<Aim, Reason> {
     match spec.fault {
-        Fault::Freeze => drillable.may_freeze(&facts).err(),
-        Fault::KillHost => neighbours(state, &target.host, spec, now),
-        Fault::KillContainer | Fault::FullOutage => None,
+        Fault::KillCoordinator => coordinators::leader(state),
+        Fault::KillGatewayHost => hosts::gateway(state, spec, now),
+        _ => {
+            let kind = state.services.get(&spec.service).and_then(kind_of);
+            let found = service_facts(state, &spec.service, now).zip(kind);
+            let aim =
+                found.and_then(|(facts, kind)| Some(Aim::at(&facts, target_of(&facts, kind, spec.target)?)));
+            aim.ok_or_else(general::drill_target_not_found)
+        }
     }
 }
 
-/// Why the other services with members on a host would not bear its loss.
-fn neighbours(state: &State, host: &HostId, drill: &DrillSpec, now: Timestamp) -> Option<Reason> {
-    let root = state.root(&drill.service);
-    let mut others: Vec<&Name> = state.members_on(host).map(|(_, member)| &member.slot.service).collect();
-    others
-        .retain(|name| state.root(name) != root && state.services.get(*name).is_none_or(|row| !row.stopped));
-    others.sort_unstable();
-    others.dedup();
-    others.into_iter().find_map(|name| {
-        if let Some((id, operation)) = state.holder(name) {
-            return Some(reason::drill_neighbour_busy(id, operation.kind.title(), name));
-        }
-        let health = kind_of(state.services.get(name)?)?.health(&service_facts(state, name, now)?);
-        if health.word != HealthWord::Healthy {
-            return Some(reason::drill_neighbour_unhealthy(name, health.word));
-        }
-        let survives = survivability::of_service(state, name, now, FailureDomain::Host)?;
-        match survives.stops_writes.get(host) {
-            Some(why) => Some(reason::drill_neighbour_would_stop(name, why)),
-            None => given_up(state, name, drill.counts_after(state)),
-        }
-    })
+impl Aim {
+    fn at(facts: &ServiceFacts<'_>, member: &MemberFacts) -> Self {
+        Self { member: Some(member.member), host: member.host.clone(), title: title(facts, member) }
+    }
 }
 
-/// Why a service would not wait for the data on a host that is away for so long: a new copy elsewhere is not undone.
-fn given_up(state: &State, name: &Name, away: Millis) -> Option<Reason> {
-    let row = state.services.get(name)?;
-    let layout = layout_of(name, row)?;
-    let after = row.spec.replace_after.unwrap_or(Span(REPLACE_DATA_AFTER));
-    (layout.has_data && !layout.exclusive && after.0 <= away)
-        .then(|| reason::drill_neighbour_would_replace(name, after, Span(away), state.root(name)))
+/// Which acknowledged writes a drill can lose, as a clause; absent = none. It depends only on the spec: a host fault counts
+/// every service, because any of them may share the target's host when the drill runs.
+#[must_use]
+pub fn may_lose_writes(state: &State, spec: &DrillSpec) -> Option<String> {
+    let spares_primaries = match spec.fault {
+        Fault::StopAgent | Fault::KillCoordinator => true,
+        Fault::KillContainer | Fault::Freeze => spec.target != Target::Leader,
+        _ => false,
+    };
+    let hit =
+        state.services.iter().filter(|(name, _)| spec.fault.hits_neighbours() || **name == spec.service);
+    let at_risk = hit.filter(|(_, row)| {
+        kind_of(row).and_then(Kind::drillable).is_some_and(|kind| kind.may_lose_writes(&row.spec))
+    });
+    let names: Vec<String> = at_risk.map(|(name, _)| format!("`{name}`")).collect();
+    (!spares_primaries && !names.is_empty())
+        .then(|| format!("{} can lose acknowledged writes when a primary fails", names.join(", ")))
 }
 
 /// The member that a drill would be done to now.

@@ -18,6 +18,8 @@ pub enum WriterEngine {
     Redis,
     /// Objects of S3.
     S3,
+    /// Requests to an app through its gateway.
+    Http,
 }
 
 /// Describes how a drill's writer uses the service, and which faults are safe.
@@ -31,6 +33,11 @@ pub trait Drillable: Sync {
     /// No user has the privileges that the writer needs.
     fn writes_as(&self, _spec: &ServiceSpec) -> Result<Option<String>, Reason> {
         Ok(None)
+    }
+
+    /// Whether a failover or a killed primary can lose acknowledged writes with these settings.
+    fn may_lose_writes(&self, _spec: &ServiceSpec) -> bool {
+        false
     }
 
     /// Whether a drill may freeze a member now.

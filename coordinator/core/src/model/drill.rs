@@ -1,5 +1,7 @@
 //! The drill file, and the progress of a running drill.
 
+use std::collections::BTreeMap;
+
 use muster_model::ids::{HostId, MemberId, Name};
 use muster_model::reason::Reason;
 use muster_model::spec::Span;
@@ -9,13 +11,19 @@ use serde::{Deserialize, Serialize};
 
 /// The format of drill file that this version reads.
 pub const DRILL_FORMAT: u32 = 1;
+/// Fewer writes per second would miss a gap of half a second.
+pub const WRITES_PER_SECOND_MIN: u32 = 20;
 /// Most writes per second that a drill may ask for.
 const WRITES_PER_SECOND_MAX: u32 = 1_000;
 /// How long a fault may last that ends by itself.
 const HOLD_LEAST: Millis = Millis::seconds(1);
+/// A daemon that is away for less may not be noticed.
+const HOST_HOLD_LEAST: Millis = Millis::seconds(5);
 const HOLD_MAX: Millis = Millis::seconds(600);
 /// Longest time that a drill may take for any of its spans.
 const SPAN_MAX: Millis = Millis::seconds(3_600);
+const PATH_LEN_MAX: usize = 512;
+const PATH_PUNCTUATION: &str = "-._~/?=&%+,:";
 
 /// A drill file.
 #[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
@@ -42,6 +50,9 @@ pub struct DrillSpec {
     /// Writes per second of the drill's writer.
     #[serde(default = "default_writes")]
     pub writes_per_second: u32,
+    /// For an app: the path and query to request through the gateway. Absent = its HTTP probe, or else its route's path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
     /// Steady writing before the fault.
     #[serde(default = "default_warmup")]
     pub warmup: Span,
@@ -91,6 +102,18 @@ pub enum Fault {
     Freeze,
     /// The target's whole host is lost.
     KillHost,
+    /// The target's host cannot exchange packets with other hosts and coordinators. Its members keep running.
+    Partition,
+    /// The same, but only for the packets that it receives.
+    PartitionOneWay,
+    /// The Docker daemon of the target's host is stopped.
+    StopDocker,
+    /// The agent of the target's host is stopped.
+    StopAgent,
+    /// The leading coordinator is killed. `target` is ignored.
+    KillCoordinator,
+    /// A host of the gateway that serves the app is lost. `target` is ignored.
+    KillGatewayHost,
 }
 
 /// Who does a fault.
@@ -122,39 +145,95 @@ pub struct Thresholds {
     pub lost: u64,
 }
 
+impl Fault {
+    /// It is done to a host or its daemons, rather than to containers of one service.
+    #[must_use]
+    pub const fn is_host_fault(self) -> bool {
+        !matches!(self, Self::KillContainer | Self::FullOutage | Self::Freeze)
+    }
+
+    /// It affects the members of every service on its host.
+    #[must_use]
+    pub const fn hits_neighbours(self) -> bool {
+        self.is_host_fault() && !matches!(self, Self::KillCoordinator)
+    }
+
+    /// Its host is lost, as in a power cut.
+    #[must_use]
+    pub const fn kills_host(self) -> bool {
+        matches!(self, Self::KillHost | Self::KillGatewayHost)
+    }
+
+    /// It can take a coordinator out of the quorum.
+    #[must_use]
+    pub const fn hits_coordinators(self) -> bool {
+        matches!(self, Self::Partition | Self::PartitionOneWay | Self::KillCoordinator)
+    }
+
+    /// Muster 0.1 does not know it.
+    #[must_use]
+    pub const fn needs_format_3(self) -> bool {
+        self.is_host_fault() && !matches!(self, Self::KillHost)
+    }
+}
+
+/// Whether a drill may request this path. The characters exclude placeholders and anything that needs escaping.
+#[must_use]
+pub fn is_request_path(path: &str) -> bool {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || PATH_PUNCTUATION.as_bytes().contains(&byte);
+    path.starts_with('/') && path.len() <= PATH_LEN_MAX && path.bytes().all(allowed)
+}
+
 impl DrillSpec {
-    /// An agent kills everything on a host with it, of other services too.
+    /// An agent injects a fault into its host, which can affect other services too.
     #[must_use]
     pub fn takes_a_host(&self) -> bool {
-        self.fault == Fault::KillHost && self.by == Hand::Agent
+        self.fault.is_host_fault() && self.by == Hand::Agent
     }
 
     /// What is wrong with it; absent = nothing.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
+        self.invalid_field().map(|(_, problem)| problem)
+    }
+
+    /// The first invalid field, and a message that names it.
+    #[must_use]
+    pub fn invalid_field(&self) -> Option<(&'static str, String)> {
         if self.drill != DRILL_FORMAT {
-            return Some(format!(
-                "`drill: {}` is not supported; this version reads format {DRILL_FORMAT}",
-                self.drill
+            let format = self.drill;
+            let problem =
+                format!("`drill: {format}` is not supported; this version reads format {DRILL_FORMAT}");
+            return Some(("drill", problem));
+        }
+        if !(WRITES_PER_SECOND_MIN..=WRITES_PER_SECOND_MAX).contains(&self.writes_per_second) {
+            let problem =
+                format!("`writes_per_second` must be {WRITES_PER_SECOND_MIN} to {WRITES_PER_SECOND_MAX}");
+            return Some(("writes_per_second", problem));
+        }
+        if self.by == Hand::Outside && !self.fault.kills_host() {
+            return Some((
+                "by",
+                "`by: outside` requires `fault: kill-host` or `kill-gateway-host`".to_owned(),
             ));
         }
-        if !(20..=WRITES_PER_SECOND_MAX).contains(&self.writes_per_second) {
-            return Some(format!("`writes_per_second` must be 20 to {WRITES_PER_SECOND_MAX}"));
+        if self.path.as_deref().is_some_and(|path| !is_request_path(path)) {
+            let problem = format!(
+                "`path` must start with `/` and have at most {PATH_LEN_MAX} letters, digits and `{PATH_PUNCTUATION}`"
+            );
+            return Some(("path", problem));
         }
-        if self.by == Hand::Outside && self.fault != Fault::KillHost {
-            return Some("`by: outside` requires `fault: kill-host`".to_owned());
-        }
-        let lasts = match self.fault {
-            Fault::Freeze => true,
-            Fault::KillHost => self.takes_a_host(),
-            Fault::KillContainer | Fault::FullOutage => false,
-        };
-        if lasts && !(HOLD_LEAST..=HOLD_MAX).contains(&self.hold.0) {
-            return Some(format!("`hold` must be {} to {} for this fault", Span(HOLD_LEAST), Span(HOLD_MAX)));
+        let least = if self.fault.needs_format_3() { HOST_HOLD_LEAST } else { HOLD_LEAST };
+        let lasts = self.fault == Fault::Freeze || self.takes_a_host();
+        if lasts && !(least..=HOLD_MAX).contains(&self.hold.0) {
+            return Some((
+                "hold",
+                format!("`hold` must be {} to {} for this fault", Span(least), Span(HOLD_MAX)),
+            ));
         }
         let spans = [("hold", self.hold), ("warmup", self.warmup), ("observe", self.observe)];
         let long = spans.into_iter().find(|(_, span)| span.0 > SPAN_MAX);
-        long.map(|(name, _)| format!("`{name}` may be at most {}", Span(SPAN_MAX)))
+        long.map(|(name, _)| (name, format!("`{name}` may be at most {}", Span(SPAN_MAX))))
     }
 }
 
@@ -200,11 +279,53 @@ pub struct DrillProgress {
     pub failure: Option<Reason>,
     /// `fault-done` was said.
     pub fault_said: Option<Timestamp>,
+    /// The other services that a host fault affects, and that are measured. Only in state format 3.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub others: BTreeMap<Name, OtherService>,
+    /// Affected services that are not measured, and why. Only in state format 3.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unmeasured: BTreeMap<Name, Reason>,
+    /// What identified the daemon before it was stopped. Cleared when the fault is seen to have an effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub daemon_before: Option<String>,
+}
+
+/// The measurement of another affected service.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct OtherService {
+    /// The internal service that is its writer.
+    pub writer: Name,
+    /// The writer's result; absent if it did not verify its writes.
+    pub summary: Option<serde_json::Value>,
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_built_in_drill_is_valid() {
+        for built_in in muster_spec::drills::ALL {
+            let (drill, _) = muster_spec::parse_document::<DrillSpec>(built_in.yaml).unwrap();
+            assert_eq!((drill.name.as_str(), drill.problem()), (built_in.name, None));
+        }
+    }
+
+    #[test]
+    fn a_host_fault_needs_a_hold_and_a_path_is_plain_text() {
+        let invalid = |fields: &str| {
+            let json = format!(r#"{{"drill":1,"name":"a","service":"b",{fields}}}"#);
+            serde_json::from_str::<DrillSpec>(&json).unwrap().invalid_field().map(|(field, _)| field)
+        };
+        assert_eq!(invalid(r#""fault":"kill-host","hold":"1s""#), None);
+        assert_eq!(invalid(r#""fault":"stop-docker","hold":"4s""#), Some("hold"));
+        assert_eq!(invalid(r#""fault":"partition","hold":"11m""#), Some("hold"));
+        assert_eq!(invalid(r#""fault":"partition","hold":"5s","by":"outside""#), Some("by"));
+        assert_eq!(invalid(r#""fault":"kill-gateway-host","by":"outside","path":"/a?b=c""#), None);
+        for path in ["a", "/a b", "/${secret:b/admin}", "/a\\r\\n"] {
+            assert_eq!(invalid(&format!(r#""fault":"kill-container","path":"{path}""#)), Some("path"));
+        }
+    }
 
     #[test]
     fn a_drill_file_is_strict_and_its_numbers_have_limits() {

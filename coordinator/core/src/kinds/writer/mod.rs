@@ -18,8 +18,8 @@ use serde_json::json;
 use super::kind;
 use crate::kind::settings::Fields;
 use crate::kind::{
-    Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts,
-    tls,
+    Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep,
+    WriterEngine, parts, tls,
 };
 use crate::model::observed::Observed;
 use muster_model::reason::Reason;
@@ -28,6 +28,8 @@ use muster_model::reason::Reason;
 pub const IMAGE: &str = "muster/writer:0.1.0";
 const PROGRAM: &str = "/usr/local/bin/muster-writer";
 const CONFIG: &str = "/muster/writer.json";
+/// The writer of Muster 0.1 exits when it is configured for HTTP.
+const OUTDATED: &str = "the writer exits; if Muster 0.1 built its image, run `muster image build writer`";
 const STATUS_PORT: u16 = 9_099;
 /// Fewer would not see a gap of half a second.
 const WRITES_MIN: u64 = 20;
@@ -43,6 +45,8 @@ pub struct Writer;
 /// Its settings.
 struct Settings {
     target: Option<Name>,
+    /// For an app: `https://HOST@GATEWAY,.../PATH`.
+    url: Option<String>,
     network: Name,
     image: String,
     writes_per_second: u64,
@@ -52,11 +56,12 @@ impl Settings {
     fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let target = fields.required("target", "write the name of the service that is written to");
+        let url = fields.get("url", "write the URL that is requested");
         let network = parts::network(&mut fields, "dbnet", platform);
         let image = parts::image(&mut fields, "image", IMAGE);
         let writes_per_second =
             fields.number("writes_per_second", WRITES_MIN, 1_000).unwrap_or(WRITES_DEFAULT);
-        (Self { target, network, image, writes_per_second }, fields.finish())
+        (Self { target, url, network, image, writes_per_second }, fields.finish())
     }
 
     fn of(spec: &ServiceSpec) -> &Self {
@@ -83,9 +88,13 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .into_iter()
         .find(|endpoint| endpoint.role == "write")
         .map(|end| end.url.replace(tls::CA, tls::CA_FILE));
+    let (engine, endpoint) = match &settings.url {
+        Some(url) => (Some(WriterEngine::Http), Some(url.clone())),
+        None => (known.and_then(|(_, _, kind)| Some(kind.drillable()?.writer())), write),
+    };
     let config = json!({
-        "engine": known.and_then(|(_, _, kind)| Some(kind.drillable()?.writer())),
-        "endpoints": write.into_iter().collect::<Vec<String>>(),
+        "engine": engine,
+        "endpoints": endpoint.into_iter().collect::<Vec<String>>(),
         "run": format!("{}-{}", context.service, context.me.member),
         "ledger": "/data/ledger",
         "listen": format!("0.0.0.0:{STATUS_PORT}"),
@@ -131,7 +140,8 @@ impl Kind for Writer {
     }
 
     fn uses(&self, spec: &ServiceSpec) -> Vec<Name> {
-        Settings::of(spec).target.clone().into_iter().collect()
+        let settings = Settings::of(spec);
+        settings.target.iter().filter(|_| settings.url.is_none()).cloned().collect()
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
@@ -170,17 +180,26 @@ impl Kind for Writer {
     }
 
     /// Ready = it has been acknowledged steadily for a while; a gap makes it not ready for a while.
-    fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
+    fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = parts::observed(status);
+        let is_http = Settings::of(spec).url.is_some();
         if !seen.running {
+            if is_http && status.restarts > 0 {
+                OUTDATED.clone_into(&mut seen.detail);
+            }
             return seen;
         }
-        let steady = parts::answer_json(status, "status").is_some_and(|body| body["steady"] == true);
+        let body = parts::answer_json(status, "status").unwrap_or_default();
+        let steady = body["steady"] == true;
         seen.ready = steady;
         seen.caught_up = steady;
         seen.writes = Some(steady);
         if !steady {
-            seen.detail = "writes are not succeeding consistently".to_owned();
+            // A database's errors are not shown: they can quote data.
+            seen.detail = match body["last_error"].as_str().filter(|_| is_http) {
+                Some(error) => format!("requests are not succeeding consistently ({error})"),
+                None => "writes are not succeeding consistently".to_owned(),
+            };
         }
         seen
     }

@@ -63,3 +63,17 @@ fn only_steady_writes_make_it_ready() {
     };
     assert!(seen(true) && !seen(false));
 }
+
+#[test]
+fn an_http_writer_gets_its_url_and_shows_why_requests_fail() {
+    let url = "https://shop.test@10.0.0.1:8443/health";
+    let writer = spec(&json!({ "kind": "writer", "target": "orders", "url": url }).to_string());
+    let scene = Scene { spec: writer.clone(), ..drill(r#"{"kind":"app","image":"web:1"}"#) };
+    let config: Value = serde_json::from_str(&scene.render(0).files[0].content).unwrap();
+    assert_eq!((&config["engine"], &config["endpoints"]), (&json!("http"), &json!([url])));
+
+    let status =
+        running("x", 1, 1, &[("status", true, json!({ "steady": false, "last_error": "HTTP 404" }))]);
+    assert!(Writer.interpret(&writer, &status).detail.contains("HTTP 404"));
+    assert!(!Writer.interpret(&spec(WRITER), &status).detail.contains("HTTP 404"));
+}

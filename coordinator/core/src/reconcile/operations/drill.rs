@@ -1,28 +1,35 @@
-//! Runs a drill: writer, warm-up, fault, observation, verification; the writer is removed whatever happens.
+//! Runs a drill: writers, warm-up, fault, observation, verification; the writers are removed whatever happens.
 
 use std::sync::Arc;
 
-use muster_model::ids::{HostId, Name};
+use muster_model::ids::{HostId, MemberId, Name};
 use muster_model::observed::TaskOutcome;
-use muster_model::plan::TaskKind;
-use muster_model::reason::Reason;
+use muster_model::plan::{HOST_FAULT_DELAY, TaskKind};
+use muster_model::reason::{Reason, join};
 use muster_model::spec::ServiceSpec;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::HealthWord;
-use serde_json::json;
 
 use super::reason::drill as reason;
 use super::reason::step::cancelled;
 use super::step::Turn;
-use crate::facts::drill::{fits, refusal, target_of};
-use crate::facts::service_facts;
-use crate::kind::parts::title;
+use crate::facts::drill::writer::{self, Load};
+use crate::facts::drill::{Aim, aim, fits, hosts, refusal};
+use crate::facts::{kind_of, service_facts};
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
-use crate::model::drill::{DrillProgress, DrillSpec, DrillStep, Fault, Hand};
+use crate::model::drill::{
+    DrillProgress, DrillSpec, DrillStep, Fault, Hand, OtherService, WRITES_PER_SECOND_MIN,
+};
 use crate::reconcile::operations::drill_report::report;
 use crate::state::command::{Act, Advance, TaskDraft};
-use crate::state::{Host, Outcome, Step};
+use crate::state::{Host, Outcome, Service, Step, TaskRow};
 
+/// Most services that a host drill measures besides its own.
+const OTHERS_MAX: usize = 8;
+/// Time after the warm-up for the other services' writers to become steady.
+const OTHERS_SPAN: Millis = Millis::seconds(30);
+/// Time for the leader to record the coordinators.
+const GROUP_SPAN: Millis = Millis::seconds(30);
 /// Time for the writer to be placed and to write steadily.
 const WRITER_SPAN: Millis = Millis::seconds(180);
 /// Time for an agent to do the fault.
@@ -52,7 +59,7 @@ pub fn drill(
     }
     let drill = Drill { turn, spec, facts, kind, progress };
     match step {
-        DrillStep::Writer if drill.progress.writer.is_none() => Some(drill.place_writer()),
+        DrillStep::Writer if drill.progress.writer.is_none() => drill.place_writers(),
         DrillStep::Writer => drill.await_writer(),
         DrillStep::WarmUp => drill.warm_up(),
         DrillStep::Fault => drill.await_fault(),
@@ -63,17 +70,32 @@ pub fn drill(
     }
 }
 
-/// Gives the writer back, and remembers why if the drill failed.
+/// The writers of this drill that still exist.
+fn writers<'a>(turn: &Turn<'a>) -> impl Iterator<Item = (&'a Name, &'a Service)> + use<'a> {
+    let id = turn.id;
+    turn.state.services.iter().filter(move |(_, row)| row.internal == Some(id))
+}
+
+fn remove(next: Advance, writer: &Name) -> Advance {
+    next.with_acts(writer, vec![Act::MarkRemoved { destroy: true }])
+}
+
+/// Removes the writers, and remembers why if the drill failed.
 fn clean_up(turn: &Turn<'_>, progress: DrillProgress, failure: Option<Reason>) -> Advance {
     let status = failure.clone().unwrap_or_else(reason::removing_writer);
     let progress = DrillProgress { failure: progress.failure.clone().or(failure), ..progress };
-    let writer = progress.writer.clone();
     let next = turn.to(Step::Drill(DrillStep::CleanUp), Some(CLEAN_UP_SPAN), status);
     let next = Advance { drill: Some(Box::new(progress)), ..next };
-    match writer.filter(|name| turn.state.services.contains_key(name)) {
-        Some(name) => next.with_acts(&name, vec![Act::MarkRemoved { destroy: true }]),
-        None => next,
-    }
+    writers(turn).filter(|(_, row)| row.removing.is_none()).map(|(name, _)| name).fold(next, remove)
+}
+
+/// A writer's result, or why there is none; absent while it verifies.
+fn summary(row: &TaskRow) -> Option<Result<serde_json::Value, Reason>> {
+    Some(match &row.answer.as_ref()?.1 {
+        TaskOutcome::Done { answer } => serde_json::from_str(answer).map_err(|_| reason::result_unreadable()),
+        TaskOutcome::Refused { why } | TaskOutcome::Failed { why } => Err(reason::verification_failed(why)),
+        TaskOutcome::Interrupted => Err(reason::verification_interrupted()),
+    })
 }
 
 struct Drill<'a> {
@@ -94,10 +116,21 @@ impl Drill<'_> {
         clean_up(self.turn, self.progress.clone(), Some(why))
     }
 
+    fn is_late(&self) -> bool {
+        self.turn.operation.deadline.is_some_and(|deadline| self.turn.now >= deadline)
+    }
+
+    fn step_took(&self) -> Millis {
+        self.turn.now.since(self.turn.operation.step_since)
+    }
+
+    fn tasks(&self) -> impl Iterator<Item = &TaskRow> {
+        self.turn.state.tasks.values().filter(|row| row.operation == Some(self.turn.id))
+    }
+
     /// Waits in this step; a passed deadline ends the drill instead of asking an operator: it is always undone.
     fn wait(&self, why: &Reason) -> Option<Advance> {
-        let late = self.turn.operation.deadline.is_some_and(|deadline| self.turn.now >= deadline);
-        if late {
+        if self.is_late() {
             return Some(self.fail(reason::timed_out(why)));
         }
         self.show(why)
@@ -109,140 +142,221 @@ impl Drill<'_> {
         changed.then(|| Advance { status: status.clone(), ..self.turn.same() })
     }
 
-    fn place_writer(&self) -> Advance {
-        if let Some(why) = refusal(self.turn.state, self.spec, self.turn.now) {
-            return self.turn.end(Outcome::Failed, reason::refused(&why));
+    fn place_writers(&self) -> Option<Advance> {
+        let Turn { state, now, .. } = *self.turn;
+        let refuse = |why: &Reason| Some(self.turn.end(Outcome::Failed, reason::refused(why)));
+        if let Some(why) = refusal(state, self.spec, now) {
+            return refuse(&why);
         }
-        let Some(target) = target_of(self.facts, self.kind, self.spec.target) else {
-            return self.turn.end(Outcome::Failed, reason::refused(&reason::target_missing()));
+        if self.lacks_group() {
+            let why = reason::awaiting_coordinators();
+            return if self.step_took() < GROUP_SPAN {
+                self.show(&why)
+            } else {
+                refuse(&reason::timed_out(&why))
+            };
+        }
+        aim(state, self.spec, now)
+            .and_then(|aim| self.create_writers(&aim))
+            .map_or_else(|why| refuse(&why), Some)
+    }
+
+    /// The coordinators' quorum cannot be checked yet.
+    fn lacks_group(&self) -> bool {
+        self.spec.fault.hits_coordinators() && self.turn.state.raft_group.is_empty()
+    }
+
+    fn create_writers(&self, aim: &Aim) -> Result<Advance, Reason> {
+        let (state, places) = (self.turn.state, self.writer_hosts(&aim.host));
+        if places.is_empty() {
+            return Err(reason::no_writer_host());
+        }
+        let named = |suffix: &str| {
+            Name::new(format!("drill-{}{suffix}", self.turn.id)).map_err(|_| reason::writer_name_invalid())
         };
-        let Ok(writer) = Name::new(format!("drill-{}", self.turn.id)) else {
-            return self.turn.end(Outcome::Failed, reason::writer_name_invalid());
-        };
-        let Some(service) = self.writer_spec(target) else {
-            return self.turn.end(Outcome::Failed, reason::refused(&reason::no_writer_host()));
-        };
-        let create = Act::Create { spec: Arc::new(service), parent: None, internal: Some(self.turn.id) };
-        let progress = DrillProgress {
-            writer: Some(writer.clone()),
-            target: Some(target.member),
-            target_host: Some(target.host.clone()),
+        let mut created = vec![(named("")?, writer::spec(state, Load::of(self.spec), &aim.host, &places)?)];
+        let mut progress = DrillProgress {
+            writer: Some(named("")?),
+            target: aim.member,
+            target_host: Some(aim.host.clone()),
             ..DrillProgress::default()
         };
-        let status = reason::placing_writer(&title(self.facts, target));
-        self.to(DrillStep::Writer, WRITER_SPAN, status, progress).with_acts(&writer, vec![create])
-    }
-
-    /// The writer goes to any host but the target's; when all members are hit and no host, to any.
-    fn writer_spec(&self, target: &MemberFacts) -> Option<ServiceSpec> {
-        let anywhere = self.spec.fault == Fault::FullOutage;
-        let fits = |id: &HostId, host: &Host| host.is_up() && (anywhere || *id != target.host);
-        let hosts = self.turn.state.hosts.iter().filter(|(id, host)| fits(id, host));
-        let names: Vec<Name> = hosts.map(|(_, host)| host.name.clone()).collect();
-        let network = self.turn.state.members.get(&target.member)?.addresses.first()?.network.clone();
-        if names.is_empty() {
-            return None;
+        let measures_others = self.spec.fault.hits_neighbours() && state.pins_images();
+        let affected = if measures_others { hosts::affected(state, &aim.host) } else { Vec::new() };
+        for service in affected.into_iter().filter(|service| *service != self.facts.name) {
+            let load = Load { service, path: None, rate: WRITES_PER_SECOND_MIN };
+            let spec = match progress.others.len() < OTHERS_MAX {
+                true => writer::spec(state, load, &aim.host, &places),
+                false => Err(reason::too_many_services(OTHERS_MAX)),
+            };
+            match spec {
+                Ok(spec) => {
+                    let writer = named(&format!("-{}", created.len()))?;
+                    progress
+                        .others
+                        .insert(service.clone(), OtherService { writer: writer.clone(), summary: None });
+                    created.push((writer, spec));
+                }
+                Err(why) => drop(progress.unmeasured.insert(service.clone(), why)),
+            }
         }
-        let spec = json!({
-            "kind": "writer",
-            "place": { "hosts": names },
-            "target": self.facts.name,
-            "network": network,
-            "writes_per_second": self.spec.writes_per_second,
-        });
-        serde_json::from_value(spec).ok()
+        let next = self.to(DrillStep::Writer, WRITER_SPAN, reason::placing_writer(&aim.title), progress);
+        let create = |next: Advance, (name, spec): (Name, ServiceSpec)| {
+            let act = Act::Create { spec: Arc::new(spec), parent: None, internal: Some(self.turn.id) };
+            next.with_acts(&name, vec![act])
+        };
+        Ok(created.into_iter().fold(next, create))
     }
 
-    /// The writer's member, if it was seen running.
-    fn writer(&self) -> Option<(MemberFacts, bool)> {
-        let name = self.progress.writer.as_ref()?;
-        let facts = service_facts(self.turn.state, name, self.turn.now)?;
-        let member = facts.members.into_iter().next()?;
-        let steady = member.seen.as_ref().is_some_and(|seen| seen.running && seen.ready);
-        Some((member, steady))
+    /// Any host but the target's, unless the fault hits every member. For a coordinator it is just that host: a task is
+    /// addressed to a member, and the host may have no other.
+    fn writer_hosts(&self, target: &HostId) -> Vec<Name> {
+        let fits = |id: &HostId, host: &Host| match self.spec.fault {
+            _ if !host.is_up() => false,
+            Fault::FullOutage => true,
+            Fault::KillCoordinator => id == target,
+            _ => id != target,
+        };
+        let hosts = self.turn.state.hosts.iter().filter(|(id, host)| fits(id, host));
+        hosts.map(|(_, host)| host.name.clone()).collect()
+    }
+
+    /// The member of a writer, once it is placed.
+    fn member_of(&self, writer: &Name) -> Option<MemberFacts> {
+        service_facts(self.turn.state, writer, self.turn.now)?.members.into_iter().next()
+    }
+
+    fn main_writer(&self) -> Option<MemberFacts> {
+        self.member_of(self.progress.writer.as_ref()?)
+    }
+
+    /// Why a writer does not write steadily.
+    fn unsteady(&self, writer: &Name) -> Option<Reason> {
+        let Some(member) = self.member_of(writer) else { return Some(reason::awaiting_placement()) };
+        match member.seen {
+            Some(seen) if seen.running && seen.ready => None,
+            Some(seen) if !seen.detail.is_empty() => {
+                Some(reason::writer_not_ready(&member.host_name, &seen.detail))
+            }
+            _ => Some(reason::awaiting_writer(&member.host_name)),
+        }
+    }
+
+    fn is_steady(&self) -> bool {
+        self.progress.writer.as_ref().is_some_and(|writer| self.unsteady(writer).is_none())
     }
 
     fn await_writer(&self) -> Option<Advance> {
-        match self.writer() {
-            Some((_, true)) => {
-                let span = Millis(self.spec.warmup.0.0 + WRITER_SPAN.0);
-                Some(self.to(DrillStep::WarmUp, span, reason::warming_up(), self.progress.clone()))
-            }
-            Some((member, false)) => {
-                let detail = member.seen.map(|seen| seen.detail).unwrap_or_default();
-                self.wait(&match detail.is_empty() {
-                    true => reason::awaiting_writer(&member.host_name),
-                    false => reason::writer_not_ready(&member.host_name, &detail),
-                })
-            }
-            None => self.wait(&reason::awaiting_placement()),
+        if let Some(why) = self.unsteady(self.progress.writer.as_ref()?) {
+            return self.wait(&why);
         }
+        let span = Millis(self.spec.warmup.0.0 + WRITER_SPAN.0);
+        Some(self.to(DrillStep::WarmUp, span, reason::warming_up(), self.progress.clone()))
     }
 
-    /// Immediately before the fault everything is looked at again.
+    /// Immediately before the fault everything is checked again.
     fn warm_up(&self) -> Option<Advance> {
-        if self.turn.now.since(self.turn.operation.step_since) < self.spec.warmup.0 {
+        if self.step_took() < self.spec.warmup.0 {
             return None;
         }
-        if !self.writer().is_some_and(|(_, steady)| steady) {
+        if !self.is_steady() {
             return self.wait(&reason::awaiting_steady_writes());
         }
-        if let Some(why) = refusal(self.turn.state, self.spec, self.turn.now) {
-            return Some(self.fail(reason::refused(&why)));
+        if self.lacks_group() {
+            return self.wait(&reason::awaiting_coordinators());
         }
-        let target = self.facts.members.iter().find(|member| Some(member.member) == self.progress.target);
-        let Some(target) = target.filter(|t| fits(self.facts, self.kind, t, self.spec.target)) else {
-            return Some(self.fail(reason::refused(&reason::target_moved())));
+        let mut others = self.progress.others.iter();
+        if let Some((service, why)) =
+            others.find_map(|(name, other)| Some((name, self.unsteady(&other.writer)?)))
+        {
+            return self.await_other(service, why);
+        }
+        let injected = match refusal(self.turn.state, self.spec, self.turn.now) {
+            Some(why) => Err(why),
+            None => self.inject(),
         };
-        Some(self.begin_fault(target))
+        Some(injected.unwrap_or_else(|why| self.fail(reason::refused(&why))))
     }
 
-    fn begin_fault(&self, target: &MemberFacts) -> Advance {
-        let releases = target.seen.as_ref().map(|seen| seen.releases);
-        let progress = DrillProgress { releases, ..self.progress.clone() };
-        let kill = |member: &MemberFacts| TaskDraft {
-            member: member.member,
-            guard: None,
-            what: TaskKind::Kill { hold_ms: self.spec.hold.0.0 },
-            timeout_ms: FAULT_SPAN.0,
-        };
-        match self.spec.fault {
-            Fault::KillContainer => {
-                let status = reason::killing_container(self.facts.name, target.slot);
-                self.to(DrillStep::Fault, FAULT_SPAN, status, progress).with_task(kill(target))
-            }
-            Fault::FullOutage => {
-                let status = reason::killing_service(self.facts.name);
-                let others = self.facts.members.iter().filter(|member| member.member != target.member);
-                let next = self.to(DrillStep::Fault, FAULT_SPAN, status, progress).with_task(kill(target));
-                Advance { more_tasks: others.map(kill).collect(), ..next }
-            }
-            Fault::Freeze => {
-                let status = reason::freezing(self.facts.name, target.slot);
-                let what = TaskKind::Freeze { for_ms: self.spec.hold.0.0 };
-                let task = TaskDraft { what, ..kill(target) };
-                self.to(DrillStep::Fault, FAULT_SPAN, status, progress).with_task(task)
-            }
-            Fault::KillHost if self.spec.by == Hand::Agent => {
-                let status = reason::killing_host(&target.host_name);
-                let what = TaskKind::KillHost { for_ms: self.spec.hold.0.0 };
-                let task = TaskDraft { what, ..kill(target) };
-                self.to(DrillStep::Fault, FAULT_SPAN, status, progress).with_task(task)
-            }
-            Fault::KillHost => {
-                let status = reason::awaiting_fault(&target.host_name, self.turn.id);
-                self.to(DrillStep::AwaitFault, OUTSIDE_SPAN, status, progress)
-            }
+    /// Another service's writer that does not become steady is removed: the drill is not about that service.
+    fn await_other(&self, service: &Name, why: Reason) -> Option<Advance> {
+        if self.step_took().0 < self.spec.warmup.0.0 + OTHERS_SPAN.0 {
+            return self.show(&reason::about_other(service, &why));
         }
+        let mut progress = self.progress.clone();
+        let other = progress.others.remove(service)?;
+        let note = Some(reason::not_measured(service, &why));
+        progress.unmeasured.insert(service.clone(), why);
+        let next = Advance { drill: Some(Box::new(progress)), note, ..self.turn.same() };
+        Some(if self.turn.state.services.contains_key(&other.writer) {
+            remove(next, &other.writer)
+        } else {
+            next
+        })
+    }
+
+    /// The member whose agent injects the fault, if the target is still the one that the writers were placed for.
+    fn injector(&self) -> Option<MemberFacts> {
+        if matches!(self.spec.fault, Fault::KillCoordinator | Fault::KillGatewayHost) {
+            let aim = aim(self.turn.state, self.spec, self.turn.now).ok()?;
+            let same = Some(&aim.host) == self.progress.target_host.as_ref();
+            let Some(member) = aim.member else { return self.main_writer().filter(|_| same) };
+            let gateway = &self.turn.state.members.get(&member)?.slot.service;
+            let members = service_facts(self.turn.state, gateway, self.turn.now)?.members;
+            return members.into_iter().find(|one| same && one.member == member);
+        }
+        let target = self.facts.members.iter().find(|member| Some(member.member) == self.progress.target);
+        target.filter(|target| fits(self.facts, self.kind, target, self.spec.target)).cloned()
+    }
+
+    fn inject(&self) -> Result<Advance, Reason> {
+        let (state, fault, for_ms) = (self.turn.state, self.spec.fault, self.spec.hold.0.0);
+        let target = self.injector().ok_or_else(reason::target_moved)?;
+        let progress = DrillProgress {
+            releases: target.seen.as_ref().map(|seen| seen.releases),
+            daemon_before: hosts::daemon_run(state, &target.host, fault),
+            ..self.progress.clone()
+        };
+        let (service, host) = (self.facts.name, &target.host_name);
+        if self.spec.by == Hand::Outside {
+            let status = reason::awaiting_fault(host, self.turn.id);
+            return Ok(self.to(DrillStep::AwaitFault, OUTSIDE_SPAN, status, progress));
+        }
+        let status = match fault {
+            Fault::KillContainer => reason::killing_container(service, target.slot),
+            Fault::FullOutage => reason::killing_service(service),
+            Fault::Freeze => reason::freezing(service, target.slot),
+            Fault::KillHost | Fault::KillGatewayHost => reason::killing_host(host),
+            Fault::Partition => reason::partitioning(host),
+            Fault::PartitionOneWay => reason::partitioning_one_way(host),
+            Fault::StopDocker => reason::stopping_docker(host),
+            Fault::StopAgent => reason::stopping_agent(host),
+            Fault::KillCoordinator => reason::killing_coordinator(host),
+        };
+        let (what, span) = match hosts::agent_fault(state, &target.host, fault)? {
+            // If the fault overtakes the task's result, that arrives after the fault.
+            Some(fault) => (TaskKind::HostFault { fault, for_ms }, Millis(FAULT_SPAN.0 + for_ms)),
+            None if fault.kills_host() => (TaskKind::KillHost { for_ms }, FAULT_SPAN),
+            None if fault == Fault::Freeze => (TaskKind::Freeze { for_ms }, FAULT_SPAN),
+            None => (TaskKind::Kill { hold_ms: for_ms }, FAULT_SPAN),
+        };
+        let task = |member| TaskDraft { member, guard: None, what: what.clone(), timeout_ms: FAULT_SPAN.0 };
+        let members = self.facts.members.iter().map(|member| member.member);
+        let others = members.filter(|member| fault == Fault::FullOutage && *member != target.member);
+        let next = self.to(DrillStep::Fault, span, status, progress).with_task(task(target.member));
+        Ok(Advance { more_tasks: others.map(task).collect(), ..next })
     }
 
     /// The fault is done when the last of its tasks is.
     fn await_fault(&self) -> Option<Advance> {
-        let rows = self.turn.state.tasks.values().filter(|row| row.operation == Some(self.turn.id));
         let mut done_at = Some(self.turn.operation.step_since);
-        for row in rows {
+        for row in self.tasks() {
             match &row.answer {
-                Some((at, TaskOutcome::Done { .. })) => done_at = done_at.map(|last| last.max(*at)),
+                Some((at, TaskOutcome::Done { .. })) => {
+                    let delayed = matches!(row.task.what, TaskKind::HostFault { .. });
+                    let delay = if delayed { HOST_FAULT_DELAY } else { Millis(0) };
+                    done_at = done_at.map(|last| last.max(*at).after(delay));
+                }
                 Some((_, TaskOutcome::Refused { why } | TaskOutcome::Failed { why })) => {
                     return Some(self.fail(reason::fault_failed(why)));
                 }
@@ -270,59 +384,90 @@ impl Drill<'_> {
         self.to(DrillStep::Observe, self.spec.observe.0, reason::observing(), progress)
     }
 
+    /// Why the platform has not recovered from the fault yet.
+    fn unrecovered(&self) -> Option<Reason> {
+        let state = self.turn.state;
+        let ailment = |kind: &dyn Kind, facts: &ServiceFacts<'_>| {
+            let health = kind.health(facts);
+            let unhealthy = health.word != HealthWord::Healthy;
+            let why = unhealthy.then(|| reason::unhealthy(health.word, &join(&health.reasons)));
+            why.or_else(|| hosts::fenced(state, facts.name))
+        };
+        let other = |(name, other): (&Name, &OtherService)| {
+            let (kind, facts) =
+                (kind_of(state.services.get(name)?)?, service_facts(state, name, self.turn.now)?);
+            let why = ailment(kind, &facts).or_else(|| self.unsteady(&other.writer))?;
+            Some(reason::about_other(name, &why))
+        };
+        let host = self.progress.target_host.as_ref().filter(|_| self.spec.fault.needs_format_3());
+        let away = host.filter(|host| !hosts::is_back(state, host));
+        ailment(self.kind, self.facts)
+            .or_else(|| away.map(|host| reason::awaiting_host(&state.host_name(host))))
+            .or_else(|| self.progress.others.iter().find_map(other))
+            .or_else(|| (!self.is_steady()).then(reason::too_early))
+    }
+
     fn observe(&self) -> Option<Advance> {
+        let host = self.progress.target_host.as_ref();
+        let daemon = host.and_then(|host| hosts::daemon_run(self.turn.state, host, self.spec.fault));
+        if self.progress.daemon_before.is_some() && daemon.is_some() && daemon != self.progress.daemon_before
+        {
+            let progress = DrillProgress { daemon_before: None, ..self.progress.clone() };
+            return Some(Advance { drill: Some(Box::new(progress)), ..self.turn.same() });
+        }
         let fault_at = self.progress.fault_at.unwrap_or(self.turn.operation.step_since);
         let since = self.turn.now.since(fault_at);
-        let health = self.kind.health(self.facts);
-        let steady = self.writer().is_some_and(|(_, steady)| steady);
-        let counts = since >= self.spec.counts_after(self.turn.state);
-        let healthy = health.word == HealthWord::Healthy && steady && counts;
-        if !healthy && since < self.spec.observe.0 {
-            let status = match health.word {
-                HealthWord::Healthy => reason::too_early(),
-                word => reason::unhealthy(word, &muster_model::reason::join(&health.reasons)),
-            };
-            return self.show(&status);
+        let unnoticed = self.progress.daemon_before.is_some();
+        let early = unnoticed || since < self.spec.counts_after(self.turn.state);
+        let waits = self.unrecovered().or_else(|| early.then(reason::too_early));
+        if let Some(status) = waits.as_ref().filter(|_| since < self.spec.observe.0) {
+            return self.show(status);
         }
-        let healthy_at = healthy.then_some(self.turn.now);
-        let progress = DrillProgress { healthy_at, ..self.progress.clone() };
+        if unnoticed {
+            return Some(self.fail(reason::fault_without_effect()));
+        }
+        let healthy = waits.is_none();
+        let progress =
+            DrillProgress { healthy_at: healthy.then_some(self.turn.now), ..self.progress.clone() };
         let status = if healthy { reason::verifying() } else { reason::verifying_unhealthy() };
-        let next = self.to(DrillStep::Verify, VERIFY_SPAN, status, progress);
-        Some(match self.verify_task() {
-            Some(task) => next.with_task(task),
-            None => self.fail(reason::writer_gone()),
-        })
+        let Some(main) = self.main_writer() else { return Some(self.fail(reason::writer_gone())) };
+        let task = |writer: MemberFacts| {
+            let what = TaskKind::Action { name: "verify".to_owned() };
+            TaskDraft { member: writer.member, guard: None, what, timeout_ms: VERIFY_SPAN.0 / 2 }
+        };
+        let others = self.progress.others.values().filter_map(|other| self.member_of(&other.writer));
+        let next = self.to(DrillStep::Verify, VERIFY_SPAN, status, progress).with_task(task(main));
+        Some(Advance { more_tasks: others.map(task).collect(), ..next })
     }
 
-    fn verify_task(&self) -> Option<TaskDraft> {
-        let (member, _) = self.writer()?;
-        let what = TaskKind::Action { name: "verify".to_owned() };
-        Some(TaskDraft { member: member.member, guard: None, what, timeout_ms: VERIFY_SPAN.0 / 2 })
+    fn summary_of(&self, writer: &Name) -> Option<Result<serde_json::Value, Reason>> {
+        let is_its =
+            |id: &MemberId| self.turn.state.members.get(id).is_some_and(|member| member.is_of(writer));
+        summary(self.tasks().find(|row| is_its(&row.task.member))?)
     }
 
+    /// Only the drill's own writer can fail it here. Another service without a result misses the thresholds.
     fn verify(&self) -> Option<Advance> {
-        match self.turn.answer() {
-            Some(Some(TaskOutcome::Done { answer })) => match serde_json::from_str(answer) {
-                Ok(summary) => {
-                    let progress = DrillProgress { summary: Some(summary), ..self.progress.clone() };
-                    Some(clean_up(self.turn, progress, None))
-                }
-                Err(_) => Some(self.fail(reason::result_unreadable())),
-            },
-            Some(Some(TaskOutcome::Refused { why } | TaskOutcome::Failed { why })) => {
-                Some(self.fail(reason::verification_failed(why)))
-            }
-            Some(Some(TaskOutcome::Interrupted)) => Some(self.fail(reason::verification_interrupted())),
-            Some(None) | None => self.wait(&reason::awaiting_verification()),
+        let summary = match self.progress.writer.as_ref().and_then(|writer| self.summary_of(writer)) {
+            Some(Ok(summary)) => summary,
+            Some(Err(why)) => return Some(self.fail(why)),
+            None => return self.wait(&reason::awaiting_verification()),
+        };
+        if self.tasks().any(|row| row.answer.is_none()) && !self.is_late() {
+            return self.show(&reason::awaiting_verification());
         }
+        let mut progress = DrillProgress { summary: Some(summary), ..self.progress.clone() };
+        for other in progress.others.values_mut() {
+            other.summary = self.summary_of(&other.writer).and_then(Result::ok);
+            // Reports show no latency for these, and the progress is stored in Raft.
+            other.summary.as_mut().and_then(|summary| summary.as_object_mut()?.remove("latency"));
+        }
+        Some(clean_up(self.turn, progress, None))
     }
 
-    /// Ends once the writer is gone, or cannot be waited for: `expand` and `retire` go on with it.
+    /// Ends once the writers are gone, or cannot be waited for: `expand` and `retire` continue their removal.
     fn finish(&self) -> Option<Advance> {
-        let gone =
-            self.progress.writer.as_ref().is_none_or(|name| !self.turn.state.services.contains_key(name));
-        let late = self.turn.operation.deadline.is_some_and(|deadline| self.turn.now >= deadline);
-        if !gone && !late {
+        if writers(self.turn).next().is_some() && !self.is_late() {
             return None;
         }
         let (report, passed) = report(self.turn.state, self.turn.operation, self.spec, &self.progress);
