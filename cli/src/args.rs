@@ -34,7 +34,7 @@ pub use backup::BackupCommand;
 pub use ca::CaCommand;
 pub use catalog::CatalogCommand;
 pub use conn::{ConnArgs, ConnFormat, LoginArgs, TunnelArgs};
-pub use drill::{DrillArgs, DrillCommand};
+pub use drill::{DrillArgs, DrillCommand, ReportFiles};
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
 pub use image::{BuildArgs, ImageCommand, PushArgs, RegistryCommand};
 pub use import::{ComposeArgs, ImportCommand, RdbArgs};

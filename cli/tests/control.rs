@@ -70,6 +70,7 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
         }],
         operations,
         backup: None,
+        drills: Vec::new(),
         notices: Vec::new(),
     }
 }

@@ -8,4 +8,5 @@ pub mod logs;
 pub mod renew;
 pub mod session;
 pub mod side_channel;
+mod silent_coordinators;
 mod tunnel;

@@ -140,6 +140,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             OPTIONS_FEATURE.to_owned(),
             muster_model::plan::SETUP_FEATURE.to_owned(),
             LINKS_FEATURE.to_owned(),
+            muster_model::plan::HOST_FAULTS_FEATURE.to_owned(),
             muster_model::plan::QUARANTINE_FEATURE.to_owned(),
             ALLOW_LISTS_FEATURE.to_owned(),
             muster_model::plan::TELEMETRY_FEATURE.to_owned(),

@@ -152,6 +152,8 @@ pub struct Shared {
     pub network_wake: Notify,
     /// Rung when the leader says of other hosts that they are down.
     pub down_wake: Notify,
+    /// Which other hosts do not respond to ping.
+    pub peers: crate::network::reset::Peers,
     /// Rung when a drill's fault has begun.
     pub fault_wake: Notify,
     /// Rung when the engine is told to start a container.
@@ -267,6 +269,7 @@ impl Shared {
             wake: Notify::new(),
             network_wake: Notify::new(),
             down_wake: Notify::new(),
+            peers: crate::network::reset::Peers::default(),
             fault_wake: Notify::new(),
             start_wake: Notify::new(),
             images: ImageMailbox::default(),
@@ -304,8 +307,18 @@ impl Shared {
 
     /// Waits until a drill makes this agent silent, or until it may speak.
     pub async fn until_silent(&self, silent: bool) {
+        let mut plans = self.plans.subscribe();
         while self.is_silenced() != silent {
-            tokio::time::sleep(SILENCE_LOOK).await;
+            let is_quiet = {
+                let host = &self.state().host;
+                host.ledger.faults.is_empty() && host.plan().is_none_or(|plan| plan.tasks.is_empty())
+            };
+            // Only a task starts a fault, and only a new plan brings one.
+            if is_quiet {
+                plans.changed().await.ok();
+            } else {
+                tokio::time::sleep(SILENCE_LOOK).await;
+            }
         }
     }
 
@@ -399,7 +412,7 @@ impl Shared {
         let current = self.state().host.ledger.plan.clone();
         self.plans.send_replace(current);
         self.wake.notify_one();
-        // Each pass of its task starts a dozen programs, and there is one every few seconds anyway.
+        // Each pass of its task starts a dozen processes.
         if !network_stays {
             self.network_wake.notify_one();
         }

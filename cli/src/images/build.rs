@@ -39,30 +39,31 @@ pub async fn missing(client: &Client, console: &Console, images: &ImagePlan) -> 
     Builder { client, console, options, host: None }.build(&recipes).await
 }
 
-/// Builds what an apply needs. No service depends on its backup containers, so their images only cause warnings.
+/// Builds what an apply needs. No service depends on backup containers or the drill writer, so their images only cause warnings.
 ///
 /// # Errors
 /// The build of another image failed.
 pub async fn for_apply(client: &Client, console: &Console, images: &ImagePlan) -> Result<()> {
-    let (required, optional) = without_backups(images);
+    let (required, optional) = without_optional(images);
     missing(client, console, &required).await?;
     for (image, problem) in optional {
         let one = ImagePlan { missing: [(image.clone(), problem)].into(), ..required.clone() };
         if let Err(error) = missing(client, console, &one).await {
             console.note(format!(
-                "warning: {image} was not built: {error:#}\nThe backups that need it do not run until `muster image build {image}` succeeds."
+                "warning: {image} was not built: {error:#}\nThe backups or drills that need it do not run until `muster image build {image}` succeeds."
             ));
         }
     }
     Ok(())
 }
 
-/// The plan without its missing backup images, and those images.
-fn without_backups(images: &ImagePlan) -> (ImagePlan, BTreeMap<String, ImageProblem>) {
+/// The plan without the missing images of backups and drills, and those images.
+fn without_optional(images: &ImagePlan) -> (ImagePlan, BTreeMap<String, ImageProblem>) {
     let all = images.missing.clone().into_iter();
-    let (backups, missing): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        all.partition(|(image, _)| recipes::of_image(image).is_some_and(Recipe::is_backup));
-    (ImagePlan { missing, ..images.clone() }, backups)
+    let is_optional = |recipe: &Recipe| recipe.is_backup() || recipe.name == WRITER;
+    let (optional, missing): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        all.partition(|(image, _)| recipes::of_image(image).is_some_and(is_optional));
+    (ImagePlan { missing, ..images.clone() }, optional)
 }
 
 /// Builds the drill writer's image if no host has it.
@@ -222,13 +223,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_apply_does_not_require_backup_images() {
+    fn an_apply_does_not_require_the_images_of_backups_and_drills() {
         let problem =
             ImageProblem { code: ProblemCode::NotBuilt, registry: String::new(), detail: String::new() };
-        let names = ["muster/backup:1", "muster/backup:1-postgres-17", "muster/postgres:17"];
+        let writer = recipes::named(WRITER).unwrap().image();
+        let names = ["muster/backup:1", "muster/backup:1-postgres-17", writer, "muster/postgres:17"];
         let missing = names.map(|name| (name.to_owned(), problem.clone())).into();
-        let (required, optional) = without_backups(&ImagePlan { missing, ..ImagePlan::default() });
-        assert_eq!(required.missing.into_keys().collect::<Vec<_>>(), names[2..]);
-        assert_eq!(optional.into_keys().collect::<Vec<_>>(), names[..2]);
+        let (required, optional) = without_optional(&ImagePlan { missing, ..ImagePlan::default() });
+        assert_eq!(required.missing.into_keys().collect::<Vec<_>>(), names[3..]);
+        assert_eq!(optional.into_keys().collect::<Vec<_>>(), names[..3]);
     }
 }

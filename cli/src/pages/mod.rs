@@ -2,19 +2,19 @@
 
 pub mod backups;
 pub mod catalog;
-mod drill;
+pub mod drill;
 mod explain;
 pub mod failures;
 mod operations;
 mod plan;
 mod platform;
+mod scheduled_drills;
 mod service;
 pub mod setup;
 
 #[cfg(test)]
 pub(crate) mod sample;
 
-pub use drill::{DrillReport, drill_report};
 pub use explain::{explanation, losses};
 pub use operations::{operation_name, operation_title, operation_word, operations};
 pub use plan::plan;

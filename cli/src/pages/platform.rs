@@ -37,6 +37,7 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
         text.push_str(&format!("\n{}\n", paint.tone(Tone::Strong, "Backups")));
         text.push_str(&indent(&backups.render(paint)));
     }
+    section(&mut text, paint, "Scheduled drills", super::scheduled_drills::lines(view, None, paint));
     if !view.operations.is_empty() {
         text.push_str(&format!("\n{}\n", paint.tone(Tone::Strong, "Operations")));
         text.push_str(&indent(&operations(&view.operations, view.at, paint)));

@@ -34,6 +34,7 @@ pub fn platform() -> PlatformView {
         services: vec![database(), etcd(), service("web", "app", 2, HealthWord::Healthy, 7)],
         operations: vec![operation()],
         backup: None,
+        drills: Vec::new(),
         notices: vec!["host h3 is down: 1 more loss stops writes of pg-main".to_owned()],
     }
 }

@@ -46,6 +46,12 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
         "Backups",
         one.backup.iter().flat_map(|it| super::backups::lines(it, view.at, paint)),
     );
+    section(
+        &mut text,
+        paint,
+        "Scheduled drills",
+        super::scheduled_drills::lines(view, Some(&one.name), paint),
+    );
     let endpoints = one.endpoints.iter().flat_map(|(role, all)| {
         let head = format!("{role:<6} ");
         all.iter().map(move |url| format!("{head}{}", without_password(url)))

@@ -2,6 +2,7 @@
 
 mod ask;
 mod fencing;
+mod host_fault;
 mod links;
 mod options;
 mod quarantine;
@@ -10,6 +11,7 @@ mod telemetry;
 
 pub use ask::*;
 pub use fencing::*;
+pub use host_fault::*;
 pub use links::*;
 pub use options::*;
 pub use quarantine::*;
@@ -586,6 +588,13 @@ pub enum TaskKind {
     /// lost power. Undone by the agent when the time is over.
     KillHost {
         /// Milliseconds.
+        for_ms: u64,
+    },
+    /// A drill's fault that starts after [`HOST_FAULT_DELAY`]. Needs [`HOST_FAULTS_FEATURE`].
+    HostFault {
+        /// The fault.
+        fault: HostFault,
+        /// Its duration in milliseconds.
         for_ms: u64,
     },
 }

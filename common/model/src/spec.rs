@@ -4,6 +4,7 @@
 //! kind touches no file here. Reading YAML, with line and column, is `muster-spec`'s work.
 
 mod backup;
+mod drill_schedule;
 mod repository;
 mod route;
 mod secret;
@@ -12,6 +13,7 @@ mod sized_for;
 mod units;
 
 pub use backup::*;
+pub use drill_schedule::ScheduledDrill;
 pub use repository::*;
 pub use route::*;
 pub use secret::*;
@@ -71,6 +73,9 @@ pub struct PlatformSpec {
     /// Where and when every service with data is backed up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSpec>,
+    /// Drills that the platform runs on a schedule, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drills: BTreeMap<Name, ScheduledDrill>,
     /// The services by name.
     #[serde(default)]
     pub services: BTreeMap<Name, ServiceSpec>,

@@ -1,11 +1,13 @@
 //! What operators are shown; also the stable keys of `-o json`. Made by the coordinator, printed by the CLI.
 
 mod backup;
+mod drill_schedule;
 mod failure;
 mod job;
 mod kept;
 
 pub use backup::*;
+pub use drill_schedule::*;
 pub use failure::*;
 pub use job::*;
 pub use kept::*;
@@ -140,6 +142,9 @@ pub struct PlatformView {
     /// The snapshots of its spec and secrets, if it has backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Box<PlatformBackupView>>,
+    /// The scheduled drills.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drills: Vec<DrillScheduleView>,
     /// Things an operator should know, most serious first.
     pub notices: Vec<String>,
 }

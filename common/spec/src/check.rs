@@ -69,7 +69,7 @@ pub(crate) fn not_mappings(value: &Value, places: &Places) -> Vec<Diagnostic> {
     for key in ["backup", "host_mounts", "images", "sized_for"] {
         value.get(key).into_iter().for_each(|section| judge(key.to_owned(), section));
     }
-    for key in ["mesh", "networks", "secrets", "services"] {
+    for key in ["drills", "mesh", "networks", "secrets", "services"] {
         let Some(section) = value.get(key) else { continue };
         judge(key.to_owned(), section);
         for (name, entry) in section.as_object().into_iter().flatten().filter(|_| key != "mesh") {

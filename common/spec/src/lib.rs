@@ -3,6 +3,7 @@
 mod backup;
 pub mod catalog;
 mod check;
+pub mod drills;
 mod foreign;
 pub mod generated;
 mod host_mounts;

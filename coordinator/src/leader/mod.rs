@@ -8,6 +8,7 @@ mod agents;
 mod backup_member;
 mod coordinators;
 mod copies;
+mod drill_group;
 pub mod exec;
 pub(crate) mod image_queries;
 mod images;

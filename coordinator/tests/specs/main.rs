@@ -8,6 +8,7 @@ mod allowed;
 mod backup;
 mod bombs;
 mod document;
+mod drills;
 mod manual;
 mod meaning;
 mod mutate;

@@ -49,7 +49,8 @@ settings:
       enum:
         [AgentUnreachable, BackupArchiveGap, BackupArchiveLagging, BackupFailed, BackupLate, BackupUnverified, BackupVerificationFailed,
          CertificateExpiring, CoordinatorDown, CoordinatorQuorumAtRisk, CoordinatorQuorumLost, DiskFilling,
-         DiskFull, DockerDown, Failover, HostDown, HostInMaintenance, HostProblem, JobFailed, KeycloakClusterSplit, LogsDropped,
+         DiskFull, DockerDown, DrillFailed, DrillMissedThreshold, DrillOverdue,
+         Failover, HostDown, HostInMaintenance, HostProblem, JobFailed, KeycloakClusterSplit, LogsDropped,
          MemberRestarting, NotificationsFailing, OperationNeedsOperator, ReplacementsHeld, ReplicationLag, ServiceAtRisk,
          ServiceDegraded, ServiceDown, ServiceNotStarting, ServiceQuorumLost, TargetDown]
   runbook_url:

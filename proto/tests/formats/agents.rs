@@ -24,7 +24,13 @@ fn said() -> [from_agent::Message; 4] {
             plan_counter: 7,
             adopted: true,
         }),
-        from_agent::Message::Beat(Beat { sequence: 5, incarnation: 3, plan_counter: 7, ca: "0123".into() }),
+        from_agent::Message::Beat(Beat {
+            sequence: 5,
+            incarnation: 3,
+            plan_counter: 7,
+            ca: "0123".into(),
+            ..Beat::default()
+        }),
         from_agent::Message::Report("{\"boot\":\"b1\"}".into()),
         from_agent::Message::Log(LogChunk {
             request: 9,
@@ -130,6 +136,10 @@ pub fn second() -> Vec<Example> {
         }),
         Example::of(TunnelFrame { request: 3, frame: "frame".into() }),
         Example::of(LogRequest { since_ms: 60_000, stored_slot: "web/1".into(), ..LogRequest::default() }),
+        Example::of(Beat {
+            silent_ms: HashMap::from([("0123456789abcdef".into(), 2_500)]),
+            ..Beat::default()
+        }),
         Example::of(MetricsRequest { node: 2 }),
         Example::of(MetricsReply { page: "# EOF\n".into() }),
         Example::of(CollectRequest { signal: "logs".into(), received: 6 }),

@@ -42,6 +42,7 @@ const USES: &[(&str, &[&str])] = &[
     ("s3-broken-image", &["minio-broken"]),
     ("redis-workloads", &["haproxy-3", "redis-8"]),
     ("logical-replication", &["pgbouncer", "postgres-17"]),
+    ("pooled-switchover", &["haproxy-3", "pgbouncer", "postgres-17"]),
     ("rejected-settings", &["mariadb-11", "postgres-17", "redis-next"]),
     ("postgres-owner", &["postgres-17"]),
     ("s3-owner", &["haproxy-3", "traefik"]),
@@ -83,6 +84,7 @@ const USES: &[(&str, &[&str])] = &[
     ("read-only-root", &["nginx"]),
     ("nats", &["nats"]),
     ("gateway", &["traefik"]),
+    ("drill-app", &["traefik"]),
     ("sso", &["keycloak", "minio", "oauth2-proxy", "postgres-17", "traefik"]),
     (
         "profile-",

@@ -86,6 +86,10 @@ enum Command {
     BesideDirect(peers::direct::Load),
     /// A backup and a restore of PostgreSQL beside pgBackRest by hand, on one host.
     BesidePgbackrest(peers::pgbackrest::Sizes),
+    /// CPU time and memory of agents and coordinators on an idle platform with four engines, on three hosts.
+    Idle(peers::idle::Span),
+    /// The write gap of each engine when its primary's host loses power, on three hosts.
+    Failover(peers::failover::Runs),
     /// What the tally holds, as a table for the docs.
     Summary {
         /// Where runs are recorded.
@@ -160,6 +164,12 @@ fn execute(command: Command) -> Result<bool> {
         Command::BesideDirect(load) => {
             let missed = peers::direct::beside_direct(&Platform::from_env()?, load)?;
             println!("{missed} bars missed");
+            Ok(missed == 0)
+        }
+        Command::Failover(runs) => Ok(peers::failover::failover(&Platform::from_env()?, &runs)? == 0),
+        Command::Idle(span) => {
+            let missed = peers::idle::idle(&Platform::from_env()?, span)?;
+            println!("{missed} targets missed");
             Ok(missed == 0)
         }
         Command::Campaign { names, tally, minutes } => {

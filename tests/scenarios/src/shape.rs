@@ -28,6 +28,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("backup-volumes", "its services stay, and their repository is gone"),
     ("redis-workloads", "its services stay"),
     ("logical-replication", "its services stay"),
+    ("pooled-switchover", "its services stay"),
     ("proxy-sessions-redis-postgres", "its services stay"),
     ("proxy-sessions-mariadb-s3", "its services stay"),
     ("backup-upgrade-postgres", "its repository is gone"),
@@ -42,6 +43,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("profile-ha", "its services stay"),
     ("postgres-hosts-lost", "it is taken down"),
     ("mariadb-hosts-lost", "it is taken down"),
+    ("fence-old-agent", "its hosts run different versions"),
     ("upgrade-ssh", "it runs this version"),
     ("upgrade-paused", "it runs this version"),
     ("rebuild-without", "a host is lost for good, and one coordinator is left"),
@@ -53,6 +55,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
 const ENDS_OTHERWISE: &[(&str, &str)] = &[
     ("nats", "its services stay"),
     ("nats-replace", "its services stay"),
+    ("scheduled-drill", "its database stays"),
     ("image-push", "its application stays"),
     ("image-gc", "its application stays"),
     ("agent-memory", "its application stays"),

@@ -142,7 +142,7 @@ fn beside(writes: &[Acknowledged]) -> Vec<&Acknowledged> {
 }
 
 /// The connection string for one address alone, as a client has it that knows no clusters.
-fn only_at(url: &str, address: &str) -> Result<String> {
+pub(crate) fn only_at(url: &str, address: &str) -> Result<String> {
     let (login, rest) = url.rsplit_once('@').context("a connection string without login")?;
     let (servers, path) = rest.split_once('/').context("a connection string without database")?;
     if login.starts_with("postgres") {

@@ -28,7 +28,7 @@ const KNOWN_PROGRAMS: [&str; 3] = ["muster", "muster-agent", "muster-coordinator
 const WIREGUARD_PROGRAM: &str = "gotatun";
 const ENGINE_UNIT: &str = include_str!("docker.service");
 const SSH_UNIT: &str = include_str!("ssh.service");
-const SYSTEMCTL: &str = "/usr/local/bin/systemctl";
+const SYSTEMD_TOOLS: [&str; 2] = ["/usr/local/bin/systemctl", "/usr/local/bin/systemd-run"];
 
 /// Boots host `name` and supervises it; returns only with an error, and then the host is off.
 pub fn init(config: &Config, name: &str) -> Result<()> {
@@ -99,9 +99,11 @@ fn mount_all(config: &Config, disk: &Disk, flavor: Flavor) -> Result<()> {
     }
     offer_engine(config, flavor)?;
     // A mount and not a link, because users other than root may be unable to reach the build directory.
-    let _ = fs::remove_file(SYSTEMCTL);
-    fs::write(SYSTEMCTL, "")?;
-    mount_bind(own_binary, SYSTEMCTL).context("offering systemctl")?;
+    for tool in SYSTEMD_TOOLS {
+        let _ = fs::remove_file(tool);
+        fs::write(tool, "")?;
+        mount_bind(&own_binary, tool).with_context(|| format!("offering {tool}"))?;
+    }
     if flavor.empty {
         for (target, name) in HOMES {
             mount_bind(disk.dir.join(name), target).with_context(|| format!("binding {target}"))?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand, ValueEnum};
 use muster_testbed::{
-    BadLinks, Builder, Config, Host, Testbed, UnitState, doctor, init, leftovers, systemctl,
+    BadLinks, Builder, Config, Host, Testbed, UnitState, doctor, init, leftovers, systemctl, systemd_run,
 };
 
 /// As `systemctl status` of a unit that does not run.
@@ -165,9 +165,14 @@ enum Action {
 }
 
 fn main() -> ExitCode {
-    // Inside a host this binary is also `systemctl`.
+    // Inside a host this binary is also `systemctl` and `systemd-run`.
     let called = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
-    match if called.ends_with("systemctl") { systemctl() } else { run(Cli::parse().verb) } {
+    let result = match called.file_name().and_then(|name| name.to_str()) {
+        Some("systemctl") => systemctl(),
+        Some("systemd-run") => systemd_run(),
+        _ => run(Cli::parse().verb),
+    };
+    match result {
         Ok(code) => code,
         Err(error) => {
             eprintln!("testbed: {error:#}");

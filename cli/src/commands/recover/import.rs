@@ -57,7 +57,14 @@ pub async fn run(client: &Client, console: &Console, recovery: &Recovery) -> Res
     let mut pins = export.pins.clone();
     pins.retain(|_, pin| matches!(pin.content, Content::Registry { .. }));
     let apply = ImportStep::Apply { spec, yaml: export.yaml.clone(), pins, hold: recovery.restored() };
-    require_applicable(&call(client, &apply).await?)
+    require_applicable(&call(client, &apply).await?)?;
+    // Scheduled drills must not block a recovery.
+    if !export.spec.drills.is_empty()
+        && let Err(error) = build::drill_writer(client, console).await
+    {
+        console.note(format!("warning: {error:#}"));
+    }
+    Ok(())
 }
 
 fn require_applicable(checked: &ImportView) -> Result<()> {

@@ -31,6 +31,8 @@ impl PlanSection {
     pub const NOT_BACKED_UP: Topic = ("not-backed-up", "Data without a backup");
     /// Apps whose members are stopped for the final pass over their volumes.
     pub const STOPPED_FOR_BACKUP: Topic = ("stopped-for-backup", "Stopped briefly for each backup");
+    /// The next run of each scheduled drill, and the data that it can lose.
+    pub const SCHEDULED_DRILLS: Topic = ("scheduled-drills", "Scheduled drills");
     /// Services that are held until an external secret is set.
     pub const SECRETS_NOT_SET: Topic = ("secrets-not-set", "Waiting for secrets");
 }

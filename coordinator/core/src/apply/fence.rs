@@ -43,7 +43,8 @@ pub fn change(
     meta: LogMeta,
 ) -> Result<(), Refusal> {
     let service = state.services.get_mut(name).ok_or_else(|| unknown("service", name))?;
-    let mut fence = service.fences.remove(host).unwrap_or(Fence::empty(FenceStage::Declined, meta.at));
+    let mut fence =
+        service.fences.remove(host).unwrap_or_else(|| Fence::empty(FenceStage::Declined, meta.at));
     if let Some((label, task)) = fence.asked.take() {
         let answer = state.tasks.remove(&task).and_then(|row| row.answer);
         fence.answers.push((label, answer.map_or(TaskOutcome::Interrupted, |(_, outcome)| outcome)));

@@ -10,6 +10,8 @@ mod backups;
 mod ca;
 mod claims;
 mod coordinator;
+mod drill_history;
+mod drill_schedule;
 mod fence;
 mod host;
 mod images;
@@ -39,7 +41,7 @@ use muster_model::ids::{HostId, LogIndex, Name};
 use muster_model::reason::{Reason, UNTYPED};
 use muster_model::time::Timestamp;
 use muster_model::view::EventView;
-pub(crate) use reason::{MEMBER_READY, SERVICE_CREATED};
+pub(crate) use reason::{DOCKER_STOPPED, HOST_DOWN, MEMBER_CHANGED, MEMBER_READY, SERVICE_CREATED};
 pub(crate) use swap::supersedes;
 
 use crate::state::command::{Caller, Command, CommandKind, LogMeta, Rejected, Reply};
@@ -152,6 +154,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::CaWithout { host } => ca::without(state, host, meta)?,
         Kind::FinishCaRotation { version } => ca::finish(state, *version, meta)?,
         Kind::NameCoordinator { node, name } => coordinator::name(state, *node, name),
+        Kind::RaftGroup { members } => state.raft_group.clone_from(members),
         Kind::RemoveCoordinator { node } => coordinator::remove(state, *node, meta)?,
         Kind::RemoveService { service, destroy } => {
             return operation::remove_service(state, service, *destroy, actor, meta).map(started);
@@ -162,6 +165,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::AddForRestore(new) => return swap::add(state, new, actor, meta).map(started),
         Kind::DiscardKept { set } => kept::discard(state, *set, meta)?,
         Kind::DiscardDirectory { host, purge } => kept::discard_directory(state, host, *purge, meta)?,
+        Kind::DrillSchedule(change) => drill_schedule::change(state, change, meta)?,
         Kind::RunJob { service } => job::request(state, service, meta)?,
         Kind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
         Kind::GiveBlock { host, block } => host::give_block(state, host, block)?,

@@ -19,8 +19,6 @@ use crate::state::{
     restarted_key,
 };
 
-/// Reports of drills kept.
-const DRILLS_KEPT: usize = 200;
 /// Answers kept per operation.
 const ANSWERS_KEPT: usize = 16;
 
@@ -242,6 +240,7 @@ pub fn remove_service(
     if let Some(platform) = &mut state.platform {
         let mut whole = (*platform.spec).clone();
         if whole.services.remove(service).is_some() {
+            whole.drills.retain(|_, drill| drill.service != *service);
             platform.spec = Arc::new(whole);
             platform.spec_index = meta.index;
         }
@@ -433,10 +432,7 @@ fn end(state: &mut State, id: OperationId, outcome: Outcome, status: &Reason, me
     if let Some(report) = report {
         let row =
             DrillReport { operation: id, service: service.clone(), index: meta.index, at: meta.at, report };
-        state.drills.push_back(Arc::new(row));
-        if state.drills.len() > DRILLS_KEPT {
-            state.drills.pop_front();
-        }
+        super::drill_history::store(state, row);
     }
     unpark(state, &service);
     bump(state, &service, meta);

@@ -27,6 +27,7 @@ pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(
         secrets: BTreeMap::new(),
         host_mounts: BTreeMap::new(),
         backup: None,
+        drills: BTreeMap::new(),
         catalog: Vec::new(),
         companions: BTreeMap::new(),
         sized_for: None,

@@ -7,6 +7,12 @@ use muster_model::spec::Span;
 
 /// The code of [`service_created`].
 pub const SERVICE_CREATED: &str = "service-created";
+/// The code of [`host_went_down`].
+pub const HOST_DOWN: &str = "host-went-down";
+/// The code of [`docker_stopped_responding`].
+pub const DOCKER_STOPPED: &str = "docker-stopped-responding";
+/// The code of [`member_changed`].
+pub const MEMBER_CHANGED: &str = "member-changed";
 /// The code of [`member_ready`].
 pub const MEMBER_READY: &str = "member-became-ready";
 

@@ -65,6 +65,7 @@ pub fn of(what: &CommandKind) -> String {
         CommandKind::CaWithout { host } => format!("the rotation of the CA does not wait for host {host}"),
         CommandKind::FinishCaRotation { .. } => "end the rotation of the CA".to_owned(),
         CommandKind::NameCoordinator { node, name } => format!("coordinator {node} is called {name}"),
+        CommandKind::RaftGroup { .. } => "record the coordinators for drills".to_owned(),
         CommandKind::RemoveCoordinator { node } => format!("remove coordinator {node}"),
         CommandKind::RemoveService { service, destroy } => {
             format!(
@@ -83,6 +84,7 @@ pub fn of(what: &CommandKind) -> String {
         CommandKind::DiscardDirectory { host, purge } => {
             format!("delete the kept directory of member {} on host {host}", purge.member)
         }
+        CommandKind::DrillSchedule(change) => format!("step of scheduled drill {}", change.name),
         CommandKind::RunJob { service } => format!("run job {service}"),
         CommandKind::FreeBlocks { network, host } => {
             format!("free the blocks of host {host} in network {network}")

@@ -33,22 +33,25 @@ pub fn is_held(state: &State, id: MemberId, member: &Member) -> bool {
     fence.is_some_and(|fence| fence.restarts.contains_key(&id))
 }
 
-/// The members of a service and of its children that are planned.
+/// The members of a service and of its children, including retired ones, which may still run on a lost host.
 pub fn family<'a>(state: &'a State, name: &'a Name) -> impl Iterator<Item = (MemberId, &'a Member)> {
-    state.family(name).flat_map(|(name, _)| state.members.of(name)).filter(|(_, member)| member.is_planned())
+    state.family(name).flat_map(|(name, _)| state.members.of(name))
 }
 
-/// The hosts with a member of another service in one of this service's networks.
-#[must_use]
-pub fn client_hosts<'a>(state: &'a State, name: &'a Name) -> BTreeSet<&'a HostId> {
+/// The members of other services in one of this service's networks, including retired ones.
+pub fn clients<'a>(state: &'a State, name: &'a Name) -> impl Iterator<Item = &'a Member> {
     let places = family(state, name).flat_map(|(_, member)| &member.addresses);
     let networks: BTreeSet<&Name> = places.map(|place| &place.network).collect();
-    let is_client = |member: &&Member| {
-        member.is_planned()
-            && state.root(&member.slot.service) != name
+    state.members.values().filter(move |member| {
+        state.root(&member.slot.service) != name
             && member.addresses.iter().any(|place| networks.contains(&place.network))
-    };
-    state.members.values().filter(is_client).map(|member| &member.host).collect()
+    })
+}
+
+/// Whether one of the service's [`clients`] is on this host.
+#[must_use]
+pub fn has_clients(state: &State, name: &Name, host: &HostId) -> bool {
+    clients(state, name).any(|member| member.host == *host)
 }
 
 /// The health check that a member's kind needs for fencing, if the member's agent can run it.

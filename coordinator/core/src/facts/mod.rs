@@ -3,6 +3,7 @@
 pub mod backends;
 pub mod backups;
 pub mod drill;
+pub mod drill_schedule;
 pub(crate) mod fences;
 pub(crate) mod fencing;
 pub mod growth;

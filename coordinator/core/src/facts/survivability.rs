@@ -7,8 +7,8 @@ use muster_model::spec::FailureDomain;
 use muster_model::time::Timestamp;
 use muster_model::view::CoordinatorView;
 
-use crate::facts::{kind_of, service_facts};
-use crate::kind::{ServiceFacts, Survivability};
+use crate::facts::{fences, kind_of, service_facts};
+use crate::kind::{Kind, ServiceFacts, Survivability};
 use crate::state::State;
 
 /// What the loss of one host, or of one zone, does to a service. A zone is named by one of its hosts.
@@ -24,7 +24,25 @@ pub fn of_service(
     if domain == FailureDomain::Zone {
         merge_zones(state, &mut facts);
     }
-    Some(kind.survivability(&facts))
+    Some(of_facts(state, kind, &facts))
+}
+
+/// The kind's prediction, completed with the placement of the service's clients.
+#[must_use]
+pub fn of_facts(state: &State, kind: &dyn Kind, facts: &ServiceFacts<'_>) -> Survivability {
+    let mut result = kind.survivability(facts);
+    for (host, why) in std::mem::take(&mut result.needs_word_with_clients) {
+        // In a merged set of hosts, only the names tell where the members are.
+        let is_beside = |client: &&HostId| {
+            let name = state.hosts.get(*client).map(|row| &row.name);
+            facts.members.iter().any(|member| member.host == host && Some(&member.host_name) == name)
+        };
+        if fences::client_hosts(state, facts.name).iter().any(is_beside) {
+            result.needs_word.insert(host.clone());
+            result.stops_writes.entry(host).or_insert(why);
+        }
+    }
+    result
 }
 
 /// What the loss of these hosts together does to a service, as if all their members were on the first one.
@@ -33,7 +51,7 @@ pub fn of_set(state: &State, name: &Name, now: Timestamp, hosts: &[HostId]) -> O
     let kind = kind_of(state.services.get(name)?)?;
     let mut facts = service_facts(state, name, now)?;
     merge(&mut facts, hosts);
-    Some(kind.survivability(&facts))
+    Some(of_facts(state, kind, &facts))
 }
 
 fn merge(facts: &mut ServiceFacts<'_>, hosts: &[HostId]) {

@@ -83,6 +83,8 @@ pub struct Survivability {
     pub may_lose_with: BTreeMap<HostId, String>,
     /// Hosts whose loss blocks failover and replacement until an operator confirms that they are powered off.
     pub needs_word: BTreeSet<HostId>,
+    /// Hosts for which that is so only if they also run a client, with the reason. `facts::survivability` resolves these.
+    pub needs_word_with_clients: BTreeMap<HostId, String>,
 }
 
 /// One kind of service.

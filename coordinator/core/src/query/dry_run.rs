@@ -17,6 +17,7 @@ use crate::kind::{Kind, SecretNeed, rotate};
 use crate::model::program::kind_name;
 use crate::placement::ports;
 use crate::placement::scheduler::{self, choose, not_allowed};
+use crate::query::drill_schedules::review as drill_review;
 use crate::query::{app_review, backup_review, catalog_review, refusals};
 use crate::reconcile::{self, Reconciler};
 use crate::state::command::{Command, CommandKind, LogMeta};
@@ -75,6 +76,7 @@ pub fn plan(
     super::sizing::review(&after, spec, &mut view);
     super::routes::review(state, spec, &mut view);
     backup_review::review(state, (spec, places), coordinators, &mut view);
+    drill_review::review((state, &after), (spec, places), now, &mut view);
     view.warnings.extend(super::connection::plan_warnings(state, spec));
     view.warnings.extend(muster_spec::unexpanded_variables(&catalog_review::as_written(spec)));
     catalog_review::review(state, spec, places, &mut view);
@@ -180,7 +182,9 @@ fn changes(state: &State, after: &State, spec: &PlatformSpec) -> Vec<ChangeView>
     let mut changes = Vec::new();
     let Some(old) = state.spec() else { return changes };
     if old.detection != spec.detection {
-        changes.push(change("~", "detection".to_owned(), text(&old.detection), text(&spec.detection)));
+        // The timers of Galera and etcd follow the preset, and need a restart.
+        let mark = if after.members.values().any(|member| member.pending.is_some()) { "+/-" } else { "~" };
+        changes.push(change(mark, "detection".to_owned(), text(&old.detection), text(&spec.detection)));
     }
     if old.mesh != spec.mesh {
         changes.push(change("~", "mesh".to_owned(), text(&old.mesh), text(&spec.mesh)));
@@ -236,7 +240,21 @@ fn changes(state: &State, after: &State, spec: &PlatformSpec) -> Vec<ChangeView>
     changes.extend(
         gone.map(|(name, s)| change("-", format!("service {name}"), Some(kind_name(s).to_string()), None)),
     );
+    drill_changes(old, spec, &mut changes);
     changes
+}
+
+fn drill_changes(old: &PlatformSpec, spec: &PlatformSpec, changes: &mut Vec<ChangeView>) {
+    for name in old.drills.keys().chain(spec.drills.keys()).collect::<BTreeSet<_>>() {
+        let (before, now) = (old.drills.get(name), spec.drills.get(name));
+        let Some(mark) = mark_of(before, now) else { continue };
+        if let Some((before, now)) = before.map(drill_review::shown).zip(now.map(drill_review::shown)) {
+            differences((mark, &[]), &format!("drill {name}: "), &before, &now, changes);
+        } else {
+            let (from, to) = (before.map(drill_review::summary), now.map(drill_review::summary));
+            changes.push(change(mark, format!("drill {name}"), from, to));
+        }
+    }
 }
 
 /// The mark of something that is added, removed or changed in place; `None` if it stays as it is.

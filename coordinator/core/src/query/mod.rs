@@ -8,6 +8,7 @@ pub mod claims;
 pub mod connection;
 mod creating;
 pub mod detail;
+pub mod drill_schedules;
 pub mod dry_run;
 mod encryption;
 mod engine_pins;

@@ -57,6 +57,8 @@ pub fn of_spec() -> Value {
 fn widen_top_level(schema: &mut Value) {
     let services = &mut schema["properties"]["services"];
     *services = json!({ "type": "object", "description": services["description"] });
+    let drills = &mut schema["properties"]["drills"];
+    *drills = super::drill_schedules::entries::schema(&drills["description"]);
     widen(schema);
 }
 

@@ -75,9 +75,10 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
     if let Some(phase) = options.supplied.and_then(|supplied| supplied.phase) {
         let deferred = phases::deferred(&expand(parsed.clone())?.spec, options.present, phase);
         parsed.spec.services.retain(|name, _| !deferred.contains_key(name));
+        parsed.spec.drills.retain(|_, drill| !deferred.contains_key(&drill.service));
         parsed.places.deferred = Some(deferred);
     }
-    expand(parsed)
+    super::drill_schedules::entries::complete(expand(parsed)?)
 }
 
 fn schema_of(library: &Library<'_>, service: &str, kind: &str) -> Option<Arc<Value>> {

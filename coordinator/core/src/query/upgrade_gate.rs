@@ -73,6 +73,7 @@ pub fn refusals(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diag
         ("host_mounts", !spec.host_mounts.is_empty()),
         ("catalog", !spec.catalog.is_empty()),
         ("sized_for", spec.sized_for.is_some()),
+        ("drills", !spec.drills.is_empty()),
     ];
     let top =
         top.into_iter().filter(|(_, written)| *written).map(|(key, _)| (key.to_owned(), format!("`{key}`")));

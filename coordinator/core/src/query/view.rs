@@ -51,6 +51,7 @@ pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
         services: services(state, local),
         operations: operations(state, false),
         backup: super::backups::platform(state, local.now).map(Box::new),
+        drills: super::drill_schedules::views(state, local.now),
         notices: notices(state, local),
     })
 }
@@ -385,6 +386,7 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     notices.extend(super::routes::notices(state, local.now));
     notices.extend(super::jobs::notices(state, local.now));
     notices.extend(super::backups::notices(state, local.now));
+    notices.extend(super::drill_schedules::notices(state, local.now));
     notices.extend(super::encryption::notices(state));
     notices.extend(crate::plan::telemetry::bridge::notices(state));
     let missing = needed_secrets(state);

@@ -5,6 +5,7 @@
 //! harmless. To add one: a file with one public function, and one line in [`ALL`].
 
 mod backups;
+mod drill_schedule;
 pub(crate) mod hosts;
 mod jobs;
 mod members;
@@ -79,6 +80,8 @@ pub const ALL: &[(&str, Reconciler)] = &[
     ("traffic", Reconciler::Times(members::traffic::traffic)),
     ("jobs", Reconciler::Times(jobs::jobs)),
     ("backups", Reconciler::Times(backups::backups)),
+    // Before `operate`, so that a cancellation makes the step that would inject the fault stale.
+    ("drills", Reconciler::Times(drill_schedule::drills)),
     ("procedure", Reconciler::Times(operations::procedure::due)),
     ("drain", Reconciler::Times(hosts::drain::drain)),
     ("maintenance", Reconciler::Times(hosts::maintenance::maintenance)),

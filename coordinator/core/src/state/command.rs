@@ -328,6 +328,11 @@ pub enum CommandKind {
         /// Its name.
         name: Name,
     },
+    /// Sets [`super::State::raft_group`]. Only in state format 3.
+    RaftGroup {
+        /// The coordinators.
+        members: Vec<muster_model::view::CoordinatorView>,
+    },
     /// A coordinator is out of the group for good: its keys do not count any more.
     RemoveCoordinator {
         /// Its number.
@@ -371,6 +376,8 @@ pub enum CommandKind {
         /// The directory.
         purge: muster_model::plan::Purge,
     },
+    /// Plans, starts, skips or records a scheduled drill. Only in state format 3.
+    DrillSchedule(Box<super::drill_schedule::ScheduleChange>),
     /// Requests a run of a job.
     RunJob {
         /// The job.

@@ -6,6 +6,7 @@ mod ca;
 mod check;
 pub mod command;
 pub mod downgrade;
+pub mod drill_schedule;
 mod fence;
 pub mod format;
 mod host;
@@ -118,6 +119,9 @@ pub struct State {
     pub next_task: TaskId,
     /// Results of drills, oldest first.
     pub drills: VecDeque<Arc<DrillReport>>,
+    /// The progress of the spec's scheduled drills, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drill_schedules: BTreeMap<Name, drill_schedule::DrillSchedule>,
     /// The backups of each service, also of removed ones.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backups: BTreeMap<Name, ServiceBackups>,
@@ -145,6 +149,9 @@ pub struct State {
     /// Names of the coordinators by their number; who is one, Raft knows.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub coordinators: BTreeMap<u64, Name>,
+    /// Raft's members as the leader sees them; empty unless a drill may need them. Only in state format 3.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub raft_group: Vec<muster_model::view::CoordinatorView>,
     /// The CA, once it was rotated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<Box<CaRow>>,

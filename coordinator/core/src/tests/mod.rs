@@ -26,11 +26,13 @@ mod entries;
 mod explaining;
 mod exporters;
 mod families;
+mod fences;
 mod going_back;
 mod growth;
 mod guards;
 mod history;
 mod host_access;
+mod host_drills;
 mod host_entries;
 mod identity;
 mod jenkins;
@@ -69,6 +71,7 @@ mod rotation;
 mod routes;
 mod runs;
 mod scale;
+mod scheduled_drills;
 mod scraping;
 mod secret_entries;
 mod service_entries;
@@ -393,9 +396,13 @@ impl World {
             (TaskKind::FreeSpace, _) if self.refusing => {
                 TaskOutcome::Refused { why: "another member leads: does not hold".to_owned() }
             }
-            (TaskKind::Kill { .. } | TaskKind::KillHost { .. } | TaskKind::FreeSpace, _) => {
-                TaskOutcome::Done { answer: String::new() }
-            }
+            (
+                TaskKind::Kill { .. }
+                | TaskKind::KillHost { .. }
+                | TaskKind::HostFault { .. }
+                | TaskKind::FreeSpace,
+                _,
+            ) => TaskOutcome::Done { answer: String::new() },
             (TaskKind::Act { act: Act::S3(ask) }, _) => {
                 let answer = match ask.what {
                     S3What::Heal { token: None, .. } => r#"{"token":"t"}"#,

@@ -291,7 +291,7 @@ impl Controls {
             && drill.takes_a_host()
             && role != Role::Admin
         {
-            return Err(Status::permission_denied("only an admin may run a drill that takes down a host"));
+            return Err(Status::permission_denied("only an admin may run a drill with a host fault"));
         }
         let what = CommandKind::StartOperation { service, kind, seen: None };
         let command = Command::from_actor(actor.clone(), None, what.clone());

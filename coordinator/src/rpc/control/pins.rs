@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_core::images::{Need, Origin, Survey};
+use muster_core::kinds::WRITER_IMAGE;
 use muster_core::query::image_review;
 use muster_core::query::image_review::Reviewed;
 use muster_core::query::spec_file::Options;
@@ -35,7 +36,7 @@ impl Controls {
     pub(super) async fn review_images(
         &self,
         role: Role,
-        request: pb::PlanImagesRequest,
+        mut request: pb::PlanImagesRequest,
     ) -> Result<Response<pb::View>, Status> {
         limited(&request.yaml)?;
         let is_own = |image: &String| is_image_name(image) && Reference::parse(image).own_name().is_some();
@@ -70,6 +71,10 @@ impl Controls {
             judged
                 .ok_or_else(|| Status::invalid_argument("the spec is not valid: `muster plan` shows why"))?
         };
+        // No CLI is present to build the writer's image when a scheduled drill starts.
+        if parsed.as_ref().is_some_and(|(spec, _)| !spec.drills.is_empty()) {
+            request.images.push(WRITER_IMAGE.to_owned());
+        }
         let spec = parsed.as_ref().map_or(current, |(spec, _)| spec);
         // Only an admin makes hosts contact a registry that the platform does not use yet.
         let trusted = role == Role::Admin;

@@ -12,6 +12,7 @@ use super::patroni::Patroni;
 use super::{Rounds, UNDISTURBED, tell_outage};
 use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
+use crate::scenarios::postgres::fenced::{FENCEABLE_AFTER, on_a_lan};
 use crate::specs;
 use crate::writer::{Writer, connections};
 
@@ -57,7 +58,7 @@ impl<'a> Muster<'a> {
         let muster = Self { platform, hosts: platform.hosts()? };
         ensure!(muster.hosts.len() == 3, "this is made for three hosts: MUSTER_SHOW_HOSTS=3");
         step("a PostgreSQL of Muster's", || {
-            platform.apply(&specs::platform(&platform.settings, &[service]))?;
+            platform.apply(&on_a_lan(platform, &[service]))?;
             muster.wait_whole()
         })?;
         Ok(muster)
@@ -103,7 +104,7 @@ fn gap<D: Database>(side: &D, fault: Fault) -> Result<f64> {
     let (victim, client) = (&side.hosts()[leader], &side.hosts()[(leader + 1) % 3]);
     let writer = Writer::start(client.clone(), "beside", &side.endpoints()?, WRITER_PORT)?;
     writer.wait_steady()?;
-    sleep(Duration::from_secs(1));
+    sleep(if fault == Fault::Host { FENCEABLE_AFTER } else { Duration::from_secs(1) });
     let pid = container(victim)?;
     let begun = now_ms();
     match fault {
@@ -112,8 +113,8 @@ fn gap<D: Database>(side: &D, fault: Fault) -> Result<f64> {
         }
         Fault::Host => victim.kill()?,
     }
-    if fault == Fault::Container {
-        sleep(UNDISTURBED);
+    if fault != Fault::Loop {
+        sleep(if fault == Fault::Host { 2 * UNDISTURBED } else { UNDISTURBED });
     }
     let acknowledged = wait("writes after the fault", LONGEST, || {
         if fault == Fault::Loop
@@ -152,19 +153,22 @@ fn container(host: &Host) -> Result<String> {
 /// # Errors
 /// A side does not come up, or does not come back.
 pub fn beside_patroni(platform: &Platform, rounds: Rounds) -> Result<usize> {
-    let Rounds { count: rounds, kills_only } = rounds;
+    let Rounds { count: rounds, kills_only, hosts_only } = rounds;
     let muster = Muster::up(platform)?;
     let plain = Patroni::up(platform)?;
     let mut measures = vec![
         Measure::new("leader's container killed, no write for, ms", 0.15, false),
         Measure::new("leader's container dies at each start, no write for, ms", 0.15, false),
-        Measure::new("leader's host without power, no write for, ms", 1.0, false),
+        Measure::new("leader's host without power, no write for, ms", 0.15, false),
     ];
+    let mut faults = vec![Fault::Container, Fault::Loop, Fault::Host];
     if kills_only {
         measures.truncate(1);
+    } else if hosts_only {
+        (measures, faults) = (measures.split_off(2), faults.split_off(2));
     }
     for number in 0..rounds {
-        for (measure, fault) in measures.iter_mut().zip([Fault::Container, Fault::Loop, Fault::Host]) {
+        for (measure, fault) in measures.iter_mut().zip(faults.iter().copied()) {
             // Who comes first changes.
             let pair = if number % 2 == 0 {
                 let ours = gap(&muster, fault)?;

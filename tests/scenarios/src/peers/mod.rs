@@ -4,6 +4,8 @@
 mod databases;
 pub mod direct;
 mod engines;
+pub mod failover;
+pub mod idle;
 mod muster;
 mod patroni;
 pub mod pgbackrest;
@@ -44,6 +46,9 @@ pub struct Rounds {
     /// Nothing but a container that is killed once.
     #[arg(long)]
     kills_only: bool,
+    /// Only the loss of a host, beside Patroni.
+    #[arg(long, conflicts_with = "kills_only")]
+    hosts_only: bool,
 }
 
 /// Who runs the service.
@@ -132,7 +137,7 @@ fn another_testbed(platform: &Platform, mark: char) -> Result<Testbed> {
 /// # Errors
 /// A side does not come up, or does not do what it is asked.
 pub fn beside_swarm(platform: &Platform, rounds: Rounds) -> Result<usize> {
-    let Rounds { count: rounds, kills_only } = rounds;
+    let Rounds { count: rounds, kills_only, .. } = rounds;
     let began = Instant::now();
     let muster = Muster::up(platform)?;
     let swarm = Swarm::up(platform)?;

@@ -25,7 +25,7 @@ use muster_model::plan::{PortSpec, Rendered};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
-pub(super) use self::jobs::{schedule_problem, timezone_problem};
+pub(crate) use self::jobs::{schedule_problem, timezone_problem};
 use self::settings::Settings;
 use serde_json::Value;
 

@@ -11,7 +11,7 @@ mod settings;
 mod tests;
 pub mod validate;
 
-pub use render::has_loaded;
+pub use render::{HTTPS_PORT, has_loaded};
 pub use settings::{Acme, Settings};
 
 use muster_model::ids::{MemberId, Name};

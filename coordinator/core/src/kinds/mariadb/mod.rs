@@ -258,6 +258,7 @@ impl Configurable for Mariadb {
         if Settings::of(spec).mode == Mode::Ha {
             changes.extend([
                 "the read port refuses writes",
+                "writes resume sooner after the loss of a host",
                 "new tables need a primary key, unless `require_primary_key` is false",
                 "a transaction is limited to a size that fits a member's memory",
             ]);

@@ -140,8 +140,11 @@ impl Kind for Postgres {
             ..child
         };
         let locks = if settings.mode == Mode::Single { 1 } else { 3 };
-        let etcd = json!({ "members": locks, "image": settings.etcd_image });
-        let mut children = vec![replaced(child("etcd", "etcd", ChildOrder::BeforeOwner, etcd))];
+        let mut etcd = Map::new();
+        etcd.insert("members".to_owned(), json!(locks));
+        etcd.insert("image".to_owned(), json!(settings.etcd_image));
+        settings.defaults.pass_to(&mut etcd);
+        let mut children = vec![replaced(child("etcd", "etcd", ChildOrder::BeforeOwner, etcd.into()))];
         if settings.mode == Mode::Ha {
             let mut proxy = Map::new();
             proxy.insert("replicas".to_owned(), json!(PROXIES));
@@ -294,6 +297,7 @@ impl Configurable for Postgres {
     fn newer_defaults(&self, _spec: &ServiceSpec) -> Option<Vec<&'static str>> {
         Some(vec![
             "proxies keep the sessions of a slow or lagging member, and follow `max_connections`",
+            "with `detection: lan`, etcd elects a new leader sooner, which shortens a failover",
             "parallel queries may use all memory that `shared_buffers` leaves",
             "the WAL kept for replicas grows with the disk, and copies get longer timeouts",
             "database owners own their extensions, and users can be given rights such as `createdb`",
@@ -370,7 +374,8 @@ impl Failover for Postgres {
         }
         let to = decide::candidate(service, settings, to)?;
         let pair = |member: &crate::kind::MemberFacts| (member.slot, member.member);
-        Ok(release::switchover(service.name, settings, pair(from), pair(to)))
+        let task = release::switchover(service.name, settings, pair(from), pair(to));
+        Ok(pool::paused_switchover(service, settings, to, task))
     }
 }
 
@@ -423,6 +428,11 @@ impl SecretRotation for Postgres {
 impl Drillable for Postgres {
     fn writer(&self) -> WriterEngine {
         WriterEngine::Postgres
+    }
+
+    fn may_lose_writes(&self, spec: &ServiceSpec) -> bool {
+        let settings = Settings::of(spec);
+        settings.members > 1 && !settings.synchronous
     }
 
     /// It makes a table: only who owns a database surely may.

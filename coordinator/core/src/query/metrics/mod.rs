@@ -2,6 +2,7 @@
 
 mod backups;
 mod certificates;
+mod drills;
 mod platform;
 mod services;
 
@@ -46,6 +47,7 @@ pub fn platform(state: &State, outside: &Outside) -> Vec<Sample> {
     let mut samples = Samples(Vec::new());
     services::add(&mut samples, state, outside.now);
     backups::add(&mut samples, state, outside.now);
+    drills::add(&mut samples, state, outside.now);
     platform::add(&mut samples, state);
     certificates::add(&mut samples, state, outside);
     samples.0

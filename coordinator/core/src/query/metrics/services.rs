@@ -6,7 +6,7 @@ use muster_model::view::ServiceView;
 
 use super::Samples;
 use crate::apply::PLATFORM;
-use crate::facts::{jobs, kind_of, service_facts};
+use crate::facts::{jobs, kind_of, service_facts, survivability};
 use crate::kind::{Kind, ServiceFacts, parts};
 use crate::model::program;
 use crate::query::view::{self, Local};
@@ -41,9 +41,9 @@ pub fn add(samples: &mut Samples, state: &State, now: Timestamp) {
         }
         if service.parent.is_none() && ready > 0 && !stopped && !view.creating {
             let help = "Hosts whose loss alone would stop writes now.";
-            of.count("muster_service_hosts_fatal", help, fatal_hosts(kind, &facts));
+            of.count("muster_service_hosts_fatal", help, fatal_hosts(state, kind, &facts));
             let help = "Whether it would survive the loss of any one host if all its members were ready.";
-            of.flag("muster_service_redundant", help, is_redundant(kind, &facts));
+            of.flag("muster_service_redundant", help, is_redundant(state, kind, &facts));
         }
         if service.parent.is_none() && kind.role_moves(&service.spec).is_ok() {
             add_failovers(samples, labels, name, service);
@@ -146,14 +146,14 @@ fn quorum(facts: &ServiceFacts<'_>) -> Option<usize> {
     Some(parts::majority(votes as usize).saturating_sub(ready.count()))
 }
 
-fn fatal_hosts(kind: &dyn Kind, facts: &ServiceFacts<'_>) -> usize {
+fn fatal_hosts(state: &State, kind: &dyn Kind, facts: &ServiceFacts<'_>) -> usize {
     let members = || facts.members.iter().chain(facts.children.values().flat_map(|child| &child.members));
-    let fatal = kind.survivability(facts).stops_writes;
+    let fatal = survivability::of_facts(state, kind, facts).stops_writes;
     fatal.keys().filter(|host| members().any(|member| member.host == **host && member.host_up)).count()
 }
 
 /// The prediction that `muster plan` makes: from the placement alone.
-fn is_redundant(kind: &dyn Kind, facts: &ServiceFacts<'_>) -> bool {
+fn is_redundant(state: &State, kind: &dyn Kind, facts: &ServiceFacts<'_>) -> bool {
     fn forget_health(facts: &mut ServiceFacts<'_>) {
         for member in &mut facts.members {
             (member.host_up, member.seen, member.stopped, member.missing, member.lost) =
@@ -163,5 +163,5 @@ fn is_redundant(kind: &dyn Kind, facts: &ServiceFacts<'_>) -> bool {
     }
     let mut placed = facts.clone();
     forget_health(&mut placed);
-    facts.slots > 1 && kind.survivability(&placed).stops_writes.is_empty()
+    facts.slots > 1 && survivability::of_facts(state, kind, &placed).stops_writes.is_empty()
 }

@@ -98,7 +98,7 @@ impl Case<'_> {
             platform_id: &state.platform.as_ref()?.id,
             host: self.host,
             last_seen,
-            has_clients: fences::client_hosts(state, self.name).contains(self.host),
+            has_clients: fences::has_clients(state, self.name, self.host),
         }))
     }
 
@@ -138,13 +138,10 @@ impl Case<'_> {
 
     /// The hosts that must confirm the fence.
     fn awaited(&self) -> BTreeSet<&HostId> {
-        let mut hosts: BTreeSet<&HostId> =
-            fences::family(self.state, self.name).map(|(_, row)| &row.host).collect();
-        if self.kind.awaits_clients() {
-            hosts.extend(fences::client_hosts(self.state, self.name));
-        }
-        hosts.remove(self.host);
-        hosts
+        let family = fences::family(self.state, self.name).map(|(_, row)| row);
+        let clients = self.kind.awaits_clients().then(|| fences::clients(self.state, self.name));
+        let members = family.chain(clients.into_iter().flatten()).filter(|row| row.is_planned());
+        members.map(|row| &row.host).filter(|host| *host != self.host).collect()
     }
 
     fn confirm(&self, loss: &HostLoss<'_>, fence: &Fence) -> Vec<FenceChange> {

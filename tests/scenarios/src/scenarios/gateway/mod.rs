@@ -1,6 +1,7 @@
 //! The gateway: routes, certificates from a real ACME server, and requests during updates and faults.
 
 mod certificates;
+mod drill;
 pub mod https;
 mod load;
 pub mod pebble;
@@ -30,6 +31,14 @@ pub const SCENARIOS: &[Scenario] = &[
         in_ci: false,
         medians: &[],
         act: load::run,
+    },
+    Scenario {
+        name: "drill-app",
+        what: "a drill loses a gateway host, and measures both the app behind it and the app's database",
+        runs: 3,
+        in_ci: false,
+        medians: &[],
+        act: drill::run,
     },
 ];
 

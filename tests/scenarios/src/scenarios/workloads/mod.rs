@@ -3,6 +3,7 @@ pub mod load;
 pub mod s3;
 
 pub mod mariadb;
+pub mod pooled_switchover;
 pub mod postgres_owner;
 pub mod proxies;
 pub mod read_only;

@@ -1,0 +1,149 @@
+//! The fence around a lost primary's host: its stages, its fallbacks, and when it is lifted.
+
+use muster_model::plan::FENCING;
+
+use super::*;
+use crate::state::{FenceStage, Silence};
+
+const DB: &str = "pg-main";
+
+struct Loss {
+    world: World,
+    host: usize,
+    primary: MemberId,
+}
+
+impl Loss {
+    /// The host of a primary with a confirmed standby goes down. The agents of `old` hosts lack the feature.
+    fn new(old: usize) -> Self {
+        let mut world = World::for_apps(3);
+        world.apply_spec(&spec(postgres()));
+        world.run_until("all ready", |state| state.members.len() == 8 && all_ready(state));
+        world.run_for(Millis::seconds(5));
+        let primary = world.leaders[&name(DB)];
+        let host = (1..=3).find(|number| host_id(*number) == world.state.members[&primary].host).unwrap();
+        for number in (1..=3).filter(|number| *number != host).skip(old).chain([host]) {
+            let facts = &mut world.state.hosts.get_mut(&host_id(number)).unwrap().facts;
+            Arc::make_mut(facts).features.push(FENCING.to_owned());
+        }
+        let (slot, (standby, _)) =
+            world.state.members_of(&name(DB)).into_iter().find(|(_, (id, _))| *id != primary).unwrap();
+        let witness = format!("{DB}-{slot}-{standby} 7 9");
+        let seen = world.state.members.get_mut(primary).unwrap().observed.as_mut().unwrap();
+        seen.facts.insert("sync-witness".to_owned(), witness);
+        world.down(host);
+        Self { world, host, primary }
+    }
+
+    fn report(&mut self, silence: Silence) {
+        self.world.must(CommandKind::HostSilence { host: host_id(self.host), silence: Some(silence) });
+    }
+
+    fn lead(&mut self) {
+        for _ in 0..10 {
+            self.world.lead();
+        }
+    }
+
+    fn stage(&self) -> Option<FenceStage> {
+        self.world.state.services[&name(DB)].fences.get(&host_id(self.host)).map(|fence| fence.stage)
+    }
+
+    fn survivors(&self) -> Vec<HostId> {
+        (1..=3).filter(|number| *number != self.host).map(host_id).collect()
+    }
+
+    fn is_refused(&self) -> bool {
+        let address = self.world.state.members[&self.primary].addresses[0].address;
+        let refuses = |host: &HostId| {
+            plan::published(&self.world.state, host).unwrap().network.shut_out.contains(&address)
+        };
+        self.survivors().iter().all(refuses)
+    }
+
+    fn confirm(&mut self, host: &HostId) {
+        let plan = plan::published(&self.world.state, host).unwrap();
+        self.world.refuse(host, &plan);
+        self.lead();
+    }
+
+    /// Up to the task that releases the leader key.
+    fn promoting() -> Self {
+        let mut loss = Self::new(0);
+        loss.report(Silence::Lost);
+        loss.lead();
+        for host in loss.survivors() {
+            assert_eq!(loss.stage(), Some(FenceStage::Isolating));
+            loss.confirm(&host);
+        }
+        assert_eq!(loss.stage(), Some(FenceStage::Promoting));
+        loss
+    }
+
+    fn answer(&mut self, outcome: TaskOutcome) {
+        let task = self.world.state.tasks.values_mut().find(|row| row.operation.is_none()).unwrap();
+        assert!(matches!(task.task.what, TaskKind::EtcdRelease(_)));
+        task.answer = Some((self.world.now, outcome));
+        self.world.settled = None;
+        self.lead();
+    }
+
+    fn fallback(&self) -> Option<String> {
+        let times = self.world.state.services[&name(DB)].last_fence.as_ref()?;
+        Some(times.fallback.as_ref()?.code().to_owned())
+    }
+}
+
+#[test]
+fn a_host_that_returns_before_it_is_lost_keeps_its_primary() {
+    let mut loss = Loss::new(0);
+    loss.report(Silence::Unreachable);
+    loss.lead();
+    for host in loss.survivors() {
+        loss.confirm(&host);
+    }
+    assert!(loss.is_refused() && loss.world.state.tasks.is_empty());
+    loss.world.up(loss.host, "boot-1");
+    loss.lead();
+    assert!(loss.stage().is_none() && !loss.is_refused());
+    assert_eq!(loss.world.state.members[&loss.primary].restarts, 0);
+}
+
+#[test]
+fn a_failed_precondition_is_reported_and_fences_nothing() {
+    for (old, silence, code) in
+        [(0, None, "fence-host-reachable"), (1, Some(Silence::Lost), "fence-agent-too-old")]
+    {
+        let mut loss = Loss::new(old);
+        if let Some(silence) = silence {
+            loss.report(silence);
+        }
+        loss.world.now = loss.world.now.after(Millis::seconds(2));
+        loss.lead();
+        assert_eq!((loss.stage(), loss.fallback()), (Some(FenceStage::Declined), Some(code.to_owned())));
+        assert!(!loss.is_refused());
+    }
+}
+
+#[test]
+fn a_refused_release_lifts_the_fence() {
+    let mut loss = Loss::promoting();
+    loss.answer(TaskOutcome::Refused { why: "a check failed".to_owned() });
+    assert_eq!((loss.stage(), loss.is_refused()), (Some(FenceStage::Abandoned), false));
+}
+
+#[test]
+fn after_a_release_with_an_unknown_outcome_only_a_confirmed_restart_lifts_the_fence() {
+    let mut loss = Loss::promoting();
+    loss.answer(TaskOutcome::Interrupted);
+    loss.world.now = loss.world.now.after(Millis::seconds(600));
+    loss.world.up(loss.host, "boot-1");
+    loss.lead();
+    assert_eq!((loss.stage(), loss.is_refused()), (Some(FenceStage::Holding), true));
+    let plan = plan::published(&loss.world.state, &host_id(loss.host)).unwrap();
+    let member = plan.members.iter().find(|member| member.member == loss.primary).unwrap();
+    assert!(member.restarts == 1 && member.asked().is_none());
+    loss.world.agents();
+    loss.lead();
+    assert_eq!((loss.stage(), loss.is_refused()), (None, false));
+}

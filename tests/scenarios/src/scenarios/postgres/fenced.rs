@@ -1,0 +1,172 @@
+//! PostgreSQL's primary is cut off or frozen while clients on every host write to every member.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::EventView;
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use crate::clock::{now_ms, step, wait};
+use crate::platform::Platform;
+use crate::run::Scenario;
+use crate::scenarios::all_engines::platform::wait_whole;
+use crate::scenarios::install::upgrade::{AGENT, COORDINATOR, boot_earlier, install};
+use crate::specs;
+use crate::witnesses::{Witnesses, longest_pause};
+
+pub const SCENARIOS: &[Scenario] = &[Scenario {
+    name: "postgres-fenced",
+    what: "the primary's host is partitioned or paused, another way in each run: it is fenced, nothing is lost, and two members never acknowledge",
+    runs: 20,
+    in_ci: false,
+    medians: &[],
+    act: fenced,
+}];
+
+pub const OLD_AGENT: &[Scenario] = &[Scenario {
+    name: "fence-old-agent",
+    what: "with an agent of an earlier version on one host, a lost primary is replaced when its leader key expires, and nothing is lost",
+    runs: 1,
+    in_ci: false,
+    medians: &[],
+    act: old_agent,
+}];
+
+/// After a change of its standby, a primary can be fenced once it has completed a cycle.
+pub const FENCEABLE_AFTER: Duration = Duration::from_secs(8);
+const SOON: Duration = Duration::from_secs(90);
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    Partition,
+    /// The host receives, and its packets are lost.
+    Outbound,
+    /// The host sends, and receives nothing.
+    Inbound,
+    Pause,
+}
+
+/// Each with its length in milliseconds. Only the one that is shorter than the preset must cause no failover.
+const FAULTS: [(Fault, u64); 7] = [
+    (Fault::Partition, 8_000),
+    (Fault::Pause, 4_000),
+    (Fault::Outbound, 8_000),
+    (Fault::Pause, 1_800),
+    (Fault::Inbound, 8_000),
+    (Fault::Pause, 10_000),
+    (Fault::Partition, 3_500),
+];
+const PRESET_MS: u64 = 2_500;
+/// From this length on, the fence must have promoted the standby.
+const CERTAIN_MS: u64 = 8_000;
+
+static RUN: AtomicUsize = AtomicUsize::new(0);
+
+/// The platform's spec with `detection: lan`.
+pub fn on_a_lan(platform: &Platform, services: &[String]) -> String {
+    specs::platform(&platform.settings, services).replacen("networks:", "detection: lan\nnetworks:", 1)
+}
+
+/// A platform with a healthy PostgreSQL and `detection: lan`.
+pub fn prepare(platform: &Platform) -> Result<()> {
+    platform.up()?;
+    platform.apply(&on_a_lan(platform, &[specs::postgres(&platform.settings, specs::IMAGE, specs::ETCD)]))?;
+    wait_whole(platform).map(drop)
+}
+
+/// The same, created by the earlier version.
+pub fn prepare_earlier(platform: &Platform) -> Result<()> {
+    boot_earlier(platform)?;
+    prepare(platform)
+}
+
+/// The events of fences since then.
+pub fn fence_events(platform: &Platform, since: u64) -> Result<Vec<EventView>> {
+    let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "300"])?;
+    Ok(events.into_iter().filter(|event| event.at.0 >= since && event.code.starts_with("fence-")).collect())
+}
+
+fn inject(platform: &Platform, victim: &Host, (fault, ms): (Fault, u64)) -> Result<()> {
+    let (testbed, hosts) = (&platform.testbed, platform.hosts()?);
+    let mut others = hosts.iter().filter(|host| host.name() != victim.name());
+    match fault {
+        Fault::Partition => testbed.isolate(victim)?,
+        Fault::Outbound => others.try_for_each(|other| testbed.partition_oneway(victim, other))?,
+        Fault::Inbound => others.try_for_each(|other| testbed.partition_oneway(other, victim))?,
+        Fault::Pause => victim.pause()?,
+    }
+    sleep(Duration::from_millis(ms));
+    match fault {
+        Fault::Pause => victim.resume(),
+        _ => testbed.heal(),
+    }
+}
+
+fn fenced(platform: &Platform) -> Result<Value> {
+    let fault = FAULTS[RUN.fetch_add(1, Ordering::Relaxed) % FAULTS.len()];
+    let service = platform.settings.service.as_str();
+    wait_whole(platform)?;
+    let witnesses = Witnesses::of_postgres(platform, None)?;
+    sleep(FENCEABLE_AFTER);
+    let (old, victim) = platform.leader(service)?;
+    let had_leader = platform.leading_coordinator()?.name() == victim.name();
+    let begin = now_ms();
+    inject(platform, &victim, fault)?;
+    let events = wait("a healthy service without a fence", SOON, || {
+        platform.wait_healthy(service, SOON)?;
+        let events = fence_events(platform, begin)?;
+        let is_over =
+            events.last().is_none_or(|last| ["fence-lifted", "fence-fallback"].contains(&&*last.code));
+        ensure!(is_over, "{events:?}");
+        Ok(events)
+    })?;
+    wait_whole(platform)?;
+    let writes = witnesses.judge_lossless(200)?;
+    let codes: Vec<&str> = events.iter().map(|event| event.code.as_str()).collect();
+    let moved = platform.leader(service)?.0.slot != old.slot;
+    ensure!(fault.1 >= PRESET_MS || !moved, "a pause of {} ms caused a failover: {events:?}", fault.1);
+    let promoted = codes.contains(&"fence-confirmed") && !codes.contains(&"fence-fallback");
+    ensure!(fault.1 < CERTAIN_MS || moved && promoted, "no fenced failover after {fault:?}: {events:?}");
+    Ok(json!({
+        "fault": format!("{fault:?}"), "moved": moved, "events": codes, "had_leading_coordinator": had_leader,
+        "acked": writes.len(), "max_gap_ms": longest_pause(&writes),
+    }))
+}
+
+fn old_agent(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    let (_, victim) = platform.leader(service)?;
+    let hosts = platform.hosts()?;
+    let old = hosts.iter().find(|host| host.name() != victim.name()).context("no other host")?;
+    step("everything but one agent is upgraded", || {
+        let agents = hosts.iter().filter(|host| host.name() != old.name()).map(|host| (host, AGENT));
+        for (host, program) in agents.chain(hosts.iter().map(|host| (host, COORDINATOR))) {
+            install(host, &platform.testbed.config().bin_dir, program)?;
+            host.unit_restart(program)?;
+            platform.wait_for_voters(hosts.len())?;
+            wait_whole(platform)?;
+        }
+        Ok(())
+    })?;
+    let witnesses = Witnesses::of_postgres(platform, None)?;
+    sleep(FENCEABLE_AFTER);
+    let begin = now_ms();
+    step("the standby is promoted without a fence", || {
+        platform.testbed.isolate(&victim)?;
+        let promoted = wait("another primary", SOON, || {
+            ensure!(platform.leader(service)?.1.name() != victim.name(), "it is still the primary");
+            Ok(())
+        });
+        platform.testbed.heal().and(promoted)
+    })?;
+    let events = fence_events(platform, begin)?;
+    let is_explained =
+        matches!(&events[..], [only] if only.code == "fence-fallback" && only.text.contains(old.name()));
+    ensure!(is_explained, "the fallback does not name {}: {events:?}", old.name());
+    wait_whole(platform)?;
+    let writes = witnesses.judge_lossless(200)?;
+    Ok(json!({ "acked": writes.len(), "max_gap_ms": longest_pause(&writes), "event": events[0].text }))
+}
