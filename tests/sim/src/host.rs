@@ -74,6 +74,16 @@ pub struct FakeHost {
     pub hears_at: u64,
     /// Other hosts reach its members from this time on.
     pub mesh_at: u64,
+    /// The number of a host that it reaches even before `mesh_at`.
+    pub mesh_peer: Option<usize>,
+    /// Until this time etcd's traffic passes any partition and fence.
+    pub leaks_until: u64,
+    /// Until this time none of its processes runs. Only the model of PostgreSQL supports this.
+    pub paused_until: u64,
+    /// Its agent has the fencing feature.
+    pub fencing: bool,
+    /// The time of the first unanswered echo request to each silent peer.
+    pub unanswered: BTreeMap<HostId, u64>,
     /// An operator who said that it is off keeps it so until then.
     pub kept_off: u64,
     /// It left the platform for good.
@@ -105,6 +115,11 @@ impl FakeHost {
             heard_at: 0,
             hears_at: 0,
             mesh_at: 0,
+            mesh_peer: None,
+            leaks_until: 0,
+            paused_until: 0,
+            fencing: false,
+            unanswered: BTreeMap::new(),
             kept_off: 0,
             removed: false,
             ruined: BTreeSet::new(),
@@ -121,6 +136,26 @@ impl FakeHost {
     #[must_use]
     pub const fn on(&self, now: u64) -> bool {
         self.power_at <= now
+    }
+
+    /// It has power and is not paused.
+    #[must_use]
+    pub const fn awake(&self, now: u64) -> bool {
+        self.on(now) && self.paused_until <= now
+    }
+
+    /// Partitions it from the coordinators and from all other hosts.
+    pub const fn isolate(&mut self, until: u64) {
+        (self.mesh_at, self.heard_at, self.hears_at) = (until, until, until);
+    }
+
+    /// Whether its plan fences off a container of this service on the other host.
+    #[must_use]
+    pub fn refuses(&self, other: &Self, service: &str) -> bool {
+        self.agent.plan().into_iter().flat_map(|plan| &plan.network.shut_out).any(|refused| {
+            let mut there = other.containers.values().filter(|it| it.seen.slot.service.as_str() == service);
+            there.any(|it| it.seen.addresses.values().any(|address| address == refused))
+        })
     }
 
     /// Its engine answers.
@@ -156,6 +191,7 @@ impl FakeHost {
     pub fn restart_agent(&mut self, now: u64) {
         self.boots += 1;
         self.steps.clear();
+        self.unanswered.clear();
         let mut ledger = std::mem::take(&mut self.agent.ledger);
         self.backup = Some(ledger.clone());
         ledger.resume(self.stamp(now));

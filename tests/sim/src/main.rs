@@ -6,13 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use clap::Parser;
 use muster_sim::each_entry::{self, Course};
 use muster_sim::engines::{MARIADB, NATS, POSTGRES, REDIS, REPLICATED, S3};
+use muster_sim::fences::Counts;
 use muster_sim::plant::Plant;
 use muster_sim::scenario::{self, Failure, Tally};
-use muster_sim::spec::Platform;
 use muster_sim::uses::APP;
 
 /// One service of each kind.
 const KINDS: [&str; 7] = [POSTGRES, MARIADB, REDIS, REPLICATED, S3, NATS, APP];
+/// In this many seeds of `--fencing`, at least one fence must promote a standby.
+const PROMOTES_WITHIN: usize = 10;
 
 /// Seeded simulation of the coordinator's core and the agent's decisions.
 #[derive(Debug, Parser)]
@@ -42,6 +44,9 @@ struct Arguments {
     /// Runs the seeds in which an app's volumes are backed up, restored and recalled.
     #[arg(long, conflicts_with_all = ["apps", "growth", "settings", "plants", "plant", "each_entry"])]
     restores: bool,
+    /// Runs the seeds in which the host of PostgreSQL's primary is lost, partitioned and paused.
+    #[arg(long, conflicts_with_all = ["apps", "growth", "settings", "restores", "each_entry"])]
+    fencing: bool,
     /// Lets operators go back to `mode: single` at any time, or turns the settings check off, to see that this is caught.
     #[arg(long, hide = true)]
     unguarded: bool,
@@ -69,7 +74,7 @@ fn part(text: &str) -> Result<(u64, u64), String> {
 }
 
 fn plant(text: &str) -> Result<Plant, String> {
-    let found = Plant::ALL.iter().find(|(name, _)| *name == text);
+    let found = Plant::ALL.iter().chain(&Plant::FENCING).find(|(name, _)| *name == text);
     found.map(|(_, plant)| *plant).ok_or_else(|| "no such bug".to_owned())
 }
 
@@ -88,15 +93,16 @@ fn main() -> ExitCode {
         seeds.extend(base..base + count);
     }
     if arguments.plants {
-        return plants(&seeds);
+        return plants(&seeds, arguments.fencing);
     }
     let begun = std::time::Instant::now();
-    let Arguments { apps, growth, settings, restores, unguarded, plant, .. } = arguments;
+    let Arguments { apps, growth, settings, restores, fencing, unguarded, plant, .. } = arguments;
     let run = |seed| match (apps, growth) {
         (true, _) => muster_sim::apps::run(seed),
         (_, true) => muster_sim::growth::run(seed, !unguarded),
         _ if settings => muster_sim::settings::run(seed, !unguarded),
         _ if restores => muster_sim::restores::run(seed),
+        _ if fencing => muster_sim::fencing::run(seed, plant),
         _ => scenario::run(seed, plant),
     };
     let flags = [
@@ -104,6 +110,7 @@ fn main() -> ExitCode {
         (" --growth", growth),
         (" --settings", settings),
         (" --restores", restores),
+        (" --fencing", fencing),
         (" --unguarded", unguarded),
     ];
     let flags: String = flags.into_iter().filter_map(|(flag, given)| given.then_some(flag)).collect();
@@ -115,10 +122,18 @@ fn main() -> ExitCode {
         }
         println!("repeat: cargo run -q --release -p muster-sim -- --seed {seed}{flags}");
     }
+    let Counts { started, promoted, fell_back, lifted } = tally.fences;
+    if fencing || started > 0 {
+        println!("fences {started} promoted {promoted} fell back {fell_back} lifted {lifted}");
+    }
+    let is_vacuous = fencing && seeds.len() >= PROMOTES_WITHIN && failures.is_empty() && promoted == 0;
+    if is_vacuous {
+        println!("no fence promoted a standby, so these seeds did not test the protocol");
+    }
     println!(
         "seeds {} failures {} entries {} refused {} operations {} words {} hosts removed {} slowest repair {} ms wall {:.1} s",
         seeds.len(),
-        failures.len(),
+        failures.len() + usize::from(is_vacuous),
         tally.entries,
         tally.refused,
         tally.operations,
@@ -127,26 +142,28 @@ fn main() -> ExitCode {
         tally.repaired_ms,
         begun.elapsed().as_secs_f64()
     );
-    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failures.is_empty() && !is_vacuous { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// A table with a row for each planted bug. A seed that fails anyway catches nothing, and one without anything that the bug
 /// is in need not run again.
-fn plants(seeds: &[u64]) -> ExitCode {
-    let (_, failures) = run_all(seeds, |seed| scenario::run(seed, None), true);
+fn plants(seeds: &[u64], fencing: bool) -> ExitCode {
+    let run = if fencing { muster_sim::fencing::run } else { scenario::run };
+    let all: &[(&str, Plant)] = if fencing { &Plant::FENCING } else { &Plant::ALL };
+    let (_, failures) = run_all(seeds, |seed| run(seed, None), true);
     let sound = seeds.iter().copied().filter(|seed| failures.iter().all(|(failed, _)| failed != seed));
-    let sound: Vec<(u64, Platform)> = sound.map(|seed| (seed, scenario::platform(seed))).collect();
+    let sound: Vec<_> = sound.map(|seed| (seed, scenario::platform(seed))).collect();
     let mut runs = Vec::new();
-    for (_, plant) in Plant::ALL {
-        let with_it = sound.iter().filter(|(_, platform)| platform.has(plant));
+    for &(_, plant) in all {
+        let with_it = sound.iter().filter(|(_, platform)| fencing || platform.has(plant));
         runs.extend(with_it.map(|(seed, _)| (plant, *seed)));
     }
-    let judged = |(plant, seed)| (plant, seed, scenario::run(seed, Some(plant)).is_err());
+    let judged = |(plant, seed)| (plant, seed, run(seed, Some(plant)).is_err());
     let results = on_all_cores(&runs, judged);
     println!("{} of {} seeds fail without a planted bug\n", failures.len(), seeds.len());
     println!("| `--plant` | what it does | seeds that catch it | first one |\n|---|---|---|---|");
     let mut missed = 0;
-    for (name, plant) in Plant::ALL {
+    for &(name, plant) in all {
         let of_it = results.iter().filter(|(other, ..)| *other == plant);
         let caught = of_it.clone().filter(|(.., caught)| *caught).map(|(_, seed, _)| *seed);
         let first = caught.clone().min().map_or_else(|| "none".to_owned(), |seed| seed.to_string());
@@ -154,7 +171,7 @@ fn plants(seeds: &[u64]) -> ExitCode {
         println!("| `{name}` | {what} | {caught} of {all} | {first} |");
         missed += usize::from(caught == 0);
     }
-    println!("\n{} of {} planted bugs caught", Plant::ALL.len() - missed, Plant::ALL.len());
+    println!("\n{} of {} planted bugs caught", all.len() - missed, all.len());
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -232,5 +249,6 @@ fn add(total: &mut Tally, one: &Tally) {
     total.operations += one.operations;
     total.words += one.words;
     total.removed += one.removed;
+    total.fences += one.fences;
     total.repaired_ms = total.repaired_ms.max(one.repaired_ms);
 }

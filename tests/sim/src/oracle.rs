@@ -221,6 +221,9 @@ pub fn unfinished(world: &World) -> Option<String> {
     if let Some((id, row)) = world.state.members.iter().find(|(_, m)| m.phase != Phase::Active) {
         return Some(format!("member {id} of {} is not gone", row.slot));
     }
+    if let Some((name, _)) = world.state.services.iter().find(|(_, service)| !service.fences.is_empty()) {
+        return Some(format!("a fence of {name} is not lifted"));
+    }
     let strays = world
         .hosts
         .iter()

@@ -38,6 +38,9 @@ pub enum Plant {
     CanaryLies,
     WeakQuorum,
     LetsIn,
+    NoSyncRewrite,
+    NoWitness,
+    NoCycleCheck,
 }
 
 impl Plant {
@@ -72,6 +75,13 @@ impl Plant {
         ("lets-in", Self::LetsIn),
     ];
 
+    /// Those that only the `--fencing` series can catch.
+    pub const FENCING: [(&'static str, Self); 3] = [
+        ("no-sync-rewrite", Self::NoSyncRewrite),
+        ("no-witness", Self::NoWitness),
+        ("no-cycle-check", Self::NoCycleCheck),
+    ];
+
     /// What it does, as a table of all of them says it.
     #[must_use]
     pub const fn what(self) -> &'static str {
@@ -103,6 +113,9 @@ impl Plant {
             Self::CanaryLies => "S3: canaries pass through a server as soon as it runs",
             Self::WeakQuorum => "S3: objects are acknowledged on one drive less than they need",
             Self::LetsIn => "S3: hosts say that they refuse a server that is shut out, and let it in",
+            Self::NoSyncRewrite => "PostgreSQL: a fence deletes the leader key and does not rewrite `/sync`",
+            Self::NoWitness => "PostgreSQL: a fence trusts `/sync` although the primary has not seen it",
+            Self::NoCycleCheck => "PostgreSQL: a fence does not wait for the primary to complete a cycle",
         }
     }
 }

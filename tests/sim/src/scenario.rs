@@ -6,11 +6,12 @@ use muster_model::time::Millis;
 use muster_model::view::Scheduling;
 
 use crate::clocks::{self, Clocks};
+use crate::fences::Counts;
 use crate::host::FakeHost;
 use crate::oracle::unfinished;
 use crate::plant::Plant;
 use crate::rng::Rng;
-use crate::spec::Platform;
+use crate::spec::{Platform, has_fencing};
 use crate::world::{FAIR, Weather, World, host_id};
 use crate::{apart, for_good, late, operators};
 
@@ -42,6 +43,8 @@ pub struct Tally {
     pub words: u64,
     /// Hosts that left for good.
     pub removed: u64,
+    /// The outcomes of fences.
+    pub fences: Counts,
 }
 
 /// What went wrong.
@@ -64,6 +67,9 @@ fn begin(seed: u64, plant: Option<Plant>) -> (World, Platform) {
     }
     if seed % 2 == 1 {
         world.format = FORMAT_OF_0_1;
+    }
+    if has_fencing(seed) {
+        world.enable_fencing((seed % 11 == 3).then_some((seed / 11 % 3) as usize));
     }
     if clocks::are_wrong(seed) {
         world.clocks = Some(Clocks::new(seed, &mut world.hosts));
@@ -98,6 +104,7 @@ pub(crate) fn outcome(world: &World, result: Result<u64, String>) -> Result<Tall
             operations: world.state.operations.len() as u64,
             words: world.words,
             removed: world.hosts.iter().filter(|host| host.removed).count() as u64,
+            fences: world.fences.counts,
         }),
         Err(what) => Err(Failure { at: world.now, what, history: history(world) }),
     }

@@ -35,6 +35,14 @@ pub struct Platform {
     /// The application uses all other services.
     uses: bool,
     defaults: Generations,
+    /// Redis has the settings that fencing needs.
+    fences_redis: bool,
+}
+
+/// Whether a seed runs in the newest state format, with agents that can fence.
+#[must_use]
+pub const fn has_fencing(seed: u64) -> bool {
+    seed.is_multiple_of(2) && !seed.is_multiple_of(3)
 }
 
 /// The `defaults` of the engines in one seed.
@@ -56,7 +64,8 @@ impl Platform {
             5 => Generations::Both,
             _ => Generations::First,
         };
-        Self { defaults, ..Self::kinds_of(seed, hosts, rng) }
+        let fences_redis = has_fencing(seed) && seed % 32 != 2;
+        Self { defaults, fences_redis, ..Self::kinds_of(seed, hosts, rng) }
     }
 
     fn kinds_of(seed: u64, hosts: usize, rng: &mut Rng) -> Self {
@@ -105,6 +114,7 @@ impl Platform {
                     uses,
                     hosts,
                     defaults: Generations::First,
+                    fences_redis: false,
                 };
                 return found.widened(seed);
             }
@@ -136,6 +146,7 @@ impl Platform {
             patient: false,
             uses: false,
             defaults: Generations::First,
+            fences_redis: false,
         }
     }
 
@@ -228,6 +239,7 @@ impl Platform {
             Plant::StartsFree | Plant::HandsOverEarly => self.replicated.is_some(),
             Plant::CurrentLies | Plant::AcksUnheard => self.nats.is_some(),
             Plant::CanaryLies | Plant::WeakQuorum | Plant::LetsIn => self.s3.is_some(),
+            Plant::NoSyncRewrite | Plant::NoWitness | Plant::NoCycleCheck => false,
         }
     }
 
@@ -276,6 +288,7 @@ impl Platform {
         let is_second =
             self.defaults == Generations::Second || self.defaults == Generations::Both && tag != "good-0";
         let mut put = |service: &str, mut value: Value| {
+            let is_second = is_second || self.fences_redis && value["kind"] == "redis";
             if is_second && value["kind"] != "app" && value["kind"] != "nats" {
                 value["defaults"] = json!(2);
             }
@@ -321,6 +334,9 @@ impl Platform {
             });
             if self.scripts {
                 session["defaults"] = json!(2);
+            }
+            if self.fences_redis && least < copies {
+                session["failover"] = json!("automatic");
             }
             put(REPLICATED, session);
         }

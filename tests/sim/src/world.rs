@@ -7,17 +7,19 @@ use muster_core::facts::needed_secrets;
 use muster_core::observe::liveness::Tracker;
 use muster_core::observe::reports::from_report;
 use muster_core::state::command::{Command, CommandKind, HostRegistration, LogMeta, Rejected};
-use muster_core::state::format::REASONS_FORMAT;
+use muster_core::state::format::{REASONS_FORMAT, STATE_FORMAT};
 use muster_core::state::{Member, State, downgrade};
 use muster_core::{plan, reconcile};
-use muster_model::ids::{HostId, LogIndex, MemberId, Name, TaskId};
+use muster_model::ids::{HostId, LogIndex, MemberId, Name};
 use muster_model::observed::{EngineStatus, HostFacts, MemberStatus, Report, TaskAnswer};
-use muster_model::plan::{HostPlan, Task};
+use muster_model::plan::{FENCING, HostPlan, Task};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::{Millis, Timestamp};
 
 use crate::clocks::Clocks;
+use crate::echoes::silent_peers;
 use crate::engines::{Engines, Moment};
+use crate::fences::Fences;
 use crate::host::FakeHost;
 use crate::oracle::Oracle;
 use crate::plant::{self, Plant};
@@ -59,6 +61,8 @@ pub struct World {
     pub engines: Engines,
     /// What must never happen.
     pub oracle: Oracle,
+    /// The fences so far.
+    pub fences: Fences,
     /// Messages.
     pub weather: Weather,
     /// There is a leader from this time on.
@@ -128,6 +132,7 @@ impl World {
             hosts: (1..=hosts).map(|number| FakeHost::new(number, host_id(number))).collect(),
             engines: Engines::new(plant),
             oracle: Oracle::default(),
+            fences: Fences::default(),
             weather: FAIR,
             leader_at: 0,
             clocks: None,
@@ -165,10 +170,19 @@ impl World {
         }));
     }
 
+    /// Raises the state format, and gives every agent but the one at `old` the fencing feature.
+    pub fn enable_fencing(&mut self, old: Option<usize>) {
+        self.enter(CommandKind::RaiseFormat { to: STATE_FORMAT });
+        for (at, host) in self.hosts.iter_mut().enumerate() {
+            host.fencing = old != Some(at);
+        }
+    }
+
     /// Another host joins.
     pub fn join_host(&mut self) {
         let number = self.hosts.len() + 1;
-        self.hosts.push(FakeHost::new(number, host_id(number)));
+        let fencing = self.hosts.iter().any(|host| host.fencing);
+        self.hosts.push(FakeHost { fencing, ..FakeHost::new(number, host_id(number)) });
         self.register(number);
     }
 
@@ -197,6 +211,7 @@ impl World {
         if result.is_ok() {
             self.entries.0 += 1;
             self.oracle.after(&self.state, judged);
+            self.fences.follow(command, &self.hosts, &self.engines, self.now);
             if let Some((operation, question)) = question {
                 self.questions.record(operation, question);
             }
@@ -220,23 +235,27 @@ impl World {
         let oracle = std::mem::take(&mut self.oracle);
         let (oracle, verdict) = oracle.look(self);
         self.oracle = oracle;
-        verdict
+        self.fences.violation.take().map_or(verdict, Err)
     }
 
     fn hosts_tick(&mut self) {
         for at in 0..self.hosts.len() {
             let now = self.now;
-            if !self.hosts[at].on(now) {
+            if !self.hosts[at].awake(now) {
                 continue;
             }
             let mut moment = Moment { hosts: &mut self.hosts, now, rng: &mut self.rng };
             let replies = self.engines.reply(&mut moment, at);
             self.hosts[at].round(now, &mut self.rng, &mut self.engines, &replies);
             self.tasks(at);
+            let silent = self.hosts[at].fencing.then(|| silent_peers(&mut self.hosts, at, now));
             let host = &self.hosts[at];
             if self.leads() && host.heard_at <= now && now.is_multiple_of(500) {
                 let heard = self.monotonic(now);
                 self.tracker.beat(&host.id, &host.boot(), heard);
+                if let Some(silent) = silent {
+                    self.tracker.echoes(&host.id, silent, heard);
+                }
             }
             if now.is_multiple_of(REPORT_EVERY) && host.heard_at <= now {
                 let report = (self.hosts[at].id.clone(), self.report(at));
@@ -299,6 +318,7 @@ impl World {
                 mesh_key: format!("key-{}", host.number),
                 quarantine: host.quarantined(),
                 shut_out: host.agent.plan().map(|plan| plan.network.shut_out.clone()).unwrap_or_default(),
+                features: host.fencing.then(|| FENCING.to_owned()).into_iter().collect(),
                 ..HostFacts::default()
             },
             members,
@@ -328,13 +348,19 @@ impl World {
             return;
         }
         let tasks: Vec<Task> = self.hosts[at].agent.plan().map(|plan| plan.tasks.clone()).unwrap_or_default();
+        let mut ended = Vec::new();
         for task in tasks {
             if self.hosts[at].agent.ledger.begin_task(task.id) {
                 let mut moment = Moment { hosts: &mut self.hosts, now, rng: &mut self.rng };
-                let outcome = self.engines.task(&mut moment, at, &task);
-                let answer = TaskAnswer { id: TaskId(task.id.0), at: self.hosts[at].stamp(now), outcome };
-                self.hosts[at].agent.ledger.answer_task(answer);
+                ended.extend(
+                    self.engines.start_task(&mut moment, at, &task).map(|outcome| (task.id, outcome)),
+                );
             }
+        }
+        ended.extend(self.engines.continue_tasks(&self.hosts, at, now));
+        for (id, outcome) in ended {
+            let answer = TaskAnswer { id, at: self.hosts[at].stamp(now), outcome };
+            self.hosts[at].agent.ledger.answer_task(answer);
         }
     }
 
@@ -426,7 +452,7 @@ impl World {
         for (due, at, plan) in std::mem::take(&mut self.plans) {
             if due > now {
                 self.plans.push((due, at, plan));
-            } else if self.hosts[at].on(now) && self.hosts[at].hears_at <= now {
+            } else if self.hosts[at].awake(now) && self.hosts[at].hears_at <= now {
                 plant::on_plan(self.plant, &mut self.hosts[at]);
                 self.hosts[at].take_plan(plan);
             }

@@ -47,6 +47,29 @@ fn a_few_seeds_with_rejected_settings_hold_and_a_missing_check_is_caught() {
     assert!(unchecked.what.contains("the server rejects"), "{}", unchecked.what);
 }
 
+#[test]
+fn a_few_fencing_seeds_hold_and_promote() {
+    let promoted = |seed| match muster_sim::fencing::run(seed, None) {
+        Ok(tally) => tally.fences.promoted,
+        Err(failure) => {
+            panic!("seed {seed} at {} ms: {}\n{}", failure.at, failure.what, failure.history.join("\n"))
+        }
+    };
+    assert!((0..16).map(promoted).sum::<u64>() > 0);
+}
+
+#[test]
+fn each_safeguard_of_the_release_prevents_a_loss() {
+    for (name, plant) in Plant::FENCING {
+        let catches = |seed| {
+            let planted = muster_sim::fencing::run(seed, Some(plant));
+            planted.is_err_and(|failure| failure.what.contains("acknowledge"))
+                && muster_sim::fencing::run(seed, None).is_ok()
+        };
+        assert!((0..250).any(catches), "{name} is not caught");
+    }
+}
+
 /// Found once, and not met by the first thousand: a replicated Redis whose old master led again before the next one ever did; an update
 /// of S3 that stood still beside an older order; a Redis Cluster that lost a member while it was made; a forgotten master that took writes; a
 /// cold start of MariaDB that passed an emptied volume over; servers of NATS that were stopped too early, in a new service and by a

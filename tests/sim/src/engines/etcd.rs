@@ -7,7 +7,7 @@ use muster_model::ids::MemberId;
 use muster_model::plan::HttpAsk;
 use serde_json::{Value, json};
 
-use super::{reach, serves};
+use super::{ETCD, links, serves};
 use crate::host::{Container, FakeHost};
 
 /// One row of the cluster's list.
@@ -43,6 +43,9 @@ pub struct Locks {
     rows: Vec<Row>,
     next: u64,
     leader: Option<u64>,
+    /// How long the next election takes, and when the latest one ends.
+    election: u64,
+    elected_at: u64,
     files: BTreeMap<MemberId, File>,
     spilled: usize,
     /// The alarm: nothing is written any more.
@@ -54,6 +57,12 @@ pub struct Locks {
 /// Whether the container is one of etcd.
 pub fn is_etcd(container: &Container) -> bool {
     container.seen.slot.service.as_str().ends_with("-etcd")
+}
+
+/// Whether etcd's traffic passes between two hosts.
+fn connects(a: &FakeHost, b: &FakeHost, now: u64) -> bool {
+    let leaks = a.leaks_until.max(b.leaks_until) > now && a.awake(now) && b.awake(now);
+    leaks || links(a, b, ETCD, now)
 }
 
 fn name_of(container: &Container) -> String {
@@ -115,10 +124,22 @@ impl Locks {
 
     /// Whether a host reaches a majority of the members with a vote.
     pub fn quorum(&self, hosts: &[FakeHost], from: &FakeHost, now: u64) -> bool {
-        let near = hosts.iter().filter(|host| host.on(now) && reach(from, host, now));
+        let near = hosts.iter().filter(|host| host.on(now) && connects(from, host, now));
         let alive = near.flat_map(|host| self.alive(host, now)).filter(|row| !row.learner).count();
         let voters = self.rows.iter().filter(|row| !row.learner).count();
-        voters > 0 && alive > voters / 2
+        voters > 0 && alive > voters / 2 && self.elected_at <= now
+    }
+
+    /// Makes the member on this host the leader. The next election takes `election` milliseconds.
+    pub fn lead_from(&mut self, host: &FakeHost, election: u64) {
+        if let Some(id) = host.containers.values().find_map(|container| Some(self.row(container)?.id)) {
+            (self.leader, self.election) = (Some(id), election);
+        }
+    }
+
+    /// Nothing fills the files in this run.
+    pub const fn skip_spills(&mut self) {
+        self.spilled = SPILLS.len();
     }
 
     /// The members that have every key, given which hosts reach a majority.
@@ -157,6 +178,7 @@ impl Locks {
         let able: Vec<u64> = able.filter(|row| !row.learner).map(|row| row.id).collect();
         if !self.leader.is_some_and(|leader| able.contains(&leader)) {
             self.leader = able.first().copied();
+            self.elected_at = self.elected_at.max(now + std::mem::take(&mut self.election));
         }
         if let Some((_, size)) = SPILLS.get(self.spilled).filter(|(at, _)| now >= *at && !able.is_empty()) {
             self.spilled += 1;
@@ -192,7 +214,7 @@ impl Locks {
 
     /// Whether a host reaches the member with this id.
     fn runs(&self, hosts: &[FakeHost], from: usize, id: u64, now: u64) -> bool {
-        let near = hosts.iter().filter(|host| host.on(now) && reach(&hosts[from], host, now));
+        let near = hosts.iter().filter(|host| host.on(now) && connects(&hosts[from], host, now));
         near.flat_map(|host| self.alive(host, now)).any(|row| row.id == id)
     }
 
@@ -251,7 +273,7 @@ impl Locks {
 
     /// What `etcdctl endpoint status --cluster` prints; one that cannot be reached is an error.
     pub fn status(&self, hosts: &[FakeHost], at: usize, now: u64) -> Result<String, String> {
-        let near = hosts.iter().filter(|host| host.on(now) && reach(&hosts[at], host, now));
+        let near = hosts.iter().filter(|host| host.on(now) && connects(&hosts[at], host, now));
         let here = near.flat_map(|host| host.containers.iter().filter(|(_, c)| serves(c, now)));
         let known = here.filter_map(|(id, c)| Some((self.row(c)?.id, self.file(*id))));
         let known: BTreeMap<u64, File> = known.filter(|(_, file)| file.blocked_until <= now).collect();

@@ -11,7 +11,7 @@ mod replicated;
 mod s3;
 pub mod settings;
 
-use muster_model::ids::{MemberId, Name};
+use muster_model::ids::{MemberId, Name, TaskId};
 use muster_model::observed::{Answer, ProbeResult, TaskOutcome};
 use muster_model::plan::{Act, Ask, MemberPlan, S3Ask, S3What, Task, TaskKind};
 
@@ -20,6 +20,7 @@ pub use self::guards::Replies;
 use self::mariadb::Galera;
 use self::nats::Nats;
 use self::postgres::Database;
+pub use self::postgres::{Delays, Point};
 use self::redis::Redis;
 use self::replicated::Replicated;
 use self::s3::Minio;
@@ -59,6 +60,10 @@ pub struct Moment<'a> {
 impl Moment<'_> {
     fn reach(&self, one: usize, other: usize) -> bool {
         reach(&self.hosts[one], &self.hosts[other], self.now)
+    }
+
+    fn links(&self, one: usize, other: usize, service: &str) -> bool {
+        links(&self.hosts[one], &self.hosts[other], service, self.now)
     }
 }
 
@@ -109,7 +114,16 @@ pub fn serves(container: &Container, now: u64) -> bool {
 /// Members on these hosts reach each other.
 #[must_use]
 pub fn reach(a: &FakeHost, b: &FakeHost, now: u64) -> bool {
-    a.number == b.number || (a.on(now) && b.on(now) && a.mesh_at <= now && b.mesh_at <= now)
+    let is_open = |from: &FakeHost, to: &FakeHost| {
+        from.awake(now) && (from.mesh_at <= now || from.mesh_peer == Some(to.number))
+    };
+    a.number == b.number || (is_open(a, b) && is_open(b, a))
+}
+
+/// Members of this service on these hosts reach each other, and no fence is between them.
+#[must_use]
+pub fn links(a: &FakeHost, b: &FakeHost, service: &str, now: u64) -> bool {
+    a.number == b.number || (reach(a, b, now) && !a.refuses(b, service) && !b.refuses(a, service))
 }
 
 /// The members of a service that run, with their host's place.
@@ -283,8 +297,20 @@ impl Engines {
         }
     }
 
+    /// Starts a task. Without an outcome, it ends later in [`Self::continue_tasks`].
+    pub fn start_task(&mut self, moment: &mut Moment<'_>, at: usize, task: &Task) -> Option<TaskOutcome> {
+        let TaskKind::EtcdRelease(request) = &task.what else { return Some(self.task(moment, at, task)) };
+        self.postgres.start_release((at, moment.hosts[at].boots), task, request, moment.now);
+        None
+    }
+
+    /// Continues the tasks of one host, and returns those that have ended.
+    pub fn continue_tasks(&mut self, hosts: &[FakeHost], at: usize, now: u64) -> Vec<(TaskId, TaskOutcome)> {
+        self.postgres.continue_releases(hosts, at, now)
+    }
+
     /// Does a task: asks its guard, then acts.
-    pub fn task(&mut self, moment: &mut Moment<'_>, at: usize, task: &Task) -> TaskOutcome {
+    fn task(&mut self, moment: &mut Moment<'_>, at: usize, task: &Task) -> TaskOutcome {
         let now = moment.now;
         if let Some(why) =
             task.guard.as_ref().and_then(|guard| self.refused(moment.hosts, at, task.member, guard, now))
@@ -307,6 +333,9 @@ impl Engines {
             (Which::Postgres, TaskKind::Act { act: Act::Http(ask) }) => {
                 return self.postgres.task(moment.hosts, at, task.member, ask, now);
             }
+            (Which::Postgres, TaskKind::Act { act: Act::EtcdRevoke { lease, .. } }) => {
+                self.postgres.revoke(moment.hosts, &moment.hosts[at], lease, now)
+            }
             (Which::Postgres, TaskKind::Exec { argv }) => {
                 self.postgres.locks.run(moment.hosts, at, task.member, argv, now)
             }
@@ -317,7 +346,7 @@ impl Engines {
                 }
             }
             (_, TaskKind::OneShot { command, apart: true, .. }) => settings::check(command),
-            (Which::Replicated, TaskKind::Action { .. }) if serving => yes(""),
+            (Which::Redis | Which::Replicated, TaskKind::Action { .. }) if serving => yes(""),
             (_, TaskKind::OneShot { .. }) if running => {
                 return TaskOutcome::Refused { why: "the member runs".to_owned() };
             }
@@ -410,6 +439,33 @@ impl Engines {
     #[must_use]
     pub fn protected(&self) -> Vec<MemberId> {
         self.postgres.protected()
+    }
+
+    /// The holder of PostgreSQL's leader key, and the standby that `/sync` names.
+    #[must_use]
+    pub const fn postgres_roles(&self) -> (Option<MemberId>, Option<MemberId>) {
+        self.postgres.roles()
+    }
+
+    /// The faults injected into a running Patroni.
+    pub fn delays(&mut self, member: MemberId) -> Option<&mut Delays> {
+        self.postgres.delays(member)
+    }
+
+    /// Whether a fence has released this member's leader key since that time.
+    #[must_use]
+    pub fn was_released(&self, member: MemberId, since: u64) -> bool {
+        self.postgres.released.is_some_and(|(released, at)| released == member && at >= since)
+    }
+
+    /// Makes the etcd member on this host the leader. The next election takes `election` milliseconds.
+    pub fn lead_etcd_from(&mut self, host: &FakeHost, election: u64) {
+        self.postgres.locks.lead_from(host, election);
+    }
+
+    /// Nothing fills etcd's files in this run.
+    pub const fn skip_etcd_spills(&mut self) {
+        self.postgres.locks.skip_spills();
     }
 
     /// Hosts are about to be lost, and all members of MariaDB are in step: what they have received is not lost with the others.

@@ -1,15 +1,13 @@
 //! What the fake Patroni answers, and what it does when it is told to. Decides nothing about who leads by itself.
 
-use std::collections::BTreeMap;
-
 use muster_model::ids::MemberId;
 use muster_model::observed::{Answer, ProbeResult, TaskOutcome};
-use muster_model::plan::HttpAsk;
+use muster_model::plan::{Ask, HttpAsk};
 use serde_json::{Value, json};
 
 use super::keys::{Copy, Keys};
 use super::mode::Mode;
-use super::{Database, TTL, is_postgres};
+use super::{Database, Delays, is_postgres};
 use crate::engines::etcd::is_etcd;
 use crate::engines::{Said, no, serves, yes};
 use crate::host::{Container, FakeHost};
@@ -47,17 +45,12 @@ impl Database {
         if self.keys.holder != Some(from) || !good || self.locks.full {
             return Err("the candidate does not stream".to_owned());
         }
-        (self.keys.holder, self.expires) = (Some(to), now + TTL);
-        self.protect(to);
+        self.promote(to, now);
         if self.plant != Some(Plant::SwitchesEarly) {
             self.part_with_all();
         }
-        self.timeline += 1;
-        for (id, process) in &mut self.processes {
-            process.acting = false;
-            if *id == to {
-                process.reached_lock = now;
-            }
+        for process in self.processes.values_mut() {
+            (process.acting, process.cycle) = (false, None);
         }
         Ok(())
     }
@@ -69,8 +62,13 @@ impl Database {
         if is_etcd(container) {
             return self.locks.votes(container) && self.locks.quorum(hosts, host, now);
         }
-        let waits = self.mode == Mode::Strict && !self.commits;
-        self.processes.get(&member).is_some_and(|p| p.acting && !waits || p.streaming)
+        self.processes
+            .get(&member)
+            .is_some_and(|p| p.acting && self.passes_write_check(member) || p.streaming)
+    }
+
+    fn passes_write_check(&self, primary: MemberId) -> bool {
+        self.promoted == Some(primary) && (self.mode != Mode::Strict || self.commits)
     }
 
     /// What the probes of a container say.
@@ -86,11 +84,16 @@ impl Database {
             return Vec::new();
         };
         let ready = self.ready(hosts, host, member, now);
-        let bodies: Vec<(&str, bool, Value)> = if is_etcd(container) {
+        let mut bodies: Vec<(&str, bool, Value)> = if is_etcd(container) {
             self.locks.probes(hosts, host, container, now)
         } else {
             self.patroni(hosts, container, ready, host.volumes.get(&member).is_some_and(|v| v.data))
         };
+        let planned = host.agent.member(member).into_iter().flat_map(|plan| &plan.rendered.probes);
+        for probe in planned.filter(|probe| matches!(probe.probe.ask, Ask::EtcdThenHttp { .. })) {
+            let body = self.witness(hosts, host, member, now);
+            bodies.push((&probe.name, body.is_some(), body.unwrap_or_default()));
+        }
         let result = |(name, ok, body): (&str, bool, Value)| ProbeResult {
             name: name.to_owned(),
             at: host.stamp(now),
@@ -98,22 +101,6 @@ impl Database {
             answer: Answer { ok, code: Some(if ok { 200 } else { 503 }), body: body.to_string() },
         };
         bodies.into_iter().map(result).collect()
-    }
-
-    /// The keys of the cluster in etcd, as an agent on this host reads them.
-    pub fn range(&self, hosts: &[FakeHost], from: &FakeHost, now: u64) -> Said {
-        if !self.locks.quorum(hosts, from, now) {
-            return Err("no quorum".to_owned());
-        }
-        let slots = hosts.iter().flat_map(|host| &host.containers).map(|(id, c)| (*id, &c.seen.slot));
-        let names: BTreeMap<MemberId, String> =
-            slots.map(|(id, slot)| (id, format!("{}-{}-{id}", slot.service, slot.index))).collect();
-        let mut keys = json!({ "leader": self.keys.holder.and_then(|id| names.get(&id)) });
-        for (name, process) in self.processes.iter().filter_map(|(id, p)| Some((names.get(id)?, p))) {
-            let streams = if process.streaming { "streaming" } else { "" };
-            keys[format!("members/{name}")] = json!({ "state": "running", "replication_state": streams });
-        }
-        Ok(keys.to_string())
     }
 
     fn patroni(
@@ -125,7 +112,7 @@ impl Database {
     ) -> Vec<(&'static str, bool, Value)> {
         let member = container.seen.member;
         let process = self.processes.get(&member).cloned().unwrap_or_default();
-        let beats = self.mode != Mode::Strict || self.commits;
+        let beats = self.passes_write_check(member);
         let role = if process.acting { "primary" } else { "replica" };
         let slot = &container.seen.slot;
         let name = format!("{}-{}-{member}", slot.service, slot.index);
@@ -146,7 +133,7 @@ impl Database {
         }
         if process.acting {
             body["xlog"] = json!({ "location": 1 });
-            body["replication"] = self.senders(hosts);
+            body["replication"] = self.senders(hosts, member);
         }
         if self.keys.standby == Some(member) {
             body["sync_standby"] = json!(true);
@@ -159,8 +146,10 @@ impl Database {
     }
 
     /// The leader's `pg_stat_replication`.
-    fn senders(&self, hosts: &[FakeHost]) -> Value {
-        let streams = |id: &MemberId| self.processes.get(id).is_some_and(|process| process.streaming);
+    fn senders(&self, hosts: &[FakeHost], primary: MemberId) -> Value {
+        let awaits = self.processes.get(&primary).and_then(|process| process.awaits);
+        let is_current = self.promoted == Some(primary);
+        let streams = |id: &MemberId| is_current && self.processes.get(id).is_some_and(|it| it.streaming);
         let replicas = hosts.iter().flat_map(|host| &host.containers).filter(|(id, _)| streams(id));
         let sender = |(id, container): (&MemberId, &Container)| {
             let slot = &container.seen.slot;
@@ -168,7 +157,7 @@ impl Database {
                 "usename": "muster_replication",
                 "application_name": format!("{}-{}-{id}", slot.service, slot.index),
                 "state": "streaming",
-                "sync_state": if self.keys.standby == Some(*id) { "sync" } else { "async" },
+                "sync_state": if awaits == Some(*id) { "sync" } else { "async" },
             })
         };
         replicas.map(sender).collect()
@@ -208,6 +197,10 @@ impl Database {
                 Ok(answer) => TaskOutcome::Done { answer },
                 Err(why) => TaskOutcome::Failed { why },
             };
+        }
+        if ask.path == "/config" {
+            // It only starts the next cycle, and the model runs one in every step.
+            return TaskOutcome::Done { answer: String::new() };
         }
         if ask.path == "/patroni" {
             let position = hosts[at].volumes.get(&member).map_or(0, |volume| volume.position);
@@ -270,6 +263,16 @@ impl Database {
             here.filter_map(|(id, _)| host.volumes.get(id)).map(|volume| volume.position)
         });
         self.acknowledged = self.acknowledged.min(left.max().unwrap_or_default());
+    }
+
+    /// The holder of the lock, and the standby that `/sync` names.
+    pub const fn roles(&self) -> (Option<MemberId>, Option<MemberId>) {
+        (self.keys.holder, self.keys.standby)
+    }
+
+    /// The faults injected into a running Patroni.
+    pub fn delays(&mut self, member: MemberId) -> Option<&mut Delays> {
+        self.processes.get_mut(&member).map(|process| &mut process.delays)
     }
 
     /// Whoever has every acknowledged row.

@@ -11,10 +11,14 @@ pub struct Keys {
     pub initialised: Option<MemberId>,
     /// Who has the lock.
     pub holder: Option<MemberId>,
+    /// The lock's revision, which also identifies its lease.
+    pub lease: u64,
     /// Who led when the standby was named.
     pub sync_leader: Option<MemberId>,
     /// Who has every acknowledged row too.
     pub standby: Option<MemberId>,
+    /// The revision of `/sync`, which holds the last two.
+    pub sync_revision: u64,
 }
 
 /// What one member of etcd has of when it was last in step.

@@ -1,17 +1,22 @@
 //! The fake PostgreSQL: a model of Patroni's lock in etcd, and of its synchronous standby.
 
 mod calls;
+mod cycle;
 mod keys;
 mod mode;
+mod release;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::MemberId;
 
+use self::cycle::Cycle;
+pub use self::cycle::{Delays, Point};
 use self::keys::{Copies, Copy, Keys};
 use self::mode::Mode;
+use self::release::Release;
 use super::etcd::{Locks, is_etcd};
-use super::{file, reach, serves};
+use super::{POSTGRES, file, links, serves};
 use crate::host::{Container, FakeHost};
 use crate::plant::Plant;
 use crate::world::TICK;
@@ -43,6 +48,15 @@ struct Process {
     slot_at: u64,
     /// It got log since it started.
     received: bool,
+    /// A primary's copy of the keys, which its watch and its own writes update.
+    cache: Keys,
+    lease: Option<u64>,
+    cycle: Option<Cycle>,
+    /// `synchronous_standby_names`: the standby that commits wait for.
+    awaits: Option<MemberId>,
+    /// Since when that standby has not streamed.
+    standby_lost: Option<u64>,
+    delays: Delays,
 }
 
 /// The database cluster, as it is in etcd and in the processes.
@@ -56,7 +70,14 @@ pub struct Database {
     expires: u64,
     /// Etcd was begun anew: the lock lives for its full time from when somebody can reach it again.
     anew: bool,
-    standby_lost: Option<u64>,
+    /// etcd's revision, and those of the primaries' member keys.
+    revision: u64,
+    member_revisions: BTreeMap<MemberId, u64>,
+    releases: Vec<Release>,
+    /// The member whose lock a fence last released, and when.
+    pub(super) released: Option<(MemberId, u64)>,
+    /// The member with the newest timeline. Any other primary has been replaced.
+    promoted: Option<MemberId>,
     timeline: u64,
     acknowledged: u64,
     /// Writes get through.
@@ -74,7 +95,12 @@ pub struct Database {
 
 /// Where a container belongs, by the name of its service.
 fn is_postgres(container: &Container) -> bool {
-    container.seen.slot.service.as_str() == super::POSTGRES
+    container.seen.slot.service.as_str() == POSTGRES
+}
+
+/// Whether the member has the `nofailover` tag.
+fn is_newcomer(host: &FakeHost, member: MemberId) -> bool {
+    file(host, member, "/muster/patroni.yml").contains("nofailover: true")
 }
 
 impl Database {
@@ -118,14 +144,7 @@ impl Database {
             let copy = Copy { keys: self.keys, timeline: self.timeline, acknowledged: self.acknowledged };
             self.copies.insert(id, copy);
         }
-        if let Some(broken) = self.broken.take() {
-            return Err(broken);
-        }
-        let acting = self.processes.values().filter(|p| p.acting).count();
-        if acting > 1 {
-            return Err(format!("{acting} members acknowledge writes"));
-        }
-        Ok(())
+        self.broken.take().map_or(Ok(()), Err)
     }
 
     fn start_etcd(&mut self, hosts: &mut [FakeHost], now: u64) -> Result<(), String> {
@@ -161,7 +180,7 @@ impl Database {
         now: u64,
     ) -> Result<(), String> {
         let leader = self.leader(hosts);
-        let linked = leader.is_some_and(|(_, on)| reach(&hosts[on], &hosts[at], now));
+        let linked = leader.is_some_and(|(_, on)| links(&hosts[on], &hosts[at], POSTGRES, now));
         let position = leader.and_then(|(id, on)| hosts[on].volumes.get(&id)).map(|volume| volume.position);
         let host = &mut hosts[at];
         let volume = host.volumes.entry(member).or_default();
@@ -190,20 +209,21 @@ impl Database {
             }
             return Ok(());
         }
-        if self.keys.holder == Some(member) {
-            if quorum {
-                if !process.acting {
-                    may_lead(member, volume.position, self.acknowledged)?;
-                }
-                self.expires = now + TTL;
-                process.reached_lock = now;
-                process.acting = true;
-            } else if now - process.reached_lock >= ACTS_ALONE && self.plant != Some(Plant::ActsOn) {
-                process.acting = false;
+        if process.acting {
+            if host.paused_until <= now {
+                self.start_cycle(member, quorum, now);
             }
+        } else if self.keys.holder == Some(member) {
             process.streaming = false;
+            if quorum {
+                may_lead(member, volume.position, self.acknowledged)?;
+                (process.acting, process.cache, process.cycle) = (true, self.keys, None);
+                (process.awaits, process.standby_lost) = (self.keys.standby, None);
+                self.promoted = Some(member);
+                self.lock(member, now);
+                self.start_cycle(member, quorum, now);
+            }
         } else {
-            process.acting &= self.plant == Some(Plant::ActsOn);
             process.streaming =
                 linked && process.slot_at <= now && leader.is_some_and(|(id, _)| id != member);
             if process.streaming {
@@ -217,14 +237,13 @@ impl Database {
 
     /// The member that takes writes.
     pub(super) fn primary(&self) -> Option<MemberId> {
-        self.processes.iter().find(|(_, process)| process.acting).map(|(id, _)| *id)
+        self.promoted.filter(|id| self.processes.get(id).is_some_and(|process| process.acting))
     }
 
     /// The member that acts as leader, and the host that it is on.
     fn leader(&self, hosts: &[FakeHost]) -> Option<(MemberId, usize)> {
-        let (id, _) = self.processes.iter().find(|(_, process)| process.acting)?;
-        let at = hosts.iter().position(|host| host.containers.contains_key(id))?;
-        Some((*id, at))
+        let id = self.primary()?;
+        Some((id, hosts.iter().position(|host| host.containers.contains_key(&id))?))
     }
 
     fn elect(
@@ -234,28 +253,65 @@ impl Database {
         quorum: &[bool],
         now: u64,
     ) -> Result<(), String> {
-        if self.keys.holder.is_some() || self.keys.initialised.is_none() {
-            return Ok(());
+        let winner = self.healthiest(hosts, running, quorum, now);
+        if let Some(process) = winner.and_then(|id| self.processes.get_mut(&id)) {
+            process.arrive(Point::Checked, self.keys, now);
         }
-        let may = |id: &MemberId| {
-            self.keys.sync_leader.is_none()
+        for (member, at) in running {
+            // It takes a free lock without checking `/sync` again.
+            let resumes = self.processes.get_mut(member).and_then(|it| it.resume(Point::Checked, now));
+            if resumes.is_some() && self.keys.holder.is_none() && quorum[*at] {
+                self.lead(*member, hosts[*at].volumes.get(member).map_or(0, |it| it.position), now)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The replica that finds that it may take a free lock.
+    fn healthiest(
+        &self,
+        hosts: &[FakeHost],
+        running: &[(MemberId, usize)],
+        quorum: &[bool],
+        now: u64,
+    ) -> Option<MemberId> {
+        if self.keys.holder.is_some() || self.keys.initialised.is_none() {
+            return None;
+        }
+        let leader = self.leader(hosts);
+        let may = |id: &MemberId, at: &usize| {
+            let is_named = self.keys.sync_leader.is_none()
                 || self.keys.sync_leader == Some(*id)
-                || self.keys.standby == Some(*id)
-        };
-        let newcomer = |id: &MemberId, at: &usize| {
-            file(&hosts[*at], *id, "/muster/patroni.yml").contains("nofailover: true")
+                || self.keys.standby == Some(*id);
+            let is_idle = self.processes.get(id).is_some_and(|it| !it.acting && it.cycle.is_none());
+            let sees_primary = leader.is_some_and(|(_, on)| links(&hosts[on], &hosts[*at], POSTGRES, now));
+            is_named && is_idle && !sees_primary
         };
         let data = |id: &MemberId, at: &usize| {
             let volume = hosts[*at].volumes.get(id).filter(|volume| volume.data);
             let late = |position| self.mode == Mode::Asynchronous && position + LAG_MAX < self.told.1;
-            volume.is_some_and(|volume| !late(volume.position)) && !newcomer(id, at)
+            volume.is_some_and(|volume| !late(volume.position)) && !is_newcomer(&hosts[*at], *id)
         };
         let position = |id: &MemberId, at: &usize| hosts[*at].volumes.get(id).map_or(0, |v| v.position);
-        let able = running.iter().filter(|(id, at)| quorum[*at] && data(id, at) && may(id));
+        let able = running.iter().filter(|(id, at)| quorum[*at] && data(id, at) && may(id, at));
         // Each asks the others how far they are, and lets the one that has more go first.
-        let winner = able.rev().max_by_key(|(id, at)| position(id, at));
-        let Some((member, at)) = winner else { return Ok(()) };
-        self.lead(*member, position(member, at), now)
+        able.rev().max_by_key(|(id, at)| position(id, at)).map(|(id, _)| *id)
+    }
+
+    /// Writes the leader key with a new lease.
+    fn lock(&mut self, member: MemberId, now: u64) {
+        self.revision += 1;
+        (self.keys.holder, self.keys.lease, self.expires) = (Some(member), self.revision, now + TTL);
+        if let Some(process) = self.processes.get_mut(&member) {
+            (process.cache.holder, process.lease, process.reached_lock) =
+                (Some(member), Some(self.revision), now);
+        }
+    }
+
+    fn put_sync(&mut self, leader: Option<MemberId>, standby: Option<MemberId>) {
+        self.revision += 1;
+        (self.keys.sync_leader, self.keys.standby, self.keys.sync_revision) =
+            (leader, standby, self.revision);
     }
 
     /// A member gets the lock that nobody has.
@@ -268,19 +324,16 @@ impl Database {
             (self.acknowledged, self.told) = (self.acknowledged.min(position), (now, position));
         }
         may_lead(member, position, self.acknowledged)?;
-        (self.keys.holder, self.expires) = (Some(member), now + TTL);
-        self.protect(member);
-        self.timeline += 1;
-        if let Some(process) = self.processes.get_mut(&member) {
-            process.reached_lock = now;
-        }
+        self.promote(member, now);
         Ok(())
     }
 
-    /// Who leads is written beside the lock; a standby follows when one streams.
-    fn protect(&mut self, leader: MemberId) {
-        let synchronous = self.mode != Mode::Asynchronous;
-        (self.keys.sync_leader, self.keys.standby) = (synchronous.then_some(leader), None);
+    /// The member takes the lock, overwrites `/sync` and starts a timeline. A standby is named when one streams.
+    fn promote(&mut self, member: MemberId, now: u64) {
+        self.lock(member, now);
+        self.put_sync((self.mode != Mode::Asynchronous).then_some(member), None);
+        self.promoted = Some(member);
+        self.timeline += 1;
     }
 
     /// What a leader sent before it stopped.
@@ -317,33 +370,45 @@ impl Database {
         quorum: &[bool],
         now: u64,
     ) {
-        let Some((leader, at)) = self.leader(hosts) else { return };
-        if self.mode == Mode::Asynchronous {
-            return self.write_alone(hosts, (leader, at), quorum[at], now);
-        }
-        let streams =
-            |id: &MemberId, all: &BTreeMap<MemberId, Process>| all.get(id).is_some_and(|p| p.streaming);
-        if quorum[at] {
-            match self.keys.standby {
-                Some(standby) if !streams(&standby, &self.processes) => {
-                    let since = *self.standby_lost.get_or_insert(now);
-                    if now - since >= STANDBY_PATIENCE {
-                        self.keys.standby = None;
-                    }
-                }
-                Some(_) => self.standby_lost = None,
-                None => {
-                    self.standby_lost = None;
-                    self.keys.standby =
-                        running.iter().map(|(id, _)| *id).find(|id| streams(id, &self.processes));
-                }
+        for (member, at) in running {
+            if !self.processes.get(member).is_some_and(|it| it.acting) || !hosts[*at].awake(now) {
+                continue;
             }
-            self.keys.sync_leader = Some(leader);
+            let is_current = self.promoted == Some(*member);
+            let streams = |id: &MemberId| is_current && self.processes.get(id).is_some_and(|it| it.streaming);
+            let streaming: Vec<MemberId> = running.iter().map(|(id, _)| *id).filter(streams).collect();
+            self.finish_cycle(*member, &streaming, quorum[*at], now);
+            match (is_current, self.mode) {
+                (true, Mode::Asynchronous) => self.write_alone(hosts, (*member, *at), quorum[*at], now),
+                (true, _) => self.write(hosts, running, (*member, *at), &streaming),
+                (false, _) if self.can_commit(*member, &streaming) => {
+                    self.broken = Some(format!("member {member} acknowledges writes after it was replaced"));
+                }
+                (false, _) => {}
+            }
         }
-        let alone = self.plant == Some(Plant::AcksAlone);
-        let strict = self.mode == Mode::Strict && self.plant != Some(Plant::AcksUnprotected);
-        let in_step = |standby: MemberId| streams(&standby, &self.processes);
-        let commits = alone || self.keys.standby.map_or(!strict, in_step);
+    }
+
+    fn is_strict(&self) -> bool {
+        self.mode == Mode::Strict && self.plant != Some(Plant::AcksUnprotected)
+    }
+
+    /// Whether a primary's commits return.
+    fn can_commit(&self, member: MemberId, streaming: &[MemberId]) -> bool {
+        let awaits = self.processes.get(&member).and_then(|process| process.awaits);
+        self.plant == Some(Plant::AcksAlone)
+            || awaits.map_or(!self.is_strict(), |standby| streaming.contains(&standby))
+    }
+
+    /// A client writes one row in synchronous mode.
+    fn write(
+        &mut self,
+        hosts: &mut [FakeHost],
+        running: &[(MemberId, usize)],
+        (leader, at): (MemberId, usize),
+        streaming: &[MemberId],
+    ) {
+        let (strict, commits) = (self.is_strict(), self.can_commit(leader, streaming));
         let held = self.plant == Some(Plant::HoldsOn) && !self.commits && self.acknowledged > 0;
         let commits = commits && !(strict && held);
         self.commits = commits;
@@ -355,7 +420,7 @@ impl Database {
         volume.position += 1;
         let position = volume.position;
         for (id, on) in running {
-            if streams(id, &self.processes)
+            if streaming.contains(id)
                 && let Some(volume) = hosts[*on].volumes.get_mut(id)
             {
                 volume.position = position;
