@@ -72,7 +72,7 @@ fn skipped(platform: &Platform) -> Result<String> {
     ensure!(health.word != HealthWord::Healthy, "skipped although the service is healthy: {why}");
     let page = platform.cli.run(&["status"])?;
     ensure!(page.lines().any(|line| line.contains("was skipped") && line.contains(&why)), "{page}");
-    let events: Vec<EventView> = platform.cli.json(&["events"])?;
+    let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "500"])?;
     ensure!(events.iter().any(|event| event.code == "scheduled-drill-skipped"), "no event: {events:?}");
     let view = schedule(platform)?;
     ensure!(view.running.is_none() && view.last.is_none(), "it ran: {view:?}");
