@@ -1,5 +1,7 @@
 //! The grammar of `muster drill`.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 use muster_model::ids::Name;
 use muster_model::spec::Span;
@@ -18,10 +20,26 @@ Examples:
 Without --fault-command the host's own agent isolates it and stops its members. With it the drill waits while your
 command cuts the power; {host} becomes the host's name. --undo-command gives the power back after --undo-after, and in any case at the end, also on ctrl-c.")]
     Run(DrillArgs),
-    /// List the built-in drills, or print one as a file to edit
+    /// Print the report of a run, or a built-in drill as a file to edit; without an argument, list the built-in drills
+    #[command(after_help = "\
+Examples:
+  muster drill show 42 --html drill.html
+  muster drill show report.json --junit drill.xml
+  muster drill show kill-primary > my-drill.yaml")]
     Show {
-        /// The drill to print
+        /// The number of a run, a JSON file from `-o json`, or the name of a built-in drill
+        #[arg(value_name = "RUN|FILE|NAME")]
         name: Option<String>,
+        #[command(flatten)]
+        files: ReportFiles,
+    },
+    /// List the results of past runs, and their trend for each drill and service
+    History {
+        /// Only the runs of this drill
+        name: Option<Name>,
+        /// Only the runs on this service
+        #[arg(long)]
+        service: Option<Name>,
     },
     /// List past drills
     Ls,
@@ -45,4 +63,17 @@ pub struct DrillArgs {
     /// How long after the fault it is undone; at the end of the drill, if that comes first
     #[arg(long, default_value = "30s", value_name = "SPAN")]
     pub undo_after: Span,
+    #[command(flatten)]
+    pub files: ReportFiles,
+}
+
+/// The files that a report is also written to.
+#[derive(Debug, Clone, Args)]
+pub struct ReportFiles {
+    /// Also write the report as JUnit XML, for CI
+    #[arg(long, value_name = "FILE")]
+    pub junit: Option<PathBuf>,
+    /// Also write the report as a self-contained HTML page
+    #[arg(long, value_name = "FILE")]
+    pub html: Option<PathBuf>,
 }

@@ -1,5 +1,9 @@
 //! `muster drill`: breaks something on purpose, with an outside hand where one is needed, and prints what it cost.
 
+mod export;
+mod history;
+
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -11,22 +15,26 @@ use muster_proto::control::start_operation_request::Parameter;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
+use self::export::Export;
 use super::op;
 use crate::age::age;
 use crate::app::App;
-use crate::args::{DrillArgs, DrillCommand};
+use crate::args::{DrillArgs, DrillCommand, ReportFiles};
 use crate::ask::Care;
 use crate::client::Client;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone};
-use crate::pages::{self, DrillReport};
+use crate::pages::{self, drill::DrillReport};
 use crate::{drills, shell, wait};
+
+const NO_DRILLS: &str = "No drills yet. Run one with `muster drill run kill-primary --service SERVICE`.";
 
 pub async fn run(app: &App, command: DrillCommand) -> Result<Exit> {
     match command {
         DrillCommand::Run(args) => run_file(app, args).await,
-        DrillCommand::Show { name } => show(app, name.as_deref()),
+        DrillCommand::Show { name, files } => show(app, name.as_deref(), &files).await,
+        DrillCommand::History { name, service } => history::list(app, name.as_ref(), service.as_ref()).await,
         DrillCommand::Ls => list(app).await,
     }
 }
@@ -39,15 +47,50 @@ async fn run_file(app: &App, args: DrillArgs) -> Result<Exit> {
     let yaml = if args.fault_command.is_some() { replace(&yaml, "by", "outside") } else { yaml };
     let question = format!("Run this drill on {service}? It injects a real fault.");
     app.agree(Care::Disruptive, &question)?;
+    let export = Export::open(&args.files, Some(Path::new(&args.file)))?;
+    let name = value_of(&yaml, "name").unwrap_or(&file.name).to_owned();
+    let mut report = None;
+    let ended = execute(app, args, yaml, &service, &mut report).await;
+    if export.is_empty() {
+        return ended;
+    }
+    // CI gets its files whatever happened, and they agree with the exit code.
+    let mut report = report.unwrap_or_else(|| DrillReport::of(&name, &service));
+    if let Some(error) = ended.as_ref().err().filter(|error| !crate::exit::is_closed_pipe(error)) {
+        report.failure = Some(crate::exit::describe(error));
+    }
+    let earlier = match export.has_page() && report.run.is_some() {
+        true => history::stored_or_warn(app).await,
+        false => Vec::new(),
+    };
+    let Err(unwritten) = export.write(&report, &earlier) else { return ended };
+    if matches!(ended, Ok(Exit::Ok)) {
+        return Err(unwritten);
+    }
+    app.console.note(format!("warning: {}", crate::exit::describe(&unwritten)));
+    ended
+}
+
+/// Runs the drill and prints its report, which is also left in `kept` if the drill failed.
+async fn execute(
+    app: &App,
+    args: DrillArgs,
+    yaml: String,
+    service: &str,
+    kept: &mut Option<DrillReport>,
+) -> Result<Exit> {
     let client = app.client()?;
     crate::images::build::drill_writer(&client, &app.console).await?;
-    let request = op::request("drill", &service, String::new(), Some(Parameter::DrillYaml(yaml)));
+    let request = op::request("drill", service, String::new(), Some(Parameter::DrillYaml(yaml)));
     let id = op::start(&client, request).await?;
     let mut outside = Outside::new(&app.console, args);
     let ended = until_interrupted(watch(&client, &app.console, id, &mut outside)).await;
     let undone = outside.undo().await;
     let ended = match ended {
-        Some(Ok(view)) => report(app, &view),
+        Some(Ok(view)) => {
+            *kept = history::Run::of(&view).map(|run| run.report);
+            report(app, &view)
+        }
         Some(Err(error)) => Err(cancelled(&client, id, error).await),
         None => {
             let interrupted = Failure::new(Exit::Error, "interrupted");
@@ -73,10 +116,14 @@ fn aim(yaml: &str, service: Option<&Name>) -> Option<(String, String)> {
     if let Some(service) = service {
         return Some((replace(yaml, "service", service.as_str()), service.to_string()));
     }
-    let line = yaml.lines().find(|line| line.starts_with("service:"))?;
-    let value = line.trim_start_matches("service:").split(" #").next().unwrap_or_default();
-    let value = value.trim().trim_matches(['"', '\'']);
-    (!value.is_empty()).then(|| (yaml.to_owned(), value.to_owned()))
+    value_of(yaml, "service").map(|service| (yaml.to_owned(), service.to_owned()))
+}
+
+/// The value of a key at the top level of the YAML.
+fn value_of<'a>(yaml: &'a str, key: &str) -> Option<&'a str> {
+    let rest = yaml.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
+    let value = rest.split(" #").next().unwrap_or_default().trim().trim_matches(['"', '\'']);
+    (!value.is_empty()).then_some(value)
 }
 
 /// The YAML with another value of a key at its top level, or with that key.
@@ -196,16 +243,15 @@ fn waiting_host(view: &OperationView) -> Option<String> {
 }
 
 fn report(app: &App, view: &OperationView) -> Result<Exit> {
-    let result = view.result.as_ref().filter(|result| result.is_object());
-    let mut parsed: Option<DrillReport> =
-        result.and_then(|result| serde_json::from_value(result.clone()).ok());
+    let result = history::json_of(view);
+    let mut parsed = history::Run::of(view).map(|run| run.report);
     if let Some(report) = parsed.as_mut().filter(|_| app.console.verbose || !app.console.err_is_terminal) {
         report.omit(&view.log);
     }
-    let shown = match (result, &parsed) {
+    let shown = match (&result, &parsed) {
         (Some(result), _) if app.console.is_json() => app.console.json(result),
         (None, _) if app.console.is_json() => app.console.json(view),
-        (_, Some(report)) => app.console.say(pages::drill_report(report, app.console.paint)),
+        (_, Some(report)) => app.console.say(pages::drill::text(report, app.console.paint)),
         _ => Ok(()),
     };
     // A reader who left must not make a success of a drill that was none.
@@ -237,7 +283,14 @@ fn verdict(view: &OperationView, report: Option<&DrillReport>) -> Result<Exit> {
     }
 }
 
-fn show(app: &App, name: Option<&str>) -> Result<Exit> {
+async fn show(app: &App, name: Option<&str>, files: &ReportFiles) -> Result<Exit> {
+    if let Some(source) = name.and_then(history::Source::parse) {
+        return history::show(app, source, files).await;
+    }
+    if files.junit.is_some() || files.html.is_some() {
+        let message = "--junit and --html need the number of a run, or a JSON file with a report";
+        return Err(Failure::new(Exit::Usage, message).hint("`muster drill history` lists the runs").into());
+    }
     let console = &app.console;
     match name.map(drills::named).transpose()? {
         Some(drill) if console.is_json() => console.json(drill)?,
@@ -263,15 +316,13 @@ async fn list(app: &App) -> Result<Exit> {
         return Ok(Exit::Ok);
     }
     if drills.is_empty() {
-        app.console.say("No drills yet. Run one with `muster drill run kill-primary --service SERVICE`.")?;
+        app.console.say(NO_DRILLS)?;
         return Ok(Exit::Ok);
     }
     let now = Timestamp(client.now_ms());
     let mut table = Table::new(&["ID", "SERVICE", "STATE", "STARTED", "RESULT"]);
     for one in &drills {
-        let report: Option<DrillReport> =
-            one.result.clone().and_then(|result| serde_json::from_value(result).ok());
-        let result = report.map_or_else(|| one.step.clone(), |report| report.summary());
+        let result = history::Run::of(one).map_or_else(|| one.step.clone(), |run| run.report.summary());
         let state = pages::operation_word(one.state).to_owned();
         let started = format!("{} ago", age(now, one.started));
         table.row(Tone::Plain, [one.id.to_string(), one.service.to_string(), state, started, result]);
