@@ -4,6 +4,7 @@
 use std::fmt::Write;
 
 use muster_model::plan::VIRTUAL_ADDRESSES;
+use tokio::sync::OnceCell;
 
 use super::command::{CommandError, run};
 use super::filter::Segment;
@@ -23,6 +24,13 @@ pub async fn ensure(segments: &[Segment], input: &[String]) -> Vec<Problem> {
             vec![Problem::note("net-docker-user", format!("traffic between hosts may be dropped: {error}"))]
         }
     }
+}
+
+/// Whether iptables is iptables-nft. Changing that requires a reboot, so the command runs once.
+pub async fn uses_nftables() -> bool {
+    static VERSION: OnceCell<String> = OnceCell::const_new();
+    let version = VERSION.get_or_try_init(|| run("iptables-save", &["--version"], "")).await;
+    version.is_ok_and(|version| version.contains("nf_tables"))
 }
 
 /// Removes our chain and the jump to it.

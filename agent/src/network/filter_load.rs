@@ -73,8 +73,17 @@ impl Filter {
         problems
     }
 
+    /// Loads both tables with one command; the next [`Self::ensure`] loads and lists them again. Returns whether they are in effect.
+    pub async fn load_now(&mut self, wanted: &Ruleset) -> bool {
+        self.loaded = None;
+        match load(wanted).await {
+            Ok(frames) => frames || sysctl::bridged_packets_are_filtered().await,
+            Err(_) => false,
+        }
+    }
+
     /// Frames between members on one bridge must pass one of the two tables.
-    async fn frames_unfiltered(&self) -> Option<Problem> {
+    pub async fn frames_unfiltered(&self) -> Option<Problem> {
         // The setting holds for every bridge of the host: it is left alone where our own table does the work.
         if self.loaded.as_ref()?.frames {
             return None;

@@ -26,12 +26,12 @@ const HANDSHAKE_DEAD: Duration = Duration::from_secs(275);
 #[derive(Debug, Default)]
 pub struct Endpoints(BTreeMap<String, SocketAddr>);
 
-/// Brings the device to what the plan says.
+/// Brings the device to what the plan says, and returns its public key.
 ///
 /// # Errors
 /// The first command that failed; the device is missing if `wg show` failed.
-pub async fn ensure(mesh: &Mesh, key_file: &Path, written: &mut Endpoints) -> Result<(), CommandError> {
-    let device = Device::parse(&run("wg", &["show", DEVICE, "dump"], "").await?);
+pub async fn ensure(mesh: &Mesh, key_file: &Path, written: &mut Endpoints) -> Result<String, CommandError> {
+    let device = Device::read().await?;
     let private = read_key(key_file).await?;
     if !device.has_key(&private) {
         key::set(DEVICE, &private).await?;
@@ -45,7 +45,17 @@ pub async fn ensure(mesh: &Mesh, key_file: &Path, written: &mut Endpoints) -> Re
         run("wg", &args, "").await?;
     }
     written.0 = mesh.peers.iter().map(|peer| (peer.public_key.clone(), peer.endpoint)).collect();
-    ensure_link(mesh).await
+    ensure_link(mesh).await?;
+    Ok(key::public(private.expose().as_bytes()).unwrap_or_default())
+}
+
+/// Whether the device still has this public key, and the port and peers of the plan.
+pub async fn is_intact(mesh: &Mesh, public_key: &str, written: &Endpoints) -> bool {
+    Device::read().await.is_ok_and(|device| {
+        device.public_key == public_key
+            && device.port == mesh.port
+            && device.changes(&mesh.peers, written, now()).is_empty()
+    })
 }
 
 /// An empty input would make `wg` remove the device's key, so a damaged file is an error.
@@ -63,8 +73,8 @@ async fn read_key(file: &Path) -> Result<Secret<String>, CommandError> {
 
 /// Takes all peers off the device, if there is one.
 pub async fn clear(written: &mut Endpoints) -> Result<(), CommandError> {
-    let Ok(dump) = run("wg", &["show", DEVICE, "dump"], "").await else { return Ok(()) };
-    for change in Device::parse(&dump).changes(&[], written, now()) {
+    let Ok(device) = Device::read().await else { return Ok(()) };
+    for change in device.changes(&[], written, now()) {
         let mut args = vec!["set", DEVICE];
         args.extend(change.iter().map(String::as_str));
         run("wg", &args, "").await?;
@@ -105,6 +115,10 @@ struct Peer {
 }
 
 impl Device {
+    async fn read() -> Result<Self, CommandError> {
+        Ok(Self::parse(&run("wg", &["show", DEVICE, "dump"], "").await?))
+    }
+
     /// Reads the tab-separated dump; lines that it does not understand count as absent and are written again.
     fn parse(dump: &str) -> Self {
         let mut lines = dump.lines();

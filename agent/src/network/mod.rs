@@ -10,6 +10,7 @@
 //! | a drill's darkness | `dark.rs` |
 //! | refusals towards dark hosts | `dead.rs` |
 //! | mesh device, peers, routes | `device.rs`, `mesh.rs`, `routes.rs` |
+//! | notifications of changes | `watch.rs` |
 //! | kernel settings, Docker's own chains | `sysctl.rs`, `chain.rs`, `raw.rs` |
 
 mod allow_lists;
@@ -37,10 +38,12 @@ pub mod reset;
 pub(crate) mod routes;
 mod scrape_port;
 mod sysctl;
+mod watch;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use muster_model::network::{HostNetwork, Mesh, NetworkPlan};
 use muster_model::spec::Egress;
@@ -55,6 +58,12 @@ use self::filter::{Ruleset, Segment};
 use self::filter_load::Filter;
 use self::names::DEVICE;
 use self::routes::Route;
+use self::watch::Watch;
+
+/// Interval of the checks for what the kernel sends no notification about.
+const POLL: Duration = Duration::from_secs(5);
+/// Delay after a notification. Changes come in bursts, and a member that has just died needs the CPU for its restart.
+const SETTLE: Duration = Duration::from_secs(1);
 
 /// The network of this host.
 pub struct Network<E> {
@@ -65,6 +74,14 @@ pub struct Network<E> {
     endpoints: mesh::Endpoints,
     /// Networks of ours that are still there and not in the plan: nobody may reach anything in them.
     leftovers: Vec<Segment>,
+    /// The host's routes at the last pass.
+    routes: Option<Vec<Route>>,
+    /// The public key that the last pass left on the mesh device.
+    mesh_key: String,
+    /// The rules of the last pass, if iptables keeps them outside nftables and so changes them unannounced.
+    polled_segments: Option<Vec<Segment>>,
+    routing: Watch,
+    nftables: Watch,
 }
 
 impl<E: NetworkEngine> Network<E> {
@@ -77,16 +94,23 @@ impl<E: NetworkEngine> Network<E> {
             filter: Filter::default(),
             endpoints: mesh::Endpoints::default(),
             leftovers: Vec::new(),
+            routes: None,
+            mesh_key: String::new(),
+            polled_segments: None,
+            routing: Watch::default(),
+            nftables: Watch::default(),
         }
     }
 
     /// Brings the host to `plan` and returns what is wrong afterwards. To be called before members are started, when
-    /// the plan's network changes, and every 10 s or less: what somebody flushed, edited or removed is put back.
+    /// the plan's network changes, and after [`Self::drift`]: what somebody flushed, edited or removed is restored.
     ///
     /// An empty plan takes everything of ours away; a network that containers still use stays, closed. `let_out` are addresses in
     /// closed networks that may leave all the same.
     // Safety of this order: the filter comes first, so that no bridge is ever there without it.
     pub async fn ensure(&mut self, plan: &HostNetwork, let_out: &[Ipv4Addr]) -> Vec<Problem> {
+        self.routing.reset_routing();
+        self.nftables.reset_nftables();
         let mut problems = Vec::new();
         let routes = match routes::read().await {
             Ok(routes) => routes,
@@ -107,8 +131,7 @@ impl<E: NetworkEngine> Network<E> {
             }
         };
         let segments = self.segments(plan);
-        let bridges = segments.iter().map(|segment| segment.bridge.clone());
-        let ours: BTreeSet<String> = bridges.chain([DEVICE.to_owned()]).collect();
+        let ours = interfaces(&segments);
         let ruleset = ruleset(plan, let_out, segments, &routes, &ours);
         // Without the engine's word that no network is left, an empty plan must not open what may still be in use.
         if networks.is_some() || !ruleset.is_empty() {
@@ -133,7 +156,52 @@ impl<E: NetworkEngine> Network<E> {
         problems.extend(mesh);
         problems.extend(chain);
         problems.extend(raw);
+        self.routes = Some(routes);
+        self.polled_segments = (!chain::uses_nftables().await).then_some(ruleset.segments);
         problems
+    }
+
+    /// Loads only the filter, with the routes and networks of the last pass. Returns whether it is in effect.
+    pub async fn load_filter(&mut self, plan: &HostNetwork, let_out: &[Ipv4Addr]) -> bool {
+        let Some(routes) = &self.routes else { return false };
+        let segments = self.segments(plan);
+        let ours = interfaces(&segments);
+        let ruleset = ruleset(plan, let_out, segments, routes, &ours);
+        !ruleset.is_empty() && self.filter.load_now(&ruleset).await
+    }
+
+    /// Waits until the host may differ from `plan`, which the last pass reached without a problem.
+    pub async fn drift(&self, plan: &HostNetwork) {
+        // Docker sends no event when a network becomes removable.
+        while self.leftovers.is_empty() {
+            tokio::select! {
+                () = self.routing.changed() => return tokio::time::sleep(SETTLE).await,
+                () = self.nftables.changed() => return tokio::time::sleep(SETTLE).await,
+                () = tokio::time::sleep(POLL) => {}
+            }
+            if !self.poll(plan).await {
+                return;
+            }
+        }
+    }
+
+    /// Checks what changes without a notification: sysctls, WireGuard and iptables-legacy. False if a pass is needed.
+    async fn poll(&self, plan: &HostNetwork) -> bool {
+        let bridges: Vec<String> = plan.networks.iter().map(|net| names::bridge(&net.name)).collect();
+        if !bridges.is_empty() && !sysctl::ensure(&bridges).is_empty() {
+            return false;
+        }
+        if let Some(segments) = &self.polled_segments {
+            let problems = chain::ensure(segments, &scrape_port::wanted(plan)).await;
+            if !problems.is_empty() || raw::ensure(segments).await.is_some() {
+                return false;
+            }
+        }
+        let mesh_is_intact = match &plan.mesh {
+            Some(mesh) => mesh::is_intact(mesh, &self.mesh_key, &self.endpoints).await,
+            None => true,
+        };
+        mesh_is_intact && self.filter.frames_unfiltered().await.is_none()
     }
 
     async fn ensure_mesh(
@@ -152,8 +220,9 @@ impl<E: NetworkEngine> Network<E> {
         if let Some(problem) = mesh_impossible(mesh, routes, ours) {
             return Some(problem);
         }
-        if let Err(error) = mesh::ensure(mesh, &self.key_file, &mut self.endpoints).await {
-            return Some(failed(error));
+        match mesh::ensure(mesh, &self.key_file, &mut self.endpoints).await {
+            Ok(key) => self.mesh_key = key,
+            Err(error) => return Some(failed(error)),
         }
         routes::ensure(plan, ready).await.err().map(failed)
     }
@@ -166,6 +235,11 @@ impl<E: NetworkEngine> Network<E> {
         });
         planned.chain(self.leftovers.iter().cloned()).collect()
     }
+}
+
+/// The interfaces that are ours.
+fn interfaces(segments: &[Segment]) -> BTreeSet<String> {
+    segments.iter().map(|segment| segment.bridge.clone()).chain([DEVICE.to_owned()]).collect()
 }
 
 /// A subnet that leads elsewhere and that we do not use yet is left out: what comes from there is no business of ours, and

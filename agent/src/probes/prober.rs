@@ -11,7 +11,7 @@ use futures::future::join;
 use futures::stream::FuturesUnordered;
 use muster_model::ids::MemberId;
 use muster_model::observed::{Answer, Condition, ProbeResult};
-use muster_model::plan::{Ask, Probe};
+use muster_model::plan::{Ask, HostPlan, Probe};
 use muster_model::time::Millis;
 use muster_runtime::tasks::TaskGroup;
 use tokio::time::Instant;
@@ -25,16 +25,44 @@ const SHORTEST: Duration = Duration::from_millis(100);
 const SYSTEM_ID_PERIOD: Duration = Duration::from_secs(10);
 /// Longest sleep, so that new members are noticed.
 const LOOK: Duration = Duration::from_millis(250);
+/// Checks at multiples of this interval start together: every wakeup of an idle process has a cost of its own.
+const GRID_MS: u64 = 1_000;
 /// Longest system id.
 const SYSTEM_ID_MAX: usize = 128;
 
 /// Which question: a named probe, or the system id.
 type Key = (MemberId, Option<String>);
 
+#[derive(Clone)]
 struct Due {
     key: Key,
     every: Duration,
     probe: Probe,
+}
+
+/// The checks of the running members, and what they were derived from.
+#[derive(Default)]
+struct Wanted {
+    plan: Option<Arc<HostPlan>>,
+    running: Vec<MemberId>,
+    checks: Vec<Due>,
+}
+
+impl Wanted {
+    /// Returns whether the checks were derived again.
+    fn update(&mut self, shared: &Shared) -> bool {
+        let state = shared.state();
+        let (plan, running) =
+            (&state.host.ledger.plan, state.seen.iter().filter(|c| c.running()).map(|c| c.member));
+        let same_plan = self.plan.as_ref().map(Arc::as_ptr) == plan.as_ref().map(Arc::as_ptr);
+        if same_plan && running.clone().eq(self.running.iter().copied()) {
+            return false;
+        }
+        self.plan.clone_from(plan);
+        self.running = running.collect();
+        self.checks = plan.as_ref().map(|plan| checks(plan, &self.running)).unwrap_or_default();
+        true
+    }
 }
 
 /// Runs until the group is cancelled.
@@ -49,20 +77,26 @@ pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible
 async fn ask_all(shared: &Arc<Shared>) {
     let mut next: BTreeMap<Key, Instant> = BTreeMap::new();
     let mut under_way = FuturesUnordered::new();
+    let (mut wanted, origin) = (Wanted::default(), Instant::now());
     loop {
         let now = Instant::now();
-        let wanted = wanted(shared);
-        next.retain(|key, _| wanted.iter().any(|due| due.key == *key));
-        let mut soonest = now + LOOK;
-        for due in wanted {
-            let at = next.entry(due.key.clone()).or_insert(now);
+        if wanted.update(shared) {
+            next = wanted
+                .checks
+                .iter()
+                .map(|due| (due.key.clone(), *next.get(&due.key).unwrap_or(&now)))
+                .collect();
+        }
+        let mut soonest = on_grid(origin, now + LOOK, LOOK);
+        for due in &wanted.checks {
+            let Some(at) = next.get_mut(&due.key) else { continue };
             if *at > now {
                 soonest = soonest.min(*at);
                 continue;
             }
             // Not again before it was answered: pushed far away here, put right when the answer comes.
             *at = now + request::deadline(due.probe.timeout_ms) + due.every;
-            under_way.push(question(shared, due, now));
+            under_way.push(question(shared, due.clone(), origin, now));
         }
         tokio::select! {
             () = tokio::time::sleep_until(soonest) => {}
@@ -73,10 +107,20 @@ async fn ask_all(shared: &Arc<Shared>) {
     }
 }
 
-async fn question(shared: &Arc<Shared>, due: Due, started: Instant) -> (Key, Instant) {
+/// The last instant up to `at` that is a whole number of steps after `origin`.
+fn on_grid(origin: Instant, at: Instant, step: Duration) -> Instant {
+    let excess = at.duration_since(origin).as_nanos() % step.as_nanos();
+    at - Duration::from_nanos(u64::try_from(excess).unwrap_or_default())
+}
+
+async fn question(shared: &Arc<Shared>, due: Due, origin: Instant, started: Instant) -> (Key, Instant) {
     let target = shared.target(due.key.0);
     let answer = request::ask(shared.runtime.as_ref(), &target, &due.probe).await;
     let took = started.elapsed();
+    // Never after a failure: two attempts in quick succession would count one short outage twice.
+    let is_aligned = answer.ok && Millis::from(due.every).0.is_multiple_of(GRID_MS);
+    let again = started + due.every;
+    let again = if is_aligned { on_grid(origin, again, Duration::from_millis(GRID_MS)) } else { again };
     if answer.ok {
         // Before the result is reported: the coordinator then counts on the member's data.
         shared.record_data(due.key.0).await;
@@ -85,19 +129,13 @@ async fn question(shared: &Arc<Shared>, due: Due, started: Instant) -> (Key, Ins
         Some(name) => keep(shared, due.key.0, name, answer, took).await,
         None => system_id(shared, due.key.0, &answer).await,
     }
-    (due.key, (started + due.every).max(Instant::now()))
+    (due.key, again.max(Instant::now()))
 }
 
 /// Questions to every member that runs.
-fn wanted(shared: &Shared) -> Vec<Due> {
-    let state = shared.state();
-    let Some(plan) = state.host.plan() else { return Vec::new() };
+fn checks(plan: &HostPlan, running: &[MemberId]) -> Vec<Due> {
     let mut due = Vec::new();
-    for member in &plan.members {
-        let runs = state.seen.iter().any(|c| c.member == member.member && c.running());
-        if !runs {
-            continue;
-        }
+    for member in plan.members.iter().filter(|member| running.contains(&member.member)) {
         for spec in member.rendered.probes.iter().filter(|spec| !matches!(spec.probe.ask, Ask::Setup(_))) {
             due.push(Due {
                 key: (member.member, Some(spec.name.clone())),
@@ -188,6 +226,14 @@ fn read_system_id(answer: &Answer) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn alignment_never_delays_a_check() {
+        let origin = Instant::now();
+        let at = |ms| origin + Duration::from_millis(ms);
+        let aligned = [1_000, 1_003, 1_999].map(|ms| on_grid(origin, at(ms), Duration::from_secs(1)));
+        assert_eq!(aligned, [at(1_000); 3]);
+    }
 
     #[test]
     fn a_system_id_is_one_short_word() {

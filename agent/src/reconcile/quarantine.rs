@@ -14,6 +14,8 @@ use crate::reconcile::diff::may_stop;
 use crate::state::shared::Shared;
 
 const PERIOD: Duration = Duration::from_secs(1);
+/// Periods between two rounds while the quarantine is empty, the plan stays the same and no step ends.
+const PERIODS_AT_REST: u32 = 10;
 
 /// By directory. Nothing writes to a directory while it is in the quarantine, so each is measured once.
 type Sizes = BTreeMap<String, u64>;
@@ -24,11 +26,21 @@ type Sizes = BTreeMap<String, u64>;
 /// Never.
 pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
     let (token, mut sizes) = (group.token(), Sizes::new());
+    let inputs = || {
+        let generation = shared.generation();
+        (generation, shared.state().turns)
+    };
     while !token.is_cancelled() {
-        let (shared, known) = (Arc::clone(&shared), std::mem::take(&mut sizes));
-        let done = token.run_until_cancelled(simulated::blocking(move || round(&shared, &known))).await;
+        let before = inputs();
+        let (agent, known) = (Arc::clone(&shared), std::mem::take(&mut sizes));
+        let done = token.run_until_cancelled(simulated::blocking(move || round(&agent, &known))).await;
         sizes = done.and_then(Result::ok).unwrap_or_default();
-        token.run_until_cancelled(tokio::time::sleep(PERIOD)).await;
+        for _ in 0..PERIODS_AT_REST {
+            token.run_until_cancelled(tokio::time::sleep(PERIOD)).await;
+            if !sizes.is_empty() || inputs() != before {
+                break;
+            }
+        }
     }
     Ok(())
 }

@@ -5,17 +5,19 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
 use muster_model::network::HostNetwork;
 use muster_runtime::tasks::TaskGroup;
 
 use crate::network::engine::NetworkEngine;
-use crate::network::{Network, Problem, Stops, egress};
+use crate::network::{Network, Problem, Stops, egress, reset};
 use crate::state::shared::{Shared, pause};
 use crate::storage::disk::Disk;
 
-/// Between two looks: flushed rules are back well within 10 s.
+/// Interval of the passes while something changes or is wrong: flushed rules are back well within 10 s.
 const PERIOD: Duration = Duration::from_secs(5);
+/// Interval of the passes while nothing is known to have changed.
+const PERIOD_AT_REST: Duration = Duration::from_secs(120);
 /// Longest time that one look may take.
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -31,6 +33,25 @@ pub trait NetworkKeeper: Send {
         plan: &'a HostNetwork,
         let_out: &'a [Ipv4Addr],
     ) -> BoxFuture<'a, Vec<Problem>>;
+
+    /// Loads only the filter. Returns whether it is in effect; if not, a full pass follows.
+    fn load_filter<'a>(
+        &'a mut self,
+        _plan: &'a HostNetwork,
+        _let_out: &'a [Ipv4Addr],
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
+    }
+
+    /// Closes the members' connections to addresses that the filter now refuses.
+    fn close_connections<'a>(&self, _shared: &'a Shared, _addresses: &'a [Ipv4Addr]) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
+    /// Waits until the host may differ from the plan that it has reached. By default it always may.
+    fn drift<'a>(&'a self, _plan: &'a HostNetwork) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
 }
 
 impl<E: NetworkEngine> NetworkKeeper for Network<E> {
@@ -40,6 +61,18 @@ impl<E: NetworkEngine> NetworkKeeper for Network<E> {
         let_out: &'a [Ipv4Addr],
     ) -> BoxFuture<'a, Vec<Problem>> {
         Box::pin(Self::ensure(self, plan, let_out))
+    }
+
+    fn load_filter<'a>(&'a mut self, plan: &'a HostNetwork, let_out: &'a [Ipv4Addr]) -> BoxFuture<'a, bool> {
+        Box::pin(Self::load_filter(self, plan, let_out))
+    }
+
+    fn close_connections<'a>(&self, shared: &'a Shared, addresses: &'a [Ipv4Addr]) -> BoxFuture<'a, ()> {
+        Box::pin(reset::close_connections(shared, addresses))
+    }
+
+    fn drift<'a>(&'a self, plan: &'a HostNetwork) -> BoxFuture<'a, ()> {
+        Box::pin(Self::drift(self, plan))
     }
 }
 
@@ -54,14 +87,28 @@ pub async fn keep_network(
 ) -> Result<(), Infallible> {
     let token = group.token();
     let mut turned_away = shared.turned_away.subscribe();
+    let mut let_out_before = Vec::new();
     while !token.is_cancelled() {
         let plan = shared.state().host.plan().map(|plan| (plan.network.clone(), egress::let_out(plan)));
         let apart = *turned_away.borrow_and_update();
         let round = async {
-            if let Some((plan, let_out)) = plan {
-                ensure(&shared, keeper.as_mut(), plan, &let_out, apart).await;
+            let Some((plan, let_out)) = plan else { return pause(PERIOD, &shared.network_wake).await };
+            let keeper = keeper.as_mut();
+            let same_exits = std::mem::replace(&mut let_out_before, let_out.clone()) == let_out;
+            let fenced = !apart && fence(&shared, keeper, &plan, &let_out).await;
+            if fenced && same_exits && record_fence(&shared, &plan) {
+                // The full pass can wait: a failover needs the CPU now.
+                return pause(PERIOD, &shared.network_wake).await;
             }
-            pause(PERIOD, &shared.network_wake).await;
+            if !ensure(&shared, keeper, plan.clone(), &let_out, apart).await {
+                return pause(PERIOD, &shared.network_wake).await;
+            }
+            let drift = tokio::time::timeout(PERIOD_AT_REST, keeper.drift(&plan));
+            tokio::select! {
+                biased;
+                () = shared.network_wake.notified() => {}
+                _ = join(tokio::time::sleep(PERIOD), drift) => {}
+            }
         };
         tokio::select! {
             biased;
@@ -74,6 +121,55 @@ pub async fn keep_network(
     Ok(())
 }
 
+/// Puts newly refused addresses into effect ahead of the rest of the plan, because a failover waits for them. Returns
+/// whether there were any, and they are confirmed.
+async fn fence(
+    shared: &Shared,
+    keeper: &mut dyn NetworkKeeper,
+    plan: &HostNetwork,
+    let_out: &[Ipv4Addr],
+) -> bool {
+    // After a pass that failed, the next one would withdraw the confirmation again.
+    let works = shared.state().network.as_ref().is_some_and(|(_, problems)| is_filtered(problems));
+    if !works || unconfirmed(shared, &plan.shut_out).is_empty() || !keeper.load_filter(plan, let_out).await {
+        return false;
+    }
+    confirm(shared, keeper, plan.shut_out.clone()).await;
+    true
+}
+
+/// Records the plan as reached if it differs only in `shut_out` from one that was reached without a problem.
+fn record_fence(shared: &Shared, plan: &HostNetwork) -> bool {
+    let mut state = shared.state();
+    let Some((done, problems)) = &mut state.network else { return false };
+    if !problems.is_empty() || *plan != (HostNetwork { shut_out: plan.shut_out.clone(), ..done.clone() }) {
+        return false;
+    }
+    done.shut_out.clone_from(&plan.shut_out);
+    drop(state);
+    shared.wake.notify_one();
+    true
+}
+
+fn unconfirmed(shared: &Shared, addresses: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
+    let state = shared.state();
+    addresses.iter().filter(|address| !state.facts.shut_out.contains(address)).copied().collect()
+}
+
+/// Reports the addresses that the filter refuses, after closing the connections to the new ones.
+async fn confirm(shared: &Shared, keeper: &mut dyn NetworkKeeper, refused: Vec<Ipv4Addr>) {
+    let new = unconfirmed(shared, &refused);
+    if !new.is_empty() {
+        keeper.close_connections(shared, &new).await;
+    }
+    let before = std::mem::replace(&mut shared.state().facts.shut_out, refused.clone());
+    if before != refused {
+        shared.changed.notify_one();
+    }
+}
+
+/// One full pass. Returns whether it found nothing wrong.
+///
 /// A machine that is turned away stays `apart`. With the host's key it would draw the host's packets to itself, and its
 /// members would speak to the others under the names of the host's own.
 async fn ensure(
@@ -82,20 +178,20 @@ async fn ensure(
     plan: HostNetwork,
     let_out: &[Ipv4Addr],
     apart: bool,
-) {
+) -> bool {
     let alone = apart.then(|| HostNetwork { mesh: None, ..plan.clone() });
     let look = keeper.ensure(alone.as_ref().unwrap_or(&plan), let_out);
     let Ok(mut problems) = tokio::time::timeout(LIMIT, look).await else {
         tracing::warn!("network check timed out");
-        return;
+        return false;
     };
     if apart {
         problems.push(Problem { code: "turned-away", text: APART.to_owned(), stops: Stops::Everything });
     }
-    let conditions = problems.iter().map(Problem::condition).collect();
+    confirm(shared, keeper, refused(&plan, &problems)).await;
+    let (intact, conditions) = (problems.is_empty(), problems.iter().map(Problem::condition).collect());
     let news = {
         let mut state = shared.state();
-        state.facts.shut_out = refused(&plan, &problems);
         let now = Some((plan, problems));
         let news = state.network != now;
         state.network = now;
@@ -106,12 +202,16 @@ async fn ensure(
         shared.wake.notify_one();
         shared.changed.notify_one();
     }
+    intact
 }
 
 /// Addresses that the filter refuses now. Said only once it is so: others rely on it.
 fn refused(plan: &HostNetwork, problems: &[Problem]) -> Vec<Ipv4Addr> {
-    let filtered = !problems.iter().any(|problem| problem.stops == Stops::Everything);
-    if filtered { plan.shut_out.clone() } else { Vec::new() }
+    if is_filtered(problems) { plan.shut_out.clone() } else { Vec::new() }
+}
+
+fn is_filtered(problems: &[Problem]) -> bool {
+    !problems.iter().any(|problem| problem.stops == Stops::Everything)
 }
 
 /// Watches the disk, runs until the group is cancelled.
@@ -145,7 +245,60 @@ pub async fn keep_disk(shared: Arc<Shared>, disk: Disk, group: TaskGroup) -> Res
 
 #[cfg(test)]
 mod tests {
+    use muster_runtime::tasks::OnError;
+    use tokio::sync::mpsc;
+
     use super::*;
+    use crate::fixtures;
+
+    /// Sends the name of each call, and whether an address was confirmed by then.
+    struct Calls(mpsc::UnboundedSender<(&'static str, bool)>, Arc<Shared>);
+
+    impl Calls {
+        fn note<'a, T: Send + 'a>(&self, name: &'static str, result: T) -> BoxFuture<'a, T> {
+            self.0.send((name, !self.1.state().facts.shut_out.is_empty())).unwrap();
+            Box::pin(async { result })
+        }
+    }
+
+    impl NetworkKeeper for Calls {
+        fn ensure<'a>(&'a mut self, _: &'a HostNetwork, _: &'a [Ipv4Addr]) -> BoxFuture<'a, Vec<Problem>> {
+            self.note("ensure", Vec::new())
+        }
+
+        fn load_filter<'a>(&'a mut self, _: &'a HostNetwork, _: &'a [Ipv4Addr]) -> BoxFuture<'a, bool> {
+            self.note("filter", true)
+        }
+
+        fn close_connections<'a>(&self, _: &'a Shared, _: &'a [Ipv4Addr]) -> BoxFuture<'a, ()> {
+            self.note("close", ())
+        }
+
+        fn drift<'a>(&'a self, _: &'a HostNetwork) -> BoxFuture<'a, ()> {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn an_address_is_confirmed_after_filter_and_sockets_and_before_the_full_pass() {
+        let dir = tempfile::tempdir().unwrap();
+        let (shared, group) = (fixtures::agent(dir.path()), TaskGroup::new());
+        let mut plan = fixtures::plan(1, Vec::new());
+        shared.state().host.ledger.plan = Some(Arc::new(plan.clone()));
+        let (to, mut calls) = mpsc::unbounded_channel();
+        let keeper = Box::new(Calls(to, Arc::clone(&shared)));
+        group.spawn("network", OnError::Log, keep_network(Arc::clone(&shared), keeper, group.clone()));
+        assert_eq!(calls.recv().await, Some(("ensure", false)));
+        plan.network.shut_out.push(Ipv4Addr::new(172, 31, 30, 18));
+        shared.state().host.ledger.plan = Some(Arc::new(plan.clone()));
+        shared.network_wake.notify_one();
+        assert_eq!(calls.recv().await, Some(("filter", false)));
+        assert_eq!(calls.recv().await, Some(("close", false)));
+        assert_eq!(shared.state().network, Some((plan.network, Vec::new())), "members need not wait");
+        shared.network_wake.notify_one();
+        assert_eq!(calls.recv().await, Some(("ensure", true)));
+        group.token().cancel();
+    }
 
     #[test]
     fn nobody_is_said_to_be_refused_while_the_filter_is_not_loaded() {

@@ -12,6 +12,7 @@ use muster_model::observed::{Condition, EngineStatus, Refusal};
 use muster_model::plan::{HostPlan, MemberPlan, Run};
 use muster_model::time::Timestamp;
 use muster_runtime::tasks::{OnError, TaskGroup};
+use tokio::time::Instant;
 
 use crate::container::options::check_capabilities;
 use crate::container::runtime::{Change, EngineError};
@@ -21,11 +22,13 @@ use crate::reconcile::diff::{Gates, Step, StepKind};
 use crate::reconcile::steps::carry_out;
 use crate::reconcile::{crashes, tasks};
 use crate::state::host::Outcome;
-use crate::state::shared::{Shared, State, pause};
+use crate::state::shared::{Shared, State};
 use crate::storage::files::FilesError;
 
 /// Longest time between two looks: what somebody removed or edited is put right well within 10 s.
 const PERIOD: Duration = Duration::from_secs(4);
+/// Longest time between two inspections of all containers and images, in case Docker's event about one was lost.
+const INSPECT_PERIOD: Duration = Duration::from_secs(60);
 /// Between two looks at an engine that does not answer.
 const SILENT_PERIOD: Duration = Duration::from_secs(1);
 
@@ -35,11 +38,42 @@ const SILENT_PERIOD: Duration = Duration::from_secs(1);
 /// Never: whatever goes wrong is said and tried again.
 pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
     let token = group.token();
-    while !token.is_cancelled() {
-        let next = round(&shared, &group).await;
-        token.run_until_cancelled(pause(next, &shared.wake)).await;
+    let (mut depth, mut inspect_at) = (Depth::Inspect, Instant::now());
+    loop {
+        let plan = shared.state().host.ledger.plan.clone();
+        let next = round_at(&shared, &group, depth).await;
+        let woken = tokio::select! {
+            biased;
+            () = token.cancelled() => return Ok(()),
+            () = shared.wake.notified() => true,
+            () = tokio::time::sleep(next) => false,
+        };
+        let now = Instant::now();
+        let inspect = if woken { !is_same_members(&shared, plan.as_deref()) } else { now >= inspect_at };
+        depth = if inspect { Depth::Inspect } else { Depth::Compare };
+        // Events are ignored during steps and lost while their stream reconnects, so a quiet period ends with an inspection.
+        if woken {
+            inspect_at = now;
+        } else if inspect {
+            inspect_at = now + INSPECT_PERIOD;
+        }
     }
-    Ok(())
+}
+
+/// How much a round requests from Docker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    /// Every container and image.
+    Inspect,
+    /// Only the list of containers, unless that has changed or a step is due or has ended.
+    Compare,
+}
+
+/// Whether a new plan with the same members has arrived. Its tasks, such as those of a failover, need no inspection.
+fn is_same_members(shared: &Shared, before: Option<&HostPlan>) -> bool {
+    let state = shared.state();
+    let plans = state.host.plan().zip(before);
+    plans.is_some_and(|(plan, before)| plan.generation != before.generation && plan.members == before.members)
 }
 
 /// Hears what the engine says: rings the bells, and acts on a death at once. Connects again when the engine went away.
@@ -105,8 +139,12 @@ pub async fn died(shared: &Arc<Shared>, group: &TaskGroup, container: &str, code
 
 /// One look, and the steps that follow from it; how long until the next.
 pub async fn round(shared: &Arc<Shared>, group: &TaskGroup) -> Duration {
+    round_at(shared, group, Depth::Inspect).await
+}
+
+async fn round_at(shared: &Arc<Shared>, group: &TaskGroup, depth: Depth) -> Duration {
     let turn = shared.state().turns;
-    let (seen, images) = match look(shared).await {
+    let (seen, images) = match look(shared, depth).await {
         Ok(found) => found,
         Err(error) => {
             note_engine(shared, Err(&error));
@@ -156,7 +194,24 @@ async fn launch(shared: &Arc<Shared>, group: &TaskGroup, mut decided: Decided) -
     written.is_ok()
 }
 
-async fn look(shared: &Shared) -> Result<(Vec<ContainerStatus>, BTreeSet<String>), EngineError> {
+/// Containers and images.
+type Inventory = (Vec<ContainerStatus>, BTreeSet<String>);
+
+/// The last inventory, if no step is under way, waits, or has ended since it was taken.
+fn settled_inventory(shared: &Shared) -> Option<Inventory> {
+    let state = shared.state();
+    let is_current = state.host.plan().is_some() && state.looked == Some(state.turns);
+    let is_settled = is_current && state.host.busy.is_empty() && state.steps.is_empty();
+    is_settled.then(|| (state.seen.clone(), state.gates.images.clone()))
+}
+
+async fn look(shared: &Shared, depth: Depth) -> Result<Inventory, EngineError> {
+    if depth == Depth::Compare
+        && let Some((seen, images)) = settled_inventory(shared)
+        && shared.runtime.is_unchanged(&shared.acting_platform(), &seen).await?
+    {
+        return Ok((seen, images));
+    }
     if shared.state().engine.version.is_empty() {
         let version = shared.runtime.version().await?;
         shared.runtime.sweep(&shared.acting_platform()).await?;

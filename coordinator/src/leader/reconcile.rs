@@ -9,8 +9,8 @@ use muster_core::observe::liveness::{down_since, seen_since};
 use muster_core::plan::Plans;
 use muster_core::plan::certificates::{is_certificate, needed_certificates};
 use muster_core::reconcile;
-use muster_core::state::State;
 use muster_core::state::command::{Command, CommandKind};
+use muster_core::state::{Host, Member, Phase, State};
 use muster_model::ids::LogIndex;
 use muster_model::time::Timestamp;
 use tokio::time::Instant;
@@ -23,16 +23,22 @@ const ROUNDS_MAX: u32 = 200;
 /// After a look that found nothing the next one is at least so much later: entries that come one after the
 /// other share one, and whoever waits for them has the processor.
 const BREATH: Duration = Duration::from_millis(2);
+/// The tick while the platform is at rest, in milliseconds.
+const TICK_AT_REST_MS: u64 = 1_000;
+/// How often certificates are checked for renewal while the state stays the same.
+const SECRETS_EVERY: Duration = Duration::from_secs(5);
 
 impl Leader {
     pub(super) async fn reconcile(&self) {
         let mut applied = self.parts.consensus.watch_applied();
         let mut rounds = 0;
         let mut settled = None;
+        let mut secrets = None;
         let began = (self.now(), self.parts.clock.monotonic());
         loop {
             applied.mark_unchanged();
-            let busy = self.make_secrets().await | self.step(&mut settled, began).await;
+            self.record_group().await;
+            let busy = self.make_secrets(&mut secrets).await | self.step(&mut settled, began).await;
             rounds = if busy { rounds + 1 } else { 0 };
             if rounds > ROUNDS_MAX {
                 tracing::warn!("reconciliation is not converging; pausing briefly");
@@ -41,10 +47,11 @@ impl Leader {
             }
             if !busy {
                 let rested = Instant::now() + BREATH;
+                let tick = tick(&self.parts.replica.state(), self.now());
                 // Either something changed or time passed; both mean: look again.
                 tokio::select! {
                     Ok(()) = applied.changed() => tokio::time::sleep_until(rested).await,
-                    () = tokio::time::sleep(TICK) => {}
+                    () = tokio::time::sleep(tick) => {}
                 }
             }
         }
@@ -87,8 +94,12 @@ impl Leader {
         if known { state } else { seen_since(&state, at).map_or(state, Arc::new) }
     }
 
-    async fn make_secrets(&self) -> bool {
+    /// `complete` is the entry at which, and the time when, no secret was missing.
+    async fn make_secrets(&self, complete: &mut Option<(LogIndex, Instant)>) -> bool {
         let state = self.parts.replica.state();
+        if complete.is_some_and(|(index, at)| index == state.index && at.elapsed() < SECRETS_EVERY) {
+            return false;
+        }
         let authority = &self.parts.authority;
         // They say how long they are good by this clock, whatever the log's time is.
         let certificates = needed_certificates(&state, Timestamp(self.parts.clock.now_ms()));
@@ -100,6 +111,7 @@ impl Leader {
                 passwords.map(|name| (name.clone(), crate::secrets::first_value(authority, &state, &name))),
             )
             .collect();
+        *complete = made.is_empty().then(|| (state.index, Instant::now()));
         drop(state);
         let (tried, mut busy) = (!made.is_empty(), false);
         for (name, made) in made {
@@ -115,6 +127,24 @@ impl Leader {
     }
 }
 
+/// The wait for the next round if no entry is applied. At rest it ends on a full second, when schedules become due.
+fn tick(state: &State, now: Timestamp) -> Duration {
+    if is_at_rest(state) { Duration::from_millis(TICK_AT_REST_MS - now.0 % TICK_AT_REST_MS) } else { TICK }
+}
+
+/// Whether nothing is down or in progress.
+fn is_at_rest(state: &State) -> bool {
+    let is_steady = |member: &Member| {
+        let serves = member.seen().is_some_and(|seen| seen.ready);
+        let is_changing = member.pending.is_some() || member.drain.is_some() || member.shut_out.is_some();
+        member.phase == Phase::Active && !is_changing && (serves || member.is_halted())
+    };
+    state.hosts.values().all(Host::is_up)
+        && state.operations.values().all(|operation| operation.outcome.is_some())
+        && state.services.values().all(|service| service.fences.is_empty() && service.removing.is_none())
+        && state.members.values().all(is_steady)
+}
+
 /// A plan whose content was changed by what was agreed on before it in the same round: it would never be sent,
 /// and the next round publishes the right one.
 fn is_outdated(state: &State, command: &Command) -> bool {
@@ -126,5 +156,16 @@ fn is_outdated(state: &State, command: &Command) -> bool {
 async fn pause_if_refused(tried: bool, busy: bool) {
     if tried && !busy {
         tokio::time::sleep(TICK).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tick_at_rest_ends_on_the_next_full_second() {
+        let wait = |now| tick(&State::default(), Timestamp(now)).as_millis();
+        assert_eq!([wait(7_000), wait(7_001), wait(7_999)], [1_000, 999, 1]);
     }
 }

@@ -370,7 +370,8 @@ impl Host {
         Ok(())
     }
 
-    fn processes(&self) -> Vec<i32> {
+    /// Its processes, by their ids on this machine.
+    pub fn processes(&self) -> Vec<i32> {
         let path = format!("{}/{}", self.config.cgroup(), self.name);
         self.cgroups().map(|cgroups| cgroups.processes(&path)).unwrap_or_default()
     }

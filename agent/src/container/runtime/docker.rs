@@ -13,8 +13,8 @@ use bollard::container::LogOutput;
 use bollard::errors::Error;
 use bollard::exec::{CreateExecOptions, StartExecOptions, StartExecResults};
 use bollard::models::{
-    ContainerInspectResponse, ContainerStateStatusEnum, EndpointIpamConfig, EndpointSettings, EventMessage,
-    EventMessageTypeEnum, NetworkConnectRequest,
+    ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum,
+    EndpointIpamConfig, EndpointSettings, EventMessage, EventMessageTypeEnum, NetworkConnectRequest,
 };
 use bollard::query_parameters::{
     CreateContainerOptions, EventsOptions, InspectContainerOptions, KillContainerOptions,
@@ -57,7 +57,8 @@ const CHANGE: Duration = Duration::from_secs(30);
 /// one that hangs each time would fill its container with processes.
 const QUESTION: Duration = Duration::from_secs(60);
 /// Events that may change what we must do; health checks and execs would flood the stream.
-const EVENTS: [&str; 7] = ["start", "die", "oom", "destroy", "disconnect", "tag", "load"];
+const EVENTS: [&str; 10] =
+    ["start", "die", "oom", "destroy", "rename", "connect", "disconnect", "tag", "untag", "load"];
 
 /// A connection to the Docker Engine at one socket.
 pub struct DockerEngine {
@@ -109,6 +110,10 @@ impl DockerEngine {
 
     /// Ids of our containers: members', or those of one-shot tasks.
     async fn ids(&self, platform: &str, tasks: bool) -> Result<Vec<String>, EngineError> {
+        Ok(self.summaries(platform, tasks).await?.into_iter().filter_map(|container| container.id).collect())
+    }
+
+    async fn summaries(&self, platform: &str, tasks: bool) -> Result<Vec<ContainerSummary>, EngineError> {
         let options = ListContainersOptions {
             all: true,
             filters: Some(filter("label", [format!("{LABEL_PLATFORM}={platform}")])),
@@ -118,7 +123,7 @@ impl DockerEngine {
         let ours = all.into_iter().filter(|container| {
             container.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_TASK)) == tasks
         });
-        Ok(ours.filter_map(|container| container.id).collect())
+        Ok(ours.collect())
     }
 
     /// The image reference as the engine understands it.
@@ -233,6 +238,17 @@ impl ContainerRuntime for DockerEngine {
             let ids = self.ids(platform, false).await?;
             let found = stream::iter(ids).map(|id| async move { self.seen(&id).await });
             found.buffered(8).try_filter_map(|seen| async move { Ok(seen) }).try_collect().await
+        })
+    }
+
+    fn is_unchanged<'a>(&'a self, platform: &'a str, seen: &'a [ContainerStatus]) -> Call<'a, bool> {
+        Box::pin(async move {
+            let listed = self.summaries(platform, false).await?;
+            let is_known = |container: &ContainerSummary| {
+                let runs = container.state == Some(ContainerSummaryStateEnum::RUNNING);
+                seen.iter().any(|seen| container.id.as_ref() == Some(&seen.id) && seen.running() == runs)
+            };
+            Ok(listed.len() == seen.len() && listed.iter().all(is_known))
         })
     }
 

@@ -210,6 +210,11 @@ pub trait ContainerRuntime: Send + Sync {
     }
     /// Every container with this platform's label, one-shot ones excepted. Complete, or an error.
     fn list<'a>(&'a self, platform: &'a str) -> Call<'a, Vec<ContainerStatus>>;
+    /// Whether the same containers exist and run as in `seen`. It costs much less than [`Self::list`], and compares
+    /// nothing else.
+    fn is_unchanged<'a>(&'a self, _platform: &'a str, _seen: &'a [ContainerStatus]) -> Call<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
     /// Tags and digests of all images, and the `muster.image` labels of ours.
     fn images(&self) -> Call<'_, Vec<String>>;
     /// The defaults of an image, named as in [`NewContainer::image`].

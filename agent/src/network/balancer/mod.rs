@@ -37,8 +37,6 @@ use crate::state::shared::Shared;
 
 /// Shortest time between two rounds of health checks.
 const PERIOD: Duration = Duration::from_millis(250);
-/// Between two looks for a new plan during a round.
-const PLAN_LOOK: Duration = Duration::from_millis(100);
 /// Wait after the table could not be loaded.
 const RETRY: Duration = Duration::from_secs(2);
 
@@ -116,7 +114,7 @@ pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible
 /// The first round checks before it loads, so that a restart of the agent does not bring a failed target back.
 async fn keep(shared: &Shared) {
     let mut balancer = Balancer::default();
-    let mut generation = shared.generation();
+    let mut plans = shared.plans.subscribe();
     let mut known = clients(shared, &Clients::new());
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -128,12 +126,12 @@ async fn keep(shared: &Shared) {
         });
         // A new member's addresses must be there before its program, so they do not wait for a silent target.
         let results = loop {
-            if let Ok(results) = timeout(PLAN_LOOK, &mut round).await {
-                break results;
-            }
-            if std::mem::replace(&mut generation, shared.generation()) != generation {
-                known = clients(shared, &known);
-                apply(shared, &mut balancer, &known).await;
+            tokio::select! {
+                results = &mut round => break results,
+                Ok(()) = plans.changed() => {
+                    known = clients(shared, &known);
+                    apply(shared, &mut balancer, &known).await;
+                }
             }
         };
         known = clients(shared, &known);
@@ -142,6 +140,11 @@ async fn keep(shared: &Shared) {
         if !lost.is_empty() {
             tracing::warn!(?lost, "targets do not respond; closing the connections to them");
             connections::close_in_members(shared, &lost).await;
+        }
+        // Only a new plan brings clients. The timeout retries a removal of the table that failed.
+        if known.is_empty() && timeout(RETRY, plans.changed()).await.is_ok() {
+            known = clients(shared, &known);
+            apply(shared, &mut balancer, &known).await;
         }
     }
 }

@@ -12,15 +12,21 @@ use super::health::Health;
 use super::{Client, Clients};
 use crate::network::command::{CommandError, run};
 use crate::network::names::{DEVICE, bridge};
+use crate::network::watch::Watch;
 
 /// Declared first, so that deleting it never fails.
 const CLEAR: &str = "table inet muster_links\ndelete table inet muster_links\n";
-/// Between two comparisons with what the kernel has.
+/// Between two comparisons with what the kernel has, while nftables changes.
 const VERIFY_EVERY: Duration = Duration::from_secs(2);
+/// The same without a notification.
+const VERIFY_AT_REST: Duration = Duration::from_secs(60);
 
 /// What was loaded last.
 #[derive(Default)]
-pub struct Table(Option<Loaded>);
+pub struct Table {
+    loaded: Option<Loaded>,
+    watch: Watch,
+}
 
 struct Loaded {
     text: String,
@@ -31,20 +37,22 @@ struct Loaded {
 impl Table {
     /// Replaces the table in one transaction if `text` is new, or if the table was flushed or edited. An empty text removes it.
     pub async fn ensure(&mut self, text: String) -> Result<(), CommandError> {
-        if let Some(loaded) = self.0.as_mut().filter(|loaded| loaded.text == text) {
-            if text.is_empty() || loaded.verified.elapsed() < VERIFY_EVERY {
+        if let Some(loaded) = self.loaded.as_mut().filter(|loaded| loaded.text == text) {
+            let age = loaded.verified.elapsed();
+            if text.is_empty() || age < VERIFY_EVERY || (age < VERIFY_AT_REST && !self.watch.has_changed()) {
                 return Ok(());
             }
+            self.watch.reset_nftables();
             if listing().await.is_ok_and(|listing| listing == loaded.listing) {
                 loaded.verified = Instant::now();
                 return Ok(());
             }
             tracing::warn!("nftables table muster_links was flushed or edited; loading it again");
         }
-        self.0 = None;
+        self.loaded = None;
         run("nft", &["-f", "-"], &format!("{CLEAR}{text}")).await?;
         let listing = if text.is_empty() { String::new() } else { listing().await? };
-        self.0 = Some(Loaded { text, listing, verified: Instant::now() });
+        self.loaded = Some(Loaded { text, listing, verified: Instant::now() });
         Ok(())
     }
 }

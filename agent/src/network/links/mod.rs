@@ -27,6 +27,8 @@ const SMALL: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(20);
 /// Longest wait for answers, twice in a round.
 const ANSWERS: Duration = Duration::from_secs(1);
+/// How long the times of the handshakes are reused.
+const HANDSHAKES_AGE_MAX: Duration = Duration::from_secs(30);
 /// Full packets of one round: one may be lost for other reasons than its size.
 const FULL: usize = 2;
 
@@ -40,11 +42,16 @@ pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible
 }
 
 async fn keep(shared: &Shared) {
+    let mut handshakes = Handshakes::default();
+    let mut known = None;
     loop {
         let mesh = shared.state().host.plan().and_then(|plan| plan.network.mesh.clone());
-        if let Some(mesh) = mesh {
-            match measure(&mesh).await {
-                Ok(round) => tell(shared, &mesh, &round).await,
+        if known != mesh {
+            (handshakes, known) = (Handshakes::default(), mesh);
+        }
+        if let Some(mesh) = &known {
+            match measure(mesh).await {
+                Ok(round) => tell(shared, mesh, &round, &mut handshakes).await,
                 // `reset` says so to the operator, with the same kind of socket.
                 Err(error) => tracing::debug!(%error, "cannot measure mesh connectivity"),
             }
@@ -114,8 +121,23 @@ fn sizes_below(mtu: u16) -> Vec<u16> {
     sizes
 }
 
-async fn tell(shared: &Shared, mesh: &Mesh, round: &Round) {
-    let handshakes = command("wg", &["show", DEVICE, "latest-handshakes"], "").await.unwrap_or_default();
+/// The last output of `wg show ... latest-handshakes`, and its time.
+#[derive(Default)]
+struct Handshakes(String, Option<Instant>);
+
+impl Handshakes {
+    /// They explain why a link fails, so `wg` runs rarely while all links work.
+    async fn read(&mut self, links_work: bool) -> &str {
+        if !links_work || self.1.is_none_or(|read| read.elapsed() >= HANDSHAKES_AGE_MAX) {
+            let text = command("wg", &["show", DEVICE, "latest-handshakes"], "").await.unwrap_or_default();
+            *self = Self(text, links_work.then(Instant::now));
+        }
+        &self.0
+    }
+}
+
+async fn tell(shared: &Shared, mesh: &Mesh, round: &Round, handshakes: &mut Handshakes) {
+    let handshakes = handshakes.read(round.is_complete(SMALL, mesh.mtu)).await;
     let now = shared.clock.now();
     let forwards = std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward");
     let links = Links {
@@ -124,7 +146,7 @@ async fn tell(shared: &Shared, mesh: &Mesh, round: &Round) {
         port: mesh.port,
         mtu: mesh.mtu,
         // By the machine's clock, as the kernel notes them: the agent's own stands still while the machine is paused.
-        links: round.links(mesh, &handshakes, SystemClock::shared().now_ms() / 1_000),
+        links: round.links(mesh, handshakes, SystemClock::shared().now_ms() / 1_000),
     };
     let news = {
         let mut state = shared.state();
