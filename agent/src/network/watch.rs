@@ -1,13 +1,12 @@
 //! Netlink notifications about the host's network. They only say that something changed; their content is not read.
 
 use std::io;
-use std::os::fd::OwnedFd;
 
 use rustix::io::Errno;
 use rustix::net::netlink::{self, SocketAddrNetlink};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SocketFlags, SocketType};
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use tokio::net::UdpSocket;
 
 /// `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR` and `RTMGRP_IPV4_ROUTE` of linux/rtnetlink.h.
 const ROUTING_GROUPS: u32 = 0x01 | 0x10 | 0x40;
@@ -18,7 +17,7 @@ const DISCARD_MAX: usize = 10_000;
 
 /// A subscription. One that could not be opened always reports a change, so its user falls back to polling.
 #[derive(Debug, Default)]
-pub struct Watch(Option<AsyncFd<OwnedFd>>);
+pub struct Watch(Option<UdpSocket>);
 
 impl Watch {
     /// Starts a new period for links, IPv4 addresses and IPv4 routes. Call it before reading them.
@@ -57,25 +56,22 @@ impl Watch {
     /// Waits until [`Self::has_changed`].
     pub async fn changed(&self) {
         let Some(socket) = &self.0 else { return };
-        while let Ok(mut ready) = socket.readable().await {
-            if is_pending(socket) {
-                return;
-            }
-            ready.clear_ready();
-        }
+        let peek = || if is_pending(socket) { Ok(()) } else { Err(io::ErrorKind::WouldBlock.into()) };
+        socket.async_io(Interest::READABLE, peek).await.ok();
     }
 }
 
 /// Leaves the notification in the queue. An overflow implies a full queue, so it is not lost either.
-fn is_pending(socket: &AsyncFd<OwnedFd>) -> bool {
+fn is_pending(socket: &UdpSocket) -> bool {
     !matches!(rustix::net::recv(socket, &mut [0_u8; 1], RecvFlags::PEEK), Err(Errno::AGAIN))
 }
 
-fn subscribe(protocol: Option<Protocol>, groups: u32) -> io::Result<AsyncFd<OwnedFd>> {
+fn subscribe(protocol: Option<Protocol>, groups: u32) -> io::Result<UdpSocket> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
     rustix::net::bind(&socket, &SocketAddrNetlink::new(0, groups))?;
-    AsyncFd::with_interest(socket, Interest::READABLE)
+    // Only to wait for readiness: creating an `AsyncFd` requires unsafe code.
+    UdpSocket::from_std(socket.into())
 }
 
 #[cfg(test)]

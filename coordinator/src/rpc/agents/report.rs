@@ -26,12 +26,17 @@ const KEY_LEN: usize = 32;
 /// # Errors
 /// It is none.
 pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Report> {
-    let mut value: Value = serde_json::from_slice(json)?;
-    cut(&mut value, ANSWER_LEN_MAX);
-    if let Some(facts) = value.get_mut("facts") {
-        cut(facts, NAME_LEN_MAX);
-    }
-    let mut report: Report = serde_json::from_value(value)?;
+    // The detour through `Value` is most of the cost of a report.
+    let mut report: Report = if longest_string(json) > ANSWER_LEN_MAX {
+        let mut value: Value = serde_json::from_slice(json)?;
+        cut(&mut value, ANSWER_LEN_MAX);
+        serde_json::from_value(value)?
+    } else {
+        serde_json::from_slice(json)?
+    };
+    let mut facts = serde_json::to_value(&report.facts)?;
+    cut(&mut facts, NAME_LEN_MAX);
+    report.facts = serde_json::from_value(facts)?;
     report.facts.images.truncate(IMAGES_MAX);
     report.facts.quarantine.truncate(muster_model::plan::QUARANTINED_MAX);
     report.facts.features.truncate(super::FEATURES_MAX);
@@ -43,6 +48,20 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     }
     judge_key(&mut report, state, host);
     Ok(report)
+}
+
+/// The bytes of the longest string literal, which is never shorter than its value.
+fn longest_string(json: &[u8]) -> usize {
+    let (mut longest, mut start, mut bytes) = (0, None, json.iter().enumerate());
+    while let Some((at, byte)) = bytes.next() {
+        match (byte, start) {
+            (b'\\', _) => _ = bytes.next(),
+            (b'"', None) => start = Some(at + 1),
+            (b'"', Some(first)) => (longest, start) = (longest.max(at - first), None),
+            _ => {}
+        }
+    }
+    longest
 }
 
 /// Ends every text after so many bytes.
@@ -124,6 +143,11 @@ mod tests {
         assert_eq!(report.engine.version.len(), ANSWER_LEN_MAX);
         let names = [report.conditions[0].code.len(), report.facts.agent_version.len()];
         assert_eq!((names, report.facts.shut_out.len()), ([NAME_LEN_MAX; 2], SHUT_OUT_MAX));
+    }
+
+    #[test]
+    fn an_escaped_quote_does_not_end_a_string() {
+        assert_eq!(longest_string(br#"{"a":"12\"56\\","b":[1000000000000,"1"]}"#), 8);
     }
 
     #[test]
