@@ -48,7 +48,7 @@ class Switchover(Cluster):
 
     def client(self, *argv: str) -> subprocess.Popen[str]:
         client = subprocess.Popen(["docker", "exec", self.leader.container, *argv], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        self.addCleanup(client.communicate)
+        self.enterContext(client)
         self.addCleanup(client.kill)
         return client
 
