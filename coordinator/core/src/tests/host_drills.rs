@@ -227,7 +227,14 @@ fn another_writer_that_never_becomes_steady_is_dropped() {
     let mut world = routed(3, &shop());
     let id = start(&mut world, drill("pg-main", "kill-host"));
     let writer = reach(&mut world, id, DrillStep::WarmUp).others[&name("web")].writer.clone();
-    world.emptied.extend(world.state.members_of(&writer).values().map(|(member, _)| *member));
+    let member = world.state.members.values_mut().find(|member| member.is_of(&writer)).unwrap();
+    member.observed.get_or_insert_default().ready = false;
+    world.settled = None;
+    // No agent reports meanwhile, so that writer stays as it is.
+    for _ in 0..40 {
+        world.now = world.now.after(Millis::seconds(1));
+        world.lead();
+    }
     let progress = reach(&mut world, id, DrillStep::Fault);
     assert!(progress.others.is_empty() && progress.unmeasured.contains_key(&name("web")), "{progress:?}");
     assert_eq!(world.await_end(id), OperationState::Done);

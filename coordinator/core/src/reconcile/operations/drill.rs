@@ -181,6 +181,10 @@ impl Drill<'_> {
             target_host: Some(aim.host.clone()),
             ..DrillProgress::default()
         };
+        // Only `drill-N` is reserved, so an operator's service may have one of these names.
+        let numbered =
+            (1..=state.services.len() + OTHERS_MAX).filter_map(|number| named(&format!("-{number}")).ok());
+        let mut free = numbered.filter(|name| !state.services.contains_key(name));
         let measures_others = self.spec.fault.hits_neighbours() && state.pins_images();
         let affected = if measures_others { hosts::affected(state, &aim.host) } else { Vec::new() };
         for service in affected.into_iter().filter(|service| *service != self.facts.name) {
@@ -191,7 +195,7 @@ impl Drill<'_> {
             };
             match spec {
                 Ok(spec) => {
-                    let writer = named(&format!("-{}", created.len()))?;
+                    let writer = free.next().ok_or_else(reason::writer_name_invalid)?;
                     progress
                         .others
                         .insert(service.clone(), OtherService { writer: writer.clone(), summary: None });
