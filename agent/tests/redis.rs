@@ -264,6 +264,7 @@ impl World {
                 lost: false,
                 kept: false,
                 shut_out: None,
+                fenced: false,
                 started: true,
                 revision: Revision(1),
                 current: true,

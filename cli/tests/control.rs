@@ -1,6 +1,7 @@
 //! The whole program against coordinators that answer as told, over real TLS: exit codes, retries, leader hints.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod drill_reports;
 mod fake;
 mod output;
 

@@ -225,7 +225,7 @@ fn the_end_of_an_operation_leaves_tasks_and_stopped_members_of_other_services_al
         advance(&mut world, id, |next| Advance { task: Some(task), acts, ..next });
     }
     end(&mut world, two);
-    let owners: Vec<OperationId> = world.state.tasks.values().map(|row| row.operation).collect();
+    let owners: Vec<OperationId> = world.state.tasks.values().filter_map(|row| row.operation).collect();
     assert_eq!(owners, [one]);
     let parked = world.state.members.values().filter(|member| member.parked);
     assert_eq!(parked.map(|member| member.slot.to_string()).collect::<Vec<_>>(), ["one/1"]);
