@@ -71,7 +71,7 @@ async fn show_prints_a_run_by_number_and_a_built_in_drill_by_name() {
         &[
             "phases detection 2.5s, fencing 200ms, promotion 600ms, reconnection 300ms",
             "recovered by failover after the host was fenced",
-            "cache: no fenced failover: host h2 is down too",
+            "cache: the failover was left to the database: host h2 is down too",
             "shop 900ms 70 requests succeeded, 3 failed",
             "Not measured bus: it has no writer",
         ],

@@ -255,6 +255,6 @@ impl Measured {
     }
 
     pub fn fallback_note(&self) -> Option<String> {
-        self.fallback.as_ref().map(|why| format!("no fenced failover: {}", why.text))
+        self.fallback.as_ref().map(|why| format!("the failover was left to the database: {}", why.text))
     }
 }

@@ -29,7 +29,9 @@ pub fn report(
     let rto_ms = rto(&summary);
     let lost = summary["lost"].as_u64();
     let mut missed = misses(&summary, &spec.thresholds);
-    for (name, other) in &progress.others {
+    // A `kill-host` file of 0.1 has thresholds for its own service only.
+    let applies_to_others = spec.thresholds.other_services.unwrap_or(spec.fault != Fault::KillHost);
+    for (name, other) in progress.others.iter().filter(|_| applies_to_others) {
         let own = misses(other.summary.as_ref().unwrap_or(&Value::Null), &spec.thresholds);
         missed.extend(own.iter().map(|miss| format!("{name}: {miss}")));
     }

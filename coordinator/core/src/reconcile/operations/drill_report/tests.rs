@@ -113,6 +113,8 @@ fn other_services_are_listed_and_must_meet_the_thresholds() {
         run.progress.others.insert(name(service), OtherService { writer: name("drill-1-1"), summary });
     }
     run.progress.unmeasured.insert(name("bus"), Reason::untyped("it has no writer"));
+    assert_eq!(run.report()["passed"], true, "a `kill-host` file without the key keeps its meaning");
+    run.spec.thresholds.other_services = Some(true);
     let report = run.report();
     let (cache, web) = (&report["services"][0], &report["services"][1]);
     assert_eq!((cache["rto_ms"].as_u64(), cache["lost"].as_u64()), (Some(3_000), Some(2)));
