@@ -7,7 +7,7 @@ use muster_model::spec::Detection;
 use muster_model::time::Millis;
 use serde_json::json;
 
-use crate::engines::{Delays, POSTGRES, Point};
+use crate::engines::{Delays, POSTGRES, Point, REDIS, REPLICATED};
 use crate::oracle::unfinished;
 use crate::plant::Plant;
 use crate::scenario::{Failure, Tally, outcome};
@@ -19,6 +19,8 @@ const OUTAGES: u32 = 3;
 const REPAIR: u64 = 200_000;
 /// The longest wait for a new synchronous standby, in milliseconds.
 const CHANGE: u64 = 10_000;
+/// Messages arrive in the step in which they are sent, so a release follows the detection by about five seconds.
+const PROMPT: Weather = Weather { delay: 0, ..FAIR };
 
 /// One seed.
 struct Run {
@@ -59,12 +61,30 @@ pub fn run(seed: u64, plant: Option<Plant>) -> Result<Tally, Failure> {
     outcome(&run.world, result)
 }
 
+/// A phase of the ordinary series, whose faults rarely come one at a time: only the host of one primary fails.
+pub(crate) fn lose_a_primary(world: &mut World) -> Result<(), String> {
+    let leads = |(id, _): &Place| {
+        let role = world.state.members.get(id).and_then(|row| row.seen()?.role.as_deref());
+        matches!(role, Some("leader" | "master"))
+    };
+    let places = [POSTGRES, REDIS, REPLICATED].into_iter().flat_map(|service| world.places(service));
+    let primaries: Vec<Place> = places.filter(leads).collect();
+    let Some((_, at)) = world.rng.pick(&primaries).copied() else { return Ok(()) };
+    let span = world.rng.between(8_000, 20_000);
+    match world.rng.chance(500) {
+        true => world.hosts[at].power_cut(world.now + span),
+        false => world.hosts[at].isolate(world.now + span),
+    }
+    world.weather = PROMPT;
+    world.run(Millis(span))
+}
+
 impl Run {
     fn play(&mut self) -> Result<u64, String> {
         let mut slowest = self.settle()?;
         for _ in 0..OUTAGES {
             let rng = &mut self.world.rng;
-            if rng.chance(250) {
+            if rng.chance(200) {
                 self.world.weather =
                     Weather { lost: rng.below(150), doubled: rng.below(150), delay: rng.between(50, 1_000) };
             }
@@ -145,7 +165,7 @@ impl Run {
     fn outage(&mut self, may_stall: bool) -> Result<(), String> {
         let (Some((_, at)), _) = self.roles() else { return Ok(()) };
         let (now, rng) = (self.world.now, &mut self.world.rng);
-        let longest = if rng.chance(150) { 30_000 } else { self.preset + 8_000 };
+        let longest = if rng.chance(150) { 30_000 } else { self.preset + 11_000 };
         let until = now + rng.between(self.preset, longest);
         let peer = (at + 1) % self.world.hosts.len() + 1;
         let host = &mut self.world.hosts[at];
@@ -179,7 +199,7 @@ impl Run {
     fn stall_both(&mut self) {
         let (primary, standby) = self.roles();
         let rng = &mut self.world.rng;
-        let (first, second) = (self.preset + rng.below(8_000), rng.below(4_000));
+        let (first, second) = (self.preset + rng.between(2_000, 9_000), rng.below(4_000));
         let loses_response = rng.chance(100);
         self.delay(primary, |delays| delays.stall = Some((Point::Renewed, first)));
         self.delay(standby, |delays| {
@@ -198,7 +218,7 @@ impl Run {
     /// The case that loses rows if the release does not rewrite `/sync`.
     fn leaking_fence(&mut self) -> Result<(), String> {
         let (primary @ Some((_, at)), _) = self.roles() else { return Ok(()) };
-        let until = self.world.now + self.preset + self.world.rng.between(6_000, 12_000);
+        let until = self.world.now + self.preset + self.world.rng.between(8_000, 13_000);
         self.stall_both();
         let watch_at =
             if self.world.rng.chance(500) { self.world.rng.between(self.world.now, until) } else { 0 };
@@ -217,7 +237,7 @@ impl Run {
         while self.world.now < deadline && [old, None].contains(&self.roles().1) {
             self.world.tick()?;
         }
-        let (now, span) = (self.world.now, self.preset + self.world.rng.between(5_000, 10_000));
+        let (now, span) = (self.world.now, self.preset + self.world.rng.between(6_000, 12_000));
         // Either its watch stays behind, or the watch catches up during a cycle that started with the old view.
         let stalls = self.world.rng.chance(500);
         self.delay(primary, |delays| match stalls {
@@ -243,7 +263,7 @@ impl Run {
     /// Waits until the service is healthy and every fence is lifted. Returns how long that took.
     fn settle(&mut self) -> Result<u64, String> {
         let began = self.world.now;
-        self.world.weather = FAIR;
+        self.world.weather = PROMPT;
         let mut healthy = 0;
         while healthy < 3 {
             self.world.tick()?;

@@ -13,7 +13,7 @@ use crate::plant::Plant;
 use crate::rng::Rng;
 use crate::spec::{Platform, has_fencing};
 use crate::world::{FAIR, Weather, World, host_id};
-use crate::{apart, for_good, late, operators};
+use crate::{apart, fencing, for_good, late, operators};
 
 /// Length of the time of faults, and of the time in which everything must come right.
 const FAULTS: u64 = 60_000;
@@ -204,7 +204,11 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
             operators::remove(world, at);
         }
     }
-    let repaired = repair(world, platform, leaves)?;
+    let mut repaired = repair(world, platform, leaves)?;
+    if has_fencing(seed) {
+        fencing::lose_a_primary(world)?;
+        repaired = repaired.max(repair(world, platform, None)?);
+    }
     if for_good::loses_one(seed) && platform.outlives_a_host() {
         for_good::one_is_lost(world, seed)?;
     } else if let Some(service) = platform.outlives_two_hosts().filter(|_| for_good::loses_two(seed)) {

@@ -397,7 +397,7 @@ impl Database {
     fn can_commit(&self, member: MemberId, streaming: &[MemberId]) -> bool {
         let awaits = self.processes.get(&member).and_then(|process| process.awaits);
         self.plant == Some(Plant::AcksAlone)
-            || awaits.map_or(!self.is_strict(), |standby| streaming.contains(&standby))
+            || awaits.map_or_else(|| !self.is_strict(), |standby| streaming.contains(&standby))
     }
 
     /// A client writes one row in synchronous mode.
