@@ -1,8 +1,12 @@
 //! The fence around a lost primary's host: its stages, its fallbacks, and when it is lifted.
 
+use std::path::Path;
+
 use muster_model::plan::FENCING;
+use muster_property::committed;
 
 use super::*;
+use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
 use crate::state::{FenceStage, Silence};
 
 const DB: &str = "pg-main";
@@ -146,4 +150,29 @@ fn after_a_release_with_an_unknown_outcome_only_a_confirmed_restart_lifts_the_fe
     loss.world.agents();
     loss.lead();
     assert_eq!((loss.stage(), loss.is_refused()), (None, false));
+}
+
+#[test]
+fn stored_fences_are_read_and_written_without_loss() {
+    let fixture = |file: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(file);
+    let bytes = committed(&fixture("state-3-fences.json"), || encode_state(&Loss::promoting().world.state));
+    let read = decode_state(&bytes).unwrap();
+    assert!(read.services[&name(DB)].fences.values().any(|fence| fence.asked.is_some()));
+    assert!(encode_state(&read) == bytes);
+    let written = || {
+        let mut loss = Loss::new(0);
+        loss.world.downgraded = Some(Vec::new());
+        loss.report(Silence::Lost);
+        loss.lead();
+        for host in loss.survivors() {
+            loss.confirm(&host);
+        }
+        loss.answer(TaskOutcome::Interrupted);
+        let log = loss.world.downgraded.unwrap().iter().map(encode_command).collect::<Vec<_>>();
+        let is_new = |line: &Vec<u8>| String::from_utf8_lossy(line).contains("ence\":");
+        log.into_iter().filter(is_new).collect::<Vec<_>>().join(&b'\n')
+    };
+    for line in committed(&fixture("commands-3-fences.jsonl"), written).split(|byte| *byte == b'\n') {
+        assert_eq!(encode_command(&decode_command(line).unwrap()), line);
+    }
 }
