@@ -98,7 +98,7 @@ impl Plant {
             Self::KnownAgain => "MariaDB: a server that ran on knows restarted members again",
             Self::CountsAbsent => "MariaDB: a part counts the arbitrator's vote, wherever that one is",
             Self::VoteRevives => "MariaDB: an arbitrator and one returned member begin the cluster again",
-            Self::ActsOn => "PostgreSQL: a leader that does not reach its lock, or lost it, acts on",
+            Self::ActsOn => "PostgreSQL: a leader that does not reach its lock, or lost it, commits alone",
             Self::AcksAlone => "PostgreSQL: a leader acknowledges what its standby does not have",
             Self::SwitchesEarly => "PostgreSQL, `synchronous: false`: a switchover waits for nothing",
             Self::AcksUnprotected => "PostgreSQL, `synchronous_strict`: a leader acknowledges alone",

@@ -66,8 +66,8 @@ impl Database {
         let Some(process) = self.processes.get_mut(&member) else { return };
         if renewed {
             process.arrive(Point::Renewed, process.cache, now);
-        } else if (quorum || !is_patient) && self.plant != Some(Plant::ActsOn) {
-            process.acting = false;
+        } else if quorum || !is_patient {
+            (process.acting, process.awaits) = (self.plant == Some(Plant::ActsOn), None);
         }
     }
 
