@@ -119,7 +119,7 @@ fn one_seed_is_one_run() {
 
 /// The seed that caught each bug last; another one is looked for if it does so no more.
 const CAUGHT: [u64; 27] =
-    [15, 3, 13, 13, 7, 0, 2, 22, 9, 11, 61, 285, 20, 28, 48, 28, 28, 100, 15, 15, 2, 2, 71, 71, 3, 3, 3];
+    [15, 3, 13, 13, 7, 0, 2, 22, 9, 11, 61, 285, 20, 28, 48, 28, 28, 100, 15, 59, 2, 2, 71, 71, 3, 3, 3];
 
 #[test]
 fn every_planted_bug_is_caught() {
