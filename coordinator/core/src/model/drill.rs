@@ -143,6 +143,9 @@ pub struct Thresholds {
     pub rto: Option<Span>,
     /// Most acknowledged writes that may be missing afterwards.
     pub lost: u64,
+    /// Whether the thresholds also apply to the other services that a host fault affects. The default is true, except for `kill-host`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub other_services: Option<bool>,
 }
 
 impl Fault {
