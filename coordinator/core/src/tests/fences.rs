@@ -169,7 +169,11 @@ fn stored_fences_are_read_and_written_without_loss() {
         }
         loss.answer(TaskOutcome::Interrupted);
         let log = loss.world.downgraded.unwrap().iter().map(encode_command).collect::<Vec<_>>();
-        let is_new = |line: &Vec<u8>| String::from_utf8_lossy(line).contains("ence\":");
+        let is_new = |line: &Vec<u8>| {
+            [r#"{"fence":"#, r#"{"host_silence":"#]
+                .iter()
+                .any(|key| String::from_utf8_lossy(line).contains(key))
+        };
         log.into_iter().filter(is_new).collect::<Vec<_>>().join(&b'\n')
     };
     for line in committed(&fixture("commands-3-fences.jsonl"), written).split(|byte| *byte == b'\n') {
