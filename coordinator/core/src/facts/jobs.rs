@@ -30,7 +30,8 @@ pub fn is_finished(state: &State, member: &Member) -> bool {
 /// The owner's revision that a job is made from, and the job's spec there.
 ///
 /// A job that runs before rollouts belongs to the newest revision. The others stay with the cleared one, so that they do
-/// not run new code before its migration.
+/// not run new code before its migration. If that revision's spec is no longer kept, a job that has run keeps its own
+/// spec, and any other has no source.
 #[must_use]
 pub fn source(state: &State, owner: &Name, role: &Name) -> Option<(Revision, ServiceSpec)> {
     let service = state.services.get(owner)?;
@@ -40,7 +41,13 @@ pub fn source(state: &State, owner: &Name, role: &Name) -> Option<(Revision, Ser
         children.into_iter().find(|child| child.role == *role).map(|child| (revision, child.spec))
     };
     let is_first = kind.prerequisites(&service.spec).is_some_and(|all| all.jobs.contains(role));
-    cleared_revision(state, owner).filter(|_| !is_first).and_then(at).or_else(|| at(service.revision))
+    match cleared_revision(state, owner).filter(|_| !is_first) {
+        Some(cleared) if service.spec_at(cleared).is_none() => {
+            let job = state.services.get(&Name::new(format!("{owner}-{role}")).ok()?)?;
+            job.job.revision.filter(|last| *last <= cleared).map(|_| (cleared, ServiceSpec::clone(&job.spec)))
+        }
+        cleared => cleared.and_then(at).or_else(|| at(service.revision)),
+    }
 }
 
 /// Identifies what a before-rollout job runs for: the owner's newest settings and image content, whatever its scale.
