@@ -60,6 +60,8 @@ impl Run {
         self.repair()?;
 
         self.bad_weather();
+        // An overtaken report would say that a ready member has not started, which a session cannot do.
+        self.world.orders_reports = true;
         self.checks.least_backends = Some(self.replicas as usize);
         self.during(UPDATES, |run| {
             run.control_fault();
@@ -69,6 +71,7 @@ impl Run {
         })?;
         self.repair()?;
         self.checks.least_backends = None;
+        self.world.orders_reports = false;
 
         self.bad_weather();
         self.during(FAULTS, |run| {

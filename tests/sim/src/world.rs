@@ -65,6 +65,8 @@ pub struct World {
     pub fences: Fences,
     /// Messages.
     pub weather: Weather,
+    /// A host's reports arrive in the order in which they were sent, as on a session's stream.
+    pub orders_reports: bool,
     /// There is a leader from this time on.
     pub leader_at: u64,
     /// The clocks of those who lead; absent = they are all right.
@@ -84,7 +86,10 @@ pub struct World {
     tracker: Tracker,
     commands: Vec<(u64, Command)>,
     plans: Vec<(u64, usize, HostPlan)>,
-    reports: Vec<(u64, HostId, Report)>,
+    /// With the times of arrival and of sending.
+    reports: Vec<(u64, u64, HostId, Report)>,
+    /// When each host sent the newest report that has arrived.
+    newest_reports: BTreeMap<HostId, u64>,
     sent: BTreeMap<usize, (u64, u64)>,
     past: Option<State>,
     reconciled: (u64, u64),
@@ -134,6 +139,7 @@ impl World {
             oracle: Oracle::default(),
             fences: Fences::default(),
             weather: FAIR,
+            orders_reports: false,
             leader_at: 0,
             clocks: None,
             loses_leader: None,
@@ -146,6 +152,7 @@ impl World {
             commands: Vec::new(),
             plans: Vec::new(),
             reports: Vec::new(),
+            newest_reports: BTreeMap::new(),
             sent: BTreeMap::new(),
             past: None,
             reconciled: (0, 0),
@@ -259,7 +266,7 @@ impl World {
             }
             if now.is_multiple_of(REPORT_EVERY) && host.heard_at <= now {
                 let report = (self.hosts[at].id.clone(), self.report(at));
-                self.send(report, |world, at, (id, report)| world.reports.push((at, id, report)));
+                self.send(report, |world, at, (id, report)| world.reports.push((at, now, id, report)));
             }
         }
     }
@@ -457,10 +464,15 @@ impl World {
                 self.hosts[at].take_plan(plan);
             }
         }
-        for (due, id, report) in std::mem::take(&mut self.reports) {
+        for (due, sent, id, report) in std::mem::take(&mut self.reports) {
             if due > now {
-                self.reports.push((due, id, report));
-            } else if self.leads() {
+                self.reports.push((due, sent, id, report));
+                continue;
+            }
+            let newest = self.newest_reports.entry(id.clone()).or_default();
+            let is_overtaken = sent < *newest;
+            *newest = sent.max(*newest);
+            if self.leads() && !(is_overtaken && self.orders_reports) {
                 for command in from_report(&self.state, &id, &report) {
                     if self.leads() {
                         let _ = self.agree(&command);

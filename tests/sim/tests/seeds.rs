@@ -15,7 +15,11 @@ fn a_few_seeds_hold() {
 
 #[test]
 fn a_few_seeds_with_apps_hold() {
-    for seed in 0..6 {
+    // A duplicate of a report from before a member's start is 11 s late.
+    let late_report = 75_575_141_823_625;
+    // A scheduled job is due after the running revision has left the history.
+    let forgotten_revision = 75_575_141_824_597;
+    for seed in (0..6).chain([late_report, forgotten_revision]) {
         if let Err(failure) = muster_sim::apps::run(seed) {
             panic!("seed {seed} at {} ms: {}\n{}", failure.at, failure.what, failure.history.join("\n"));
         }
