@@ -388,6 +388,7 @@ impl Speaker {
         let mut sent: Option<Report> = None;
         let mut sent_at = Instant::now();
         let mut due = sent_at;
+        let mut before_fault = None;
         loop {
             let message = tokio::select! {
                 biased;
@@ -400,7 +401,13 @@ impl Speaker {
                     Some(self.beat(sequence))
                 }
                 () = tokio::time::sleep_until(due) => {
-                    let report = self.shared.report();
+                    let mut report = self.shared.report();
+                    // A host that loses power does not report that its members stopped, so a drill must not either.
+                    if !self.shared.emulates_power_loss() {
+                        before_fault = Some(report.members.clone());
+                    } else if let Some(members) = &before_fault {
+                        report.members.clone_from(members);
+                    }
                     due = Instant::now() + REPORT;
                     let stable = comparable(&report);
                     if sent.as_ref() != Some(&stable) || sent_at.elapsed() + COALESCE >= REPORT {

@@ -322,6 +322,13 @@ impl Shared {
         }
     }
 
+    /// Whether a `kill-host` fault is active, including the time before the agent has acknowledged it.
+    #[must_use]
+    pub fn emulates_power_loss(&self) -> bool {
+        let now = self.clock.now();
+        self.state().host.ledger.faults.iter().any(|fault| fault.silences(now, &[]))
+    }
+
     fn is_silenced(&self) -> bool {
         let (now, state) = (self.clock.now(), self.state());
         let tasks = state.host.plan().map_or(&[][..], |plan| &plan.tasks);
