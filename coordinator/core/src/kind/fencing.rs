@@ -7,7 +7,7 @@ use muster_model::observed::TaskOutcome;
 use muster_model::plan::{ProbeSpec, Rendered};
 use muster_model::reason::Reason;
 
-use super::ServiceFacts;
+use super::{MemberFacts, ServiceFacts};
 use crate::model::observed::Observed;
 use crate::state::command::TaskDraft;
 
@@ -48,8 +48,14 @@ pub enum Promotion {
 
 /// Decides whether a lost host is fenced, and promotes a replica afterwards.
 pub trait Fencing: Sync {
-    /// The members on the host whose role must move. Without any, nothing is fenced or reported.
-    fn primaries(&self, loss: &HostLoss<'_>) -> Vec<MemberId>;
+    /// Whether the role of this primary on the lost host is moved automatically, and has not moved yet.
+    fn needs_successor(&self, loss: &HostLoss<'_>, old: &MemberFacts) -> bool;
+
+    /// The members that were last reported as running primaries, and need a successor. Without any, nothing is fenced.
+    fn primaries(&self, loss: &HostLoss<'_>) -> Vec<MemberId> {
+        let lost = loss.service.members.iter().filter(|member| loss.last_seen.contains_key(&member.member));
+        lost.filter(|member| self.needs_successor(loss, member)).map(|member| member.member).collect()
+    }
 
     /// Whether the kind's preconditions hold. Asked until the promotion begins.
     ///

@@ -38,6 +38,12 @@ impl Primaries {
         slot / 10
     }
 
+    /// Whether this slot was the last primary of its shard.
+    #[must_use]
+    pub fn includes(&self, slot: u32) -> bool {
+        self.slots.get(&Self::shard(slot)) == Some(&slot)
+    }
+
     /// Whether nothing has been recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {

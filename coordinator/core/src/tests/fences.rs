@@ -20,6 +20,11 @@ struct Loss {
 impl Loss {
     /// The host of a primary with a confirmed standby goes down. The agents of `old` hosts lack the feature.
     fn new(old: usize) -> Self {
+        Self::after(old, |_| {})
+    }
+
+    /// The same, after a change to the primary's last observation.
+    fn after(old: usize, change: impl FnOnce(&mut Observed)) -> Self {
         let mut world = World::for_apps(3);
         world.apply_spec(&spec(postgres()));
         world.run_until("all ready", |state| state.members.len() == 8 && all_ready(state));
@@ -35,6 +40,7 @@ impl Loss {
         let witness = format!("{DB}-{slot}-{standby} 7 9");
         let seen = world.state.members.get_mut(primary).unwrap().observed.as_mut().unwrap();
         seen.facts.insert("sync-witness".to_owned(), witness);
+        change(seen);
         world.down(host);
         Self { world, host, primary }
     }
@@ -126,6 +132,22 @@ fn a_failed_precondition_is_reported_and_fences_nothing() {
         loss.lead();
         assert_eq!((loss.stage(), loss.fallback()), (Some(FenceStage::Declined), Some(code.to_owned())));
         assert!(!loss.is_refused());
+    }
+}
+
+#[test]
+fn a_primary_that_was_not_reported_as_running_is_not_fenced_and_the_reason_is_recorded() {
+    let changes: [fn(&mut Observed); 2] = [|seen| seen.running = false, |seen| seen.role = None];
+    for change in changes {
+        let mut loss = Loss::after(0, change);
+        loss.report(Silence::Lost);
+        loss.world.now = loss.world.now.after(Millis::seconds(2));
+        loss.lead();
+        assert_eq!(loss.fallback().as_deref(), Some("fence-primary-not-running"));
+        assert_eq!((loss.stage(), loss.is_refused()), (Some(FenceStage::Declined), false));
+        loss.world.up(loss.host, "boot-1");
+        loss.lead();
+        assert_eq!(loss.stage(), None);
     }
 }
 

@@ -35,10 +35,10 @@ muster_model::reasons! {
 }
 
 impl Fencing for Postgres {
-    fn primaries(&self, loss: &HostLoss<'_>) -> Vec<MemberId> {
+    fn needs_successor(&self, loss: &HostLoss<'_>, _old: &MemberFacts) -> bool {
         let members = &loss.service.members;
         let has_moved = members.iter().any(|it| it.host != *loss.host && parts::has_role(it, LEADER));
-        loss.last_seen.keys().copied().filter(|_| members.len() > 1 && !has_moved).collect()
+        members.len() > 1 && !has_moved
     }
 
     fn may_fence(&self, loss: &HostLoss<'_>, primaries: &[MemberId]) -> Result<(), Reason> {

@@ -16,15 +16,17 @@ use crate::kind::{Fencing, HostLoss, MemberFacts, Promotion, ServiceFacts, growt
 pub const REPORT_VALID: Millis = Millis::seconds(15);
 
 impl Fencing for Redis {
-    fn primaries(&self, loss: &HostLoss<'_>) -> Vec<MemberId> {
+    fn needs_successor(&self, loss: &HostLoss<'_>, old: &MemberFacts) -> bool {
         let settings = Settings::of(loss.service.spec);
-        let lost = loss.service.members.iter().filter(|member| loss.last_seen.contains_key(&member.member));
-        let must_move = |member: &&MemberFacts| match settings.mode {
-            Mode::Cluster => forced_election::is_needed(loss, member),
-            Mode::Replicated => settings.is_automatic() && is_current_primary(loss.service, member),
-            Mode::Single => false,
-        };
-        lost.filter(|_| loss.service.formed).filter(must_move).map(|member| member.member).collect()
+        loss.service.formed
+            && match settings.mode {
+                Mode::Cluster if loss.last_seen.contains_key(&old.member) => {
+                    forced_election::is_needed(loss, old)
+                }
+                Mode::Cluster => !forced_election::has_successor(loss, old),
+                Mode::Replicated => settings.is_automatic() && is_current_primary(loss.service, old),
+                Mode::Single => false,
+            }
     }
 
     fn may_fence(&self, loss: &HostLoss<'_>, primaries: &[MemberId]) -> Result<(), Reason> {

@@ -33,7 +33,12 @@ fn survivors<'a>(loss: &HostLoss<'a>) -> Vec<Node<'a>> {
 /// Whether this member had hash slots, and Redis has not elected its successor yet.
 pub fn is_needed(loss: &HostLoss<'_>, old: &MemberFacts) -> bool {
     let count = loss.last_seen.get(&old.member).and_then(|last| last.facts.get(SLOT_COUNT));
-    count.is_some_and(|count| count != "0") && master_of(&survivors(loss), shard_of(old.slot)).is_none()
+    count.is_some_and(|count| count != "0") && !has_successor(loss, old)
+}
+
+/// Whether a member on another host is the primary of this member's shard.
+pub fn has_successor(loss: &HostLoss<'_>, old: &MemberFacts) -> bool {
+    master_of(&survivors(loss), shard_of(old.slot)).is_some()
 }
 
 /// The replicas that the old primary's last report lists as in sync. Their own reports only show the link that the fence reset.

@@ -10,7 +10,7 @@ use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 
 use crate::facts::{fences, kind_of, service_facts};
-use crate::kind::{Fencing, HostLoss, Promotion};
+use crate::kind::{Fencing, HostLoss, Promotion, parts};
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
 use crate::state::{Fence, FenceChange, FenceStage, Member, Service, Silence, State};
@@ -23,6 +23,8 @@ const PROMOTE_WITHIN: Millis = Millis::seconds(15);
 
 muster_model::reasons! {
     "fence-host-reachable" fn reachable() => "another host can still reach it, or none reports that it cannot";
+    "fence-primary-not-running" fn primary_not_running(member: &str) =>
+        "the last report from that host did not show {member} as a running primary";
     "fence-second-host-down" fn second_host_down(host: &str) => "host {host} is down too";
     "fence-agent-too-old" fn agent_too_old(host: &str) =>
         "the agent of host {host} is too old to confirm a fence (see `muster upgrade`)";
@@ -37,7 +39,11 @@ pub fn fence(state: &State, now: Timestamp) -> Vec<Command> {
     }
     let commands = state.services.iter().filter_map(|(name, service)| {
         let kind = kind_of(service)?.fencing()?;
-        let lost = state.members.of(name).filter(|(_, member)| member.last_primary.is_some());
+        let is_lost = |member: &Member| {
+            member.last_primary.is_some()
+                || service.primaries.includes(member.slot.index) && is_down(state, &member.host)
+        };
+        let lost = state.members.of(name).filter(|(_, member)| is_lost(member));
         let hosts: BTreeSet<&HostId> =
             lost.map(|(_, member)| &member.host).chain(service.fences.keys()).collect();
         let acts = hosts.into_iter().flat_map(|host| {
@@ -62,7 +68,6 @@ struct Case<'a> {
 impl Case<'_> {
     fn changes(&self) -> Option<Vec<FenceChange>> {
         let fence = self.service.fences.get(self.host);
-        let is_down = self.state.hosts.get(self.host).is_some_and(|host| !host.is_up());
         match fence.map(|fence| (fence.stage, fence)) {
             Some((FenceStage::Holding, fence)) => {
                 let mut restarts = fence.restarts.iter();
@@ -72,7 +77,7 @@ impl Case<'_> {
             Some((FenceStage::Promoting, fence)) => {
                 self.with_loss(|loss| self.promote(loss, fence, fence.since))?.map(|change| vec![change])
             }
-            Some(_) if !is_down => Some(vec![FenceChange::Lift]),
+            Some(_) if !is_down(self.state, self.host) => Some(vec![FenceChange::Lift]),
             Some((FenceStage::Abandoned, _)) => None,
             Some((FenceStage::Isolating, fence)) => self.with_loss(|loss| self.confirm(loss, fence)),
             Some((FenceStage::Declined, _)) | None => {
@@ -104,10 +109,14 @@ impl Case<'_> {
 
     fn begin(&self, loss: &HostLoss<'_>, is_reported: bool) -> Option<FenceChange> {
         let primaries = self.kind.primaries(loss);
-        if primaries.is_empty() || self.service.removing.is_some() || self.service.stopped {
+        if self.service.removing.is_some() || self.service.stopped {
             return None;
         }
-        match self.preconditions(loss, &primaries) {
+        let checked = match primaries.is_empty() {
+            true => Err(self.unreported_primary(loss)?),
+            false => self.preconditions(loss, &primaries),
+        };
+        match checked {
             Ok(()) => {
                 let here = fences::family(self.state, self.name).filter(|(_, row)| row.host == *self.host);
                 Some(FenceChange::Isolate { members: here.map(|(id, _)| id).collect(), primaries })
@@ -117,6 +126,16 @@ impl Case<'_> {
                 (is_due && !is_reported).then_some(FenceChange::FallBack { reason, abandon: false })
             }
         }
+    }
+
+    /// A primary that had stopped or was not responding is not fenced: its agent may have restarted it since, so nothing that
+    /// it reported earlier about its replicas is known to hold.
+    fn unreported_primary(&self, loss: &HostLoss<'_>) -> Option<Reason> {
+        let mut here = loss.service.members.iter().filter(|member| member.host == *self.host);
+        let primary = here.find(|member| {
+            self.service.primaries.includes(member.slot) && self.kind.needs_successor(loss, member)
+        })?;
+        Some(primary_not_running(&parts::title(loss.service, primary)))
     }
 
     fn preconditions(&self, loss: &HostLoss<'_>, primaries: &[MemberId]) -> Result<(), Reason> {
@@ -194,6 +213,10 @@ impl Case<'_> {
             Promotion::Refused(reason) => Some(FenceChange::FallBack { reason, abandon: true }),
         }
     }
+}
+
+fn is_down(state: &State, host: &HostId) -> bool {
+    state.hosts.get(host).is_some_and(|host| !host.is_up())
 }
 
 /// Whether the member's agent has confirmed that the container of the old primary no longer runs.
