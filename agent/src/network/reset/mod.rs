@@ -100,7 +100,10 @@ async fn keep(shared: &Shared) {
         }
         let text =
             format!("cannot ping other hosts ({ended}), so connections to unreachable hosts are not reset");
-        shared.say("reset", vec![Condition { code: "no-echo".to_owned(), text }]);
+        // The firewall rules of a `kill-host` drill reject the pings on purpose.
+        if !shared.emulates_power_loss() {
+            shared.say("reset", vec![Condition { code: "no-echo".to_owned(), text }]);
+        }
         tokio::time::sleep(RETRY).await;
     }
 }

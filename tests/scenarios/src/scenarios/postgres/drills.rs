@@ -32,10 +32,10 @@ pub const FULL_OUTAGE: Scenario = Scenario {
 };
 pub const KILL_HOST_BY_AGENT: Scenario = Scenario {
     name: "kill-host-agent",
-    what: "the primary's host lost by its own agent's hand, which is killed meanwhile, and given back",
+    what: "the built-in kill-host fault on the primary's host ends in a fenced failover, and outlasts a restart of its agent",
     runs: 3,
     in_ci: false,
-    medians: &[("rto_ms", 25_000.0)],
+    medians: &[("rto_ms", 10_000.0)],
     act: kill_host_by_agent,
 };
 
@@ -150,7 +150,9 @@ fn kill_host_by_agent(platform: &Platform) -> Result<Value> {
     });
     let (report, killer) = killed;
     let dark_s = killer.map_err(|_| anyhow::anyhow!("the thread that kills the agent panicked"))??;
-    let mut samples = judge(&report?, 60_000, 300)?;
+    let report = report?;
+    let mut samples = judge(&report, 60_000, 300)?;
+    ensure!(report["acted"] == "fenced failover", "no fenced failover ({}): {report}", report["fallback"]);
     samples["dark_s"] = json!(dark_s);
     platform.wait_healthy(platform.settings.service.as_str(), WHOLE)?;
     Ok(samples)
