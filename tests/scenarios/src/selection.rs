@@ -49,6 +49,7 @@ const ALWAYS: &[&str] = &["app-secrets", "catalog", "gateway"];
 
 /// Only `--all` includes these: they run long, or their images take long to build.
 pub const LONG: &[&str] = &[
+    "all-engines-noisy",
     "backup-interrupted",
     "backup-mariadb",
     "backup-recover",

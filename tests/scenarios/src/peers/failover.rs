@@ -1,4 +1,4 @@
-//! The write gap of each engine when its primary's host loses power, with `detection: lan`, against its target.
+//! The write gap of each engine when its primary's host loses power, against its target.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::postgres::fenced::{FENCEABLE_AFTER, fence_events, on_a_lan};
+use crate::specs;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses_within};
 
 const SERVICE: &str = "bench";
@@ -17,6 +18,8 @@ const WRITER_PORT: u16 = 9_372;
 const LONGEST: Duration = Duration::from_secs(120);
 /// After this many acknowledged writes, the outage is over.
 const AFTER: usize = 120;
+/// How much longer `detection: vps` waits than `lan`.
+const VPS_LATER_MS: f64 = 2_500.0;
 
 struct Engine {
     name: &'static str,
@@ -52,6 +55,9 @@ pub struct Runs {
     /// Power losses for each engine.
     #[arg(long, default_value_t = 7)]
     rounds: usize,
+    /// Use `detection: vps` instead of `lan`, and add the difference of the presets to the targets.
+    #[arg(long)]
+    vps: bool,
     /// Only these engines.
     #[arg(value_parser = ENGINES.map(|engine| engine.name))]
     engines: Vec<String>,
@@ -69,8 +75,12 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
         platform.testbed.down(false, false)?;
         platform.up()?;
         let service = format!("  {SERVICE}: {{ kind: {}, survive: host{} }}\n", engine.kind, engine.settings);
-        platform.apply(&on_a_lan(platform, &[service]))?;
-        let gaps = (0..runs.rounds).map(|round| Ok((gap(platform, engine, round)?, engine.target_ms)));
+        let (spec, target_ms) = match runs.vps {
+            true => (specs::platform(&platform.settings, &[service]), engine.target_ms + VPS_LATER_MS),
+            false => (on_a_lan(platform, &[service]), engine.target_ms),
+        };
+        platform.apply(&spec)?;
+        let gaps = (0..runs.rounds).map(|round| Ok((gap(platform, engine, round)?, target_ms)));
         measures
             .push(Measure { pairs: gaps.collect::<Result<_>>()?, ..Measure::new(engine.name, 1.0, false) });
     }

@@ -8,6 +8,7 @@ pub mod frozen_host;
 pub mod lost_volume;
 pub mod members;
 pub mod metrics;
+pub mod noisy_network;
 pub mod one_writer;
 pub mod outside;
 pub mod platform;

@@ -30,6 +30,7 @@ pub const SCENARIOS: &[Scenario] = &[
     super::unreachable_host::SILENT,
     super::unreachable_host::LATE,
     super::frozen_host::PAUSED,
+    super::noisy_network::NOISY,
     super::drain::DRAIN,
     super::rollback::UNDONE,
     super::lost_volume::LOST,
@@ -96,8 +97,17 @@ fn written(status: &PlatformView) -> impl Iterator<Item = &ServiceView> {
     status.services.iter().filter(|service| service.owner.is_none())
 }
 
-/// One writer for each service, all on one host.
+/// One writer for each service, all on one host. Returns when their writes are steady.
 pub fn writers(platform: &Platform, host: &Host) -> Result<Vec<(String, Writer)>> {
+    let all = start_writers(platform, host)?;
+    for (name, writer) in &all {
+        writer.wait_steady().with_context(|| name.clone())?;
+    }
+    Ok(all)
+}
+
+/// The same without waiting.
+pub fn start_writers(platform: &Platform, host: &Host) -> Result<Vec<(String, Writer)>> {
     let status = platform.status()?;
     let mut all = Vec::new();
     let engines = written(&status).filter(|service| service.kind.as_str() != "app");
@@ -107,9 +117,6 @@ pub fn writers(platform: &Platform, host: &Host) -> Result<Vec<(String, Writer)>
         let writer =
             Writer::of(service.kind.as_str(), host.clone(), &format!("all-{name}"), &endpoints, port)?;
         all.push((name.to_owned(), writer));
-    }
-    for (name, writer) in &all {
-        writer.wait_steady().with_context(|| name.clone())?;
     }
     Ok(all)
 }
