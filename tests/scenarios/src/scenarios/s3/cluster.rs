@@ -86,6 +86,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     super::dead_host::COMPARED,
     super::sdk::SDK,
+    super::transfers::TRANSFERS,
     crate::scenarios::all_engines::drills::S3,
     super::metrics::METRICS,
     super::console::CONSOLE,

@@ -8,3 +8,4 @@ pub mod late_return;
 pub mod layouts;
 pub mod metrics;
 pub mod sdk;
+pub mod transfers;
