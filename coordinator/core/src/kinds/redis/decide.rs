@@ -354,7 +354,8 @@ pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u3
 
 /// Makes a replica that is in sync the master of its shard.
 pub fn promote(service: &ServiceFacts<'_>, node: &Node<'_>) -> Task {
-    let recent = ["0", "1"].map(|seconds| parts::equals("/info/master_last_io_seconds_ago", seconds));
+    // An idle primary pings every 2 s (`repl-ping-replica-period`).
+    let recent = ["0", "1", "2"].map(|seconds| parts::equals("/info/master_last_io_seconds_ago", seconds));
     let accept = Predicate::All(vec![
         parts::equals("/info/role", "slave"),
         parts::equals("/info/master_link_status", "up"),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::{HostId, MemberId, Name};
-use muster_model::observed::TaskOutcome;
+use muster_model::observed::{Answer, TaskOutcome};
 use muster_model::plan::{ANSWER_LEN_MAX, Act, TaskKind};
 use muster_model::spec::ServiceSpec;
 use muster_model::time::Timestamp;
@@ -495,6 +495,18 @@ fn an_update_takes_replicas_first_and_moves_each_master_before() {
         assert!(Redis.switchover(facts, Some(11)).is_err());
         assert_eq!(Redis.switchover(facts, Some(12)).unwrap().member, MemberId(12));
     });
+}
+
+#[test]
+fn a_switchover_accepts_the_silence_between_two_pings_of_an_idle_primary() {
+    let guard = judge(whole(), quietly, |facts| Redis.switchover(facts, Some(12)).unwrap().guard.unwrap());
+    let accepts = |silence: &str| {
+        let info = json!({ "role": "slave", "master_link_status": "up", "master_sync_in_progress": "0",
+            "master_last_io_seconds_ago": silence });
+        let body = json!({ "info": info, "cluster": { "cluster_state": "ok" } }).to_string();
+        guard.accept.holds(&Answer { ok: true, code: None, body })
+    };
+    assert_eq!(["0", "2", "3", "-1"].map(accepts), [true, true, false, false]);
 }
 
 /// On hosts one that was cut off took writes for 7 s, where 5 s were promised.
