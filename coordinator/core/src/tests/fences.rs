@@ -7,7 +7,7 @@ use muster_property::committed;
 
 use super::*;
 use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
-use crate::state::{FenceStage, Silence};
+use crate::state::{FenceStage, Member, Silence};
 
 const DB: &str = "pg-main";
 
@@ -148,6 +148,24 @@ fn a_primary_that_was_not_reported_as_running_is_not_fenced_and_the_reason_is_re
         loss.world.up(loss.host, "boot-1");
         loss.lead();
         assert_eq!(loss.stage(), None);
+    }
+}
+
+#[test]
+fn a_proxy_beside_the_lost_primary_is_replaced_after_the_failover_unless_it_was_the_last() {
+    for (other_serves, expected) in [(true, [false, true]), (false, [true, true])] {
+        let mut loss = Loss::new(0);
+        let proxies = loss.world.state.members_of(&name("pg-main-proxy"));
+        let (here, others): (Vec<&(MemberId, &Member)>, Vec<_>) =
+            proxies.values().partition(|(_, proxy)| proxy.host == host_id(loss.host));
+        let (lost, other) = (here[0].0, others[0].0);
+        loss.world.state.members.get_mut(other).unwrap().observed.as_mut().unwrap().ready = other_serves;
+        let retired = [1, 2].map(|seconds| {
+            loss.world.now = loss.world.now.after(Millis::seconds(seconds));
+            loss.lead();
+            loss.world.state.members.get(&lost).is_none_or(|proxy| !proxy.is_planned())
+        });
+        assert_eq!(retired, expected);
     }
 }
 

@@ -22,6 +22,9 @@ use crate::state::command::{Act, Command, CommandKind, LogMeta};
 use crate::state::secret_is_of;
 use crate::state::{Host, Member, Operation, OperationKind, Phase, Service, State};
 
+/// How long after a host is marked down a fenced failover has priority over the replacement of its proxies.
+const FAILOVER_FIRST: Millis = Millis::seconds(3);
+
 /// At most one command per service.
 pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
     let mut commands = Vec::new();
@@ -318,6 +321,9 @@ pub fn is_lost(
     if now.since(host.since) < after {
         return Err(reason::host_may_return());
     }
+    if now.since(host.since) < FAILOVER_FIRST && would_delay_failover(state, name, row) {
+        return Err(reason::failover_first(state.root(name)));
+    }
     if layout.has_data && !service.formed {
         return Err(reason::not_bootstrapped());
     }
@@ -331,6 +337,19 @@ pub fn is_lost(
         return Err(reason::target_unstable(&target.name));
     }
     Ok(())
+}
+
+/// A new proxy's address goes into its owner's certificates. Patroni pauses for a second after it has reloaded them, also when it
+/// is about to promote. The last proxy does not wait: clients cannot reach a new primary without one.
+fn would_delay_failover(state: &State, name: &Name, lost: &Member) -> bool {
+    let owner = state.root(name);
+    let is_fenced = state.services.get(owner).and_then(kind_of).is_some_and(|kind| kind.fencing().is_some());
+    let was_primary = |member: &Member| member.host == lost.host && member.last_primary.is_some();
+    let serves = |member: &Member| member.seen().is_some_and(|seen| seen.ready);
+    owner != name
+        && is_fenced
+        && state.members.of(owner).any(|(_, member)| was_primary(member))
+        && state.members.of(name).any(|(_, member)| serves(member))
 }
 
 #[cfg(test)]
