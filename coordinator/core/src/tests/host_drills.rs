@@ -20,7 +20,7 @@ fn refused(world: &World, drill: &DrillSpec) -> Option<String> {
 }
 
 /// Coordinator N is on host N, and the first one leads.
-fn group(reachable: &[bool]) -> Vec<CoordinatorView> {
+pub(super) fn group(reachable: &[bool]) -> Vec<CoordinatorView> {
     let view = |(id, reachable): (u64, &bool)| CoordinatorView {
         id,
         endpoint: format!("203.0.113.{id}:7400"),
@@ -40,7 +40,7 @@ fn upgrade_agents(world: &mut World) {
 }
 
 /// PostgreSQL on three hosts with three coordinators, and these other services.
-fn platform(mut services: Value) -> World {
+pub(super) fn platform(mut services: Value) -> World {
     let mut world = World::with_postgres();
     world.must(CommandKind::RaiseFormat { to: 3 });
     services["pg-main"] = json!({ "kind": "postgres" });
@@ -112,6 +112,27 @@ fn no_fault_costs_the_coordinators_their_quorum() {
     world.must(CommandKind::RaftGroup { members: group(&other_is_down) });
     assert_eq!(refused(&world, &partition).unwrap(), "drill-coordinator-quorum");
     assert_eq!(refused(&world, &drill("pg-main", "stop-agent")), None);
+}
+
+#[test]
+fn no_host_is_taken_down_until_a_returned_s3_server_is_healed() {
+    let mut world =
+        platform(json!({ "files": { "kind": "s3", "users": [{ "name": "app", "access": "readwrite" }] } }));
+    let drills = ["files", "pg-main"].map(|service| drill(service, "kill-host"));
+    let refusals = |world: &World| drills.each_ref().map(|drill| refused(world, drill));
+    world.run_for(Millis::seconds(60));
+    assert_eq!(refusals(&world), [None, None]);
+
+    let targets = drills.each_ref().map(|drill| aim(&world.state, drill, world.now).unwrap().host);
+    let other = (1..=3).find(|number| !targets.contains(&host_id(*number))).unwrap();
+    world.down(other);
+    world.run_for(Millis::seconds(10));
+    world.up(other, "boot-2");
+    world.run_for(Millis::seconds(10));
+    assert_eq!(refusals(&world).map(Option::unwrap), ["drill-data-not-redundant"; 2]);
+    assert_eq!(refused(&world, &drill("pg-main", "kill-container")), None);
+    world.run_for(Millis::seconds(60));
+    assert_eq!(refusals(&world), [None, None]);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::postgres::fenced::{FENCEABLE_AFTER, fence_events, on_a_lan};
+use crate::scenarios::s3::cluster::wait_redundant;
 use crate::specs;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses_within};
 
@@ -91,6 +92,8 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
 #[expect(clippy::cast_precision_loss, reason = "milliseconds of one outage")]
 fn gap(platform: &Platform, engine: &Engine, round: usize) -> Result<f64> {
     wait_whole(platform)?;
+    // A second host loss before the heal is a double fault.
+    wait_redundant(platform, SERVICE)?;
     sleep(FENCEABLE_AFTER);
     let members = platform.service(SERVICE)?.members;
     let primaries: Vec<_> =

@@ -345,9 +345,14 @@ pub fn full_stop(platform: &Platform) -> Result<Value> {
 
 /// Healthy, and every drive has what was written while its server was away: any host may be lost.
 pub fn wait_whole(platform: &Platform) -> Result<()> {
-    platform.wait_healthy(name(platform), WHOLE)?;
+    wait_redundant(platform, name(platform))
+}
+
+/// The same for any service. Only S3 can be healthy before its data is redundant again.
+pub fn wait_redundant(platform: &Platform, service: &str) -> Result<()> {
+    platform.wait_healthy(service, WHOLE)?;
     wait("every object whole on every drive", WHOLE, || {
-        let details = platform.service(name(platform))?.details;
+        let details = platform.service(service)?.details;
         ensure!(
             !details.iter().any(|line| line.contains("may still lack objects")),
             "{}",

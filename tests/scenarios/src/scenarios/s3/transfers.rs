@@ -7,7 +7,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::cluster::{Login, name};
+use super::cluster::{Login, name, wait_whole};
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
 use crate::run::Scenario;
@@ -59,7 +59,8 @@ impl Client {
 }
 
 fn transfers(platform: &Platform) -> Result<Value> {
-    let servers = platform.wait_healthy(name(platform), WHOLE)?.members;
+    wait_whole(platform)?;
+    let servers = platform.service(name(platform))?.members;
     let login = Login::of(platform, name(platform), "app")?;
     let members = platform.status()?.services.into_iter().flat_map(|service| service.members);
     let mut proxies =
@@ -82,16 +83,19 @@ fn transfers(platform: &Platform) -> Result<Value> {
         let are_running = uploads.iter().chain(&downloads).all(|it| !it.is_finished());
         victim.kill()?;
         let (uploads, downloads) = (join(uploads), join(downloads));
-        victim.start()?;
         ensure!(are_running, "a transfer ended before the power loss: {uploads:?}, {downloads:?}");
         Ok((uploads, downloads))
     })?;
+    let acknowledged: Vec<_> = (0..EACH).filter(|index| uploads[*index].is_ok()).map(uploaded).collect();
+    let read_while_down = acknowledged.iter().try_for_each(|key| client.download(key, "0"));
+    victim.start()?;
+    read_while_down.context("an acknowledged upload is not readable while the host is down")?;
     platform.wait_healthy(name(platform), WHOLE)?;
     let mut failed_reads = 0_u32;
-    for (index, _) in uploads.iter().enumerate().filter(|(_, outcome)| outcome.is_ok()) {
+    for key in &acknowledged {
         // A server that has just started can answer 404 for an existing object.
         wait("an acknowledged upload", READABLE, || {
-            client.download(&uploaded(index), "0").inspect_err(|_| failed_reads += 1)
+            client.download(key, "0").inspect_err(|_| failed_reads += 1)
         })?;
     }
     let completed = |all: &[Result<()>]| all.iter().filter(|outcome| outcome.is_ok()).count();
