@@ -15,6 +15,7 @@ mod claims;
 mod compat;
 mod connections;
 mod dependencies;
+mod drill_formats;
 mod drill_steps;
 mod drills;
 mod dry;

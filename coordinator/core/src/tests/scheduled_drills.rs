@@ -12,8 +12,8 @@ use crate::state::command::Verb;
 use crate::state::format::{STATE_FORMAT, decode_command, decode_state, encode_command, encode_state};
 use crate::state::{BackupChange, OperationKind};
 
-const MINUTE: u64 = 60_000;
-const HOUR: u64 = 60 * MINUTE;
+pub(super) const MINUTE: u64 = 60_000;
+pub(super) const HOUR: u64 = 60 * MINUTE;
 
 /// An entry whose windows open at every full hour and last ten minutes.
 fn hourly(name: &str, more: &str) -> String {
@@ -31,7 +31,7 @@ fn with_drills(world: &World, drills: &str) -> Arc<PlatformSpec> {
     Arc::new(PlatformSpec { drills: file("", drills).spec.drills, ..present })
 }
 
-fn schedule(world: &mut World, drills: &str) {
+pub(super) fn schedule(world: &mut World, drills: &str) {
     world.apply_spec(&with_drills(world, drills));
     world.rounds(2);
 }
@@ -45,7 +45,7 @@ fn scheduled(drills: &str) -> World {
 }
 
 /// One round of the leader at this time.
-fn lead_at(world: &mut World, time: u64) {
+pub(super) fn lead_at(world: &mut World, time: u64) {
     world.now = Timestamp(time);
     world.lead();
 }
@@ -63,7 +63,7 @@ fn runs(state: &State) -> Vec<&Operation> {
     state.operations.values().filter(|operation| operation.drill.is_some()).collect()
 }
 
-fn finish(world: &mut World) {
+pub(super) fn finish(world: &mut World) {
     world.run_until("the run is recorded", |state| {
         state.drill_schedules.values().all(|row| row.run.is_none())
             && runs(state).iter().all(|run| run.outcome.is_some())
