@@ -43,6 +43,7 @@ ARG DEBIAN_MIRROR=
 ARG DEBIAN_SECURITY_MIRROR=
 ENV DEBIAN_FRONTEND=noninteractive
 ARG PACKAGES
+# botocore only signs requests, so its descriptions of AWS's APIs (about 90 MB) are left out.
 RUN set -eu; \
     cp /etc/apt/sources.list.d/debian.sources /tmp/; \
     awk '/^URIs:/ { m = ENVIRON[$2 ~ /-security/ ? "DEBIAN_SECURITY_MIRROR" : "DEBIAN_MIRROR"]; if (m) $2 = m } 1' \
@@ -54,7 +55,8 @@ RUN set -eu; \
        sed -i -E '/^Depends:/ s/postgresql-common[^,]*, //' pgbackrest/DEBIAN/control; \
        dpkg-deb -Znone -b pgbackrest trimmed.deb) ;; \
     esac; \
-    apt-get -y --no-install-recommends install ca-certificates python3 tini \
+    echo 'path-exclude=/usr/lib/python3/dist-packages/botocore/data/*' >/etc/dpkg/dpkg.cfg.d/botocore; \
+    apt-get -y --no-install-recommends install ca-certificates python3 python3-botocore tini \
       $(echo "$PACKAGES" | sed 's/,/ /g; s|pgbackrest|/tmp/trimmed.deb|')
 COPY --from=restic /restic/usr/bin/restic /tmp/restic
 COPY --from=previous /previous/ /opt/

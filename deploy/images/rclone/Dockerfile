@@ -10,10 +10,12 @@ RUN set -eu; \
     cp /etc/apt/sources.list.d/debian.sources /tmp/; \
     awk '/^URIs:/ { m = ENVIRON[$2 ~ /-security/ ? "DEBIAN_SECURITY_MIRROR" : "DEBIAN_MIRROR"]; if (m) $2 = m } 1' \
       /tmp/debian.sources >/etc/apt/sources.list.d/debian.sources
+# botocore only signs requests, so its descriptions of AWS's APIs (about 80 MB) are left out.
 RUN set -eu; \
     apt-get update --error-on=any; \
     apt-get -y upgrade; \
-    apt-get -y --no-install-recommends install rclone python3 tini
+    echo 'path-exclude=/usr/lib/python3/dist-packages/botocore/data/*' >/etc/dpkg/dpkg.cfg.d/botocore; \
+    apt-get -y --no-install-recommends install rclone python3 python3-botocore tini
 COPY muster-copy /tmp/
 RUN install -m 755 /tmp/muster-copy /usr/local/bin/
 # Restore the package sources, and remove caches and set-uid bits.
