@@ -3,6 +3,7 @@ import importlib
 import json
 import os
 import time
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
@@ -13,6 +14,8 @@ from .errors import Cancelled, Failure
 PROGRESS_FILE = Path("/tmp/order.json")
 # Each method is a module or package of the same name with a class `DRIVER`.
 METHODS = ("postgres", "mariadb", "redis", "s3", "volumes")
+# The coordinator keeps 300 characters of a warning.
+NAMES_SHOWN, NAME_LENGTH = 3, 60
 
 
 @dataclass
@@ -54,7 +57,18 @@ class Result:
     oldest: int | None = None
     restored_to: int | None = None
     checks: list[str] = field(default_factory=list)
+    # What was not saved or not restored.
+    warnings: list[str] = field(default_factory=list)
     upgrade_ms: int | None = None
+
+
+def warning(problem: str, names: Sequence[str]) -> list[str]:
+    """A warning about these items, if there are any. It names the first few, and the container's log has them all."""
+    for name in names:
+        print(f"warning: {problem}: {name!r}", flush=True)
+    shown = [name[:NAME_LENGTH].encode(errors="replace").decode() for name in names[:NAMES_SHOWN]]
+    more = f" and {len(names) - len(shown)} more" if len(names) > len(shown) else ""
+    return [f"{problem}: {', '.join(shown)}{more}"] if names else []
 
 
 @dataclass(frozen=True)
