@@ -34,6 +34,9 @@ pub struct OrderReport {
     pub restored_to: Option<Timestamp>,
     /// After a restore: the checks that passed, for people.
     pub checks: Vec<String>,
+    /// What it could not save or restore, for people.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// After an upgrade or its rehearsal: the milliseconds that copying and upgrading took.
     pub upgrade_ms: Option<u64>,
     /// Why it failed.
@@ -79,6 +82,9 @@ pub struct BackupInfo {
     pub engine: String,
     /// The engine's version, if it has one.
     pub version: String,
+    /// What it lacks. Only the coordinators know this, for the newest backup.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A failure of an order or of the archive.

@@ -12,6 +12,9 @@ use crate::time::{Millis, Timestamp};
 pub struct BackupView {
     /// The lineage that it writes to.
     pub lineage: Option<String>,
+    /// The lineages that do not expire, because the service no longer has their data. Oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retained: Vec<String>,
     /// The newest complete backup.
     pub last: Option<BackupInfo>,
     /// The newest backup that passed verification.
@@ -36,7 +39,7 @@ pub struct BackupView {
     pub completed_request: LogIndex,
     /// The latest verifications, oldest first.
     pub verifications: Vec<Verification>,
-    /// A member is stopped for the backup, or starting again. The service's health does not count that.
+    /// A member is stopped for the backup, or starting again. That lowers the health only if no other one serves.
     pub planned_stop: bool,
     /// What needs attention.
     pub problems: Vec<BackupProblem>,
@@ -107,6 +110,9 @@ pub struct Verification {
     pub duration_ms: Millis,
     /// The checks that passed.
     pub checks: Vec<String>,
+    /// What was not restored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Why it failed.
     pub error: Option<BackupError>,
     /// The log index of its request.

@@ -70,6 +70,9 @@ pub struct RestoreResult {
     pub restored_to: Option<Timestamp>,
     /// The checks that passed.
     pub checks: Vec<String>,
+    /// What was not restored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The kept set with the previous data, if there was any.
     pub kept: Option<u64>,
     /// Why the worker failed.

@@ -31,6 +31,8 @@ pub struct Supplied {
     pub manifests: BTreeMap<String, Bundle>,
     /// Existing services take the built-in manifests of this version, instead of those that they are pinned to.
     pub upgrade: bool,
+    /// The backup containers take the images of this version.
+    pub upgrade_backups: bool,
     /// New services of later phases are left out.
     pub phase: Option<crate::Phase>,
 }

@@ -46,6 +46,7 @@ pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<BackupView>
             .map(|it| it.gaps.clone())
             .unwrap_or_default(),
         last,
+        retained: Vec::new(),
         failure: row.failure().cloned(),
         archive,
         running: running(state, name, row, now),

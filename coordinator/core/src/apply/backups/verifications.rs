@@ -74,6 +74,7 @@ impl Edit<'_> {
             at: self.meta.at,
             duration_ms,
             checks: checks.iter().take(CHECKS_KEPT).cloned().collect(),
+            warnings: Vec::new(),
             error: error.cloned(),
             request: run.request.index,
         });

@@ -185,7 +185,8 @@ fn stage(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
         _ => Vec::new(),
     };
     let (backup, restored_to, checks) = (report.backup, report.restored_to, report.checks);
-    let result = RestoreResult { backup, restored_to, checks, kept: None, error: None };
+    let result =
+        RestoreResult { backup, restored_to, checks, warnings: report.warnings, kept: None, error: None };
     Some(Advance { result: Some(json!(result)), ..to(turn, SwapStep::Stop { lost }, status) })
 }
 
