@@ -9,13 +9,16 @@ const URL_LEN_MAX: usize = 512;
 const FORM: &str = "write https://HOST[:PORT]/BUCKET[/PATH], for example https://s3.example.com/backups/prod";
 
 /// The parts of `https://HOST[:PORT]/BUCKET[/PATH]`.
+///
+/// `https://BUCKET.HOST[:PORT][/PATH]` is split in the same way. Only the server can tell the two forms apart, so the
+/// backup containers query it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repository {
     /// A DNS name in lower case, or an IPv4 address.
     pub host: String,
     /// The TCP port.
     pub port: u16,
-    /// The bucket.
+    /// The first segment after the host; empty if that cannot be a bucket's name.
     pub bucket: String,
     /// The prefix in the bucket, without a leading or trailing slash; it can be empty.
     pub path: String,
@@ -60,19 +63,18 @@ impl Repository {
         let (authority, rest) = rest.split_once('/').unwrap_or((rest, ""));
         let (host, port) = parse_authority(authority)?;
         let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
-        require(
-            !bucket.is_empty(),
-            "the address names no bucket",
-            "write the bucket after the host, not in it: https://s3.example.com/BUCKET",
-        )?;
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        let is_bucket = (3..=63).contains(&bucket.len())
+            && bucket.chars().all(is_plain)
+            && bucket.starts_with(|c: char| c.is_ascii_alphanumeric());
+        let has_bucket = is_bucket || may_start_with_bucket(&host);
         require(
-            (3..=63).contains(&bucket.len())
-                && bucket.chars().all(is_plain)
-                && bucket.starts_with(|c: char| c.is_ascii_alphanumeric()),
-            "invalid bucket name",
-            "use 3 to 63 letters, digits, dots and hyphens",
+            has_bucket || !bucket.is_empty(),
+            "the address names no bucket",
+            "write the bucket after the host: https://s3.example.com/BUCKET",
         )?;
+        require(has_bucket, "invalid bucket name", "use 3 to 63 letters, digits, dots and hyphens")?;
+        let (bucket, path) = if is_bucket { (bucket, path) } else { ("", rest) };
         let path = path.trim_end_matches('/');
         let is_segment = |part: &str| !matches!(part, "" | "." | "..") && part.chars().all(is_plain);
         require(
@@ -88,6 +90,24 @@ impl Repository {
     pub fn endpoint(&self) -> String {
         format!("https://{}:{}", self.host, self.port)
     }
+
+    /// Whether both addresses name the same place, in either form.
+    #[must_use]
+    pub fn is_same_place(&self, other: &Self) -> bool {
+        let is_hosted_form = |hosted: &Self, plain: &Self| {
+            hosted.port == plain.port
+                && hosted.host == format!("{}.{}", plain.bucket, plain.host)
+                && format!("{}/{}", hosted.bucket, hosted.path).trim_matches('/') == plain.path
+        };
+        self == other || is_hosted_form(self, other) || is_hosted_form(other, self)
+    }
+}
+
+/// False for a provider's own endpoint, such as `s3.REGION.amazonaws.com` or `ACCOUNT.r2.cloudflarestorage.com`.
+fn may_start_with_bucket(host: &str) -> bool {
+    let labels: Vec<&str> = host.split('.').collect();
+    let is_long = matches!(labels[..], [_, "s3", _] | [_, _, _, _, ..]);
+    is_long && !matches!(labels[..], ["s3", ..] | [_, "r2", ..]) && host.parse::<Ipv4Addr>().is_err()
 }
 
 fn check_scheme(scheme: &str) -> Result<(), InvalidRepository> {
@@ -138,13 +158,28 @@ mod tests {
     }
 
     #[test]
+    fn the_bucket_can_be_part_of_the_host() {
+        let other = Repository::parse("https://s3.example.com/backups/other").unwrap();
+        for path in ["", "/", "/eu", "/prod", "/prod/eu/"] {
+            let hosted = Repository::parse(&format!("https://backups.s3.example.com{path}")).unwrap();
+            let plain = Repository::parse(&format!("https://s3.example.com/backups{path}")).unwrap();
+            assert!(hosted.is_same_place(&plain) && plain.is_same_place(&hosted), "{path}");
+            assert!(!hosted.is_same_place(&other), "{path}");
+        }
+    }
+
+    #[test]
     fn each_error_names_its_cause() {
         for (url, cause) in [
             ("s3://backups/prod", "does not name the server"),
             ("http://s3.example.com/backups", "over HTTPS"),
             ("s3.example.com/backups", "expected the HTTPS address"),
             ("https://key:se/cret@s3.example.com/backups", "credentials"),
-            ("https://backups.s3.example.com", "no bucket"),
+            ("https://s3.eu-central-1.example.com", "no bucket"),
+            ("https://account.r2.example.com", "no bucket"),
+            ("https://10.0.0.9", "no bucket"),
+            ("https://s3.example.com/eu", "bucket name"),
+            ("https://backups.s3.example.com/../other", "path"),
             ("https://s3.example.com/backups?region=eu", "query"),
             ("https://s3.example.com:0/backups", "port"),
             ("https:///backups", "host name"),
