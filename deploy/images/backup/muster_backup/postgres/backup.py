@@ -8,7 +8,7 @@ from ..config import now_ms
 from ..driver import Result, Run
 from ..errors import Failure
 from ..process import ToolError, write_private
-from . import server
+from . import omissions, server
 from .archiver import AUDIT_FILE, NEEDED_FILE, POSITION, READY_FILE, database_options
 from .pgbackrest import Backup, PgBackRest
 from .wal import Segment
@@ -26,15 +26,16 @@ def take(run: Run, volume: Path, tool: PgBackRest) -> Result:
         raise Failure("not-archiving", "this member is not the primary, or does not archive WAL", "see the service in `muster status`")
     expire_before = run.work["expire_before"]
     kind = "full" if run.work["full"] or _is_full_due(_backups(tool), expire_before) else "diff"
+    warnings = omissions.unlogged_tables(volume, volume / "pgdata")
     _copy(run, volume, tool, kind)
     AUDIT_FILE.touch()
     backups = _backups(tool)
     run.progress("expiring old backups")
-    result = Result(backup=backups[-1].info, oldest=backups[0].info.finished)
+    result = Result(backup=backups[-1].info, oldest=backups[0].info.finished, warnings=warnings)
     try:
         result.oldest = expire(tool, backups, expire_before, run.current_work()["keep"]).info.finished
     except ToolError as error:
-        result.checks.append(f"old backups were not expired: {error.message}")
+        result.warnings.append(f"old backups were not expired: {error.message}")
     _wait(run, "checking the archive", AUDIT_SECONDS, lambda: not AUDIT_FILE.exists())
     return result
 

@@ -1,5 +1,6 @@
 """What a lineage holds: its backups, its WAL, and how far recovery gets from each backup."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -7,7 +8,7 @@ from ..driver import Window
 from ..errors import damaged
 from ..process import ToolError
 from .pgbackrest import DAMAGE, Backup, PgBackRest
-from .wal import HISTORY_NAME, SEGMENT_NAME, Commit, History, Segment, last_commit
+from .wal import HISTORY_NAME, SEGMENT_NAME, Commit, History, Record, Segment, last_commit, records_backwards
 
 
 @dataclass(frozen=True)
@@ -84,6 +85,11 @@ class Catalog:
                 self._unreadable.add(segment)
             self._commits[segment] = None if content is None else last_commit(content, segment)
         return self._commits[segment]
+
+    def records_backwards(self, segment: Segment) -> Iterator[Record]:
+        """None of a segment that is missing or damaged."""
+        content = self.tool.read_segment(self.segments[segment]) if segment in self.segments else None
+        return records_backwards(content or b"", segment)
 
     def missing_from(self, backup: Backup) -> Segment | None:
         """A segment without which the backup itself cannot be restored."""

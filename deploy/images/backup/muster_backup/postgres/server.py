@@ -21,6 +21,7 @@ from ..errors import Failure
 SESSION = (
     "-c search_path=pg_catalog -c role=none -c synchronous_commit=local -c default_transaction_read_only=off"
     " -c statement_timeout=0 -c lock_timeout=0 -c session_preload_libraries= -c local_preload_libraries="
+    " -c idle_session_timeout=0 -c idle_in_transaction_session_timeout=0 -c session_replication_role=replica"
 )
 # No clients, no archiving, and no background worker that could change data or connect to a publisher. Patroni starts a
 # member with the higher of its own limits and those of the last run, so these are no higher than any that it accepts.
@@ -44,6 +45,11 @@ ISOLATED = {
 
 def bindir(major: str) -> Path:
     return Path("/usr/lib/postgresql", major, "bin")
+
+
+def control_data(data: Path, major: str) -> dict[str, str]:
+    output = process.run([str(bindir(major) / "pg_controldata"), str(data)], {"LC_ALL": "C"})
+    return {name: value.strip() for name, _, value in (line.partition(":") for line in output.splitlines())}
 
 
 def client_environment(socket: Path) -> dict[str, str]:
@@ -122,7 +128,8 @@ class Server:
 
     def environment(self) -> dict[str, str]:
         """For client tools."""
-        return client_environment(self.socket)
+        since_17 = " -c transaction_timeout=0" if int(self.bindir.parent.name) >= 17 else ""
+        return {**client_environment(self.socket), "PGOPTIONS": SESSION + since_17}
 
     def query(self, sql: str, database: str = "postgres") -> list[list[str]]:
         return query(self.socket, sql, database, self.bindir / "psql")

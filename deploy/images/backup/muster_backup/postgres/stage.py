@@ -1,5 +1,6 @@
 """Restores a backup into the worker's volume, recovers it outside Patroni, and checks it."""
 
+import os
 import re
 import shutil
 from pathlib import Path
@@ -9,10 +10,11 @@ from ..config import WORK, Config, format_time, read_assignment, secret
 from ..driver import Result, Run
 from ..errors import Failure, damaged, require_space
 from ..process import ToolError
-from . import handover
+from . import dropped, handover, omissions
+from .catalog import Catalog
 from .pgbackrest import DAMAGE, PREFETCH, PgBackRest, processes
 from .plan import Plan, await_plan
-from .server import Server, ServerExited, bindir
+from .server import Server, ServerExited, bindir, control_data
 from .wal import SEGMENT_BYTES, Segment
 
 SCRATCH = WORK / "server"
@@ -20,6 +22,8 @@ SCRATCH = WORK / "server"
 WAL_SEGMENTS = 64 + 8
 # With fewer segments, prefetching takes longer than it saves.
 PREFETCH_FROM = 8
+# The resource manager and the operation of a WAL record. Its data is an OID and a path.
+CREATE_TABLESPACE = (5, 0x00)
 HEARTBEAT = r"""
 SELECT 'SELECT floor(extract(epoch FROM at) * 1000) FROM muster.heartbeat' WHERE to_regclass('muster.heartbeat') IS NOT NULL
 \gexec
@@ -28,21 +32,32 @@ SELECT 'SELECT floor(extract(epoch FROM at) * 1000) FROM muster.heartbeat' WHERE
 
 def restore(config: Config, run: Run, tool: PgBackRest) -> Result:
     """Leaves a cleanly stopped cluster, of the backup's major version, in `pgdata`."""
-    volume = Path(config.volumes["data"])
+    run.progress("reading the repository")
+    plan = await_plan(run, tool)
+    _check_version(config, run, plan.backup.info.version)
+    while isinstance(outcome := _attempt(config, run, tool, plan), Plan):
+        plan = outcome
+    return outcome
+
+
+def _attempt(config: Config, run: Run, tool: PgBackRest, plan: Plan) -> Result | Plan:
+    """Returns a plan with an earlier target if recovery went too far."""
+    volume, info = Path(config.volumes["data"]), plan.backup.info
     data = volume / "pgdata"
     for leftover in (*volume.iterdir(), PREFETCH):
         shutil.rmtree(leftover, ignore_errors=True)
-    run.progress("reading the repository")
-    plan = await_plan(run, tool)
-    info = plan.backup.info
-    _check_version(config, run, info.version)
     require_space(volume, info.bytes + min(plan.segments, WAL_SEGMENTS) * SEGMENT_BYTES)
     try:
         _restore_files(run, tool, plan, data)
         checks = [f"the files of backup {info.id} match their checksums"]
-        with Server(data, SCRATCH, bindir(info.version), _parameters(config, plan, data), tool.environment()) as server:
-            _recover(run, server, plan)
-            checks += _check_time(server, run, plan)
+        control = control_data(data, info.version)
+        with Server(data, SCRATCH, bindir(info.version), _parameters(config, plan, data, control), tool.environment()) as server:
+            _recover(run, server, tool, plan)
+            drops = dropped.in_progress(server, control["Latest checkpoint's NextXID"].partition(":")[2]) if run.source.time else []
+            if earlier := dropped.plan_before_removal(server, tool, plan, drops):
+                return earlier
+            checks += _check_time(server, run, plan) + dropped.undo(server, drops)
+            warnings = omissions.after_recovery(server.socket, data)
             if run.work["thorough"]:
                 checks.append(_check_contents(run, server))
             checks += handover.reset_roles_and_records(server, run.source.service == config.service)
@@ -57,7 +72,7 @@ def restore(config: Config, run: Run, tool: PgBackRest) -> Result:
     finally:
         shutil.rmtree(PREFETCH, ignore_errors=True)
     handover.clean(data)
-    return Result(backup=info, restored_to=plan.instant, checks=checks)
+    return Result(backup=info, restored_to=plan.instant, checks=checks, warnings=warnings)
 
 
 def _check_version(config: Config, run: Run, version: str) -> None:
@@ -82,12 +97,10 @@ def _restore_files(run: Run, tool: PgBackRest, plan: Plan, data: Path) -> None:
     (data / "postgresql.auto.conf").write_text("")
 
 
-def _parameters(config: Config, plan: Plan, data: Path) -> dict[str, object]:
+def _parameters(config: Config, plan: Plan, data: Path, control: dict[str, str]) -> dict[str, object]:
     own: dict[str, object] = dict(config.engine.get("parameters", {}))
-    control = process.run([str(bindir(plan.backup.info.version) / "pg_controldata"), str(data)], {"LC_ALL": "C"})
     # Replay needs as many prepared transactions as the source had.
-    if prepared := re.search(r"^max_prepared_xacts setting: +(\d+)", control, re.MULTILINE):
-        own["max_prepared_transactions"] = max(int(prepared[1]), int(str(own.get("max_prepared_transactions", 0))))
+    own["max_prepared_transactions"] = max(int(control["max_prepared_xacts setting"]), int(str(own.get("max_prepared_transactions", 0))))
     prefetch = " --archive-async" if plan.segments >= PREFETCH_FROM else ""
     is_same_timeline = plan.history.timeline == plan.backup.last.timeline
     return {
@@ -99,16 +112,30 @@ def _parameters(config: Config, plan: Plan, data: Path) -> dict[str, object]:
     }
 
 
-def _recover(run: Run, server: Server, plan: Plan) -> None:
-    def show_progress() -> None:
-        names = re.findall(r'restored log file "([0-9A-F]{24})"', "".join(server.log_tail()))
-        replayed = Segment.parse(names[-1]).number - plan.backup.first.number if names else 0
-        run.progress("replaying WAL", 100 * replayed / plan.segments)
+def _recover(run: Run, server: Server, tool: PgBackRest, plan: Plan) -> None:
+    def fetched() -> list[Segment]:
+        return [Segment.parse(name) for name in re.findall(r'restored log file "([0-9A-F]{24})"', "".join(server.log_tail()))]
 
-    try:
-        server.start(show_progress)
-    except ServerExited as error:
-        raise damaged(f"WAL replay failed: {error.detail}") from None
+    def show_progress() -> None:
+        run.progress("replaying WAL", 100 * ([plan.backup.first, *fetched()][-1].number - plan.backup.first.number) / plan.segments)
+
+    while True:
+        try:
+            return server.start(show_progress)
+        except ServerExited as error:
+            # The server reads ahead, so it may have failed in the segment before the last.
+            if not _create_tablespace_directories(Catalog(tool), fetched()[-2:], server.data.parent):
+                raise damaged(f"WAL replay failed: {error.detail}") from None
+
+
+def _create_tablespace_directories(catalog: Catalog, segments: list[Segment], volume: Path) -> bool:
+    """The replay of CREATE TABLESPACE fails unless its directory exists. Returns whether one was missing."""
+    records = (record for segment in segments for record in catalog.records_backwards(segment))
+    paths = {Path(os.fsdecode(record.data[4:].partition(b"\0")[0])) for record in records if (record.manager, record.operation) == CREATE_TABLESPACE}
+    missing = [path for path in paths if path.is_relative_to(volume) and not path.exists()]
+    for path in missing:
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    return bool(missing)
 
 
 def _check_time(server: Server, run: Run, plan: Plan) -> list[str]:
@@ -124,8 +151,13 @@ def _check_time(server: Server, run: Run, plan: Plan) -> list[str]:
 
 
 def _check_contents(run: Run, server: Server) -> str:
-    """Reads every table and B-tree index, which also verifies their page checksums. It leaves the extension amcheck installed."""
+    """Reads every table and B-tree index, which also verifies their page checksums.
+
+    Only for a copy that is discarded: it installs amcheck, and rolls back prepared transactions, whose locks would block it.
+    """
     run.progress("checking tables and indexes")
+    for name, database in server.query("SELECT quote_literal(gid), database FROM pg_prepared_xacts"):
+        server.query(f"ROLLBACK PREPARED {name}", database)
     findings: list[str] = []
 
     def note(line: str) -> None:

@@ -11,7 +11,7 @@ from ..config import WORK, Config
 from ..driver import Result, Run
 from ..errors import Failure, require_space
 from . import handover
-from .server import Server, bindir
+from .server import Server, bindir, control_data
 
 SCRATCH = WORK / "upgrade"
 # For the new cluster's catalogs and WAL. Indexes that are rebuilt need space beyond this.
@@ -97,8 +97,7 @@ def _inspect(source: Path, to: str) -> tuple[str, dict[str, str]]:
     version = (source / "PG_VERSION").read_text().strip()
     if not all(major.isdigit() and bindir(major).is_dir() for major in (version, to)) or int(version) >= int(to):
         raise Failure("unsupported-upgrade", f"this image cannot upgrade PostgreSQL {version[:20]} to {to}")
-    output = process.run([str(bindir(version) / "pg_controldata"), str(source)], {"LC_ALL": "C"})
-    control = {name: value.strip() for name, _, value in (line.partition(":") for line in output.splitlines())}
+    control = control_data(source, version)
     # A standby's state is `shut down in recovery`, and its data may lack writes.
     if (state := control["Database cluster state"]) != "shut down":
         raise Failure("not-shut-down", f"the data is not that of a cleanly stopped primary: its state is `{state}`",

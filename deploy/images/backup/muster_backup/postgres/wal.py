@@ -1,4 +1,4 @@
-"""WAL segment names, timeline histories, and the last commit in a segment."""
+"""WAL segment names, timeline histories, and the records in a segment."""
 
 import re
 import struct
@@ -47,6 +47,32 @@ class Commit:
 
 
 @dataclass(frozen=True)
+class Record:
+    lsn: int
+    transaction: int
+    manager: int
+    operation: int
+    # What follows the header. Of a long record, only the beginning.
+    body: bytes
+
+    @property
+    def data(self) -> bytes:
+        """The main data of a record without block references."""
+        offset = 0
+        while offset < len(self.body) and (tag := self.body[offset]) in _HEADER_BYTES:
+            offset += _HEADER_BYTES[tag]
+            if tag in (_SHORT_DATA, _LONG_DATA):
+                return self.body[offset:]
+        return b""
+
+    @property
+    def commit(self) -> Commit | None:
+        if self.manager != _TRANSACTION_MANAGER or self.operation not in _COMMITS or len(data := self.data) < 8:
+            return None
+        return Commit(self.lsn, int.from_bytes(data[:8], "little", signed=True) // 1000 + _POSTGRES_EPOCH_MS)
+
+
+@dataclass(frozen=True)
 class History:
     """A timeline, and its ancestors with the positions at which they ended, oldest first."""
 
@@ -87,10 +113,14 @@ def is_segment(content: bytes, segment: Segment) -> bool:
 
 def last_commit(content: bytes, segment: Segment) -> Commit | None:
     """The last commit that is complete in the segment. It is read here because only some images have `pg_waldump`."""
+    return next((commit for record in records_backwards(content, segment) if (commit := record.commit)), None)
+
+
+def records_backwards(content: bytes, segment: Segment) -> Iterator[Record]:
+    """The records that are complete in the segment."""
     for page in range(len(content) - _PAGE, -1, -_PAGE):
-        if _is_page(content, segment, page) and (commits := list(_commits(content, segment, page))):
-            return commits[-1]
-    return None
+        if _is_page(content, segment, page):
+            yield from reversed(list(_records(content, segment, page)))
 
 
 def _is_page(content: bytes, segment: Segment, page: int) -> bool:
@@ -98,33 +128,21 @@ def _is_page(content: bytes, segment: Segment, page: int) -> bool:
     return bool(magic and position == segment.number * SEGMENT_BYTES + page)
 
 
-def _commits(content: bytes, segment: Segment, page: int) -> Iterator[Commit]:
-    """The commits that start on a page."""
+def _records(content: bytes, segment: Segment, page: int) -> Iterator[Record]:
+    """The records that start on a page."""
     header_bytes = _PAGE_HEADER.size if page else _LONG_PAGE_HEADER_BYTES
     following = page + _PAGE
     # A record's first bytes can continue on the next page.
-    records = content[page:following] + content[following + _PAGE_HEADER.size : following + 128]
+    records = content[page:following] + content[following + _PAGE_HEADER.size : following + 1200]
     room = (len(content) - following) // _PAGE * (_PAGE - _PAGE_HEADER.size) + _PAGE
     offset = _aligned(header_bytes + _PAGE_HEADER.unpack_from(content, page)[4])
     while offset < _PAGE and offset + _RECORD_HEADER.size <= len(records):
-        length, _, _, flags, manager, _ = _RECORD_HEADER.unpack_from(records, offset)
+        length, transaction, _, flags, manager, _ = _RECORD_HEADER.unpack_from(records, offset)
         if length < _RECORD_HEADER.size or offset + length > room:
             return
-        if manager == _TRANSACTION_MANAGER and flags & _OPERATION_MASK in _COMMITS:
-            time_ms = _commit_time(records[offset + _RECORD_HEADER.size : offset + length])
-            if time_ms is not None:
-                yield Commit(segment.number * SEGMENT_BYTES + page + offset, time_ms)
+        body = records[offset + _RECORD_HEADER.size : offset + length]
+        yield Record(segment.number * SEGMENT_BYTES + page + offset, transaction, manager, flags & _OPERATION_MASK, body)
         offset += _aligned(length)
-
-
-def _commit_time(body: bytes) -> int | None:
-    offset = 0
-    while offset < len(body) and body[offset] in _HEADER_BYTES:
-        tag = body[offset]
-        offset += _HEADER_BYTES[tag]
-        if tag in (_SHORT_DATA, _LONG_DATA) and offset + 8 <= len(body):
-            return int.from_bytes(body[offset : offset + 8], "little", signed=True) // 1000 + _POSTGRES_EPOCH_MS
-    return None
 
 
 def _aligned(size: int) -> int:
