@@ -1,25 +1,19 @@
 """PostgreSQL members with their backup containers. The tests do Patroni's work, so that they control each failover."""
-import contextlib
-import socket
-import threading
 import time
 import uuid
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from lab import (
-    BUCKET,
-    ENDPOINT,
     LINEAGE,
     Lab,
     backup_work,
     docker,
-    free_port,
     now_ms,
     source,
     stage_work,
     wait,
 )
+from link import Link
 
 KIND = Path(__file__).resolve().parents[2] / "coordinator/core/src/kinds/postgres"
 UID = 5432
@@ -37,39 +31,6 @@ TABLES = """CREATE TABLE ledger (entry text); CREATE INDEX ON ledger (entry);
 CREATE SCHEMA muster; CREATE TABLE muster.heartbeat AS SELECT now() AS at;"""
 
 
-class Link:
-    """Forwards a port to the repository, unless it is cut."""
-
-    def __init__(self):
-        self.port, self.sockets = free_port(), []
-        self.restore()
-
-    def restore(self):
-        listener = socket.create_server(("127.0.0.1", self.port))
-        self.sockets.append(listener)
-        threading.Thread(target=self._accept, args=(listener,), daemon=True).start()
-
-    def cut(self):
-        while self.sockets:
-            with self.sockets.pop() as one, contextlib.suppress(OSError):
-                one.shutdown(socket.SHUT_RDWR)
-
-    def _accept(self, listener):
-        with contextlib.suppress(OSError):
-            while True:
-                ends = [listener.accept()[0], socket.create_connection(("127.0.0.1", urlsplit(ENDPOINT).port))]
-                self.sockets += ends
-                for pair in (ends, ends[::-1]):
-                    threading.Thread(target=self._copy, args=pair, daemon=True).start()
-
-    @staticmethod
-    def _copy(origin, target):
-        with contextlib.suppress(OSError):
-            while data := origin.recv(1 << 16):
-                target.sendall(data)
-            target.shutdown(socket.SHUT_WR)
-
-
 class Member:
     """A container for a server, and its sidecar."""
 
@@ -78,8 +39,7 @@ class Member:
         lab.addCleanup(self.link.cut)
         self.socket = f"/sockets/{uuid.uuid4().hex[:6]}"
         self.name = lab.start(lab.recipe, UID, {"/data": volume, "/muster:ro": KIND, "/sockets": lab.sockets}, "sleep", "infinity")
-        repository = {"endpoint": f"https://{urlsplit(ENDPOINT).hostname}:{self.link.port}", "bucket": BUCKET, "path": lab.path,
-                      "region": "us-east-1", "ca_file": "/muster/repository-ca.pem"}
+        repository = self.link.repository(lab.path)
         self.sidecar = lab.container(lab.recipe, "postgres", uid=UID, mounts={"/data": volume}, volumes={"data": "/data"}, repository=repository)
         self.sidecar.assign(lineage=lineage)
 

@@ -35,7 +35,8 @@ def archive(sidecar):
 class Member:
     """One server on loopback. With `seed`, it joins that member's cluster."""
 
-    def __init__(self, lab, image, galera=True, defaults=2, log=False, data=None, seed=None, password="first"):
+    def __init__(self, lab, image, galera=True, defaults=2, log=False, data=None, seed=None, password="first", variables=None):
+        self.variables = variables or {}
         self.lab, self.image, self.galera, self.defaults, self.log = lab, image, galera, defaults, log
         self.data, files = data or lab.directory(UID), lab.directory(mode=0o755)
         self.port, self.check_port, self.group_port = free_port(), free_port(), free_port()
@@ -59,6 +60,7 @@ class Member:
 
     def options(self):
         own = ["innodb_buffer_pool_size=32M", "innodb_log_file_size=16M", f"port={self.port}", "bind-address=127.0.0.1", *(LOG if self.log else [])]
+        own += [f"{name}={value}" for name, value in self.variables.items()]
         cluster = (KIND / "cluster.cnf").read_text().replace("@ADDRESS@:4567", f"@ADDRESS@:{self.group_port}")
         cluster = cluster.replace("@ADDRESS@:4568", f"@ADDRESS@:{free_port()}")
         cluster = cluster.replace("wsrep-sst-method", f"wsrep-sst-receive-address=127.0.0.1:{free_port()}\nwsrep-sst-method")
@@ -83,7 +85,8 @@ class Member:
             return json.load(response)
 
     def sql(self, statements):
-        client = ["mariadb", "--no-defaults", "--skip-ssl", "--socket=/run/mysqld/mysqld.sock", "--user=mysql", "-NB"]
+        client = ["mariadb", "--no-defaults", "--skip-ssl", "--socket=/run/mysqld/mysqld.sock", "--user=mysql", "-NB", "--comments",
+                  "--default-character-set=utf8mb4", "--binary-mode"]
         return docker("exec", "-i", self.name, *client, text=statements).strip()
 
     def login(self, password):
@@ -107,10 +110,10 @@ class Member:
 
 
 class Mariadb(Lab):
-    def worker(self, image, galera=True, mounts=None, **more):
+    def worker(self, image, galera=True, mounts=None, engine=None, **more):
         data = self.directory(UID)
         worker = self.container(image, "mariadb", "restore", UID, {"/data": data, **(mounts or {})}, volumes={"data": "/data"},
-                                engine={"galera": galera, "binary_log": False, "parameters": {}}, **more)
+                                engine={"galera": galera, "binary_log": False, "parameters": {}, **(engine or {})}, **more)
         worker.data, worker.image = data, image
         return worker
 
@@ -261,6 +264,90 @@ class Mariadb(Lab):
         self.assertEqual(self.refusal(worker, stage_work()), "backup-damaged")
         self.rclone("deletefile", f"repository:{largest}")
         self.assertEqual(self.refusal(worker, stage_work()), "archive-gap")
+
+    def replayed(self, before, after, at_instant=False, **variables):
+        """Runs statements before and after a backup. Returns the member, a restored one, and the report of the restore."""
+        member = Member(self, NEW, galera=False, log=True, variables=variables)
+        member.sql(f"USE shop; {before}")
+        sidecar = member.sidecar()
+        sidecar.assign()
+        wait("the need of a base", lambda: archive(sidecar).get("needs_backup"))
+        sidecar.order(backup_work())
+        for session in after:
+            member.sql(f"USE shop; {session}")
+        instant = self.archived(sidecar)
+        worker = self.worker(NEW, galera=False, engine={"variables": variables}, options=["--memory=512m", "--memory-swap=512m"])
+        report = worker.order(stage_work(source(instant if at_instant else "latest")))
+        return member, Member(self, NEW, galera=False, data=worker.data, variables=variables), report
+
+    def assert_same(self, old, new, *queries):
+        for query in queries:
+            self.assertEqual(new.sql(f"USE shop; {query}"), old.sql(f"USE shop; {query}"), query)
+
+    def test_a_statement_larger_than_the_worker_s_memory_is_replayed(self):
+        old, new, _ = self.replayed(
+            """SET GLOBAL max_allowed_packet=67108864; CREATE TABLE blobs (id INT PRIMARY KEY, content LONGBLOB);
+               CREATE TABLE t (id INT PRIMARY KEY, v INT, pad TEXT) SELECT seq AS id, 0 AS v, REPEAT('x', 3000) AS pad FROM seq_1_to_100000""",
+            ["UPDATE t SET v=1", "INSERT INTO blobs VALUES (1, REPEAT('y', 40000000)); UPDATE blobs SET id=2"])
+        self.assertEqual(new.sql("SELECT SUM(v) FROM shop.t"), "100000")
+        self.assert_same(old, new, "SELECT id, MD5(content) FROM blobs")
+
+    def test_session_settings_and_odd_names_are_replayed(self):
+        odd, wide = "`a ``b\\ é/;\n.c`", ", ".join(f"c{number} VARCHAR(60)" for number in range(60))
+        old, new, report = self.replayed(
+            f"""{SCHEMA}; CREATE TABLE history (id INT PRIMARY KEY) WITH SYSTEM VERSIONING; CREATE TABLE {odd} (id INT);
+                CREATE TABLE gone (id INT); CREATE VIEW broken AS SELECT * FROM gone; DROP TABLE gone; CREATE SEQUENCE numbers NOCACHE""",
+            [f"SET innodb_strict_mode=0; CREATE TABLE wide ({wide})",
+             "SET system_versioning_alter_history=KEEP; INSERT INTO history VALUES (1); ALTER TABLE history ADD note TEXT",
+             "SET foreign_key_checks=0; CREATE TABLE child (id INT PRIMARY KEY REFERENCES ledger (id)); INSERT INTO child VALUES (-1)",
+             "SET check_constraint_checks=0; ALTER TABLE child ADD CHECK (id > 0); INSERT INTO child VALUES (1); DO NEXTVAL(numbers)",
+             """SET sql_mode='ANSI_QUOTES,NO_BACKSLASH_ESCAPES'; CREATE PROCEDURE "p"() SELECT /* a comment */ '\\' """,
+             "SET binlog_format=STATEMENT, @n=2001; CREATE TEMPORARY TABLE x SELECT @n, RAND(); INSERT INTO ledger SELECT * FROM x",
+             "SET binlog_row_image=MINIMAL, skip_replication=1; UPDATE ledger SET note='minimal' WHERE id=1",
+             "XA START 'x'; INSERT INTO ledger VALUES (2002, 'xa'); XA END 'x'; XA PREPARE 'x'", "XA COMMIT 'x'",
+             f"CREATE DATABASE {odd}; CREATE TABLE {odd}.{odd} ENGINE=Aria SELECT 1; INSERT INTO {odd} VALUES (1)"])
+        self.assert_same(old, new, f"CHECKSUM TABLE ledger, child, wide, {odd}, {odd}.{odd}", "SHOW CREATE PROCEDURE p", "SHOW SLAVE STATUS",
+                         "SELECT *, row_start FROM history FOR SYSTEM_TIME ALL", "SELECT NEXTVAL(numbers)", "SHOW CREATE TABLE wide")
+        self.assertEqual(report["warnings"], [])
+
+    def test_the_service_s_parameters_apply_to_the_replay(self):
+        old, new, _ = self.replayed(
+            SCHEMA, ["CREATE TABLE Notes (note TEXT, FULLTEXT (note)) CHARSET=utf8; INSERT INTO NOTES VALUES ('go \U0001F600')"],
+            old_mode='""', innodb_ft_min_token_size=2, loose_lower_case_table_names=1)
+        self.assert_same(old, new, "SELECT HEX(note) FROM notes WHERE MATCH (note) AGAINST ('go')")
+
+    def test_a_client_s_timestamp_does_not_end_the_replay(self):
+        old, new, _ = self.replayed(SCHEMA, ["SET timestamp=UNIX_TIMESTAMP() + 86400; DELETE FROM ledger WHERE id=1",
+                                             "DELETE FROM ledger WHERE id=2"], at_instant=True)
+        self.assertEqual(new.ledger(), old.ledger())
+
+    def test_replayed_events_keep_their_status_and_definer(self):
+        daily = "ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01'"
+        old, new, _ = self.replayed(
+            f"CREATE EVENT paused {daily} DO DO 1; CREATE EVENT resumed {daily} DISABLE DO DO 1; CREATE EVENT off {daily} DISABLE DO DO 1",
+            [f"CREATE DEFINER=shop EVENT `disable` {daily} COMMENT 'disable' DO ALTER TABLE t DISABLE KEYS",
+             "ALTER EVENT paused DISABLE; ALTER EVENT shop.resumed /* disable */ ENABLE; ALTER EVENT off RENAME TO renamed",
+             "ALTER EVENT resumed COMMENT 'changed'; SET GLOBAL log_bin_compress=ON, GLOBAL log_bin_compress_min_len=10",
+             f"/*!50106 CREATE*/ /*!50106 EVENT dumped {daily} DISABLE DO DO 1 */; CREATE EVENT compressed {daily} DO DO 1"])
+        self.assert_same(old, new, "SELECT name, status, definer, comment FROM mysql.event ORDER BY 1")
+
+    def test_rows_that_cannot_be_saved_are_reported_and_do_not_end_the_replay(self):
+        old, new, report = self.replayed(
+            f"{SCHEMA}; CREATE TABLE sessions (id INT PRIMARY KEY) ENGINE=MEMORY; INSERT INTO sessions VALUES (1)",
+            ["UPDATE sessions SET id=2", "SET sql_log_bin=0; INSERT INTO ledger VALUES (0, '')", "DELETE FROM ledger WHERE id < 5",
+             "XA START 'open'; INSERT INTO ledger VALUES (2002, 'xa'); XA END 'open'; XA PREPARE 'open'"])
+        self.assertEqual(new.ledger(), old.ledger())
+        self.assertRegex("\n".join(report["warnings"]), "rows that were not saved.*\nMEMORY.*: shop.sessions\nprepared.*: open")
+
+    def test_a_full_backup_is_whole_after_damage(self):
+        member = Member(self, NEW, galera=False)
+        member.sql(f"""{SCHEMA}; CREATE TABLE shop.big ENGINE=MyISAM SELECT RANDOM_BYTES(1000) FROM shop.seq_1_to_20000""")
+        sidecar = member.sidecar()
+        sidecar.order(backup_work())
+        self.rclone("deletefile", f"repository:{self.objects('/data/')[0]}")
+        self.damage(self.objects("/data/")[0])
+        sidecar.order(backup_work(full=True))
+        self.assertEqual(self.restored_ledger(self.worker(NEW, galera=False), "latest"), member.ledger())
 
     def test_upgrade_and_its_rehearsal(self):
         old = Member(self, OLD)

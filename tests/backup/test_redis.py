@@ -30,12 +30,12 @@ def flavour(recipe):
 class Server:
     """A server with the persistence and replication settings of a member."""
 
-    def __init__(self, lab, *settings, recipe=REDIS_8):
+    def __init__(self, lab, *settings, recipe=REDIS_8, options=()):
         self.port = free_port()
         self.address = f"127.0.0.1:{self.port}"
         self.name = lab.start(recipe, 6379, {"/data": lab.directory(6379)}, f"{flavour(recipe)}-server", "--bind", "127.0.0.1",
                               "--port", self.port, "--dir", "/data", "--appendonly", "yes", "--save", "", "--repl-diskless-sync-delay", "0",
-                              "--user", "muster-admin", "on", ">secret", "~*", "&*", "+@all", *settings)
+                              "--user", "muster-admin", "on", ">secret", "~*", "&*", "+@all", *settings, options=options)
         self.await_ready()
 
     def await_ready(self):
@@ -175,6 +175,91 @@ class Redis(Lab):
         self.assertEqual(self.refusal(cluster=True, shards=3, databases=1), "too-few-databases")
         self.damage(self.objects("/data/")[0])
         self.assertEqual(self.refusal("verify"), "backup-damaged")
+
+    def test_a_full_backup_is_whole_after_damage(self):
+        server, new = Server(self), Server(self)
+        server.call("SET", "key", os.urandom(20 << 20))
+        sidecar = self.worker([server])
+        sidecar.order(backup_work())
+        self.damage(self.objects("/data/")[0])
+        sidecar.order(backup_work(full=True))
+        self.restore([new])
+        self.assertTrue(new.call("GET", "key") == server.call("GET", "key"))
+
+    def test_verification_fails_where_a_restore_would(self):
+        servers = self.cluster(2)
+        for number, server in enumerate(servers):
+            server.call("FUNCTION", "LOAD", FUNCTION.replace("answers", f"library{number}"))
+        self.worker(servers, cluster=True, shards=2).order(backup_work())
+        for role in ("verify", "restore"):
+            self.assertEqual(self.refusal(role, cluster=True, shards=2), "command-rejected")
+
+    def round_trip(self, fill, maxmemory, eviction="noeviction", parameters=None, options=()):
+        """Fills a server, and restores it into one with the same settings. Returns both."""
+        settings = {"maxmemory": maxmemory, "maxmemory-policy": eviction, "enable-debug-command": "yes", **(parameters or {})}
+        words = [word for name, value in settings.items() for word in (f"--{name}", value)]
+        old, new = Server(self, *words), Server(self, *words, options=options)
+        fill(old)
+        sidecar = self.worker([old])
+        sidecar.number = old.port
+        sidecar.order(backup_work())
+        self.restore([new], maxmemory=maxmemory, eviction=eviction, parameters=parameters or {}, databases=int(settings.get("databases", 16)))
+        for name in settings:
+            self.assertEqual(new.call("CONFIG", "GET", name), old.call("CONFIG", "GET", name))
+        return old, new
+
+    def assert_same(self, old, new, *commands):
+        for command in [("DBSIZE",), ("DEBUG", "DIGEST"), *commands]:
+            self.assertEqual(new.call(*command), old.call(*command), command)
+
+    def test_a_server_at_or_beyond_maxmemory_is_restored(self):
+        def until_refused(server):
+            self.assertRaisesRegex(ReplyError, "OOM", server.pipeline, [("SET", number, os.urandom(2000)) for number in range(10_000)])
+
+        def in_one_script(server):
+            server.call("EVAL", "for n = 1, 12000 do redis.call('SET', n, string.rep('x', 2000)) end", 0)
+
+        for fill in (until_refused, in_one_script):
+            self.assert_same(*self.round_trip(fill, 16 << 20))
+
+    def test_a_full_cache_is_restored(self):
+        for eviction in ("volatile-lru", "allkeys-lfu"):
+            old, new = self.round_trip(lambda server: server.pipeline([("SET", n, os.urandom(2000), "EX", 3600) for n in range(10_000)]),
+                                       16 << 20, eviction)
+            self.assertGreater(int(old.info()["evicted_keys"]), 0)
+            self.assertGreater(new.call("DBSIZE"), 0.97 * old.call("DBSIZE"))
+
+    def test_one_key_that_fills_a_member_is_restored_within_its_memory(self):
+        def fill(server):
+            server.pipeline([("RPUSH", "queue", os.urandom(1000)) for _ in range(65_000)])
+
+        self.assert_same(*self.round_trip(fill, 76 << 20, options=["--memory=128m", "--memory-swap=128m"]))
+
+    def test_the_service_s_parameters_apply_to_the_load(self):
+        def fill(server):
+            server.pipeline([("RPUSH", f"list{number % 4}", "x" * 4000) for number in range(10_000)] + [("SELECT", 63), ("SET", b"", b"")])
+
+        parameters = {"list-compress-depth": "1", "databases": "64", "timeout": "1", "proto-max-bulk-len": "1048576",
+                      "notify-keyspace-events": "", "client-output-buffer-limit": "normal 1048576 0 0", "maxmemory-clients": "10%"}
+        self.assert_same(*self.round_trip(fill, 16 << 20, parameters=parameters))
+
+    def test_large_keys_of_every_type_are_restored(self):
+        expiry, values = now_ms() + 3_600_000, [os.urandom(1000) for _ in range(3000)]
+
+        def fill(server):
+            server.pipeline([command for number, value in enumerate(values, 1) for command in [
+                ("APPEND", "string", value), ("SADD", "set", value), ("ZADD", "scores", repr(number / 7), value),
+                ("HSET", "hash", number, value), ("XADD", "stream", number, "a", value, "a", "repeated")]])
+            server.pipeline([
+                ("ZADD", "scores", "-inf", "lowest"), ("PEXPIREAT", "set", expiry), ("HPEXPIREAT", "hash", expiry, "FIELDS", 1, 7),
+                ("HSET", "expired", "field", 1), ("HPEXPIRE", "expired", 1, "FIELDS", 1, "field"), ("SET", b"k" * (3 << 20), ""),
+                ("XGROUP", "CREATE", "stream", "group", 0), ("XGROUP", "CREATE", "stream", "idle", "$"),
+                ("XREADGROUP", "GROUP", "group", "reader", "COUNT", 1500, "STREAMS", "stream", ">"), ("XDEL", "stream", 3000),
+                ("XGROUP", "CREATECONSUMER", "stream", "group", "waiting"), ("XGROUP", "CREATE", "empty", "group", 0, "MKSTREAM")])
+
+        old, new = self.round_trip(fill, 100 << 20)
+        self.assert_same(old, new, ("PEXPIRETIME", "set"), ("HPEXPIRETIME", "hash", "FIELDS", 2, 7, 8), ("XINFO", "GROUPS", "stream"),
+                         ("XPENDING", "stream", "group"), ("XADD", "stream", "3000-*", "a", "b"))
 
     def test_another_engine_and_a_newer_version_are_refused(self):
         server = Server(self)

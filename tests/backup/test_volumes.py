@@ -5,6 +5,7 @@ import stat
 import uuid
 
 from lab import Lab, backup_work, docker, now_ms, source, stage_work
+from link import Link
 
 IMAGES = ["backup"]
 CAPABILITIES = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID"]
@@ -74,8 +75,16 @@ class Volumes(Lab):
         self.assertEqual((complete["id"], complete["bytes"]), (begun["id"], 12))
         worker.order(stage_work(source("backup", complete["id"])))
         self.assertEqual((target / "file").read_text(), "slot 2")
-        scaled = self.member({"data": self.directory()}, "restore", slots=3)
-        self.assertEqual(scaled.order(stage_work(), "failed")["error"]["code"], "replicas-differ")
+
+    def test_the_saved_slots_are_restored_after_scaling(self):
+        for slot in (1, 2):
+            self.member({"data": self.volume(b"slot %d" % slot), "removed": self.volume()}, live=True, slot=slot, slots=2).order(backup_work())
+        for slot, slots, files, warning in [(2, 3, ["slot 2"], "empty volumes: slot 3"), (3, 3, [], "empty volumes: slot 3"),
+                                            (1, 1, ["slot 1"], "not restored: slot 2")]:
+            target = self.directory()
+            report = self.member({"data": target}, "restore", slot=slot, slots=slots).order(stage_work())
+            self.assertEqual(([file.read_text() for file in target.iterdir()], target.stat().st_uid), (files, 1000))
+            self.assertRegex("; ".join(report["warnings"]), f"{warning}; .*not restored: removed")
 
     def test_a_snapshot_that_lacks_a_file_is_no_backup(self):
         data = self.volume()
@@ -104,4 +113,64 @@ class Volumes(Lab):
     def test_a_damaged_object_fails_verification(self):
         self.member({"data": self.volume(os.urandom(200_000))}, live=True).order(backup_work())
         self.damage(self.objects("/data/")[0])
-        self.assertEqual(self.member({"data": self.directory()}, "verify").order(stage_work(), "failed")["error"]["code"], "backup-damaged")
+        error = self.member({"data": self.directory()}, "verify").order(stage_work(), "failed")["error"]
+        self.assertEqual(error["code"], "backup-damaged")
+        self.assertNotIn("message_type", error["message"])
+        self.assertIn("/data/file", error["message"])
+
+    def assert_whole_after(self, damage, full):
+        data, target = self.volume(os.urandom(200_000)), self.directory()
+        sidecar = self.member({"data": data}, live=True)
+        sidecar.order(backup_work())
+        damage()
+        backup = sidecar.order(backup_work(full=full))["backup"]
+        self.member({"data": target}, "verify").order(stage_work(source("backup", backup["id"])))
+        self.assertEqual(describe(target), describe(data))
+
+    def test_any_backup_is_whole_after_the_loss_of_a_pack(self):
+        self.assert_whole_after(lambda: self.rclone("deletefile", f"repository:{self.objects('/data/')[0]}"), full=False)
+
+    def test_a_full_backup_is_whole_after_packs_were_corrupted(self):
+        self.assert_whole_after(lambda: [self.damage(path) for path in self.objects("/data/")], full=True)
+
+    def test_a_full_backup_is_whole_after_the_index_and_the_snapshot_were_corrupted(self):
+        self.assert_whole_after(lambda: [self.damage(self.objects(part)[0]) for part in ("/index/", "/snapshots/", "/data/")], full=True)
+
+    def awaiting_stop(self, data):
+        link = Link()
+        self.addCleanup(link.cut)
+        sidecar = self.member({"data": data}, repository=link.repository(self.path))
+        sidecar.assign(backup_work())
+        self.assertEqual(sidecar.await_state("awaiting_stop")["state"], "awaiting_stop")
+        return sidecar, link
+
+    def test_unchanged_directories_cost_the_stopped_app_no_requests(self):
+        data = self.volume()
+        for number in range(500):
+            (data / str(number)).mkdir()
+            (data / str(number) / "file").write_text(str(number))
+        sidecar, link = self.awaiting_stop(data)
+        link.round_trips = 0
+        sidecar.order(backup_work(stopped=True), new=False)
+        self.assertLess(link.round_trips, 200)
+
+    def test_a_failing_repository_does_not_keep_the_app_stopped(self):
+        for fail in (Link.cut, lambda link: setattr(link, "frozen", True)):
+            sidecar, link = self.awaiting_stop(self.volume())
+            fail(link)
+            sidecar.assign(backup_work(stopped=True), new=False)
+            sidecar.await_state("resumable", seconds=30)
+            self.assertEqual(sidecar.await_state("done")["error"]["code"], "repository-stalled")
+
+    def test_sparse_files_and_hard_links_need_only_their_disk_space(self):
+        data = self.volume(os.urandom(1 << 20))
+        for number in range(40):
+            os.link(data / "file", data / f"[*] {number}")
+        with open(data / "sparse", "wb") as file:
+            file.seek(64 << 20)
+            file.write(b"end")
+        self.member({"data": data}, live=True).order(backup_work())
+        options = ["--tmpfs=/volumes/data:size=16m", *(f"--cap-add={name}" for name in CAPABILITIES)]
+        worker = self.container("backup", "volumes", "restore", uid=0, volumes={"data": "/volumes/data"}, options=options)
+        worker.order(stage_work())
+        self.assertEqual(worker.exec("sh", "-c", "cd /volumes/data; stat -c %h file; tail -c 3 sparse").split(), ["41", "end"])

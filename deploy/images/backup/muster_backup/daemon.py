@@ -2,6 +2,7 @@
 import contextlib
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from .config import WORK, Config, Json, read_assignment
 from .driver import PROGRESS_FILE, Driver, Result, Run, driver_of, write_json
 from .errors import Cancelled, Failure, as_failure
 from .process import ToolError
+from .restic import CACHE
 
 REPORT_PORT = 9480
 # The report of the last order that ended. A restarted container must not repeat that order.
@@ -38,7 +40,11 @@ def carry_out(config: Config, run: Run) -> Result:
         raise driver.unsupported(action)
     if action == "upgrade":
         return driver.upgrade(run)
+    if run.work.get("stopped"):
+        # This container restarted during the final pass. The app must not wait for the whole order to be repeated.
+        run.resume_app()
     check_access(config.repository)
+    shutil.rmtree(CACHE, ignore_errors=True)
     try:
         return actions[action](run)
     except Failure as failure:
@@ -46,6 +52,8 @@ def carry_out(config: Config, run: Run) -> Result:
         if isinstance(failure, ToolError) or failure.code == "backup-damaged":
             check_access(config.repository)
         raise
+    finally:
+        shutil.rmtree(CACHE, ignore_errors=True)
 
 
 def execute(assignment: Json) -> None:

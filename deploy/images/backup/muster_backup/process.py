@@ -34,13 +34,14 @@ def write_private(path: Path, text: str) -> Path:
 
 @contextlib.contextmanager
 def start(argv: Sequence[str], env: Mapping[str, str] | None = None, stdin: int | IO[bytes] = subprocess.DEVNULL,
-          stdout: int | IO[bytes] = subprocess.PIPE, cwd: Path | str | None = None) -> Iterator["subprocess.Popen[bytes]"]:
+          stdout: int | IO[bytes] = subprocess.PIPE, cwd: Path | str | None = None,
+          redact: Callable[[str], str] = str) -> Iterator["subprocess.Popen[bytes]"]:
     """Starts a tool, and waits for it after the block. Its standard error goes to the log. An exception terminates it."""
     tail: deque[str] = deque(maxlen=20)
 
     def relay(stream: IO[bytes]) -> None:
         for raw in stream:
-            if line := raw.decode(errors="replace").strip():
+            if line := redact(raw.decode(errors="replace").strip()):
                 tail.append(line)
                 print(line, file=sys.stderr, flush=True)
 

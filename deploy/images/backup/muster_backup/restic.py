@@ -1,20 +1,39 @@
 """A restic repository in the bucket."""
 import contextlib
 import json
+import tempfile
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from . import process
-from .config import Json, Location, parse_time, secret
-from .driver import BackupInfo
-from .errors import Failure
+from .config import WORK, Json, Location, parse_time, secret
+from .driver import BackupInfo, Run
+from .errors import Failure, damaged
 from .process import ToolError
 
 # Exit codes of restic 0.17 and later.
 INCOMPLETE, NO_REPOSITORY, LOCKED, WRONG_PASSWORD = 3, 10, 11, 12
 
-# Receives the percentage.
-Progress = Callable[[float], None]
+# Without a cache, each directory costs a request. It lasts for one order, so that it cannot hide damage to the repository.
+CACHE = WORK / "restic-cache"
+
+# Receives a status message, about once a second.
+Progress = Callable[[Json], None]
+
+
+def reporting(run: Run, phase: str) -> Progress:
+    run.progress(phase)
+    return lambda status: run.progress(phase, status["percent_done"] * 100)
+
+
+def plain_text(line: str) -> str:
+    """With --json, restic also writes its errors as JSON."""
+    try:
+        message = json.loads(line)
+        text, item = " ".join(message.get("error", message)["message"].split()), message.get("item") or ""
+    except (ValueError, KeyError, AttributeError, TypeError):
+        return line
+    return text if item in text else f"{item}: {text}"
 
 
 def tag_value(snapshot: Json, name: str) -> str | None:
@@ -39,8 +58,9 @@ def expired(backups: Sequence[BackupInfo], expire_before: int, keep: Iterable[st
 
 
 class Restic:
-    def __init__(self, location: Location) -> None:
+    def __init__(self, location: Location, cached: bool = False) -> None:
         self.location = location
+        self.cache_option = f"--cache-dir={CACHE}" if cached else "--no-cache"
 
     @property
     def env(self) -> dict[str, str]:
@@ -60,7 +80,7 @@ class Restic:
 
     def argv(self, *arguments: str) -> list[str]:
         """A command line for `process.start`, to be used with `env`."""
-        return ["restic", "--no-cache", "--retry-lock=2m", "--option=s3.bucket-lookup=path", *arguments]
+        return ["restic", self.cache_option, "--retry-lock=2m", "--option=s3.bucket-lookup=path", *arguments]
 
     def run(self, *arguments: str, text: str | None = None, on_line: Callable[[str], None] | None = None, cwd: str | None = None) -> str:
         try:
@@ -69,7 +89,7 @@ class Restic:
             if error.exit_code == WRONG_PASSWORD:
                 raise Failure("wrong-key", f"the key does not open the repository at {self.location.path}",
                               "check the secret `backup-passphrase`, and that no other platform uses this path") from None
-            raise
+            raise ToolError("restic", error.exit_code, [plain_text(line) for line in error.tail]) from None
 
     def exists(self) -> bool:
         try:
@@ -86,6 +106,32 @@ class Restic:
             self.run("unlock", "--remove-all")
         else:
             self.run("init")
+
+    def prepare_backup(self, run: Run) -> None:
+        """restic does not upload data that its index lists. This removes lost data from the index, and for `full` also corrupt data."""
+        run.progress("checking the repository")
+        self.prepare()
+        uncached = Restic(self.location)
+        uncached.run("repair", "index")
+        if run.work["full"] and (packs := uncached.corrupt_packs()):
+            run.progress("repairing the repository")
+            # It salvages the intact parts of each pack, and leaves a copy in the working directory.
+            with tempfile.TemporaryDirectory(dir=WORK) as directory:
+                try:
+                    uncached.run("repair", "packs", *packs, cwd=directory)
+                except ToolError as error:
+                    raise damaged(error.detail) from None
+
+    def corrupt_packs(self) -> list[str]:
+        """Reads all data. The check also fails for old backups that lack data, which a new one does not depend on."""
+        lines: list[str] = []
+        try:
+            # It uses a temporary cache below the given one.
+            Restic(self.location, cached=True).run("--json", "check", "--read-data", on_line=lines.append)
+        except ToolError:
+            if not lines or not json.loads(lines[-1])["num_errors"]:
+                raise
+        return json.loads(lines[-1])["broken_packs"] or []
 
     def snapshots(self, *filters: str) -> list[Json]:
         """Oldest first; none if there is no repository."""
@@ -107,7 +153,7 @@ class Restic:
                 if message.get("message_type") == "summary":
                     summary.update(message)
                 elif progress and "percent_done" in message:
-                    progress(message["percent_done"] * 100)
+                    progress(message)
 
         self.run("--json", *arguments, text=text, on_line=read, cwd=cwd)
         return summary
@@ -125,3 +171,11 @@ class Restic:
         """Deletes these snapshots, and the data that only they use."""
         if snapshots:
             self.run("forget", "--prune", *snapshots)
+
+    def expire(self, snapshots: Sequence[str]) -> list[str]:
+        """Like `forget`, but returns a failure as a warning: restic frees no space while a damaged backup remains."""
+        try:
+            self.forget(snapshots)
+        except ToolError as error:
+            return [f"the data of expired backups was not deleted: {error.detail}"]
+        return []

@@ -1,6 +1,5 @@
 """Backups of files that consist of one restic snapshot for each slot. Redis and app volumes use them."""
 import shutil
-import sys
 import time
 from collections import defaultdict
 from collections.abc import Collection
@@ -11,10 +10,12 @@ from .config import Json, Location, format_id, now_ms
 from .driver import BackupInfo, Inventory, Result, Run
 from .errors import Failure, damaged, require_space
 from .process import ToolError
-from .restic import Restic, describe, expired, tag_value
+from .restic import Restic, describe, expired, reporting, tag_value
 
 # restic leaves a snapshot even if it could not read every file, so only those that got this tag afterwards count.
 COMPLETE = "complete"
+# The tag with the disk space of the files. With sparse files or hard links, that is less than the sum of their sizes.
+DISK_BYTES = "disk-bytes"
 # With less free space than this, a failed restore is attributed to the disk.
 DISK_FULL_BYTES = 1 << 20
 
@@ -34,8 +35,8 @@ def unused_id(taken: Collection[str | None]) -> str:
 
 
 class Snapshots:
-    def __init__(self, location: Location) -> None:
-        self.restic = Restic(location)
+    def __init__(self, location: Location, cached: bool = False) -> None:
+        self.restic = Restic(location, cached)
         self.lineage = location.lineage
 
     def tags(self, run: Run, slot: int, slots: int, existing: list[Json]) -> dict[str, str]:
@@ -76,24 +77,25 @@ class Snapshots:
         gone = expired([one.info for one in backups], work["expire_before"], [backup, *work["keep"]])
         kept = [one for one in backups if one.info not in gone]
         needed = {snapshot["id"] for one in kept for snapshot in one.snapshots.values()}
-        try:
-            self.restic.forget([one["id"] for one in snapshots if one["id"] not in needed and tag_value(one, "order")])
-        except ToolError as error:
-            print(f"the backup is complete, but old ones were not removed: {error.message}", file=sys.stderr, flush=True)
-        return Result(new, oldest=kept[0].info.finished)
+        warnings = self.restic.expire([one["id"] for one in snapshots if one["id"] not in needed and tag_value(one, "order")])
+        return Result(new, oldest=kept[0].info.finished, warnings=warnings)
 
     def choose(self, run: Run) -> Backup:
         backups = self.backups(self.restic.snapshots())
         info = run.source.choose([one.info for one in backups])
         return next(one for one in backups if one.info is info)
 
-    def restore(self, run: Run, snapshot: Json, folder: str, target: Path, disk: Path) -> Json:
+    @staticmethod
+    def require_space(snapshot: Json, disk: Path) -> None:
+        size = snapshot["summary"]["total_bytes_processed"]
+        require_space(disk, min(size, int(tag_value(snapshot, DISK_BYTES) or size)))
+
+    def restore(self, run: Run, snapshot: Json, folder: str, target: Path, disk: Path, *filters: str) -> Json:
         """Restores a folder of the snapshot, and reads the files back. `disk` is a path on the file system that receives them."""
-        require_space(disk, snapshot["summary"]["total_bytes_processed"])
         options = ["--verify", "--sparse", "--include-xattr=user.*", "--include-xattr=system.posix_acl_*", f"--target={target}"]
         try:
-            return self.restic.summarized("--no-lock", "restore", f"{snapshot['id']}:{folder}", *options,
-                                          progress=lambda percent: run.progress("downloading", percent))
+            return self.restic.summarized("--no-lock", "restore", f"{snapshot['id']}:{folder}", *options, *filters,
+                                          progress=reporting(run, "downloading"))
         except ToolError as error:
             if shutil.disk_usage(disk).free < DISK_FULL_BYTES:
                 raise Failure("not-enough-disk", "the host's disk filled up during the restore", "free disk space, or add a host") from None

@@ -1,18 +1,26 @@
 """The volumes of an app: one restic snapshot for each slot."""
+import contextlib
 import os
 import shutil
+import signal
 import stat
+import subprocess
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from .config import Json, Location
-from .driver import Driver, Inventory, Result, Run
+from .driver import Driver, Inventory, Result, Run, warning
 from .errors import Failure, human
 from .process import ToolError
-from .restic import INCOMPLETE, tag_value
-from .snapshots import COMPLETE, Backup, Snapshots
+from .restic import INCOMPLETE, Progress, reporting, tag_value
+from .snapshots import COMPLETE, DISK_BYTES, Backup, Snapshots
 
 # Each volume is mounted here under its name.
 ROOT = "/volumes"
+# A final pass that makes no progress for this long is abandoned. restic itself would retry for 15 minutes.
+STALL_SECONDS = 20
+# restic shows no progress while its uploads are in flight, so those of the final pass are small.
+SMALL_UPLOADS = ("--pack-size=4", "--option=s3.connections=3")
 
 
 def clear(directory: str) -> None:
@@ -23,38 +31,80 @@ def clear(directory: str) -> None:
             entry.unlink()
 
 
+def disk_usage(paths: Iterable[str]) -> int:
+    """`du` also prints a total if files disappear while it runs."""
+    output = subprocess.run(["du", "--summarize", "--total", "--block-size=1", *paths], capture_output=True, check=False).stdout
+    return int(output.splitlines()[-1].split()[0])
+
+
+@contextlib.contextmanager
+def app_stopped(run: Run) -> Iterator[Progress]:
+    """Keeps the app stopped during the block, but only while restic makes progress."""
+    def abandon(*_: object) -> None:
+        run.resume_app()
+        raise Failure("repository-stalled", f"the repository accepted no data for {STALL_SECONDS} s, so the app was started again",
+                      "check the repository, and the host's connection to it")
+
+    def progress(status: Json) -> None:
+        nonlocal done
+        if (now := (status.get("files_done", 0), status.get("bytes_done", 0))) != done:
+            done = now
+            signal.alarm(STALL_SECONDS)
+            report(status)
+
+    run.await_stop()
+    run.update(state="running")
+    done, report = (0, 0), reporting(run, "copying the last changes")
+    signal.signal(signal.SIGALRM, abandon)
+    signal.alarm(STALL_SECONDS)
+    try:
+        yield progress
+    finally:
+        signal.alarm(0)
+        run.resume_app()
+
+
 class Volumes(Driver):
     def backup(self, run: Run) -> Result:
-        store = Snapshots(self.destination(run))
-        store.restic.prepare()
+        store = Snapshots(self.destination(run), cached=True)
+        store.restic.prepare_backup(run)
         existing = store.restic.snapshots()
         tags = store.tags(run, self.config.slot, self.config.slots, existing) | {"engine": "volumes"}
         # After a restart of this container, the app need not stop a second time.
         is_saved = any(COMPLETE in (one.get("tags") or ()) and all(tag_value(one, name) == tags[name] for name in ("order", "slot"))
                        for one in existing)
         if not is_saved:
-            summary = self.copy(run, store, tags, "copying the volumes")
+            tags[DISK_BYTES] = str(disk_usage(self.config.volumes.values()))
+            summary = self.first_pass(run, store, tags, existing)
             if not self.config.engine.get("live"):
-                summary = self.final_pass(run, store, tags | {"first-pass-bytes": str(summary["data_added_packed"])})
+                summary = self.final_pass(run, store, tags, summary)
             store.commit(summary)
         return store.finish(run, tags["backup"])
 
-    def final_pass(self, run: Run, store: Snapshots, tags: dict[str, str]) -> Json:
-        run.await_stop()
-        run.update(state="running")
-        summary = self.copy(run, store, tags, "copying the last changes")
-        if not run.current_work()["stopped"]:
-            raise Failure("app-started", f"`{self.config.service}` started again before its volumes were copied",
-                          f"run `muster backup run {self.config.service}` again")
-        run.resume_app()
+    def first_pass(self, run: Run, store: Snapshots, tags: dict[str, str], existing: list[Json]) -> Json:
+        progress = reporting(run, "copying the volumes")
+        previous = [one["id"] for one in existing if tag_value(one, "slot") == tags["slot"]]
+        if previous and not run.work["full"]:
+            try:
+                return self.copy(store, tags, progress, f"--parent={previous[-1]}")
+            except Failure as failure:
+                # restic reports lost data of the parent snapshot in the same way as an unreadable file.
+                if failure.code != "files-unreadable":
+                    raise
+        return self.copy(store, tags, progress, "--force")
+
+    def final_pass(self, run: Run, store: Snapshots, tags: dict[str, str], first: Json) -> Json:
+        tags = tags | {"first-pass-bytes": str(first["data_added_packed"])}
+        with app_stopped(run) as progress:
+            summary = self.copy(store, tags, progress, f"--parent={first['snapshot_id']}", *SMALL_UPLOADS)
+            if not run.current_work()["stopped"]:
+                raise Failure("app-started", f"`{self.config.service}` started again before its volumes were copied",
+                              f"run `muster backup run {self.config.service}` again")
         return summary
 
-    def copy(self, run: Run, store: Snapshots, tags: dict[str, str], phase: str) -> Json:
-        run.progress(phase)
+    def copy(self, store: Snapshots, tags: dict[str, str], progress: Progress, *options: str) -> Json:
         try:
-            # The parent snapshot is the slot's newest, even if the list of volumes has changed.
-            return store.restic.backup(f"slot-{self.config.slot}", tags, "--group-by=host", *sorted(self.config.volumes.values()),
-                                       progress=lambda percent: run.progress(phase, percent))
+            return store.restic.backup(f"slot-{self.config.slot}", tags, *options, *sorted(self.config.volumes.values()), progress=progress)
         except ToolError as error:
             if error.exit_code == INCOMPLETE:
                 raise Failure("files-unreadable", f"some files could not be read: {error.detail}",
@@ -62,29 +112,38 @@ class Volumes(Driver):
             raise
 
     def stage(self, run: Run) -> Result:
-        store, volumes = Snapshots(self.origin(run)), self.config.volumes
+        store, volumes = Snapshots(self.origin(run), cached=True), self.config.volumes
         backup = store.choose(run)
-        snapshot = self.snapshot_of_slot(backup)
-        saved = sorted(Path(path).name for path in snapshot["paths"])
-        if removed := [name for name in saved if name not in volumes]:
+        result = Result(backup.info, restored_to=backup.info.finished, warnings=self.unmatched_slots(backup))
+        snapshot = backup.snapshots.get(self.config.slot, backup.snapshots[min(backup.snapshots)])
+        saved = {Path(path).name for path in snapshot["paths"]}
+        common, removed = sorted(saved & volumes.keys()), sorted(saved - volumes.keys())
+        if removed and volumes.keys() - saved:
+            # This may be a renamed volume, whose data a restore would replace with nothing.
             raise Failure("volumes-differ", f"backup {backup.info.id} has volumes that the spec does not list: {', '.join(removed)}",
                           "list them under `volumes:` again, or choose a newer backup")
+        result.warnings += warning("volumes that the spec does not list were not restored", removed)
         for path in volumes.values():
             clear(path)
-        first = Path(volumes[saved[0]])
-        summary = store.restore(run, snapshot, ROOT, Path(ROOT), first)
-        checks = [f"{snapshot['summary']['total_files_processed']} files ({human(summary.get('total_bytes', 0))}) were restored and read back"]
+        first, filters = Path(volumes[common[0]]), [f"--exclude=/{name}" for name in removed]
+        if self.config.slot in backup.snapshots:
+            store.require_space(snapshot, first)
+            summary = store.restore(run, snapshot, ROOT, Path(ROOT), first, *filters)
+            result.checks.append(f"{summary['files_restored']} files and directories ({human(summary.get('total_bytes', 0))}) "
+                                 "were restored and read back")
+        else:
+            # Only the owners and modes of another slot's volumes.
+            store.restore(run, snapshot, ROOT, Path(ROOT), first, *filters, "--exclude=/*/*")
         for name in sorted(volumes.keys() - saved):
             self.hand_over(volumes[name], first.stat())
-            checks.append(f"volume {name} is not in the backup, and is empty")
-        return Result(backup.info, restored_to=backup.info.finished, checks=checks)
+            result.checks.append(f"volume {name} is not in the backup, and is empty")
+        return result
 
-    def snapshot_of_slot(self, backup: Backup) -> Json:
-        if len(backup.snapshots) != self.config.slots or self.config.slot not in backup.snapshots:
-            slots = ", ".join(map(str, sorted(backup.snapshots)))
-            raise Failure("replicas-differ", f"backup {backup.info.id} has the volumes of {len(backup.snapshots)} members (slots {slots}), "
-                          f"but the service has {self.config.slots}", f"set `replicas: {len(backup.snapshots)}`, or choose another backup")
-        return backup.snapshots[self.config.slot]
+    def unmatched_slots(self, backup: Backup) -> list[str]:
+        """The same warnings in the workers of all slots."""
+        saved, present = backup.snapshots.keys(), set(range(1, self.config.slots + 1))
+        return [*warning("members that are not in the backup start with empty volumes", [f"slot {slot}" for slot in sorted(present - saved)]),
+                *warning("members beyond `replicas` were not restored", [f"slot {slot}" for slot in sorted(saved - present)])]
 
     def hand_over(self, path: str, other_volume: os.stat_result) -> None:
         """Gives an empty volume to the app's user. If only the image knows that user, another volume's owner stands in."""

@@ -94,8 +94,7 @@ def size_of(directory: Path) -> int:
 
 def take(config: Config, location: Location, run: Run) -> Result:
     member, restic = Member(config), Restic(location)
-    run.progress("opening the repository")
-    restic.prepare()
+    restic.prepare_backup(run)
     state, heartbeats = await_member(member)
     tags = {"backup": format_id(now_ms()), "engine": "mariadb", "version": state.version, "heartbeats": str(heartbeats)}
     if config.engine.get("binary_log") and state.logs:
@@ -105,7 +104,8 @@ def take(config: Config, location: Location, run: Run) -> Result:
     base = next(base for base in bases if base.info.id == tags["backup"])
     record_base(base)
     run.progress("expiring old backups")
-    return Result(base.info, oldest=expire(restic, bases, run))
+    oldest, warnings = expire(restic, bases, run)
+    return Result(base.info, oldest=oldest, warnings=warnings)
 
 
 def stream(config: Config, member: Member, restic: Restic, tags: dict[str, str], run: Run) -> None:
@@ -124,21 +124,21 @@ def stream(config: Config, member: Member, restic: Restic, tags: dict[str, str],
     run.progress("copying the data", 0)
     try:
         with watchdog.running():
-            restic.run("--json", "backup", f"--host={config.service}", *(f"--tag={name}={value}" for name, value in tags.items()),
+            restic.run("--json", "backup", "--force", f"--host={config.service}", *(f"--tag={name}={value}" for name, value in tags.items()),
                        f"--stdin-filename={catalog.STREAM}", "--stdin-from-command", "--", *dump, on_line=on_line)
     finally:
         shutil.rmtree(SPOOL, ignore_errors=True)
 
 
-def expire(restic: Restic, bases: list[Base], run: Run) -> int:
-    """Returns the oldest instant that can still be restored."""
+def expire(restic: Restic, bases: list[Base], run: Run) -> tuple[int, list[str]]:
+    """Returns the oldest instant that can still be restored, and warnings."""
     infos = [base.info for base in bases]
     gone = expired(infos, run.work["expire_before"], run.work["keep"])
-    restic.forget([base.snapshot for base in bases if base.info in gone])
+    warnings = restic.expire([base.snapshot for base in bases if base.info in gone])
     if any(base.run for base in bases):
         # A backup that is only kept as the last verified one does not need logs.
         outdated = expired(infos, run.work["expire_before"], ())
         needed = [base for base in bases if base.info not in outdated]
         store = LogStore(restic.location)
         store.delete([log for log in store.logs() if not any(log.run == base.run and log.number >= base.first_log for base in needed)])
-    return min(info.finished for info in infos if info not in gone)
+    return min(info.finished for info in infos if info not in gone), warnings

@@ -1,22 +1,20 @@
 """Point-in-time recovery: selects, downloads and replays the binary logs that follow a base backup."""
 import shutil
-import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 
-from .. import process
-from ..config import WORK, Location, format_time, now_ms
+from ..config import Location, format_time, now_ms
 from ..driver import Run
 from ..errors import Failure, damaged
 from ..process import ToolError
-from . import catalog
+from . import binlog, catalog, scheduled
+from .applier import DIRECTORY, INDEX, Applier
+from .binlog import Position
 from .catalog import Base, Log, LogStore
 from .client import Client
 
-DIRECTORY = WORK / "binlog"
 # A target that is younger than this can still be on its way to the repository.
 ARRIVAL_MS = 150_000
 # A log is closed at most this long after its `complete_to`.
@@ -59,12 +57,12 @@ def plan(location: Location, base: Base, run: Run) -> Plan:
         time.sleep(3)
 
 
-def start_position(directory: Path) -> tuple[int, int]:
+def start_position(directory: Path) -> Position:
     """The log number and offset at which an extracted backup is consistent."""
     # The file is xtrabackup_binlog_info in 10.11, and mariadb_backup_binlog_info in 11.8.
-    for file in directory.glob("*backup_binlog_info"):
+    for file in filter(Path.is_file, directory.glob("*backup_binlog_info")):
         name, offset, *_ = file.read_text().split()
-        return int(name.rpartition(".")[2]), int(offset)
+        return Position(int(name.rpartition(".")[2]), int(offset))
     raise damaged("it does not record a position in the binary log")
 
 
@@ -77,28 +75,45 @@ def download(location: Location, logs: Sequence[Log]) -> None:
     for log in logs:
         if not (DIRECTORY / log.path).is_file():
             raise damaged(f"the binary log {log.path} is missing")
+        (DIRECTORY / log.path).rename(DIRECTORY / catalog.log_file(log.number))
+    INDEX.write_text("".join(f"{DIRECTORY / catalog.log_file(log.number)}\n" for log in logs))
 
 
-def replay(client: Client, wanted: Plan, start: tuple[int, int]) -> str:
-    logs = [log for log in wanted.logs if log.number >= start[0]]
-    # Clients can set the time of their statements. Only the last logs are compared with the target, so one from the future
-    # cannot end the replay early.
-    early = [index + 1 for index, log in enumerate(logs) if wanted.stop is None or 0 < log.complete_to <= wanted.stop - FLUSH_MS]
-    split = max(early, default=0)
-    stop = datetime.fromtimestamp((wanted.stop or 0) / 1000, UTC).strftime("--stop-datetime=%Y-%m-%d %H:%M:%S")
-    for part, options in ((logs[:split], []), (logs[split:], [stop])):
-        if part:
-            offset = [f"--start-position={start[1]}"] if part[0].number == start[0] else []
-            pipe(client, [*offset, *options, *(Path(log.path).name for log in part)], DIRECTORY / part[0].run)
-    shutil.rmtree(DIRECTORY)
-    return f"replayed {len(logs)} binary logs"
+def transactions(wanted: Plan, start: Position) -> Iterator[tuple[Position, bytes]]:
+    """The end of each transaction before the target, and its last event's statement."""
+    # Clients can set the time of their statements. One that is later than the end of its log does not end the replay.
+    closed_by, limit = {}, 0
+    for log in reversed(wanted.logs):
+        closed_by[log.number] = limit = log.complete_to + FLUSH_MS if log.complete_to else limit
+    for number in range(start.log, wanted.logs[-1].number + 1):
+        last = None
+        for event in binlog.events(DIRECTORY / catalog.log_file(number), start.offset if number == start.log else binlog.FIRST):
+            if event.kind in binlog.BOOKKEEPING:
+                continue
+            if last and event.kind == binlog.GTID:
+                yield Position(number, last.end), last.statement
+            if wanted.stop is not None and wanted.stop <= event.time_ms < closed_by[number]:
+                return
+            last = event
+        if last:
+            yield Position(number, last.end), last.statement
 
 
-def pipe(client: Client, arguments: list[str], directory: Path) -> None:
-    # Galera members share one server id, and their GTIDs are not ordered.
-    read = ["mariadb-binlog", "--no-defaults", "--verify-binlog-checksum", "--skip-gtid-strict-mode", *arguments]
-    with process.start(read, {"TZ": "UTC"}, cwd=directory) as reader:
-        assert reader.stdout
-        with process.start(client.argv("mariadb", "--binary-mode", "--max-allowed-packet=1G", "--loose-skip-print-query-on-error"),
-                           stdin=reader.stdout, stdout=subprocess.DEVNULL):
-            pass
+def replay(client: Client, wanted: Plan, start: Position, run: Run) -> list[str]:
+    """Returns warnings."""
+    # The positions at which the replay pauses, with the status of the scheduled event that was defined there.
+    pauses, end = {}, None
+    for end, statement in transactions(wanted, start):
+        if (status := scheduled.status_after(statement)) is not None:
+            pauses[end] = status
+    if end is None:
+        return []
+    applier = Applier(client, start, lambda at: run.progress("replaying the binary log", 100 * (at.log - start.log) / len(wanted.logs)))
+    for position, status in pauses.items():
+        before = scheduled.statuses(client)
+        applier.apply(position)
+        scheduled.correct(client, before, status)
+    if end not in pauses:
+        applier.apply(end)
+    applier.close()
+    return applier.warnings

@@ -11,7 +11,7 @@ from ..driver import Result, Run
 from ..errors import Failure, damaged, require_space
 from ..process import ToolError
 from ..restic import Restic
-from . import catalog, replay, server
+from . import applier, catalog, replay, server
 from .backup import size_of
 from .catalog import Base
 from .client import Client, data_directory, series
@@ -48,18 +48,21 @@ def stage(config: Config, location: Location, run: Run) -> Result:
         replay.download(location, wanted.logs)
     result = Result(info, restored_to=wanted.reaches)
     run.progress("starting a temporary server")
-    with server.running(config) as client:
+    with server.running(config, *(applier.SERVER_OPTIONS if start else ())) as client:
         if series(info.version) < series(own):
             result.checks.append(upgrade_tables(client, run, own))
             result.upgrade_ms = int((time.monotonic() - started) * 1000)
         if start:
             run.progress("replaying the binary log")
-            result.checks.append(replay.replay(client, wanted, start))
+            result.warnings += replay.replay(client, wanted, start, run)
+            result.checks.append(f"replayed {sum(log.number >= start.log for log in wanted.logs)} binary logs")
+        result.warnings += server.warnings(client)
         result.checks.append(check_heartbeat(client, base))
         if run.work["thorough"]:
             run.progress("checking the tables")
             result.checks.append(server.check_tables(client))
         client.rows(server.DETACH)
+    shutil.rmtree(applier.DIRECTORY, ignore_errors=True)
     finish(config, run)
     return result
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from .. import process
 from ..config import WORK, Config
+from ..driver import warning
 from ..errors import Failure, damaged
 from .client import Client, data_directory
 
@@ -42,8 +43,15 @@ def own_version() -> str:
 
 
 def command(config: Config) -> list[str]:
-    layout = [f"--{name}={int(value) if isinstance(value, bool) else value}" for name, value in config.engine["parameters"].items()]
-    return ["mariadbd", "--no-defaults", f"--datadir={data_directory(config)}", *OPTIONS, *layout]
+    variables = config.engine["parameters"] | config.engine.get("variables", {})
+    lines = [f"{name}={int(value) if isinstance(value, bool) else value}\n" for name, value in variables.items()]
+    file = process.write_private(Path("/tmp/mariadb-server.cnf"), "".join(["[mysqld]\n", *lines]))
+    return ["mariadbd", f"--defaults-file={file}", f"--datadir={data_directory(config)}", *OPTIONS]
+
+
+def without_statement(message: str) -> str:
+    """A replication error quotes its statement, which can contain a password."""
+    return message.partition(" Query: ")[0]
 
 
 @contextlib.contextmanager
@@ -51,7 +59,7 @@ def running(config: Config, *extra: str) -> Iterator[Client]:
     """Shuts the server down cleanly after the block."""
     shutil.rmtree(TEMPORARY, ignore_errors=True)
     TEMPORARY.mkdir()
-    with process.start([*command(config), *extra], stdout=subprocess.DEVNULL) as server:
+    with process.start([*command(config), *extra], stdout=subprocess.DEVNULL, redact=without_statement) as server:
         while server.poll() is None and not responds():
             time.sleep(0.1)
         if server.returncode is None:
@@ -64,6 +72,13 @@ def running(config: Config, *extra: str) -> Iterator[Client]:
 def responds() -> bool:
     """A refused login also counts: the next query reports it."""
     return os.path.exists(SOCKET) and subprocess.run(CLIENT.argv("mariadb-admin", "ping"), capture_output=True, check=False).returncode == 0
+
+
+def warnings(client: Client) -> list[str]:
+    in_memory = client.rows("""SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables
+        WHERE engine='MEMORY' AND table_type='BASE TABLE' ORDER BY 1""")
+    return [*warning("MEMORY tables are restored empty", [row[0] for row in in_memory]),
+            *warning("prepared transactions hold their locks until XA COMMIT or XA ROLLBACK", [row[-1] for row in client.rows("XA RECOVER")])]
 
 
 def check_tables(client: Client) -> str:

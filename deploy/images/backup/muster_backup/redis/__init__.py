@@ -1,5 +1,4 @@
 """Redis and Valkey: an RDB file of each shard, in one restic snapshot."""
-import contextlib
 import errno
 import functools
 import json
@@ -10,10 +9,13 @@ from dataclasses import asdict
 from ..config import WORK, Json, Location
 from ..driver import BackupInfo, Driver, Inventory, Result, Run, write_json
 from ..errors import Failure, human
+from ..restic import reporting
 from ..snapshots import Snapshots
-from .load import Loader
+from .copy import Copier
+from .load import masters_without_limits, persist
 from .private import keyspace, private_server
-from .topology import Service, Shard, retrying, version_of
+from .resp import Connection, ReplyError
+from .topology import SLOTS, Service, Shard, retrying, version_of
 
 FILES = WORK / "rdb"
 # Describes the RDB files beside it, and is part of the snapshot.
@@ -22,8 +24,8 @@ INDEX = FILES / "shards.json"
 STAGED = WORK / "staged.json"
 # A replica that needs longer to catch up is not used.
 CATCH_UP_SECONDS = 5
-# What a member needs within `maxmemory` besides its keys: the empty server, and the buffers of a load.
-OVERHEAD_BYTES = 3 << 20
+# The size of the same keys varies by this factor with the history of a server.
+SIZE_TOLERANCE = 1.1
 
 
 def empty_files() -> None:
@@ -40,14 +42,13 @@ def release(version: str) -> list[int]:
 class Redis(Driver):
     def backup(self, run: Run) -> Result:
         store = Snapshots(self.destination(run))
-        store.restic.prepare()
+        store.restic.prepare_backup(run)
         tags = store.tags(run, 1, 1, store.restic.snapshots())
         try:
             # The files go to disk first: a slow repository would keep the server's fork alive, and delay its real replicas.
             version = retrying(run, functools.partial(self.fetch, run))
-            run.progress("uploading")
-            summary = store.restic.backup("redis", tags | {"engine": self.config.engine["name"], "version": version}, ".",
-                                          progress=lambda percent: run.progress("uploading", percent), cwd=str(FILES))
+            summary = store.restic.backup("redis", tags | {"engine": self.config.engine["name"], "version": version}, "--force", ".",
+                                          progress=reporting(run, "uploading"), cwd=str(FILES))
         finally:
             shutil.rmtree(FILES, ignore_errors=True)
         store.commit(summary)
@@ -70,7 +71,8 @@ class Redis(Driver):
         path = FILES / f"shard-{number}.rdb"
         address = next(iter(service.synced(shard, CATCH_UP_SECONDS, 1)), shard.master)
         with service.connect(address) as server:
-            entry = {"file": path.name, "slots": shard.slots, "version": version_of(server.info()), "databases": server.setting("databases")}
+            entry = {"file": path.name, "slots": shard.slots, "version": version_of(server.info()), "databases": server.setting("databases"),
+                     "maxmemory": server.setting("maxmemory")}
             try:
                 with open(path, "wb") as file:
                     server.fetch_rdb(file, tick)
@@ -84,27 +86,42 @@ class Redis(Driver):
         started, engine = time.monotonic(), self.config.engine
         store = Snapshots(self.origin(run))
         backup = store.choose(run)
-        with private_server(engine, None) as server:
-            empty = server.info()
-        self.require_readable(backup.info, version_of(empty))
-        empty_files()
-        store.restore(run, backup.snapshots[1], "/", FILES, FILES)
-        index = json.loads(INDEX.read_text())
-        loaded = []
-        for done, entry in enumerate(index):
-            run.progress("loading the files into a private server", done * 100 / len(index))
-            with private_server(engine, FILES / entry["file"], entry["databases"]) as server:
-                loaded.append(server.info())
-        # A backup is valid even if the service, as it is configured now, could not take it.
-        if self.config.role != "verify":
-            self.require_databases([database for info in loaded for database in keyspace(info)])
-            self.require_memory([int(info["used_memory"]) - int(empty["used_memory"]) for info in loaded])
+        with private_server(engine, None, engine["databases"]) as scratch:
+            empty = scratch.info()
+            self.require_readable(backup.info, version_of(empty))
+            empty_files()
+            store.require_space(backup.snapshots[1], FILES)
+            store.restore(run, backup.snapshots[1], "/", FILES, FILES)
+            index = json.loads(INDEX.read_text())
+            loaded, slot_bytes = self.rehearse(run, index, scratch)
+        warnings = self.require_memory(index, sum(int(info["used_memory"]) - int(empty["used_memory"]) for info in loaded), slot_bytes)
         write_json(STAGED, asdict(backup.info))
         keys, expired = (sum(int(info[f"rdb_last_load_keys_{what}"]) for info in loaded) for what in ("loaded", "expired"))
         checks = [f"{engine['name']} {version_of(empty)} loaded every RDB file ({len(index)}), with valid checksums",
-                  f"{keys} keys, and {expired} that have expired"]
+                  f"{keys} keys, and {expired} that have expired",
+                  "a scratch server with the service's settings accepted every key and function"]
         upgrade_ms = int((time.monotonic() - started) * 1000) if run.work.get("upgrade_to") else None
-        return Result(backup.info, restored_to=backup.info.finished, checks=checks, upgrade_ms=upgrade_ms)
+        return Result(backup.info, restored_to=backup.info.finished, checks=checks, warnings=warnings, upgrade_ms=upgrade_ms)
+
+    def rehearse(self, run: Run, index: list[Json], scratch: Connection) -> tuple[list[dict[str, str]], list[int]]:
+        """Sends the commands of a load to the scratch server. Returns the INFO of each loaded file, and the bytes of each hash slot."""
+        def after_batch(fraction: float) -> None:
+            # The container has memory for one copy of a shard, which is the source.
+            scratch.call("FLUSHDB", "SYNC")
+            run.progress("loading the keys into a scratch server", (len(loaded) - 1 + fraction) * 100 / len(index))
+
+        copier = Copier([scratch] * SLOTS)
+        loaded: list[dict[str, str]] = []
+        for entry in index:
+            with private_server(self.config.engine, FILES / entry["file"], entry["databases"]) as source:
+                loaded.append(source.info())
+                self.require_databases(list(keyspace(loaded[-1])))
+                try:
+                    copier.copy(source, after_batch)
+                except ReplyError as error:
+                    raise Failure("command-rejected", f"a server with the settings of `{self.config.service}` rejects the data: {error}",
+                                  "check the service's `parameters`, or choose another backup") from None
+        return loaded, copier.slot_bytes
 
     def require_readable(self, backup: BackupInfo, version: str) -> None:
         name = self.config.engine["name"]
@@ -120,17 +137,18 @@ class Redis(Driver):
             hint = "restore it into a service that is not a cluster" if self.config.engine["cluster"] else "raise `parameters.databases`"
             raise Failure("too-few-databases", f"the backup has keys in database {highest}, which the service does not have", hint)
 
-    def require_memory(self, sizes: list[int]) -> None:
-        engine = self.config.engine
-        # With another number of shards, this assumes that keys are spread evenly.
-        needed = max(sizes) if len(sizes) == engine["shards"] else sum(sizes) // engine["shards"]
-        # A cache is normally full, and makes space by evicting. Other servers would reject the last keys.
-        if not engine["eviction"].startswith("allkeys"):
-            backlog = max(engine["maxmemory"] // 16, 1 << 20) if engine["replicas"] else 0
-            needed += OVERHEAD_BYTES + backlog
-        if needed > engine["maxmemory"]:
-            raise Failure("exceeds-maxmemory", f"the backup needs {human(needed)} in each member, but `maxmemory` is {human(engine['maxmemory'])}",
-                          "raise the service's `maxmemory` or `resources.memory`")
+    def require_memory(self, index: list[Json], total: int, slot_bytes: list[int]) -> list[str]:
+        """Returns a warning if the service will be full."""
+        shards, limit = self.config.engine["shards"], self.config.engine["maxmemory"]
+        # A new cluster divides the slots into equal ranges.
+        fullest = max(sum(slot_bytes[SLOTS * shard // shards:SLOTS * (shard + 1) // shards]) for shard in range(shards))
+        needed = total * fullest // (sum(slot_bytes) or 1)
+        message = f"the backup needs {human(needed)} in a member, but `maxmemory` is {human(limit)}"
+        # One command or script can take a server far beyond its limit. Backups of 0.2.0 do not record the limit.
+        held_it = len(index) == shards and all(0 < entry.get("maxmemory", 0) <= limit for entry in index)
+        if needed > limit * SIZE_TOLERANCE and not held_it:
+            raise Failure("exceeds-maxmemory", message, "raise the service's `maxmemory` or `resources.memory`")
+        return [f"{message}: the restored service will evict keys or reject writes"] if needed > limit else []
 
     def load(self, run: Run) -> Result:
         staged = BackupInfo(**json.loads(STAGED.read_text())) if STAGED.exists() else None
@@ -146,17 +164,18 @@ class Redis(Driver):
         def progress(done: int, fraction: float) -> None:
             run.progress("writing keys", (done + fraction) * 100 / len(index))
 
-        with contextlib.ExitStack() as stack:
-            loader = Loader(service, stack)
+        shards = service.shards()
+        with masters_without_limits(service, shards) as owners:
+            copier = Copier(owners)
             for done, entry in enumerate(index):
                 with private_server(service.engine, FILES / entry["file"], entry["databases"]) as server:
-                    loader.copy(server, functools.partial(progress, done))
+                    copier.copy(server, functools.partial(progress, done))
             run.progress("waiting for replicas and disks")
-            for shard in loader.shards:
-                loader.persist(shard)
-            # After a failover, the new master may lack some of the writes.
-            service.require_unchanged(loader.shards)
-            return loader.keys
+            for shard in shards:
+                persist(service, shard)
+        # After a failover, the new master may lack some of the writes.
+        service.require_unchanged(shards)
+        return copier.keys
 
     @staticmethod
     def inventory(location: Location) -> Inventory:

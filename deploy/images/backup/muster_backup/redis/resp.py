@@ -6,11 +6,17 @@ from collections.abc import Callable, Sequence
 from typing import Any, BinaryIO, Self
 
 Word = bytes | str | int
+Command = tuple[Word, ...]
 CONNECT_SECONDS = 3
 CHUNK = 1 << 20
 EOF_MARK_LENGTH = 40
 # A server starts an RDB transfer only after its current AOF rewrite, and sends newlines until then.
 SYNC_START_SECONDS = 1800
+
+
+def size_of(value: object) -> int:
+    """The approximate bytes of a command or a reply."""
+    return len(value) + 8 if isinstance(value, bytes) else sum(map(size_of, value)) if isinstance(value, list | tuple) else 8
 
 
 class ReplyError(Exception):
