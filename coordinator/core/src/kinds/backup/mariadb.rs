@@ -6,7 +6,7 @@ use muster_model::spec::ServiceSpec;
 use serde_json::{Value, json};
 
 use super::Subject;
-use crate::kind::parts::MIB;
+use crate::kind::parts::{self, MIB};
 use crate::kinds::mariadb::backup as member;
 use crate::model::backup::BACKUP_ROLE;
 
@@ -42,6 +42,11 @@ pub fn adjust(subject: &Subject<'_>, rendered: &mut Rendered) -> Value {
         engine["login"] = login;
         engine["flush_seconds"] = json!(FLUSH_SECONDS);
         engine["lock_seconds"] = json!(member::LOCK_SECONDS);
+    } else {
+        engine["variables"] = member::shared_variables(subject.spec).into();
+        // A row that a member could write must fit. Only `limits` is reserved, so the worker still fits beside the member.
+        let of_member = parts::limits(subject.spec, &rendered.limits).memory_bytes;
+        rendered.limits.memory_bytes = rendered.limits.memory_bytes.max(of_member);
     }
     engine
 }

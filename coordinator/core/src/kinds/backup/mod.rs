@@ -15,6 +15,8 @@ mod subject;
 mod validate;
 mod volumes;
 pub mod wiring;
+#[cfg(test)]
+mod worker_tests;
 
 use std::collections::BTreeSet;
 

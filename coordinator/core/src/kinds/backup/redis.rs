@@ -44,6 +44,13 @@ const fn engine(settings: &Settings) -> &'static str {
     }
 }
 
+/// The owner's parameters, for the private servers.
+fn parameters(settings: &Settings) -> Value {
+    let at_start = settings.parameters.at_start.iter().filter(|(name, _)| name != "loadmodule");
+    let at_start = at_start.map(|(name, words)| (name.clone(), words.join(" ")));
+    at_start.chain(settings.parameters.live.clone()).collect()
+}
+
 /// The plain port is open to a service's children, even with `tls: required`.
 pub fn adjust(subject: &Subject<'_>, rendered: &mut Rendered) -> Value {
     let settings = Settings::of(subject.spec);
@@ -59,6 +66,12 @@ pub fn adjust(subject: &Subject<'_>, rendered: &mut Rendered) -> Value {
         "maxmemory": render::memory(subject.spec, settings),
         "eviction": settings.eviction.name(),
     });
+    if subject.role != BACKUP_ROLE {
+        section["parameters"] = parameters(settings);
+        // One key can fill a shard, and is then in both private servers. Only `limits` is reserved.
+        let both = render::memory(subject.spec, settings).saturating_add(TOOLS_MEMORY / 3).saturating_mul(2);
+        rendered.limits.memory_bytes = rendered.limits.memory_bytes.max(both);
+    }
     if subject.role == BACKUP_ROLE || subject.loads {
         let password = format!("${{secret:{}}}", render::secret(subject.service, "admin"));
         rendered.files.push(parts::file(PASSWORD_FILE, password, 0o400, OnChange::None));

@@ -6,7 +6,7 @@ use muster_model::plan::{Ask, FileSpec, OnChange, ProbeSpec};
 use muster_model::spec::ServiceSpec;
 use serde_json::{Map, Value, json};
 
-use super::settings::{Mode, Settings, VERSIONS};
+use super::settings::{MODIFIERS, Mode, Settings, VERSIONS};
 use super::{PORT, render};
 use crate::kind::defaults::Defaults;
 use crate::kind::tls::Tls;
@@ -29,6 +29,22 @@ const LAYOUT: [&str; 5] = [
     "innodb_page_size",
     "innodb_undo_tablespaces",
     "lower_case_table_names",
+];
+/// Prefixes of the variables that decide what a statement does, and that the binary log does not record.
+const BEHAVIOR: [&str; 13] = [
+    "default_regex_flags",
+    "default_week_format",
+    "div_precision_increment",
+    "enforce_storage_engine",
+    "ft_",
+    "innodb_compression_",
+    "innodb_default_row_format",
+    "innodb_file_per_table",
+    "innodb_ft_",
+    "myisam_block_size",
+    "mysql56_temporal_format",
+    "old_mode",
+    "thread_stack",
 ];
 /// Variables that would hide writes from the archive, or the log from the backup container.
 const LOG_FILTERS: [&str; 5] =
@@ -112,6 +128,15 @@ pub fn engine(spec: &ServiceSpec) -> Value {
         "binary_log": archives_log(spec),
         "parameters": layout.map(|(name, value)| (name.clone(), value.clone())).collect::<Map<_, _>>(),
     })
+}
+
+/// The parameters that a worker's temporary server shares with the members, with their values as in an option file.
+pub fn shared_variables(spec: &ServiceSpec) -> Map<String, Value> {
+    let is_shared = |name: &str| {
+        let name = MODIFIERS.iter().fold(name, |name, modifier| name.trim_start_matches(modifier));
+        LAYOUT.iter().chain(&BEHAVIOR).any(|prefix| name.starts_with(prefix))
+    };
+    Settings::of(spec).parameters.clone().into_iter().filter(|(name, _)| is_shared(name)).collect()
 }
 
 /// How to log in to `member`, and the file with the password.

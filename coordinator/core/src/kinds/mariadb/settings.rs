@@ -97,7 +97,7 @@ const TUNABLE: [&str; 9] = [
     "wsrep_trx_fragment_unit",
 ];
 /// The server accepts these before the name of any option.
-const MODIFIERS: [&str; 6] = ["loose_", "skip_", "enable_", "disable_", "maximum_", "autoset_"];
+pub(super) const MODIFIERS: [&str; 6] = ["loose_", "skip_", "enable_", "disable_", "maximum_", "autoset_"];
 
 /// How many members, and what for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
