@@ -40,6 +40,8 @@ def disk_usage(paths: Iterable[str]) -> int:
 @contextlib.contextmanager
 def app_stopped(run: Run) -> Iterator[Progress]:
     """Keeps the app stopped during the block, but only while restic makes progress."""
+    done = (0, 0)
+
     def abandon(*_: object) -> None:
         run.resume_app()
         raise Failure("repository-stalled", f"the repository accepted no data for {STALL_SECONDS} s, so the app was started again",
@@ -54,7 +56,7 @@ def app_stopped(run: Run) -> Iterator[Progress]:
 
     run.await_stop()
     run.update(state="running")
-    done, report = (0, 0), reporting(run, "copying the last changes")
+    report = reporting(run, "copying the last changes")
     signal.signal(signal.SIGALRM, abandon)
     signal.alarm(STALL_SECONDS)
     try:

@@ -8,7 +8,16 @@ from ..driver import Window
 from ..errors import damaged
 from ..process import ToolError
 from .pgbackrest import DAMAGE, Backup, PgBackRest
-from .wal import HISTORY_NAME, SEGMENT_NAME, Commit, History, Record, Segment, last_commit, records_backwards
+from .wal import (
+    HISTORY_NAME,
+    SEGMENT_NAME,
+    Commit,
+    History,
+    Record,
+    Segment,
+    last_commit,
+    records_backwards,
+)
 
 
 @dataclass(frozen=True)

@@ -84,7 +84,8 @@ def of_stream(source: Connection, key: bytes) -> Iterator[Command]:
         yield ("XGROUP", "CREATE", key, group[b"name"], 0, "MKSTREAM")
     pager, after = Pager(source), b"-"
     while page := pager.read(("XRANGE", key, after, "+", "COUNT", pager.count)):
-        yield from (("XADD", key, entry, *fields) for entry, fields in page)
+        for entry, fields in page:
+            yield ("XADD", key, entry, *fields)
         after = b"(" + page[-1][0]
     info = named(source.call("XINFO", "STREAM", key))
     yield ("XSETID", key, info[b"last-generated-id"], "ENTRIESADDED", info[b"entries-added"], "MAXDELETEDID", info[b"max-deleted-entry-id"])
