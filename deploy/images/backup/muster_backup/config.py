@@ -43,7 +43,10 @@ def read_assignment() -> Json:
 
 @dataclass(frozen=True)
 class Repository:
-    """An S3 bucket, and the platform's path in it. Its keys are the secrets `access-key` and `secret-key`."""
+    """An S3 bucket, and the platform's path in it. Its keys are the secrets `access-key` and `secret-key`.
+
+    The address is split as HOST/BUCKET/PATH even if it is BUCKET.HOST/PATH. Tools need `access.bucket_of`.
+    """
 
     endpoint: str
     bucket: str

@@ -106,9 +106,9 @@ def key_command(config: Config, arguments: list[str]) -> Json:
     """`key SERVICE`: what a restore without Muster needs."""
     (service,) = arguments
     key, repository = config.key_file(service).read_text().strip(), config.repository
-    check_access(repository)
-    found = [{"lineage": path[1], "method": path[2], "path": config.location(*path).path} for path in paths(config, service)]
-    return {"service": service, "key": key, "endpoint": repository.endpoint, "bucket": repository.bucket, "region": repository.region, "lineages": found}
+    bucket = check_access(repository)
+    found = [{"lineage": path[1], "method": path[2], "path": bucket.key(config.location(*path).path)} for path in paths(config, service)]
+    return {"service": service, "key": key, "endpoint": bucket.endpoint, "bucket": bucket.name, "region": repository.region, "lineages": found}
 
 
 COMMANDS: dict[str, Callable[[Config, list[str]], object]] = {"list": list_command, "resolve": resolve_command, "key": key_command}

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from . import process
+from .access import bucket_of
 from .config import WORK, Json, Location, parse_time, secret
 from .driver import BackupInfo, Run
 from .errors import Failure, damaged
@@ -64,10 +65,10 @@ class Restic:
 
     @property
     def env(self) -> dict[str, str]:
-        repository = self.location.repository
+        repository, bucket = self.location.repository, bucket_of(self.location.repository)
         profile = f"[default]\naws_access_key_id = {secret('access-key')}\naws_secret_access_key = {secret('secret-key')}\n"
         return {
-            "RESTIC_REPOSITORY": f"s3:{repository.endpoint}/{repository.bucket}/{self.location.path}",
+            "RESTIC_REPOSITORY": f"s3:{bucket.endpoint}/{bucket.name}/{bucket.key(self.location.path)}",
             "RESTIC_PASSWORD_FILE": str(self.location.key_file),
             "RESTIC_PROGRESS_FPS": "1",
             "AWS_SHARED_CREDENTIALS_FILE": str(process.write_private(Path("/tmp/s3-credentials"), profile)),
@@ -80,7 +81,8 @@ class Restic:
 
     def argv(self, *arguments: str) -> list[str]:
         """A command line for `process.start`, to be used with `env`."""
-        return ["restic", self.cache_option, "--retry-lock=2m", "--option=s3.bucket-lookup=path", *arguments]
+        lookup = "dns" if bucket_of(self.location.repository).is_virtual_hosted else "path"
+        return ["restic", self.cache_option, "--retry-lock=2m", f"--option=s3.bucket-lookup={lookup}", *arguments]
 
     def run(self, *arguments: str, text: str | None = None, on_line: Callable[[str], None] | None = None, cwd: str | None = None) -> str:
         try:

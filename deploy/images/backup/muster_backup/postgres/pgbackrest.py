@@ -5,12 +5,15 @@ import json
 import os
 import re
 import subprocess
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 from urllib.parse import urlsplit
 
 from .. import process
+from ..access import bucket_of
 from ..config import WORK, Json, Location, secret
 from ..driver import BackupInfo
 from ..errors import damaged
@@ -24,9 +27,15 @@ PREFETCH = WORK / "prefetch"
 DAMAGE = (26, 28, 29, 55, 95)
 # Exit codes: archive-mismatch and archive-duplicate.
 CONFLICT = (44, 45)
+# The exit code for an HTTP status of 4xx. Before 2.57, pgBackRest does not repeat a request after 429 (too many requests).
+_REFUSED = 39
+# A command makes several requests, and each attempt can end at another one.
+_RETRY_DELAYS = (1, 1, 1, 2, 2, 2, 4, 4, 8, 8)
 # Status codes of `info`.
 _NO_STANZA, _UNREADABLE = (1, 3), 99
 _PERCENT = re.compile(r"(\d+(?:\.\d+)?)%\)")
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -52,23 +61,40 @@ def processes() -> int:
     return min(4, len(os.sched_getaffinity(0)))
 
 
+def _repeated(command: Callable[[], T], may_repeat: Callable[[], bool] = lambda: True) -> T:
+    for delay in _RETRY_DELAYS:
+        try:
+            return command()
+        except ToolError as error:
+            if error.exit_code != _REFUSED or not may_repeat():
+                raise
+        time.sleep(delay)
+    return command()
+
+
+def repeated_in_shell(command: str) -> str:
+    """The same retries, for `archive-get`. It reports a refusal as a read error (42) or an invalid repository (103)."""
+    delays = " ".join(map(str, _RETRY_DELAYS))
+    return f"for delay in {delays} 0; do {command}; code=$?; case $code in {_REFUSED}|42|103) sleep $delay ;; *) break ;; esac; done; exit $code"
+
+
 class PgBackRest:
     def __init__(self, location: Location, io_seconds: int = 30) -> None:
         self.location, self.io_seconds = location, io_seconds
 
     def environment(self) -> dict[str, str]:
         """The options of all commands. Variables need no quoting, and keep the keys out of arguments and files."""
-        repository = self.location.repository
-        endpoint = urlsplit(repository.endpoint)
+        repository, bucket = self.location.repository, bucket_of(self.location.repository)
+        endpoint = urlsplit(bucket.endpoint)
         options = {
             "stanza": STANZA,
             "repo1-type": "s3",
-            "repo1-path": f"/{self.location.path}",
+            "repo1-path": f"/{bucket.key(self.location.path)}",
             "repo1-s3-endpoint": endpoint.hostname,
             "repo1-storage-port": endpoint.port or 443,
             "repo1-storage-ca-file": repository.ca_file,
-            "repo1-s3-uri-style": "path",
-            "repo1-s3-bucket": repository.bucket,
+            "repo1-s3-uri-style": "host" if bucket.is_virtual_hosted else "path",
+            "repo1-s3-bucket": bucket.name,
             "repo1-s3-region": repository.region,
             "repo1-s3-key": secret("access-key"),
             "repo1-s3-key-secret": secret("secret-key"),
@@ -89,18 +115,31 @@ class PgBackRest:
         return {f"PGBACKREST_{name.upper().replace('-', '_')}": str(value) for name, value in options.items() if value is not None}
 
     def run(self, *arguments: str) -> str:
-        return process.run(["pgbackrest", "--no-config", *arguments], self.environment())
+        return _repeated(lambda: process.run(["pgbackrest", "--no-config", *arguments], self.environment()))
 
     def run_with_progress(self, progress: Callable[[float], None], *arguments: str, must_stop: Callable[[], bool] | None = None) -> None:
+        is_copying = False
+
         def on_line(line: str) -> None:
+            nonlocal is_copying
             if percent := _PERCENT.search(line):
+                is_copying = True
                 progress(float(percent[1]))
 
-        process.run(["pgbackrest", "--no-config", "--log-level-console=detail", *arguments], self.environment(), on_line=on_line, must_stop=must_stop)
+        argv = ["pgbackrest", "--no-config", "--log-level-console=detail", *arguments]
+        # pgBackRest repeats the transfer of a file after any error.
+        _repeated(lambda: process.run(argv, self.environment(), on_line=on_line, must_stop=must_stop), lambda: not is_copying)
+
+    def _info(self) -> Json:
+        # With a wrong key, the message quotes raw bytes.
+        raw: Json = json.loads(self.run("info", "--output=json"), strict=False)[0]
+        # `info` always exits with 0, and gives the name of the exit code instead.
+        if raw["status"]["code"] == _UNREADABLE and (message := raw["repo"][0]["status"]["message"]).startswith("[ProtocolError]"):
+            raise ToolError("pgbackrest", _REFUSED, message.splitlines()[:1])
+        return raw
 
     def stanza(self) -> Stanza | None:
-        # With a wrong key, the message quotes raw bytes.
-        (raw,) = json.loads(self.run("info", "--output=json"), strict=False)
+        raw = _repeated(self._info)
         if raw["status"]["code"] in _NO_STANZA:
             return None
         if raw["status"]["code"] == _UNREADABLE:
@@ -126,10 +165,13 @@ class PgBackRest:
 
     def read_segment(self, path: str) -> bytes | None:
         """None if it is damaged. Its name ends with its SHA-1."""
-        try:
+        def download() -> bytes:
             with process.start(["pgbackrest", "--no-config", "repo-get", path], self.environment()) as get:
                 assert get.stdout
-                packed = get.stdout.read()
+                return get.stdout.read()
+
+        try:
+            packed = _repeated(download)
         except ToolError as error:
             if error.exit_code in DAMAGE:
                 return None

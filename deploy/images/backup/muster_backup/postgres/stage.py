@@ -12,7 +12,7 @@ from ..errors import Failure, damaged, require_space
 from ..process import ToolError
 from . import dropped, handover, omissions
 from .catalog import Catalog
-from .pgbackrest import DAMAGE, PREFETCH, PgBackRest, processes
+from .pgbackrest import DAMAGE, PREFETCH, PgBackRest, processes, repeated_in_shell
 from .plan import Plan, await_plan
 from .server import Server, ServerExited, bindir, control_data
 from .wal import SEGMENT_BYTES, Segment
@@ -106,7 +106,7 @@ def _parameters(config: Config, plan: Plan, data: Path, control: dict[str, str])
     return {
         **own,
         **plan.target,
-        "restore_command": f"pgbackrest --no-config --pg1-path={data}{prefetch} archive-get %f %p",
+        "restore_command": repeated_in_shell(f"pgbackrest --no-config --pg1-path={data}{prefetch} archive-get %f %p"),
         "recovery_target_timeline": "current" if is_same_timeline else plan.history.timeline,
         "recovery_target_action": "promote",
     }

@@ -1,61 +1,24 @@
 """S3 buckets: each object is an encrypted file in the repository, and each backup has a manifest that lists them."""
 import contextlib
-import functools
-import itertools
-import sys
-import time
-from collections.abc import Callable
+import json
 from dataclasses import asdict
 
-from ..config import Json, Location, now_ms
-from ..driver import BackupInfo, Driver, Inventory, Result, Run
-from ..errors import Failure, damaged, human
+from ..config import WORK, Location, now_ms
+from ..driver import BackupInfo, Driver, Inventory, Result, Run, warning, write_json
+from ..errors import Failure, human
 from ..restic import expired
 from ..snapshots import unused_id
-from .client import NETWORK_ERRORS, Client
-from .save import MANIFEST, Saver, objects_of
-from .service import Service, in_parallel
-from .store import Hashed, Store, Streams, read_manifest
+from . import scratch, survey
+from .client import Client
+from .load import Loader
+from .save import MANIFEST, Saver
+from .service import Service
+from .store import Store
 
-READ_ATTEMPTS = 3
-
-
-def check(streams: Streams, entry: Json) -> None:
-    """Reads one object from the repository, and compares its size and hash."""
-    for attempt in range(READ_ATTEMPTS):
-        time.sleep(attempt)
-        try:
-            content = Hashed(streams.read(entry["file"]))
-            for _ in content:
-                pass
-            if (content.size, content.hash.hexdigest()) == (entry["size"], entry["md5"]):
-                return
-        except NETWORK_ERRORS:
-            streams.reset()
-    raise damaged(f"the copy of {entry['bucket']}/{entry['key']} is missing or has changed")
-
-
-def put(streams: Streams, entry: Json, client: Client) -> None:
-    # Writing it again would add a version in a bucket with versioning.
-    if not client.holds(entry["bucket"], entry["key"], entry["md5"], entry["headers"]):
-        headers = entry["headers"] | ({"x-amz-tagging": entry["tags"]} if entry["tags"] else {})
-        client.put(entry["bucket"], entry["key"], entry["size"], entry["md5"], headers, streams.read(entry["file"]))
-
-
-def each_object(run: Run, backup: BackupInfo, phase: str, work: Callable[[Json], None]) -> int:
-    """Returns the number of objects in MANIFEST."""
-    def sized(entry: Json) -> int:
-        work(entry)
-        return int(entry["size"])
-
-    count = done = 0
-    run.progress(phase, 0)
-    for size in in_parallel(sized, objects_of(MANIFEST)):
-        count, done = count + 1, done + size
-        run.progress(phase, done * 100 / max(backup.bytes, 1))
-    if done != backup.bytes:
-        raise damaged(f"its manifest lists {done} bytes instead of {backup.bytes}")
-    return count
+# The objects that the trial load of this restore has reported as rejected.
+REJECTED_FILE = WORK / "rejected.json"
+REJECTED = "the server rejects objects"
+NO_SUMMARY = "the summaries of backups cannot be read, so their manifests were used"
 
 
 def open_store(location: Location) -> tuple[Store, list[BackupInfo]]:
@@ -78,7 +41,10 @@ class S3(Driver):
                 saver.forget_uploads(backups[-1].id)
             elif backups:
                 saver.reuse(backups[-1])
-            saver.copy(service, [bucket for bucket in service.call(Client.buckets) if bucket != self.config.engine["own_bucket"]])
+            buckets = [bucket for bucket in service.call(Client.buckets) if bucket != self.config.engine["own_bucket"]]
+            omissions = survey.omissions(service, self.config, buckets)
+            saver.copy(service, buckets)
+            warnings = warning("objects were not saved", saver.refused) + omissions + warning(NO_SUMMARY, store.without_summary)
             run.progress("checking the repository")
             saver.require_stored()
             info = BackupInfo(backup, run.lineage or "", "snapshot", started, now_ms(), saver.bytes, saver.stored_bytes, "s3")
@@ -91,8 +57,8 @@ class S3(Driver):
             try:
                 saver.expire(gone, kept)
             except Failure as failure:
-                print(f"the backup is complete, but unused files were not removed: {failure.message}", file=sys.stderr, flush=True)
-        return Result(info, oldest=kept[0].finished)
+                warnings.append(f"unused files were not removed: {failure.message}")
+        return Result(info, oldest=kept[0].finished, warnings=warnings)
 
     def fetch_manifest(self, run: Run) -> tuple[Store, BackupInfo]:
         store, backups = open_store(self.origin(run))
@@ -101,19 +67,37 @@ class S3(Driver):
         return store, backup
 
     def stage(self, run: Run) -> Result:
-        """Always reads everything: a damaged object must be found before a restore replaces the service's data."""
+        """Always loads everything: whatever can fail must do so before a restore replaces the service's data."""
         store, backup = self.fetch_manifest(run)
-        with store.streams() as streams:
-            count = each_object(run, backup, "checking objects", functools.partial(check, streams))
-        return Result(backup, restored_to=backup.finished, checks=[f"{count} objects ({human(backup.bytes)}) were read, and their hashes match"])
+        is_restore = self.config.role == "restore"
+        if is_restore:
+            survey.require_capacity(self.config)
+        with store.streams() as streams, scratch.trial(self.config, streams) as loader:
+            loaded = loader.run(run, backup, "checking objects")
+        warnings = warning(REJECTED, loaded.rejected)
+        # After a disaster, one object must not make all others unavailable.
+        if loaded.rejected and (not is_restore or survey.serves_objects(self.config)):
+            raise Failure("objects-rejected", warnings[0], "a restore into an empty service loads all other objects")
+        write_json(REJECTED_FILE, loaded.rejected)
+        warnings += warning("the server changes the headers of objects", loaded.altered) + warning(NO_SUMMARY, store.without_summary)
+        checks = [f"{loaded.objects - len(loaded.rejected)} objects ({human(backup.bytes)}) were read, and their hashes match"]
+        if not scratch.has_server():
+            warnings.append("the objects were not loaded into a scratch server, because this backup image has no `minio`")
+        elif loaded.too_large:
+            checks.append(f"a scratch server accepted them, {len(loaded.too_large)} without their content for lack of disk space")
+        else:
+            checks.append("a scratch server accepted them")
+        return Result(backup, restored_to=backup.finished, checks=checks, warnings=warnings)
 
     def load(self, run: Run) -> Result:
         store, backup = self.fetch_manifest(run)
         with store.streams() as streams, contextlib.closing(Service(self.config)) as service:
-            for entry in itertools.takewhile(lambda entry: "key" not in entry, read_manifest(MANIFEST)):
-                service.call(functools.partial(Client.create_bucket, bucket=entry["bucket"]))
-            count = each_object(run, backup, "writing objects", lambda entry: service.call(functools.partial(put, streams, entry), streams))
-        return Result(backup, restored_to=backup.finished, checks=[f"{count} objects ({human(backup.bytes)}) were written"])
+            loaded = Loader(service, streams).run(run, backup, "writing objects")
+        warnings = warning(REJECTED, loaded.rejected)
+        if set(loaded.rejected).difference(json.loads(REJECTED_FILE.read_text()) if REJECTED_FILE.exists() else ()):
+            raise Failure("objects-rejected", warnings[0], "all other objects were written; `muster data ls` shows the data that was replaced")
+        written = f"{loaded.objects - len(loaded.rejected)} objects ({human(backup.bytes)}) were written"
+        return Result(backup, restored_to=backup.finished, checks=[written], warnings=warnings)
 
     @staticmethod
     def inventory(location: Location) -> Inventory:

@@ -10,8 +10,9 @@ from pathlib import Path
 from ..config import WORK, Json
 from ..driver import BackupInfo, Run
 from ..errors import Failure, human
-from .client import Client, Listed, chunks, kept_headers
-from .service import Service, in_parallel
+from .client import Client, Listed, chunks
+from .metadata import kept_headers
+from .service import Service, TransferFailed, in_parallel
 from .store import Hashed, Store, Streams, manifest_path, read_manifest, summary_path
 
 MANIFEST = WORK / "manifest.jsonl.gz"
@@ -36,6 +37,8 @@ class Saver:
         self.database = sqlite3.connect(WORK / f"uploads-{run.lineage}.sqlite")
         self.database.executescript(SCHEMA)
         self.bytes = self.stored_bytes = 0
+        # Objects that the server refuses to return, such as those encrypted with a client's key.
+        self.refused: list[str] = []
 
     def close(self) -> None:
         self.database.commit()
@@ -77,7 +80,13 @@ class Saver:
             def save(item: tuple[int, Listed, Json | None]) -> tuple[Json | None, bool]:
                 number, listed, known = item
                 file = f"objects/{self.backup}/{number // FILES_PER_FOLDER}/{number}"
-                entry = known or service.call(functools.partial(upload, listed, streams, file), streams)
+                try:
+                    entry = known or service.call(functools.partial(upload, listed, streams, file), streams)
+                except TransferFailed as failure:
+                    if not failure.rejection:
+                        raise
+                    self.refused.append(f"{listed.bucket}/{listed.key} ({failure.rejection})")
+                    entry = None
                 return entry and entry | {"tags": listed.tags}, known is None
 
             manifest.writelines(json.dumps({"bucket": bucket}) + "\n" for bucket in buckets)
@@ -105,12 +114,9 @@ class Saver:
     def expire(self, gone: list[BackupInfo], kept: list[BackupInfo]) -> None:
         """Summaries go first, so an interruption leaves no backup that lacks files. Needs `list_stored`."""
         self.store.delete([summary_path(one.id) for one in gone])
-        summaries: list[str] = []
         manifests: list[str] = []
-        self.store.files("backups", lambda file, _: summaries.append(file))
         self.store.files("manifests", lambda file, _: manifests.append(file))
-        # By name, so that a summary that cannot be read at the moment still protects its files.
-        needed = {Path(file).stem for file in summaries} | {one.id for one in kept}
+        needed = {*self.store.summary_times(), *(one.id for one in kept)}
         for backup in needed:
             self.database.executemany("DELETE FROM stored WHERE file = ?", ((entry["file"],) for entry in self.entries_of(backup)))
         self.store.delete([file for file in manifests if file < manifest_path(self.backup) and file not in map(manifest_path, needed)])

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from ..config import Config
 from ..errors import Failure
-from .client import NETWORK_ERRORS, Client, Endpoint, Listed
+from .client import NETWORK_ERRORS, Client, Endpoint, Listed, StatusError
 
 TRANSFERS = 8
 # How long a failing request is repeated. The restart of a member takes less.
@@ -20,6 +20,14 @@ RETRY_SECONDS = 90
 
 T = TypeVar("T")
 U = TypeVar("U")
+
+
+class TransferFailed(Failure):
+    def __init__(self, service: str, cause: Exception) -> None:
+        super().__init__("transfer-failed", f"the objects of `{service}` could not be copied: {cause}",
+                         f"see `muster status {service}`, and the log of the backup container")
+        self.cause = cause
+        self.rejection = (cause.code or str(cause.status)) if isinstance(cause, StatusError) and cause.is_rejection else None
 
 
 def in_parallel(work: Callable[[T], U], items: Iterable[T]) -> Iterator[U]:
@@ -88,9 +96,9 @@ class Service:
                 if self.client is client:
                     self.client = None
                 deadline = deadline or time.monotonic() + self.retry_seconds
-                if self.closed or time.monotonic() > deadline:
-                    raise Failure("transfer-failed", f"the objects of `{self.name}` could not be copied: {error}",
-                                  f"see `muster status {self.name}`, and the log of the backup container") from None
+                failure = TransferFailed(self.name, error)
+                if failure.rejection or self.closed or time.monotonic() > deadline:
+                    raise failure from None
                 time.sleep(1)
 
     def objects(self, bucket: str) -> Iterator[Listed]:

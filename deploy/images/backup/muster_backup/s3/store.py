@@ -10,20 +10,18 @@ import gzip
 import hashlib
 import json
 import secrets
-import socket
-import subprocess
-import time
+import tempfile
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from .. import process
-from ..config import Json, Location
+from ..config import WORK, Json, Location, parse_time
 from ..driver import BackupInfo
 from ..errors import Failure, damaged
 from ..process import ToolError
 from ..rclone import DIRECTORY_NOT_FOUND, Rclone, crypt_remote
-from .client import Endpoint, chunks
+from .client import Endpoint, StatusError, chunks
+from .server import free_port, serving
 
 
 def manifest_path(backup: str) -> str:
@@ -66,12 +64,18 @@ class Streams(Endpoint):
         return chunks(self.send("GET", f"/{path}", self.login))
 
     def write(self, path: str, size: int, body: Iterable[bytes]) -> None:
-        self.send("POST", f"/{path}", {**self.login, "content-length": str(size)}, body).read()
+        try:
+            self.send("POST", f"/{path}", {**self.login, "content-length": str(size)}, body).read()
+        except StatusError:
+            raise ConnectionError("the repository did not accept an upload") from None
 
 
 class Store:
     def __init__(self, location: Location) -> None:
         self.rclone = Rclone(location.repository, {"backup": crypt_remote(location)})
+        self.lineage = location.lineage
+        # The backups whose summary `backups` could not read.
+        self.without_summary: list[str] = []
 
     def files(self, folder: str, found: Callable[[str, int], None]) -> None:
         """Calls `found` with the path and size of each file below a folder."""
@@ -85,15 +89,36 @@ class Store:
             if error.exit_code != DIRECTORY_NOT_FOUND:
                 raise
 
+    def summary_times(self) -> dict[str, int]:
+        """The id of every backup, and when its summary was stored."""
+        return {Path(entry["Name"]).stem: parse_time(entry["ModTime"]) for entry in self.rclone.entries("backup:backups", "--files-only")}
+
     def backups(self) -> list[BackupInfo]:
-        """Oldest first. One whose summary cannot be read is left out, so that it does not hide the others."""
+        """Oldest first. A backup whose summary cannot be read is included, or a restore would silently use an older one."""
+        times = self.summary_times()
         lines: list[str] = []
-        try:
-            self.rclone.run("cat", "backup:backups", on_line=lines.append)
-        except ToolError as error:
-            if error.exit_code != DIRECTORY_NOT_FOUND and not lines:
-                raise
-        return sorted((BackupInfo(**json.loads(line)) for line in lines), key=lambda one: one.finished)
+        if times:
+            with contextlib.suppress(ToolError):
+                self.rclone.run("cat", "backup:backups", on_line=lines.append)
+        found = {}
+        for line in lines:
+            with contextlib.suppress(ValueError, TypeError):
+                info = BackupInfo(**json.loads(line))
+                found[info.id] = info
+        self.without_summary = sorted(times.keys() - found.keys())
+        for backup in self.without_summary:
+            # The repository's clock must not change the order of the backups.
+            earliest = max([parse_time(backup), *(one.finished + 1 for one in found.values() if one.id < backup)])
+            finished = max(earliest, min([times[backup], *(parse_time(later) for later in times if later > backup)]))
+            found[backup] = BackupInfo(backup, self.lineage, "snapshot", parse_time(backup), finished, self.size_of(backup), 0, "s3")
+        return sorted(found.values(), key=lambda one: one.finished)
+
+    def size_of(self, backup: str) -> int:
+        """From the manifest. If that is damaged too, the size is 0 and a restore of this backup fails."""
+        with contextlib.suppress(Failure), tempfile.TemporaryDirectory(dir=WORK) as folder:
+            self.download_manifest(backup, file := Path(folder, "manifest"))
+            return sum(entry.get("size", 0) for entry in read_manifest(file))
+        return 0
 
     def has_foreign_files(self, location: Location) -> bool:
         """Whether the location has folders, but none that this key decrypts."""
@@ -119,26 +144,9 @@ class Store:
     @contextlib.contextmanager
     def streams(self) -> Iterator[Streams]:
         """`serve restic` is rclone's only server that streams uploads of a known size without a directory cache."""
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
-        password = secrets.token_hex(16)
+        port, password = free_port(), secrets.token_hex(16)
         argv = self.rclone.argv("serve", "restic", f"--addr=127.0.0.1:{port}", "--cache-objects=false", "--server-read-timeout=0",
                                 "--server-write-timeout=0", "--s3-upload-concurrency=2", "--low-level-retries=3", "backup:")
         env = {**self.rclone.env, "RCLONE_USER": "muster", "RCLONE_PASS": password, "GOGC": "50"}
-        with contextlib.suppress(Served), process.start(argv, env, stdout=subprocess.DEVNULL) as server:
-            while not is_listening(port):
-                if server.poll() is not None:
-                    raise Failure("tool-failed", "rclone did not start", "see the log of the backup container: `muster logs`")
-                time.sleep(0.05)
+        with serving(argv, env, port):
             yield Streams(f"127.0.0.1:{port}", password)
-            raise Served
-
-
-class Served(Exception):
-    """Makes `process.start` terminate a server that is no longer needed."""
-
-
-def is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
