@@ -1,21 +1,44 @@
-# image: muster/minio:2026-02-12
-# The MinIO server at the last commit of its archived repository, and `member`, the entrypoint of every image of kind `s3`.
+# image: muster/minio:2026-02-12-p1
+# variant: minio-2026-02-12 muster/minio:2026-02-12
+# The MinIO server at the last commit of its archived repository with the changes in fixes/, and `member`, the entrypoint of
+# every image of kind `s3`. The variant is the same build, for specs that name the tag of Muster 0.1 and 0.2.
 # Both are static; the image has no shell. MinIO servers compare checksums, so all hosts need the same build.
 ARG GO_IMAGE=golang:1.26
 
-FROM ${GO_IMAGE} AS build
+FROM ${GO_IMAGE} AS dependencies
 ARG GOPROXY=
+ENV CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false -mod=readonly"
 WORKDIR /src
 COPY go.mod go.sum ./
-COPY member member
 RUN set -eu; \
-    export CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -mod=readonly'; \
+    imports=$(go list -tags kqueue -f '{{join .Imports " "}}' github.com/minio/minio/cmd); \
+    go build -tags kqueue -gcflags all=-dwarf=false $imports
+
+FROM dependencies AS build
+COPY member member
+COPY fixes fixes
+# `replace FILE RECEIVER FUNCTION` renames a function that fixes/ defines again. If it matches nothing, the compiler fails.
+RUN set -eu; \
+    cd "$(go list -m -f '{{.Dir}}' github.com/minio/minio)"; \
+    replace() { sed -i -E "s/^(func (\(\w+ \*?$2\) )?)($3\()/\1upstream\u\3/" "cmd/$1"; }; \
+    replace erasure-object.go erasureObjects getObjectFileInfo; \
+    replace metacache-walk.go xlStorage WalkDir; \
+    replace object-handlers.go objectAPIHandlers PutObjectExtractHandler; \
+    replace object-handlers.go objectAPIHandlers SelectObjectContentHandler; \
+    replace os-instrumented.go '' Mkdir; \
+    replace os-instrumented.go '' Rename; \
+    replace storage-rest-server.go storageRESTServer ReadMultiple; \
+    for file in /src/fixes/*.go; do cp "$file" "cmd/muster-${file##*/}"; done; \
+    mkdir -p /out/usr/share/doc/minio; \
+    cp -r LICENSE NOTICE CREDITS /src/fixes /out/usr/share/doc/minio/
+# Go's index of the module does not list the added files.
+RUN set -eu; \
+    export GODEBUG=goindex=0; \
     cmd=github.com/minio/minio/cmd commit=7aac2a2c5b7c; \
     go build -tags kqueue -gcflags all=-dwarf=false -o /out/usr/local/bin/ -ldflags "-s -w \
       -X $cmd.Version=2026-02-12T20:18:48Z -X $cmd.ReleaseTag=DEVELOPMENT.2026-02-12T20-18-48Z \
       -X $cmd.CopyrightYear=2026 -X $cmd.CommitID=$commit -X $cmd.ShortCommitID=$commit" \
-      github.com/minio/minio ./member; \
-    go clean -cache -modcache
+      github.com/minio/minio ./member
 RUN set -eu; \
     mkdir -p /out/etc /out/tmp /out/run /out/data /out/muster; \
     echo 'minio:x:9000:9000::/data:/sbin/nologin' >/out/etc/passwd; \

@@ -1,0 +1,107 @@
+// Package cmd holds Muster's fixes to MinIO. The Dockerfile adds these files to MinIO's package of the same name, and gives
+// the functions that they replace the prefix "upstream".
+//
+// This file refuses the requests that MinIO does not handle safely. The proxies have the same rules (kinds/s3/filter.cfg).
+package cmd
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+)
+
+func init() {
+	globalMiddlewares = append(globalMiddlewares, refuseUnsafeRequests)
+	// Metadata also comes from the fields of an upload form, which a middleware does not see.
+	supportedHeaders = slices.DeleteFunc(supportedHeaders, isReplicationField)
+}
+
+func refuseUnsafeRequests(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if refusal := checkRequest(r); refusal != nil {
+			writeErrorResponse(r.Context(), w, *refusal, r.URL)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+func checkRequest(r *http.Request) *APIError {
+	query := r.URL.Query()
+	accessKeys := len(query["X-Amz-Credential"]) + len(query["AWSAccessKeyId"])
+	if strings.HasPrefix(r.Header.Get("Authorization"), "AWS") {
+		accessKeys++
+	}
+	switch {
+	case accessKeys > 1:
+		// MinIO verifies the signature of one key, and grants the rights of another.
+		return denied("A request may name only one access key.")
+	case strings.HasPrefix(r.Header.Get("X-Amz-Content-Sha256"), "STREAMING-") && query.Has("X-Amz-Credential"):
+		// CVE-2026-41145
+		return denied("A streaming upload must be signed in the Authorization header.")
+	case isRequestUnsignedTrailerV4(r) && isRequestSignatureV4(r) && !hasCurrentDate(r):
+		// MinIO checks the date of every other signed request. This one could be replayed with any content.
+		skewed := errorCodes.ToAPIErr(ErrRequestTimeTooSkewed)
+		return &skewed
+	case len(r.Header.Values("X-Amz-Copy-Source")) > 0 && signatureOmits(r, "x-amz-copy-source"):
+		// SN-2026-011
+		return denied("The header x-amz-copy-source must be signed.")
+	case hasReplicationField(r.Header) || hasReplicationField(query):
+		// CVE-2026-34204
+		return disabled("MinIO replication")
+	}
+	return nil
+}
+
+func hasCurrentDate(r *http.Request) bool {
+	date, code := parseAmzDateHeader(r)
+	return code == ErrNone && time.Since(date).Abs() <= globalMaxSkewTime
+}
+
+// signatureOmits reports whether a version 4 signature leaves a header out. Version 2 covers all x-amz- headers.
+func signatureOmits(r *http.Request, header string) bool {
+	if isRequestSignatureV4(r) {
+		signature, _ := parseSignV4(r.Header.Get("Authorization"), "", serviceS3)
+		return !slices.Contains(signature.SignedHeaders, header)
+	}
+	query := r.URL.Query()
+	return query.Has("X-Amz-Credential") && !slices.Contains(strings.Split(query.Get("X-Amz-SignedHeaders"), ";"), header)
+}
+
+func hasReplicationField(fields map[string][]string) bool {
+	for name := range fields {
+		if isReplicationField(name) {
+			return true
+		}
+	}
+	return false
+}
+
+func isReplicationField(name string) bool {
+	name = strings.ToLower(name)
+	return strings.HasPrefix(name, "x-minio-replication-") || strings.HasPrefix(name, "x-minio-source-")
+}
+
+// PutObjectExtractHandler is disabled because of CVE-2026-40344.
+func (objectAPIHandlers) PutObjectExtractHandler(w http.ResponseWriter, r *http.Request) {
+	writeErrorResponse(r.Context(), w, *disabled("Snowball extraction"), r.URL)
+}
+
+// SelectObjectContentHandler is disabled because of CVE-2026-39414.
+func (objectAPIHandlers) SelectObjectContentHandler(w http.ResponseWriter, r *http.Request) {
+	writeErrorResponse(r.Context(), w, *disabled("S3 Select"), r.URL)
+}
+
+// ReadMultiple is disabled because of CVE-2026-42600. No server calls it.
+func (*storageRESTServer) ReadMultiple(w http.ResponseWriter, r *http.Request) {
+	writeErrorResponse(r.Context(), w, *disabled("This internode call"), r.URL)
+}
+
+func denied(message string) *APIError {
+	return &APIError{Code: "AccessDenied", Description: message, HTTPStatusCode: http.StatusForbidden}
+}
+
+func disabled(feature string) *APIError {
+	return &APIError{Code: "NotImplemented", Description: feature + " is disabled.", HTTPStatusCode: http.StatusNotImplemented}
+}
