@@ -1,13 +1,13 @@
 //! What became of the acknowledged items, and how long there were none: the ledger against what is there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
 use crate::config::Config;
-use crate::engine::{self, Item};
+use crate::engine::{self, Item, ReadBack};
 use crate::latency;
 use crate::ledger::{self, Entries};
 use crate::status::GAP_MS;
@@ -34,17 +34,21 @@ pub async fn verify(config: &Config) -> anyhow::Result<Value> {
         return Ok(requests(&entries));
     }
     let items: Vec<Item> = entries.iter().map(|(seq, entry)| entry.item(*seq)).collect();
-    let mut present = read_back(config, &items).await?;
+    let ReadBack { mut present, mut unavailable } = read_back(config, &items, 0).await?;
     let mut missing = not_kept(&entries, &present);
     let denied = missing.len();
     let begin = Instant::now();
+    let mut round = 0;
     while !missing.is_empty() && begin.elapsed() < DENIED_MAX {
+        round += 1;
         tokio::time::sleep(BETWEEN).await;
         let again: Vec<Item> = items.iter().filter(|item| missing.contains(&item.seq)).cloned().collect();
-        present.extend(read_back(config, &again).await?);
+        let found = read_back(config, &again, round).await?;
+        present.extend(found.present);
+        unavailable = found.unavailable;
         missing = not_kept(&entries, &present);
     }
-    let mut report = compare(&entries, &present);
+    let mut report = compare(&entries, &present, &unavailable);
     report["denied_at_first"] = json!(denied);
     Ok(report)
 }
@@ -52,7 +56,8 @@ pub async fn verify(config: &Config) -> anyhow::Result<Value> {
 /// Requests store nothing, so exactly the successful ones count as present.
 fn requests(entries: &Entries) -> Value {
     let succeeded = entries.iter().filter(|(_, entry)| entry.acked_at().is_some());
-    let mut report = compare(entries, &succeeded.map(|(seq, entry)| (*seq, entry.value.clone())).collect());
+    let present = succeeded.map(|(seq, entry)| (*seq, entry.value.clone())).collect();
+    let mut report = compare(entries, &present, &BTreeSet::new());
     report["protocol"] = json!(engine::HTTP);
     report
 }
@@ -63,16 +68,17 @@ fn not_kept(entries: &Entries, present: &BTreeMap<u64, String>) -> Vec<u64> {
     acked.filter(|(seq, entry)| present.get(seq) != Some(&entry.value)).map(|(seq, _)| *seq).collect()
 }
 
-async fn read_back(config: &Config, items: &[Item]) -> anyhow::Result<BTreeMap<u64, String>> {
+/// Each round starts at another server.
+async fn read_back(config: &Config, items: &[Item], round: usize) -> anyhow::Result<ReadBack> {
     let servers = engine::servers(config)?;
     let mut last = String::new();
     for attempt in 0..TRIES {
         let read = async {
-            let mut session = servers[attempt % servers.len()].connect().await?;
-            session.present(&config.run, items).await
+            let mut session = servers[(round + attempt) % servers.len()].connect().await?;
+            session.read_back(&config.run, items).await
         };
         match read.await {
-            Ok(present) => return Ok(present),
+            Ok(found) => return Ok(found),
             Err(why) => last = why,
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -80,10 +86,11 @@ async fn read_back(config: &Config, items: &[Item]) -> anyhow::Result<BTreeMap<u
     bail!("cannot read the written items back: {last}")
 }
 
-fn compare(entries: &Entries, present: &BTreeMap<u64, String>) -> Value {
+fn compare(entries: &Entries, present: &BTreeMap<u64, String>, unavailable: &BTreeSet<u64>) -> Value {
     let acked = || entries.iter().filter(|(_, entry)| entry.acked_at().is_some());
     let kept = |seq: &u64, value: &String| present.get(seq) == Some(value);
-    let lost = not_kept(entries, present);
+    let (unavailable, lost): (Vec<u64>, Vec<u64>) =
+        not_kept(entries, present).into_iter().partition(|seq| unavailable.contains(seq));
     let unknown = || entries.iter().filter(|(_, entry)| entry.acked_at().is_none());
     let mut acks: Vec<u64> = acked().filter_map(|(_, entry)| entry.acked_at()).collect();
     acks.sort_unstable();
@@ -101,6 +108,7 @@ fn compare(entries: &Entries, present: &BTreeMap<u64, String>) -> Value {
         "acked": acks.len(),
         "unknown": unknown().count(),
         "lost": lost.len(),
+        "unavailable": unavailable.len(),
         "acked_lost": lost.iter().take(LIST_MAX).collect::<Vec<_>>(),
         "acked_lost_count": lost.len(),
         "unacknowledged_present": unknown().filter(|(seq, entry)| kept(seq, &entry.value)).count(),
@@ -173,14 +181,22 @@ mod tests {
     fn lost_rows_and_gaps_are_found() {
         let mut present: BTreeMap<u64, String> = (1..=200).map(|seq| (seq, "h".to_owned())).collect();
         present.remove(&101);
-        let all_there = compare(&ledger(), &present);
+        let all_there = compare(&ledger(), &present, &BTreeSet::new());
         assert_eq!((&all_there["lost"], &all_there["unacknowledged_present"]), (&json!(0), &json!(1)));
         assert_eq!(all_there["gaps"], json!([{"from_ms": 3_000, "to_ms": 5_000, "ms": 2_000}]));
         assert_eq!((&all_there["rto_ms"], &all_there["acked"]), (&json!(2_000), &json!(198)));
         present.remove(&7);
         present.insert(8, "other".to_owned());
-        let lost = compare(&ledger(), &present);
+        let lost = compare(&ledger(), &present, &BTreeSet::new());
         assert_eq!((&lost["lost"], &lost["acked_lost"]), (&json!(2), &json!([7, 8])));
+    }
+
+    #[test]
+    fn an_unavailable_item_is_not_lost() {
+        let present = (3..=200).filter(|seq| *seq != 101).map(|seq| (seq, "h".to_owned())).collect();
+        let report = compare(&ledger(), &present, &BTreeSet::from([2, 101]));
+        assert_eq!(report["acked_lost"], json!([1]));
+        assert_eq!(report["unavailable"], 1, "101 was not acknowledged");
     }
 
     #[test]
@@ -198,7 +214,7 @@ mod tests {
             entry.endpoint = format!("192.168.100.{}:65535", seq % 250);
             entries.insert(seq, entry);
         }
-        assert!(compare(&entries, &BTreeMap::new()).to_string().len() <= 4_096);
+        assert!(compare(&entries, &BTreeMap::new(), &BTreeSet::new()).to_string().len() <= 4_096);
         let first = cut(&entries, 1, 10_000);
         assert!(first.to_string().len() <= 4_096);
         let next = first["next"].as_u64().unwrap();

@@ -24,7 +24,7 @@ use crate::args::ServiceCommand;
 use crate::ask::Care;
 use crate::client::{Client, PATIENCE, WATCHING};
 use crate::exit::{self, Exit, Failure};
-use crate::images::lookup;
+use crate::images::{build, lookup, recipes};
 use crate::output::clean;
 use crate::wait::{self, Before};
 
@@ -99,6 +99,11 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
     };
     app.agree(Care::Disruptive, &question)?;
     let client = app.client()?;
+    if let Some(Parameter::Image(image)) = &request.parameter
+        && recipes::of_image(image).is_some()
+    {
+        build::missing(&client, &app.console, &lookup::of_own(&client, vec![image.clone()]).await).await?;
+    }
     let mut id = match start(&client, &request).await {
         Ok(id) => id,
         Err(error) => return Err(explained(&client, &request, error).await),

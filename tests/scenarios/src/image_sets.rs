@@ -15,6 +15,7 @@ const OTHERS: &[&str] = &[
     "mariadb-before",
     "mariadb-broken",
     "minio",
+    "minio-2026-02-12",
     "minio-broken",
     "minio-next",
     "nats",

@@ -113,7 +113,7 @@ pub const REDIS: &str = "muster/redis:7.0";
 pub const REDIS_NEXT: &str = "muster/redis:7.0-next";
 pub const REDIS_BROKEN: &str = "muster/redis:7.0-broken";
 /// S3 in everyday use.
-pub const S3_IMAGE: &str = "muster/minio:2026-02-12";
+pub const S3_IMAGE: &str = "muster/minio:2026-02-12-p1";
 /// The same with another checksum.
 pub const S3_NEXT: &str = "muster/minio:2026-02-12-next";
 /// One that ends at once.

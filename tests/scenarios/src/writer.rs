@@ -200,7 +200,13 @@ pub fn verified(host: &Host, config: &str) -> Result<Value> {
     let words = ["/usr/local/lib/muster/muster-writer", "verify", "--config", config];
     let out = host.exec_within(&words, VERIFIED)?;
     ensure!(out.success(), "verify: {}{}", out.stdout, out.stderr);
-    serde_json::from_str(&out.stdout).with_context(|| format!("verify said {}", out.stdout))
+    let summary: Value =
+        serde_json::from_str(&out.stdout).with_context(|| format!("verify said {}", out.stdout))?;
+    ensure!(
+        summary["unavailable"].as_u64().unwrap_or(0) == 0,
+        "acknowledged writes are unavailable: {summary}"
+    );
+    Ok(summary)
 }
 
 /// A write that was acknowledged. Times are milliseconds since 1970.

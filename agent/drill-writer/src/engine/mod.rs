@@ -7,7 +7,7 @@ mod redis;
 mod s3;
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
 use async_trait::async_trait;
@@ -61,6 +61,20 @@ pub trait Session {
     /// Number and value of the items of a run that are there. Those of `items` were sent, perhaps not all of them; an
     /// engine that can list a run need not ask for each.
     async fn present(&mut self, run: &str, items: &[Item]) -> Result<BTreeMap<u64, String>, String>;
+
+    /// Like [`Self::present`], for verification. Only an engine whose items can be unavailable one by one overrides it.
+    async fn read_back(&mut self, run: &str, items: &[Item]) -> Result<ReadBack, String> {
+        Ok(ReadBack { present: self.present(run, items).await?, unavailable: BTreeSet::new() })
+    }
+}
+
+/// The result of reading items, by sequence number. An item in neither field does not exist.
+#[derive(Debug, Default)]
+pub struct ReadBack {
+    /// The values that were read.
+    pub present: BTreeMap<u64, String>,
+    /// Items that may exist, but that the service cannot read at present.
+    pub unavailable: BTreeSet<u64>,
 }
 
 /// The servers that the configuration names, in their order.

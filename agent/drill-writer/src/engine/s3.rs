@@ -14,14 +14,14 @@ use aws_sigv4::http_request::{
 };
 use aws_sigv4::sign::v4;
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::{StreamExt as _, stream};
 use http::Request;
 use http_body_util::{BodyExt, Full};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::wire::{self, Wire};
-use super::{Engine, Item, Outcome, Session};
+use super::{Engine, Item, Outcome, ReadBack, Session};
 use crate::config::Config;
 use crate::secured;
 
@@ -151,45 +151,32 @@ fn content(item: &Item) -> Vec<u8> {
     item.value.bytes().cycle().take(OBJECT).collect()
 }
 
-/// One item as it is there now: its value, nothing, or why that is not known.
-async fn read(server: &Server, item: &Item) -> Result<Option<String>, String> {
+/// The result of reading one object.
+enum Read {
+    Value(String),
+    Absent,
+    /// 503: too few of the drives that hold it are online.
+    Unavailable,
+    Failed(String),
+}
+
+async fn read(server: &Server, item: &Item) -> Read {
     let ask = async { server.open().await?.call("GET", &item.key, Vec::new()).await };
     match timeout(READ_TIMEOUT, ask).await {
-        Ok(Ok((200, body))) if body == content(item) => Ok(Some(item.value.clone())),
-        Ok(Ok((200, body))) => Ok(Some(format!("{} bytes of unexpected content", body.len()))),
-        Ok(Ok((404, _))) => Ok(None),
-        Ok(Ok((status, body))) => Err(format!("{}: {}", item.key, told(status, &body))),
-        Ok(Err(error)) => Err(format!("{}: {error}", item.key)),
-        Err(_) => Err(format!("{}: read timed out after {READ_TIMEOUT:?}", item.key)),
+        Ok(Ok((200, body))) if body == content(item) => Read::Value(item.value.clone()),
+        Ok(Ok((200, body))) => Read::Value(format!("{} bytes of unexpected content", body.len())),
+        Ok(Ok((404, _))) => Read::Absent,
+        Ok(Ok((503, _))) => Read::Unavailable,
+        Ok(Ok((status, body))) => Read::Failed(format!("{}: {}", item.key, told(status, &body))),
+        Ok(Err(error)) => Read::Failed(format!("{}: {error}", item.key)),
+        Err(_) => Read::Failed(format!("{}: read timed out after {READ_TIMEOUT:?}", item.key)),
     }
 }
 
-/// What is there of some items, by their sequence number; and those that are not, or not surely.
-type Found = (BTreeMap<u64, String>, Vec<(Item, Option<String>)>);
-
-/// All items once, over several connections.
-async fn read_all(server: &Server, items: &[Item]) -> Found {
-    let share = items.len().div_ceil(READERS).max(1);
-    let reader = |items: &'_ [Item]| {
-        let items = items.to_vec();
-        async move {
-            let (mut found, mut rest) = (BTreeMap::new(), Vec::new());
-            for item in items {
-                match read(server, &item).await {
-                    Ok(Some(value)) => drop(found.insert(item.seq, value)),
-                    Ok(None) => rest.push((item, None)),
-                    Err(why) => rest.push((item, Some(why))),
-                }
-            }
-            (found, rest)
-        }
-    };
-    let mut all: Found = Default::default();
-    for (found, rest) in join_all(items.chunks(share).map(reader)).await {
-        all.0.extend(found);
-        all.1.extend(rest);
-    }
-    all
+/// Reads each item once, over several connections.
+async fn read_all(server: &Server, items: &[Item]) -> BTreeMap<u64, Read> {
+    let reads = stream::iter(items).map(|item| async move { (item.seq, read(server, item).await) });
+    reads.buffer_unordered(READERS).collect().await
 }
 
 #[async_trait(?Send)]
@@ -203,23 +190,36 @@ impl Session for Connection {
         }
     }
 
+    async fn present(&mut self, run: &str, items: &[Item]) -> Result<BTreeMap<u64, String>, String> {
+        let found = self.read_back(run, items).await?;
+        match found.unavailable.len() {
+            0 => Ok(found.present),
+            count => Err(format!("{count} objects are unavailable")),
+        }
+    }
+
     /// All are asked for together and then again: one after the other, a thousand writes that never happened would take an hour.
-    async fn present(&mut self, _run: &str, items: &[Item]) -> Result<BTreeMap<u64, String>, String> {
-        let (mut present, mut rest) = read_all(&self.server, items).await;
+    async fn read_back(&mut self, _run: &str, items: &[Item]) -> Result<ReadBack, String> {
+        let mut reads = read_all(&self.server, items).await;
         for _ in 1..READS {
-            if rest.is_empty() {
+            let is_missing = |item: &&Item| !matches!(reads.get(&item.seq), Some(Read::Value(_)));
+            let again: Vec<Item> = items.iter().filter(is_missing).cloned().collect();
+            if again.is_empty() {
                 break;
             }
             sleep(BETWEEN_READS).await;
-            let again: Vec<Item> = rest.into_iter().map(|(item, _)| item).collect();
-            let (found, missing) = read_all(&self.server, &again).await;
-            present.extend(found);
-            rest = missing;
+            reads.extend(read_all(&self.server, &again).await);
         }
-        match rest.into_iter().find_map(|(_, why)| why) {
-            Some(why) => Err(why),
-            None => Ok(present),
+        let mut found = ReadBack::default();
+        for (seq, read) in reads {
+            match read {
+                Read::Value(value) => found.present.extend([(seq, value)]),
+                Read::Unavailable => found.unavailable.extend([seq]),
+                Read::Absent => {}
+                Read::Failed(why) => return Err(why),
+            }
         }
+        Ok(found)
     }
 }
 

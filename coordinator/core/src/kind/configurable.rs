@@ -39,6 +39,11 @@ pub trait Configurable: Sync {
         None
     }
 
+    /// The `image` to store for a new service, if a stored spec without that setting means an older one.
+    fn newest_image(&self) -> Option<&'static str> {
+        None
+    }
+
     /// What a major upgrade does not carry over, in one sentence each.
     fn upgrade_warnings(&self, _spec: &ServiceSpec) -> Vec<String> {
         Vec::new()

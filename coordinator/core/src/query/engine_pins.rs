@@ -1,4 +1,4 @@
-//! Completes a service's `version` and `defaults` when a spec is read, so that no later default changes them (ADR 41).
+//! Completes a service's `version`, `image` and `defaults` when a spec is read, so that no later default changes them (ADR 41).
 
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
@@ -27,6 +27,10 @@ pub(super) fn newer_defaults(spec: &ServiceSpec) -> Option<Vec<&'static str>> {
     kind(spec.kind.as_str())?.configurable()?.newer_defaults(spec)
 }
 
+fn newest_image(spec: &ServiceSpec) -> Option<&'static str> {
+    kind(spec.kind.as_str())?.configurable()?.newest_image()
+}
+
 pub(super) fn image(spec: &ServiceSpec) -> Option<&str> {
     spec.settings.get("image")?.as_str()
 }
@@ -37,6 +41,10 @@ impl Pins<'_> {
         let present = self.present.and_then(|it| it.services.get(name)).filter(|it| it.kind == spec.kind);
         if let Some(version) = versions_of(spec).and_then(|versions| self.version(versions, present, spec)) {
             spec.settings.insert(engine_version::KEY.to_owned(), version.into());
+        }
+        let keeps_first_image = present.is_some_and(|present| image(present).is_none());
+        if let Some(newest) = newest_image(spec).filter(|_| !keeps_first_image) {
+            spec.settings.entry("image").or_insert_with(|| newest.into());
         }
         let generation = match present {
             Some(present) => present.settings.get(defaults::KEY).cloned(),

@@ -200,3 +200,20 @@ fn what_0_1_would_misread_waits_for_format_3() {
     let old = "it: { kind: postgres, users: [app], extensions: [pg_trgm], parameters: { work_mem: 8MB } }";
     assert_eq!(refusal(&mut World::new(3), old), "");
 }
+
+#[test]
+fn only_a_new_s3_service_gets_the_patched_image_without_naming_it() {
+    let patched = Some(json!("muster/minio:2026-02-12-p1"));
+    let image = |world: &World| world.state.services[&name("files")].spec.settings.get("image").cloned();
+    let mut new = upgraded(World::new(3));
+    apply(&mut new, "files: { kind: s3 }");
+    assert_eq!(image(&new), patched);
+
+    let mut old = upgraded(World::new(3));
+    old.apply_spec(&spec(json!({ "files": { "kind": "s3" } })));
+    assert_eq!(apply(&mut old, "files: { kind: s3 }").refusals, []);
+    assert_eq!(image(&old), None);
+    apply(&mut old, "files: { kind: s3, image: 'muster/minio:2026-02-12-p1' }");
+    apply(&mut old, "files: { kind: s3 }");
+    assert_eq!(image(&old), patched, "an update is not undone");
+}

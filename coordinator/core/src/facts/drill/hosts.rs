@@ -27,17 +27,7 @@ pub(super) fn refusal(state: &State, id: &HostId, drill: &DrillSpec, now: Timest
         Ok(_) => {}
     }
     let quorum = coordinators::quorum(state, host).filter(|_| drill.fault.hits_coordinators());
-    let services = || neighbours(state, id, drill, now).or_else(|| data_at_risk(state, id, now));
-    quorum.or_else(|| drill.fault.hits_neighbours().then(services).flatten())
-}
-
-/// A service can be healthy while some of its data still depends on this host, as S3 is until a returned server is healed.
-fn data_at_risk(state: &State, host: &HostId, now: Timestamp) -> Option<Reason> {
-    state.members_on(host).map(|(_, member)| &member.slot.service).find_map(|name| {
-        let survives = survivability::of_service(state, name, now, FailureDomain::Host)?;
-        let why = survives.may_lose_with.get(host)?;
-        Some(reason::data_not_redundant(name, &state.hosts.get(host)?.name, why))
-    })
+    quorum.or_else(|| drill.fault.hits_neighbours().then(|| neighbours(state, id, drill, now)).flatten())
 }
 
 /// The fault as the host's agent is told it; absent if it has a task of its own.

@@ -6,7 +6,7 @@ use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
 use super::observe::{NEEDED, UNREACHABLE, WAITING};
-use super::settings::Settings;
+use super::settings::{IMAGE, Settings};
 use super::{heal, reason, trial};
 use crate::kind::reason::{bootstrap_awaits_placement, slots_unfilled};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
@@ -106,6 +106,9 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
             let (member, peer) = (parts::title(service, member), parts::title(service, peer));
             at_least(HealthWord::Degraded, reason::peer_unreachable(&member, &peer));
         }
+    }
+    if let Some(member) = heal::unhealed(service, None) {
+        at_least(HealthWord::Degraded, reason::awaits_heal(&parts::title(service, member)));
     }
     if let Some(proxy) = service.children.get(&parts::known_name("proxy")) {
         let (ready, all) = (ready_of(proxy), proxy.slots as usize);
@@ -350,10 +353,12 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
     }
     let costs = |m: &MemberFacts| Some((m.host.clone(), heal::unfinished(service, Some(m.member))?));
     result.may_lose_with = service.members.iter().filter_map(costs).collect();
-    result.may_lose = format!(
-        "objects acknowledged in the last few seconds if more than {} drives lose power at once: the server syncs \
-         object data to disk, but not directory entries",
-        erasure.parity
-    );
+    if settings.image != IMAGE {
+        result.may_lose = format!(
+            "objects acknowledged in the last few seconds if more than {} drives lose power at once: the server \
+             syncs object data to disk, but not directory entries",
+            erasure.parity
+        );
+    }
     result
 }

@@ -35,6 +35,8 @@ const QUORUM: &str = "quorum";
 const QUORUM_CHECK: [&str; 4] = ["timeout check 15s", CHECK[0], CHECK[2], CHECK[3]];
 /// Replaces that question in [`CHECK`] with one that the server answers alone.
 const LOCAL: &str = "http-check send meth GET uri /minio/health/live ver HTTP/1.1 hdr Host minio";
+/// Protects servers that lack the rules of `deploy/images/minio/fixes/requests.go`.
+const FILTER: &str = include_str!("filter.cfg");
 /// The servers name it in what they answer of themselves.
 const SCHEME: &str = "http-request set-header X-Forwarded-Proto https if { ssl_fc }";
 
@@ -121,7 +123,8 @@ fn quorum(objects: &Listener) -> Listener {
 fn objects(name: &Name, settings: &Settings, members: &[Peer]) -> Listener {
     let erasure = settings.erasure;
     let holders = |quorum: u32| quorum.div_ceil(erasure.drives.max(1));
-    let mut options = vec![
+    let mut options: Vec<String> = FILTER.lines().map(str::to_owned).collect();
+    options.extend([
         "balance leastconn".to_owned(),
         "timeout http-request 10s".to_owned(),
         RETRY.to_owned(),
@@ -129,7 +132,7 @@ fn objects(name: &Name, settings: &Settings, members: &[Peer]) -> Listener {
         // Fewer than these cannot serve it: it would hang or fail at whichever it went to.
         hold(LISTENER, holders(erasure.read_quorum()), "reads"),
         hold(LISTENER, holders(erasure.write_quorum()), "!reads"),
-    ];
+    ]);
     // They are for the relays' readers.
     options.extend(settings.metrics.as_ref().map(|_| metrics::REFUSED.to_owned()));
     if settings.tls != Tls::None {

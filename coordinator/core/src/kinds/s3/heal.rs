@@ -80,10 +80,15 @@ fn lacking<'a>(service: &'a ServiceFacts<'_>) -> impl Iterator<Item = &'a Member
     serving(service).filter(move |m| back_since(m).is_some_and(|back| healed.is_none_or(|at| back > at)))
 }
 
-/// What may be lost with this member, or with any. The first heal after the formatting has nothing to complete.
-pub fn unfinished(service: &ServiceFacts<'_>, lost: Option<MemberId>) -> Option<String> {
+/// A member other than `lost` that awaits a heal. The first heal after the formatting has nothing to complete.
+pub fn unhealed<'a>(service: &'a ServiceFacts<'_>, lost: Option<MemberId>) -> Option<&'a MemberFacts> {
     healed_at(service)?;
-    let member = lacking(service).find(|other| Some(other.member) != lost)?;
+    lacking(service).find(|other| Some(other.member) != lost)
+}
+
+/// What may be lost with this member, or with any.
+pub fn unfinished(service: &ServiceFacts<'_>, lost: Option<MemberId>) -> Option<String> {
+    let member = unhealed(service, lost)?;
     Some(format!(
         "{}/{} may still lack objects that were written while it was offline",
         service.name, member.slot

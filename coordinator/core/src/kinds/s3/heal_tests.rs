@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, S3What, TaskKind};
 use muster_model::time::{Millis, Timestamp};
+use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::tests::{THREE, trio};
@@ -118,6 +119,16 @@ fn until_then_the_loss_of_another_host_is_said_to_cost_objects() {
     judge(back_at(50_000), Some(60_000), 80_000, |facts| {
         assert!(S3.detail(facts).is_empty() && S3.survivability(facts).may_lose_with.is_empty());
     });
+}
+
+#[test]
+fn the_service_is_degraded_until_the_heal_ends() {
+    let health = |healed| judge(back_at(50_000), healed, 80_000, |facts| S3.health(facts));
+    let waiting = health(Some(10_000));
+    assert_eq!(waiting.word, HealthWord::Degraded);
+    assert_eq!(waiting.reasons[0].code(), "s3-awaits-heal");
+    assert_eq!(health(Some(60_000)).word, HealthWord::Healthy);
+    assert_eq!(health(None).word, HealthWord::Healthy, "a new service has nothing to heal");
 }
 
 /// Three heals, and each left two objects as they were.

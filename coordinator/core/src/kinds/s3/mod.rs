@@ -259,6 +259,10 @@ impl Configurable for S3 {
         describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
+    fn newest_image(&self) -> Option<&'static str> {
+        Some(settings::IMAGE)
+    }
+
     fn newer_defaults(&self, spec: &ServiceSpec) -> Option<Vec<&'static str>> {
         let rights =
             "users may also list multipart uploads, tag objects, and read the settings of their buckets";
@@ -346,7 +350,7 @@ impl Configurable for S3 {
         remarks.extend(settings.copy_from.iter().map(|source| {
             format!("{name}: `copy_from` copies nothing by itself; run `muster service copy {source} {name}`")
         }));
-        if settings.image == settings::IMAGE {
+        if [settings::IMAGE, settings::FIRST_IMAGE].contains(&settings.image.as_str()) {
             remarks.push(format!(
                 "{name}: the upstream project of {} is archived and gets no fixes; set `image:` to use another",
                 settings.image

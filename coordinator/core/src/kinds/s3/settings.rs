@@ -18,8 +18,10 @@ use crate::kind::tls::{self, Tls};
 use crate::kind::{Problem, claims, parts, publish};
 use crate::kinds::haproxy;
 
-/// The image if the spec names none.
-pub const IMAGE: &str = "muster/minio:2026-02-12";
+/// The image of new services, which is stored in their spec.
+pub const IMAGE: &str = "muster/minio:2026-02-12-p1";
+/// The image of Muster 0.1 and 0.2, and of every stored spec that names none.
+pub const FIRST_IMAGE: &str = "muster/minio:2026-02-12";
 /// User and bucket of a service that names none.
 const DEFAULT: &str = "app";
 /// Buckets, policies and users, each; every one is a step when they are declared.
@@ -140,7 +142,9 @@ impl Settings {
         let mode: Mode = fields.get("mode", "use `distributed` or `single`").unwrap_or_default();
         let (erasure, own_parity) = read_layout(fields, mode);
         let network = parts::network(fields, "stornet", platform);
+        let names_image = fields.has("image");
         let image = parts::image(fields, "image", IMAGE);
+        let image = if names_image { image } else { FIRST_IMAGE.to_owned() };
         let haproxy = if defaults >= Defaults::V2 { "muster/haproxy:3.0" } else { haproxy::IMAGE };
         let proxy_image = parts::image(fields, "proxy_image", haproxy);
         let proxies = fields.number("proxies", 1, 9).unwrap_or(2) as u32;

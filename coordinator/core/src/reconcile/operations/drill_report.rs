@@ -91,7 +91,10 @@ fn misses(summary: &Value, thresholds: &Thresholds) -> Vec<String> {
         Some(_) => None,
         None => Some("the writes were not verified".to_owned()),
     };
-    slow.into_iter().chain(lost).collect()
+    let unavailable = summary["unavailable"].as_u64().filter(|count| *count > 0);
+    let unavailable = unavailable
+        .map(|count| format!("{count} acknowledged writes are unavailable, but not known to be lost"));
+    slow.into_iter().chain(lost).chain(unavailable).collect()
 }
 
 /// A drill's fault, as the cause of each affected service's outage.

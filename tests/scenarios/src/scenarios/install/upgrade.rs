@@ -143,7 +143,7 @@ pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
         }
         exec(host, &["systemctl", "daemon-reload"])?;
     }
-    load(&testbed, &["busybox", "etcd", "haproxy", "mariadb", "minio", "postgres", "redis"])?;
+    load(&testbed, &["busybox", "etcd", "haproxy", "mariadb", "minio-2026-02-12", "postgres", "redis"])?;
     let context = testbed.config().dir.join("operator.context.json");
     let cli = Some(earlier.join("muster")).filter(|path| path.exists());
     let cli = cli.map_or_else(|| platform.cli.clone(), |path| Cli::new(&path, &context));

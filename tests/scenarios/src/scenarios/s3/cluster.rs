@@ -348,18 +348,12 @@ pub fn wait_whole(platform: &Platform) -> Result<()> {
     wait_redundant(platform, name(platform))
 }
 
-/// The same for any service. Only S3 can be healthy before its data is redundant again.
+/// The same for any service.
 pub fn wait_redundant(platform: &Platform, service: &str) -> Result<()> {
-    platform.wait_healthy(service, WHOLE)?;
-    wait("every object whole on every drive", WHOLE, || {
-        let details = platform.service(service)?.details;
-        ensure!(
-            !details.iter().any(|line| line.contains("may still lack objects")),
-            "{}",
-            details.join("; ")
-        );
-        Ok(())
-    })
+    let details = platform.wait_healthy(service, WHOLE)?.details;
+    let awaits_heal = details.iter().any(|line| line.contains("may still lack objects"));
+    ensure!(!awaits_heal, "healthy before the heal has ended: {}", details.join("; "));
+    Ok(())
 }
 
 /// A host that does not come back: its member is replaced on a spare one with an empty drive, healed, and no other

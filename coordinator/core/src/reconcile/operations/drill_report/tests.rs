@@ -105,6 +105,17 @@ fn an_outage_during_which_nothing_was_detected_has_no_phases() {
 }
 
 #[test]
+fn unavailable_writes_fail_the_drill_without_counting_as_lost() {
+    let mut run = Run::new();
+    let mut unreadable = summary(run.start, 3_000);
+    unreadable["unavailable"] = 7.into();
+    run.progress.summary = Some(unreadable);
+    let report = run.report();
+    assert_eq!(report["missed"], json!(["7 acknowledged writes are unavailable, but not known to be lost"]));
+    assert_eq!((report["lost"].as_u64(), report["passed"].as_bool()), (Some(0), Some(false)));
+}
+
+#[test]
 fn other_services_are_listed_and_must_meet_the_thresholds() {
     let mut run = Run::new();
     let mut lossy = summary(run.start, 3_000);
