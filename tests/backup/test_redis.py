@@ -271,9 +271,12 @@ class Redis(Lab):
     def test_valkey_and_redis_7_are_restored(self):
         for old_recipe, new_recipe in [(VALKEY, VALKEY), (REDIS_7, REDIS_7), (REDIS_7, REDIS_8)]:
             old, new = Server(self, recipe=old_recipe), Server(self, recipe=new_recipe)
-            old.pipeline([("ZADD", "scores", 1, old.port), ("FUNCTION", "LOAD", FUNCTION)])
+            old.pipeline([("ZADD", "scores", 1, old.port), ("FUNCTION", "LOAD", FUNCTION), ("HSET", "large", 1, bytes(3 << 20)),
+                          ("XADD", "stream", 1, "large", bytes(3 << 20)), ("XGROUP", "CREATE", "stream", "group", 0),
+                          ("XREADGROUP", "GROUP", "group", "reader", "STREAMS", "stream", ">")])
             sidecar = self.worker([old, self.replica(old, old_recipe)], recipe=old_recipe)
             sidecar.number = old.port
             sidecar.order(backup_work())
-            self.restore([new, self.replica(new, new_recipe)], recipe=new_recipe)
+            self.restore([new, self.replica(new, new_recipe)], recipe=new_recipe, parameters={"notify-keyspace-events": ""})
+            self.assertEqual((new.call("HSTRLEN", "large", 1), new.call("XPENDING", "stream", "group")[0]), (3 << 20, 1))
             self.assertEqual((new.call("ZSCORE", "scores", old.port), new.call("FCALL", "answer", 0)), (b"1", 42))

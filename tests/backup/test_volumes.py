@@ -118,6 +118,16 @@ class Volumes(Lab):
         self.assertNotIn("message_type", error["message"])
         self.assertIn("/data/file", error["message"])
 
+    def test_a_restore_warns_if_a_damaged_snapshot_hides_a_backup(self):
+        sidecar = self.member({"data": self.volume()}, live=True)
+        older, intact = sidecar.order(backup_work())["backup"], self.objects("/snapshots/")
+        sidecar.order(backup_work())
+        (newest,) = set(self.objects("/snapshots/")) - set(intact)
+        self.damage(newest)
+        report = self.member({"data": self.directory()}, "restore").order(stage_work())
+        self.assertEqual(report["backup"], older)
+        self.assertIn(newest.rpartition("/")[2][:8], " ".join(report.get("warnings", ())))
+
     def assert_whole_after(self, damage, full):
         data, target = self.volume(os.urandom(200_000)), self.directory()
         sidecar = self.member({"data": data}, live=True)

@@ -8,7 +8,7 @@ from pathlib import Path
 from . import process
 from .access import bucket_of
 from .config import WORK, Json, Location, parse_time, secret
-from .driver import BackupInfo, Run
+from .driver import BackupInfo, Run, warning
 from .errors import Failure, damaged
 from .process import ToolError
 
@@ -144,6 +144,15 @@ class Restic:
                 return []
             raise
         return found
+
+    def unreadable_snapshots(self) -> list[str]:
+        """A warning about those that `snapshots` skips. A restore may have taken an older backup because of them."""
+        def listed() -> set[str]:
+            return set(self.run("--no-lock", "list", "snapshots").split())
+
+        skipped = listed() - {one["id"] for one in self.snapshots()}
+        # A running backup may have deleted some in between.
+        return warning("damaged restic snapshots were ignored, and may be of a newer backup", sorted(one[:8] for one in skipped and skipped & listed()))
 
     def summarized(self, *arguments: str, progress: Progress | None = None, text: str | None = None, cwd: str | None = None) -> Json:
         """Runs `backup` or `restore`, and returns its summary message."""

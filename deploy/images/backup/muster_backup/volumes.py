@@ -124,7 +124,7 @@ class Volumes(Driver):
             # This may be a renamed volume, whose data a restore would replace with nothing.
             raise Failure("volumes-differ", f"backup {backup.info.id} has volumes that the spec does not list: {', '.join(removed)}",
                           "list them under `volumes:` again, or choose a newer backup")
-        result.warnings += warning("volumes that the spec does not list were not restored", removed)
+        result.warnings += warning("volumes that the spec does not list were not restored", removed) + store.restic.unreadable_snapshots()
         for path in volumes.values():
             clear(path)
         first, filters = Path(volumes[common[0]]), [f"--exclude=/{name}" for name in removed]

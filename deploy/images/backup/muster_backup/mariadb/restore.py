@@ -46,7 +46,7 @@ def stage(config: Config, location: Location, run: Run) -> Result:
     if start:
         run.progress("downloading the binary log")
         replay.download(location, wanted.logs)
-    result = Result(info, restored_to=wanted.reaches)
+    result = Result(info, restored_to=wanted.reaches, warnings=restic.unreadable_snapshots())
     run.progress("starting a temporary server")
     with server.running(config, *(applier.SERVER_OPTIONS if start else ())) as client:
         if series(info.version) < series(own):

@@ -95,6 +95,7 @@ class Redis(Driver):
             index = json.loads(INDEX.read_text())
             loaded, slot_bytes = self.rehearse(run, index, scratch)
         warnings = self.require_memory(index, sum(int(info["used_memory"]) - int(empty["used_memory"]) for info in loaded), slot_bytes)
+        warnings += store.restic.unreadable_snapshots()
         write_json(STAGED, asdict(backup.info))
         keys, expired = (sum(int(info[f"rdb_last_load_keys_{what}"]) for info in loaded) for what in ("loaded", "expired"))
         checks = [f"{engine['name']} {version_of(empty)} loaded every RDB file ({len(index)}), with valid checksums",
