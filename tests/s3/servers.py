@@ -36,8 +36,8 @@ def await_writes(s3: Any) -> None:
     def write() -> Any:
         try:
             if not s3.list_buckets()["Buckets"]:
-                s3.create_bucket(Bucket="canary")
-            return s3.put_object(Bucket="canary", Key="canary", Body=b"")
+                s3.create_bucket(Bucket="muster-canary")
+            return s3.put_object(Bucket="muster-canary", Key="canary", Body=b"")
         except (BotoCoreError, ClientError) as error:
             raise AssertionError(error) from error
     wait(f"writes at {s3.meta.endpoint_url}", write, 240)
