@@ -93,3 +93,6 @@ build_earlier() {
   rm -rf "$source"
   build_programs # both share a folder: cargo puts ours back
 }
+
+# Puts the binaries of 0.2.0 into the cache, for the scenario `upgrade-release`.
+build_release() { (MUSTER_EARLIER=51859dac MUSTER_COMMIT=51859da build_earlier) && build_programs; }

@@ -10,6 +10,7 @@ mod coordinators;
 mod copies;
 mod drill_group;
 pub mod exec;
+mod format;
 pub(crate) mod image_queries;
 mod images;
 mod liveness;
@@ -72,6 +73,7 @@ impl Leader {
             self.tend_agents(),
             self.tend_coordinators(),
             self.offer_images(),
+            self.raise_format(),
             self.pin_images(),
             self.copy_images(),
             self.obtain_route_secrets(),

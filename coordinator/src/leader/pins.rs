@@ -5,24 +5,19 @@ use std::time::Duration;
 
 use muster_core::images::{self, Adoption, Need, Origin};
 use muster_core::state::command::CommandKind;
-use muster_core::state::format::STATE_FORMAT;
 use muster_core::state::{State, registry_of};
 use muster_model::ids::Name;
-use muster_model::image::pin::{Content, PINS_FEATURE};
+use muster_model::image::pin::Content;
 use muster_model::image::query::Pin;
 use muster_model::observed::{ContainerState, Refusal};
 use muster_model::plan::mark_of;
 
 use super::Leader;
-use crate::cluster::membership::supports;
 use crate::leader::image_queries::{resolve, survey};
-use crate::rpc::identity::format_feature;
 
 /// Longest wait for the hosts' inventories, and for a registry.
 const SURVEY: Duration = Duration::from_secs(5);
 const REGISTRY: Duration = Duration::from_secs(25);
-/// Longest wait for another coordinator, and the interval of that check.
-const GREETING: Duration = Duration::from_secs(2);
 /// Changes within this time are handled together.
 const GATHER: Duration = Duration::from_millis(100);
 
@@ -53,7 +48,12 @@ impl Backoff {
 
 impl Leader {
     pub(super) async fn pin_images(&self) {
-        self.raise_format().await;
+        let can_pin = |state: &State| {
+            state.pins_images() && state.hosts.keys().any(|host| images::honours_pins(state, host))
+        };
+        while !can_pin(&self.parts.replica.state()) {
+            tokio::time::sleep(super::TICK).await;
+        }
         let mut applied = self.parts.consensus.watch_applied();
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
         loop {
@@ -77,35 +77,6 @@ impl Leader {
             tokio::time::sleep(GATHER).await;
             drop(tokio::time::timeout(Duration::from_secs(1), applied.changed()).await);
         }
-    }
-
-    /// Waits until an agent honours pins and every coordinator reads the newest format, then raises the state to it.
-    async fn raise_format(&self) {
-        loop {
-            let state = self.parts.replica.state();
-            if state.format >= STATE_FORMAT {
-                return;
-            }
-            let wanted = state.hosts.values().any(|host| host.facts.supports(PINS_FEATURE));
-            drop(state);
-            if !wanted {
-                tokio::time::sleep(super::TICK).await;
-            } else if !(self.all_read_newest_format().await
-                && self.propose(CommandKind::RaiseFormat { to: STATE_FORMAT }).await)
-            {
-                tokio::time::sleep(GREETING).await;
-            }
-        }
-    }
-
-    async fn all_read_newest_format(&self) -> bool {
-        let (group, feature) = (self.parts.consensus.status(), format_feature());
-        for node in group.members.iter().map(|member| &member.node).filter(|node| node.id != group.node) {
-            if !supports(&node.endpoint, &node.key, &self.parts.tls, &feature, GREETING).await {
-                return false;
-            }
-        }
-        true
     }
 
     /// Services with a member whose agent lacks its image.

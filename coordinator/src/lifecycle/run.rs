@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use muster_consensus::{Config, Consensus, Disk, Node, OsDisk, SnapshotPolicy, Timings};
 use muster_core::state::command::{Command, CommandKind, Rejected};
+use muster_core::state::format::STATE_FORMAT;
 use muster_proto::agents::agents_server::AgentsServer;
 use muster_proto::control::control_server::ControlServer;
 use muster_proto::identity::identity_server::IdentityServer;
@@ -338,6 +339,7 @@ async fn form(home: &DataDir, node: &NodeFile, parts: &Parts, ca: &muster_runtim
     }
     let init = CommandKind::Init { id: node.platform_id.clone(), name: node.platform.clone() };
     once(&parts.proposer, init).await?;
+    parts.proposer.propose(&Command::internal(CommandKind::RaiseFormat { to: STATE_FORMAT })).await?;
     for certificate in &home.first_certificates()? {
         once(&parts.proposer, record(certificate)).await?;
     }

@@ -70,10 +70,10 @@ pub struct Identities {
     pub clock: Arc<FilteredClock>,
 }
 
-/// The feature that a coordinator confirms if its newest state format is this version's.
+/// The feature that a coordinator confirms if it reads this state format.
 #[must_use]
-pub fn format_feature() -> String {
-    format!("state-format-{}", muster_core::state::format::STATE_FORMAT)
+pub fn format_feature(format: u32) -> String {
+    format!("state-format-{format}")
 }
 
 #[tonic::async_trait]
@@ -95,10 +95,10 @@ impl IdentityService for Identities {
             disk_full: self.consensus.status().disk_full,
         };
         let platform = state.platform.as_ref();
-        let format = Some(format_feature()).filter(|feature| hello.features.contains(feature));
+        let formats = (1..=muster_core::state::format::STATE_FORMAT).map(format_feature);
         let mut reply = pb::HelloReply {
             protocol,
-            features: format.into_iter().collect(),
+            features: formats.filter(|feature| hello.features.contains(feature)).collect(),
             program: PROGRAM.to_owned(),
             platform_id: platform.map(|p| p.id.clone()).unwrap_or_default(),
             platform_name: platform.map(|p| p.name.to_string()).unwrap_or_default(),

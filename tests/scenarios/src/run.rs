@@ -79,6 +79,8 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::install::upgrade::OVER_SSH, prepare: s::install::upgrade::prepare_for_ssh },
     Table { scenarios: s::install::upgrade_paused::SCENARIOS, prepare: s::install::upgrade::prepare_for_ssh },
     Table { scenarios: s::install::provision::SCENARIOS, prepare: s::install::provision::prepare },
+    Table { scenarios: s::install::tour::SCENARIOS, prepare: s::install::provision::prepare },
+    Table { scenarios: s::install::upgrade_release::SCENARIOS, prepare: s::install::provision::prepare },
     Table { scenarios: s::hosts::replacement::SCENARIOS, prepare: s::postgres::bootstrap::prepare },
     Table { scenarios: s::apps::platform::SCENARIOS, prepare: s::apps::platform::prepare },
     Table { scenarios: s::apps::images::SCENARIOS, prepare: s::apps::images::prepare },

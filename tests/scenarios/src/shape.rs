@@ -45,6 +45,8 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("mariadb-hosts-lost", "it is taken down"),
     ("fence-old-agent", "its hosts run different versions"),
     ("upgrade-ssh", "it runs this version"),
+    ("upgrade-release", "a host has failed, and its repository is gone"),
+    ("tour", "its ACME server is gone"),
     ("upgrade-paused", "it runs this version"),
     ("rebuild-without", "a host is lost for good, and one coordinator is left"),
     ("host-remove", "the keys of a host are revoked"),

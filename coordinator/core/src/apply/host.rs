@@ -137,6 +137,7 @@ pub fn liveness(
         let last = member.observed.take().filter(|seen| seen.running && super::primaries::has_role(seen));
         member.last_primary = last.filter(|_| keeps_primaries).map(Box::new);
     }
+    super::primaries::note_all_vacancies(state, meta.at);
     touch_services_on(state, id, meta.index);
     let text = match (liveness, other_boot) {
         (Liveness::Down, _) => reason::host_went_down(),

@@ -116,7 +116,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::PinImage { service, revision, replaces, pin } => {
             images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
         }
-        Kind::RaiseFormat { to } => raise_format(state, *to),
+        Kind::RaiseFormat { to } => raise_format(state, *to, meta),
         Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
         Kind::Service { service, seen, acts } => {
             fresh(state, service, *seen)?;
@@ -175,9 +175,9 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
     Ok(done)
 }
 
-fn raise_format(state: &mut State, to: u32) {
+fn raise_format(state: &mut State, to: u32, meta: LogMeta) {
     state.format = state.format.max(to);
-    primaries::begin(state);
+    primaries::begin(state, meta.at);
 }
 
 fn release_hold(state: &mut State, meta: LogMeta) {

@@ -68,6 +68,7 @@ fn note_member(
     if let Some(service) = state.services.get_mut(&service) {
         service.version = meta.index;
     }
+    super::primaries::note_vacancies(state, &service, meta.at);
     if let Some(text) = text {
         event(state, meta, &about, &text);
     }

@@ -7,14 +7,14 @@ use muster_model::time::Timestamp;
 
 use super::observe::PRIMARY_ROLES;
 use crate::model::observed::Observed;
-use crate::state::format::PINS_FORMAT;
+use crate::state::format::{FORMAT_4, PINS_FORMAT};
 use crate::state::{OperationKind, Primaries, PrimaryChange, State, Step};
 
 /// etcd and NATS elect leaders too, but their clients do not depend on which one.
 const KINDS: [&str; 3] = ["mariadb", "postgres", "redis"];
 
-/// Records the primaries of the databases that exist when the state enters format 3.
-pub fn begin(state: &mut State) {
+/// Records the primaries of the databases that exist when the state format is raised.
+pub fn begin(state: &mut State, at: Timestamp) {
     if state.format < PINS_FORMAT {
         return;
     }
@@ -22,6 +22,31 @@ pub fn begin(state: &mut State) {
         let service = state.services.get_mut(&member.slot.service);
         if let Some(service) = service.filter(|row| KINDS.contains(&row.spec.kind.as_str())) {
             service.primaries.slots.entry(Primaries::shard(member.slot.index)).or_insert(member.slot.index);
+        }
+    }
+    note_all_vacancies(state, at);
+}
+
+/// [`note_vacancies`] for every service.
+pub fn note_all_vacancies(state: &mut State, at: Timestamp) {
+    let databases = state.services.iter().filter(|(_, row)| !row.primaries.slots.is_empty());
+    let names: Vec<Name> = databases.map(|(name, _)| name.clone()).collect();
+    for name in &names {
+        note_vacancies(state, name, at);
+    }
+}
+
+/// Records which shards have lost or regained their primary, after the observations of a service have changed.
+pub fn note_vacancies(state: &mut State, name: &Name, at: Timestamp) {
+    let Some(service) = state.services.get_mut(name).filter(|_| state.format >= FORMAT_4) else { return };
+    let Primaries { slots, vacant_since, .. } = &mut service.primaries;
+    for shard in slots.keys() {
+        let mut members =
+            state.members.of(name).filter(|(_, row)| Primaries::shard(row.slot.index) == *shard);
+        if members.any(|(_, row)| row.observed.as_ref().is_some_and(serves)) {
+            vacant_since.remove(shard);
+        } else {
+            vacant_since.entry(*shard).or_insert(at);
         }
     }
 }

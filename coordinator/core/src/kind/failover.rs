@@ -3,7 +3,7 @@
 use muster_model::plan::Task;
 use muster_model::spec::ServiceSpec;
 
-use super::{Kind, ServiceFacts, parts};
+use super::{Kind, MemberFacts, ServiceFacts, parts};
 use muster_model::reason::Reason;
 
 /// Identifies the primary, and moves its role to another member.
@@ -29,6 +29,15 @@ pub trait Failover: Sync {
 
     /// The guarded task that makes `to`, or the best candidate, the primary. The caller fills in its `id`.
     fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason>;
+
+    /// In a lasting outage: why the engine promotes no member, and the command that overrides it, with what that loses.
+    fn manual_failover(
+        &self,
+        _service: &ServiceFacts<'_>,
+        _last_primary: &MemberFacts,
+    ) -> Option<(Reason, Reason)> {
+        None
+    }
 
     /// The record (key, value) that keeps the kind from reverting a switchover that an operator requested.
     fn operators_choice(&self, _service: &ServiceFacts<'_>, _to: u32) -> Option<(String, String)> {

@@ -52,6 +52,9 @@ pub struct Policy {
     /// One member runs on every host that `place` allows, and serves only that host. The slots are then those of
     /// `facts::per_host`, not those of the kind's layout.
     pub per_host: bool,
+    /// Incremented to deliver a corrected reloadable file to existing members, which are otherwise rendered again only
+    /// when their inputs change. The correction must not change the container.
+    pub file_revision: u32,
 }
 
 impl Policy {
@@ -70,5 +73,6 @@ impl Policy {
         disposable_volumes: false,
         elects_leader: false,
         per_host: false,
+        file_revision: 0,
     };
 }

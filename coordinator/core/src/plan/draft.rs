@@ -2,6 +2,7 @@
 //! Equal inputs are never rendered again, so upgrading the coordinator changes no running member.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 
 use muster_model::backup::Assignment;
 use muster_model::ids::{MemberId, Name, Revision};
@@ -16,6 +17,7 @@ use crate::kind::routing::Routing;
 use crate::kind::tls;
 use crate::kind::{Kind, Peer, RenderContext, Used};
 use crate::kinds::{self, backup::is_backup};
+use crate::state::format::FORMAT_4;
 use crate::state::{Member, Rendering, State};
 
 /// Spec, members and children's members of a service that another one connects to.
@@ -51,6 +53,9 @@ struct Inputs<'a> {
     host_mounts: Vec<muster_model::host_mount::HostMount>,
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<(&'a BackupSpec, &'a [Name])>,
+    /// See [`crate::kind::Policy::file_revision`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file_revision: Option<NonZeroU32>,
 }
 
 /// A service at one revision of its spec, with everybody that its members are told of.
@@ -146,6 +151,9 @@ impl<'a> Source<'a> {
             targets: &self.targets,
             host_mounts: crate::model::host_mounts::resolve(&platform.spec, self.spec),
             backup: backup.map(|backup| (backup, self.backup_keys.as_slice())),
+            // Only once no older coordinator can become the leader and render the old file again.
+            file_revision: NonZeroU32::new(self.kind.policy(self.spec).file_revision)
+                .filter(|_| self.state.format >= FORMAT_4),
         }))
     }
 

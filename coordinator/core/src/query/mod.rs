@@ -21,6 +21,7 @@ mod jobs;
 pub mod kept;
 pub mod major_upgrade;
 pub mod metrics;
+mod outage;
 mod phases;
 pub mod platform_export;
 mod reason;

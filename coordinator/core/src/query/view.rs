@@ -187,6 +187,9 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         if restore::incompleteness(state, name).is_some() {
             health.word = health.word.max(HealthWord::Degraded);
         }
+        if health.word >= HealthWord::Critical {
+            health.reasons.splice(..0, super::outage::reasons(state, name, local.now));
+        }
         health.reasons.splice(..0, held);
         health.reasons.extend(unplaced);
         if let Some(why) = surplus_waits(state, name, local.now) {

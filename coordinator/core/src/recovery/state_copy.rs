@@ -62,9 +62,7 @@ impl StateCopy {
     pub fn of(state: &State) -> Option<Self> {
         let platform = Platform { spec_index: LogIndex(0), ..state.platform.clone()? };
         let services = state.services.iter().filter(|(_, row)| row.internal.is_none());
-        let services: BTreeMap<_, _> = services
-            .map(|(name, row)| (name.clone(), Service { version: LogIndex(0), ..row.clone() }))
-            .collect();
+        let services: BTreeMap<_, _> = services.map(|(name, row)| (name.clone(), service_row(row))).collect();
         let kept = |member: &&Member| services.contains_key(&member.slot.service);
         let members = state.members.iter().filter(|(_, member)| kept(member));
         let notes = state.members.iter().filter(|(_, member)| kept(member));
@@ -163,6 +161,13 @@ fn unpacked(bytes: &[u8]) -> Box<dyn Read + '_> {
 /// Every host stores this copy.
 fn without_secrets(set: &crate::state::KeptSet) -> Arc<crate::state::KeptSet> {
     Arc::new(crate::state::KeptSet { secrets: BTreeMap::new(), ..set.clone() })
+}
+
+/// A service without what changes with its members' reports.
+fn service_row(row: &Service) -> Service {
+    let mut row = Service { version: LogIndex(0), ..row.clone() };
+    row.primaries.vacant_since.clear();
+    row
 }
 
 fn host_row(host: &Host) -> Host {

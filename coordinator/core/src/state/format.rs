@@ -11,15 +11,18 @@ pub const HISTORY: &[(u32, &str)] = &[
     (1, "first"),
     (2, "hosts at rest, a new CA, members that are shut out"),
     (PINS_FORMAT, "image pins, image settings, registry logins, typed reasons, jobs, drains"),
+    (FORMAT_4, "outages of primaries, revisions of reloadable files"),
 ];
 
-/// The format that a platform starts in. The leader raises it once every coordinator reads the newest one, so that old and new
-/// coordinators can share a log during an upgrade.
+/// The format that `Init` sets in every version. A new platform raises it in its next entry. In an upgrade, the leader raises it
+/// once every coordinator reads the newest one, so that old and new coordinators can share a log.
 pub const BASE_FORMAT: u32 = 2;
 /// The first format with image pins.
 pub const PINS_FORMAT: u32 = 3;
 /// The first format with typed reasons.
 pub const REASONS_FORMAT: u32 = 3;
+/// The format of 0.3.0.
+pub const FORMAT_4: u32 = 4;
 
 /// The newest format that this version reads and writes.
 pub const STATE_FORMAT: u32 = HISTORY[HISTORY.len() - 1].0;

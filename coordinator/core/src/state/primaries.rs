@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The history of one service. It is recorded only in state format 3.
+/// The history of one service. It is recorded from state format 3 on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Primaries {
@@ -18,6 +18,9 @@ pub struct Primaries {
     /// The latest of `failovers`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failover: Option<PrimaryChange>,
+    /// Since when each shard has had no ready primary. Recorded from state format 4 on.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub vacant_since: BTreeMap<u32, Timestamp>,
 }
 
 /// One change of a primary.

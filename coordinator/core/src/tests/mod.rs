@@ -52,6 +52,7 @@ mod monitoring;
 mod next_steps;
 mod operation_entries;
 mod operations;
+mod outages;
 mod per_host;
 mod placing;
 mod plans;

@@ -17,7 +17,7 @@ etcd3:
     - 172.31.10.49:2379
 
 bootstrap:
-  dcs: {"check_timeline":true,"failsafe_mode":true,"loop_wait":5,"max_timelines_history":5,"maximum_lag_on_failover":1048576,"member_slots_ttl":"30min","postgresql":{"parameters":{"effective_cache_size":"256MB","log_line_prefix":"%m [%p] %q%u@%d ","log_timezone":"UTC","max_connections":100,"max_replication_slots":10,"max_slot_wal_keep_size":"2GB","max_wal_senders":10,"password_encryption":"scram-sha-256","shared_buffers":"128MB","tcp_keepalives_count":3,"tcp_keepalives_idle":5,"tcp_keepalives_interval":2,"timezone":"UTC","wal_keep_size":"128MB","wal_log_hints":"on","wal_receiver_timeout":"5s","wal_retrieve_retry_interval":"1s","wal_sender_timeout":"5s"},"use_pg_rewind":true,"use_slots":true},"primary_start_timeout":0,"retry_timeout":5,"synchronous_mode":true,"synchronous_mode_strict":false,"ttl":20}
+  dcs: {"check_timeline":true,"failsafe_mode":true,"loop_wait":5,"max_timelines_history":5,"maximum_lag_on_failover":9223372036854775807,"member_slots_ttl":"30min","postgresql":{"parameters":{"effective_cache_size":"256MB","log_line_prefix":"%m [%p] %q%u@%d ","log_timezone":"UTC","max_connections":100,"max_replication_slots":10,"max_slot_wal_keep_size":"2GB","max_wal_senders":10,"password_encryption":"scram-sha-256","shared_buffers":"128MB","tcp_keepalives_count":3,"tcp_keepalives_idle":5,"tcp_keepalives_interval":2,"timezone":"UTC","wal_keep_size":"128MB","wal_log_hints":"on","wal_receiver_timeout":"5s","wal_retrieve_retry_interval":"1s","wal_sender_timeout":"5s"},"use_pg_rewind":true,"use_slots":true},"primary_start_timeout":0,"retry_timeout":5,"synchronous_mode":true,"synchronous_mode_strict":false,"ttl":20}
   initdb:
     - data-checksums
     - encoding: UTF8

@@ -17,8 +17,6 @@ use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses_within};
 const SERVICE: &str = "bench";
 const WRITER_PORT: u16 = 9_372;
 const LONGEST: Duration = Duration::from_secs(120);
-/// Services get the versions and the defaults of 0.1 until a new platform's leader has raised the state format.
-const FORMAT_RAISED: Duration = Duration::from_secs(3);
 /// After this many acknowledged writes, the outage is over.
 const AFTER: usize = 120;
 /// How much longer `detection: vps` waits than `lan`.
@@ -77,7 +75,6 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
     for engine in ENGINES.iter().filter(is_wanted) {
         platform.testbed.down(false, false)?;
         platform.up()?;
-        sleep(FORMAT_RAISED);
         let service = format!("  {SERVICE}: {{ kind: {}, survive: host{} }}\n", engine.kind, engine.settings);
         let (spec, target_ms) = match runs.vps {
             true => (specs::platform(&platform.settings, &[service]), engine.target_ms + VPS_LATER_MS),

@@ -17,6 +17,7 @@ mod lower;
 mod memory;
 mod metrics;
 mod observe;
+mod outage;
 #[cfg(test)]
 mod owner_tests;
 mod parameters;
@@ -63,9 +64,9 @@ use crate::kind::settings_schema::describe;
 use crate::kind::tls;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
-    Child, Configurable, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, Peer, Policy,
-    Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
-    Survivability, UpdateStep, WriterEngine, parts,
+    Child, Configurable, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, MemberFacts, Peer,
+    Policy, Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation,
+    ServiceFacts, Survivability, UpdateStep, WriterEngine, parts,
 };
 use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
@@ -110,6 +111,7 @@ impl Kind for Postgres {
             release_line: Some(LINE),
             tls: Settings::of(spec).tls,
             marks_newcomers: Settings::of(spec).holds_newcomers(),
+            file_revision: 1,
             ..Policy::DEFAULT
         }
     }
@@ -366,6 +368,14 @@ impl Failover for Postgres {
         decide::leader(service).map(|member| member.slot)
     }
 
+    fn manual_failover(
+        &self,
+        service: &ServiceFacts<'_>,
+        last_primary: &MemberFacts,
+    ) -> Option<(Reason, Reason)> {
+        outage::manual_failover(service, last_primary)
+    }
+
     fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
         let settings = Settings::of(service.spec);
         let from = decide::leader(service).ok_or_else(reason::no_primary)?;
@@ -373,7 +383,7 @@ impl Failover for Postgres {
             return Err(reason::already_primary(service.name, from.slot));
         }
         let to = decide::candidate(service, settings, to)?;
-        let pair = |member: &crate::kind::MemberFacts| (member.slot, member.member);
+        let pair = |member: &MemberFacts| (member.slot, member.member);
         let task = release::switchover(service.name, settings, pair(from), pair(to));
         Ok(pool::paused_switchover(service, settings, to, task))
     }

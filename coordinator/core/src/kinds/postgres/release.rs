@@ -11,8 +11,8 @@ use super::{REST_PORT, render};
 use crate::kind::{RenderContext, parts};
 use crate::kinds::etcd;
 
-/// Largest lag of a candidate in `/cluster`, in bytes. That value is up to a loop's WAL too high; Patroni itself checks the
-/// candidate's present position against `maximum_lag_on_failover`.
+/// Largest lag of a candidate in `/cluster`, in bytes. That value is up to a loop's WAL too high; the old primary sends the
+/// rest before it stops.
 const LAG_MAX: f64 = 1_073_741_824.0;
 /// Restarts in place that must fail before the lock is released without a synchronous standby.
 const HOPELESS_AFTER: u32 = 3;

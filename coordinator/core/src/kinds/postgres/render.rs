@@ -170,7 +170,9 @@ fn dynamic(context: &RenderContext<'_>, settings: &Settings) -> Value {
         "ttl": ttl,
         "loop_wait": loop_wait,
         "retry_timeout": retry_timeout,
-        "maximum_lag_on_failover": parts::MIB,
+        // Patroni counts unacknowledged WAL as lag. In synchronous mode it promotes only a member that has every
+        // acknowledged commit, so a limit could only prevent a safe failover.
+        "maximum_lag_on_failover": if settings.synchronous { i64::MAX.unsigned_abs() } else { parts::MIB },
         // With a synchronous standby it is faster, and loses nothing, to let that one take over.
         "primary_start_timeout": if settings.synchronous { 0 } else { 30 },
         "synchronous_mode": settings.synchronous,

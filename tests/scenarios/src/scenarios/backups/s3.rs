@@ -26,7 +26,7 @@ const SERVICE: &str = "files";
 const SPEC: &str = "  files: { kind: s3, tls: required }\n";
 
 /// Sends a request for an object of the default bucket, and returns the body if the response has this status.
-fn request(
+pub fn request(
     platform: &Platform,
     host: &Host,
     (method, key, body): (&str, &str, &str),

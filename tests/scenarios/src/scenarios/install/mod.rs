@@ -2,6 +2,8 @@
 
 pub mod bring_up;
 pub mod provision;
+pub mod tour;
 pub mod uninstall;
 pub mod upgrade;
 pub mod upgrade_paused;
+pub mod upgrade_release;

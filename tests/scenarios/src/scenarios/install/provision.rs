@@ -99,15 +99,15 @@ fn text(output: &Output) -> String {
 }
 
 /// A user with a new home directory, the unpacked Debian package, and no access to the checkout.
-struct Operator {
+pub(super) struct Operator {
     muster: PathBuf,
-    home: PathBuf,
+    pub(super) home: PathBuf,
     checkout: PathBuf,
-    environment: Vec<(String, String)>,
+    pub(super) environment: Vec<(String, String)>,
 }
 
 impl Operator {
-    fn install(testbed: &Testbed) -> Result<Self> {
+    pub(super) fn install(testbed: &Testbed) -> Result<Self> {
         let (checkout, directory) = (checkout()?, testbed.config().dir.join("operator"));
         let (packages, root) = (fresh(&directory.join("packages"))?, fresh(&directory.join("root"))?);
         let mut package = Command::new(checkout.join("deploy/package"));
@@ -134,7 +134,7 @@ impl Operator {
         command
     }
 
-    fn run(&self, line: &str) -> Result<String> {
+    pub(super) fn run(&self, line: &str) -> Result<String> {
         succeeded(&mut self.command(line)).with_context(|| format!("muster {line}"))
     }
 
@@ -173,7 +173,7 @@ impl Operator {
 }
 
 /// Lets the rest of the test run, which reports failures and checks for leftovers, see the platform.
-fn share_context(testbed: &Testbed, context: &Path) -> Result<()> {
+pub(super) fn share_context(testbed: &Testbed, context: &Path) -> Result<()> {
     for (from, to) in [("json", "context.json"), ("setup.json", "context.setup.json")] {
         fs::copy(context.with_extension(from), testbed.config().dir.join(format!("operator.{to}")))?;
     }

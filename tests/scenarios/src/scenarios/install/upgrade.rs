@@ -120,10 +120,18 @@ pub fn prepare(platform: &Platform) -> Result<()> {
     wait_whole(platform).map(drop)
 }
 
-/// The same on empty hosts, installed as the earlier version's guide says: its binaries, its units, and its CLI if that
-/// was kept. The directory of the earlier binaries is named after their commit.
+/// The same on empty hosts.
 pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
-    let earlier = fs::canonicalize(earlier()?)?;
+    let released = install_release(platform, &fs::canonicalize(earlier()?)?)?;
+    load(&released.testbed, &["busybox", "etcd", "haproxy", "mariadb", "minio-2026-02-12", "postgres", "redis"])?;
+    released.up()?;
+    step("all engines", || released.apply(&with_client(&released)?))?;
+    wait_whole(platform).map(drop)
+}
+
+/// Installs an earlier version on empty hosts as its guide says: its binaries, its units, and its CLI if that was kept.
+/// The directory of the binaries is named after their commit.
+pub fn install_release(platform: &Platform, earlier: &Path) -> Result<Platform> {
     let commit = earlier.file_name().context("no commit")?.to_string_lossy();
     let testbed = empty_testbed(platform)?;
     let hosts = step("empty hosts", || testbed.up(platform.settings.hosts))?;
@@ -131,7 +139,7 @@ pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
     for host in &hosts {
         exec(host, &["mkdir", "-p", PROGRAMS])?;
         for program in [COORDINATOR, AGENT] {
-            install(host, &earlier, program)?;
+            install(host, earlier, program)?;
         }
         for program in ["muster-writer", "gotatun"].into_iter().filter(|name| current.join(name).exists()) {
             install(host, &current, program)?;
@@ -143,14 +151,10 @@ pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
         }
         exec(host, &["systemctl", "daemon-reload"])?;
     }
-    load(&testbed, &["busybox", "etcd", "haproxy", "mariadb", "minio-2026-02-12", "postgres", "redis"])?;
     let context = testbed.config().dir.join("operator.context.json");
     let cli = Some(earlier.join("muster")).filter(|path| path.exists());
     let cli = cli.map_or_else(|| platform.cli.clone(), |path| Cli::new(&path, &context));
-    let released = Platform { settings: platform.settings.clone(), testbed, cli };
-    released.up()?;
-    step("all engines", || released.apply(&with_client(&released)?))?;
-    wait_whole(platform).map(drop)
+    Ok(Platform { settings: platform.settings.clone(), testbed, cli })
 }
 
 /// Every engine, and an application that uses PostgreSQL.

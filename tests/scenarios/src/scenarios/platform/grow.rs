@@ -168,12 +168,6 @@ pub(super) fn spec_file(platform: &Platform, services: &[String]) -> Result<Stri
 
 pub(super) fn apply(platform: &Platform, services: &[String]) -> Result<String> {
     let file = spec_file(platform, services)?;
-    // A new platform reaches state format 3 some seconds after its hosts have joined.
-    wait("the plan is accepted", SOON, || {
-        let out = platform.cli.output(&["plan", &file])?;
-        ensure!(matches!(out.status.code(), Some(0 | 2)), "{}", String::from_utf8_lossy(&out.stderr));
-        Ok(())
-    })?;
     platform.cli.run(&["--yes", "apply", &file])
 }
 

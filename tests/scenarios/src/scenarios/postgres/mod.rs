@@ -1,6 +1,7 @@
 //! PostgreSQL with Patroni and etcd.
 
 pub mod bootstrap;
+pub mod bulk_load;
 pub mod drill_faults;
 pub mod drills;
 pub mod etcd;

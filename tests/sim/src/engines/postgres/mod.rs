@@ -30,8 +30,10 @@ const COPY: u64 = 2_000;
 const STANDBY_PATIENCE: u64 = 2_000;
 /// Patroni's look at everything: slots are made then, and how far the leader is becomes known.
 const LOOP: u64 = 5_000;
-/// Rows in 1 MiB of log: a replica that is further behind does not lead by itself.
+/// Rows in 1 MiB of WAL.
 const LAG_MAX: u64 = 16;
+/// WAL of an uncommitted bulk load, in rows, that a synchronous primary has written and its standbys have not received.
+const UNSENT: u64 = 100 * LAG_MAX;
 /// Rows of the time that a lock lives: all that may be lost beyond that without a synchronous standby.
 const LATEST: u64 = TTL / TICK;
 
@@ -101,6 +103,13 @@ fn is_postgres(container: &Container) -> bool {
 /// Whether the member has the `nofailover` tag.
 fn is_newcomer(host: &FakeHost, member: MemberId) -> bool {
     file(host, member, "/muster/patroni.yml").contains("nofailover: true")
+}
+
+/// The member's `maximum_lag_on_failover`, in rows.
+fn lag_limit(host: &FakeHost, member: MemberId) -> u64 {
+    let wanted: serde_json::Value =
+        serde_json::from_str(file(host, member, "/muster/converge.json")).unwrap_or_default();
+    wanted["settings"]["maximum_lag_on_failover"].as_u64().map_or(LAG_MAX, |bytes| (bytes >> 20) * LAG_MAX)
 }
 
 impl Database {
@@ -289,7 +298,14 @@ impl Database {
         };
         let data = |id: &MemberId, at: &usize| {
             let volume = hosts[*at].volumes.get(id).filter(|volume| volume.data);
-            let late = |position| self.mode == Mode::Asynchronous && position + LAG_MAX < self.told.1;
+            let late = |position: u64| {
+                let lag = match self.mode {
+                    Mode::Asynchronous => self.told.1.saturating_sub(position),
+                    _ if self.promoted == Some(*id) => 0,
+                    _ => UNSENT,
+                };
+                lag > lag_limit(&hosts[*at], *id)
+            };
             volume.is_some_and(|volume| !late(volume.position)) && !is_newcomer(&hosts[*at], *id)
         };
         let position = |id: &MemberId, at: &usize| hosts[*at].volumes.get(id).map_or(0, |v| v.position);
