@@ -211,7 +211,7 @@ impl<E: NetworkEngine> Network<E> {
         routes: &[Route],
         ours: &BTreeSet<String>,
     ) -> Option<Problem> {
-        let failed = |error: command::CommandError| Problem::note("mesh-device", error.to_string());
+        let failed = |error: command::CommandError| Problem::mesh("mesh-device", error.to_string());
         let Some(mesh) = &plan.mesh else {
             let cleared =
                 if interface_exists(DEVICE) { mesh::clear(&mut self.endpoints).await } else { Ok(()) };
@@ -266,7 +266,7 @@ fn ruleset(
 
 fn mesh_impossible(mesh: &Mesh, routes: &[Route], ours: &BTreeSet<String>) -> Option<Problem> {
     if let Some((net, device)) = routes::overlap(routes, mesh.subnet, ours) {
-        return Some(Problem::note(
+        return Some(Problem::mesh(
             "net-overlap",
             format!(
                 "the mesh ({}) overlaps the route to {net} through {device}, so other hosts cannot be reached: remove \
@@ -276,7 +276,7 @@ fn mesh_impossible(mesh: &Mesh, routes: &[Route], ours: &BTreeSet<String>) -> Op
         ));
     }
     (!interface_exists(DEVICE)).then(|| {
-        Problem::note(
+        Problem::mesh(
             "mesh-device",
             format!(
                 "device {DEVICE} is missing, so members on other hosts are unreachable; run `systemctl \

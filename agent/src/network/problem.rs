@@ -19,6 +19,8 @@ pub struct Problem {
 pub enum Stops {
     /// Nothing: it is only said.
     Nothing,
+    /// Jobs: other hosts are unreachable, and a failed run is not repeated.
+    Jobs,
     /// Members that join this network.
     Network(Name),
     /// Every member: protection is missing.
@@ -31,6 +33,11 @@ impl Problem {
         Self { code, text: text.into(), stops: Stops::Nothing }
     }
 
+    /// Something that keeps the mesh from working.
+    pub(crate) fn mesh(code: &'static str, text: impl Into<String>) -> Self {
+        Self { code, text: text.into(), stops: Stops::Jobs }
+    }
+
     /// Something that keeps the members of a network from starting.
     pub(super) fn network(code: &'static str, network: &Name, text: impl Into<String>) -> Self {
         Self { code, text: text.into(), stops: Stops::Network(network.clone()) }
@@ -41,11 +48,11 @@ impl Problem {
         Self { code, text: text.into(), stops: Stops::Everything }
     }
 
-    /// Whether a member that joins these networks must not be started.
+    /// Whether no member that joins these networks may be started.
     #[must_use]
     pub fn stops_member<'a>(&self, mut networks: impl Iterator<Item = &'a Name>) -> bool {
         match &self.stops {
-            Stops::Nothing => false,
+            Stops::Nothing | Stops::Jobs => false,
             Stops::Network(stopped) => networks.any(|network| network == stopped),
             Stops::Everything => networks.next().is_some(),
         }
@@ -71,6 +78,6 @@ mod tests {
         let all = Problem::everything("net-filter", "x");
         assert!(all.stops_member([&proxy].into_iter()));
         assert!(!all.stops_member(std::iter::empty()), "a member without a network needs no protection");
-        assert!(!Problem::note("mesh-device", "x").stops_member([&proxy].into_iter()));
+        assert!(!Problem::mesh("mesh-device", "x").stops_member([&proxy].into_iter()));
     }
 }

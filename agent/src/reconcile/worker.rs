@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::container::options::check_capabilities;
 use crate::container::runtime::{Change, EngineError};
 use crate::container::status::{ContainerPhase, ContainerStatus};
-use crate::network::Problem;
+use crate::network::{Problem, Stops};
 use crate::reconcile::diff::{Gates, Step, StepKind};
 use crate::reconcile::steps::carry_out;
 use crate::reconcile::{crashes, tasks};
@@ -359,7 +359,9 @@ fn network_problem(
     let networks = || member.addresses.iter().map(|a| &a.network);
     match network {
         Some((done, problems)) if *done == plan.network => {
-            problems.iter().find(|p| p.stops_member(networks())).map(|p| p.text.clone())
+            let needs_mesh = member.rendered.options.run_once && plan.network.mesh.is_some();
+            let stops = |p: &&Problem| p.stops_member(networks()) || needs_mesh && p.stops == Stops::Jobs;
+            problems.iter().find(stops).map(|p| p.text.clone())
         }
         _ if member.addresses.is_empty() => None,
         _ => Some("networks are being set up".to_owned()),

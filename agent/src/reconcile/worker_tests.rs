@@ -779,3 +779,16 @@ async fn a_plan_that_changes_nothing_of_the_network_does_not_wake_its_keeper() {
     world.accept_plan(other).await;
     assert!(rung().await, "it is another one");
 }
+
+#[tokio::test]
+async fn only_a_job_waits_for_the_mesh() {
+    let (mut plan, mut member) = (fixtures::plan(1, Vec::new()), World::new().member());
+    let (address, subnet) = ([10, 99, 0, 1].into(), "10.99.0.0/24".parse().unwrap());
+    plan.network.mesh = Some(Mesh { address, subnet, port: 51_820, mtu: 1_370, peers: Vec::new() });
+    for (is_job, is_missing) in [(true, true), (true, false), (false, true)] {
+        member.rendered.options.run_once = is_job;
+        let problems = Vec::from_iter(is_missing.then(|| Problem::mesh("mesh-device", "missing")));
+        let problem = network_problem(Some(&(plan.network.clone(), problems)), &plan, &member);
+        assert_eq!(problem.is_some(), is_job && is_missing);
+    }
+}

@@ -43,7 +43,7 @@ fn down_hosts(state: &State, asking: &HostId) -> Vec<DownHost> {
     said.collect()
 }
 
-/// What runs anywhere, what the newest spec or the one before names, and what the next drill needs.
+/// What runs anywhere or served last, what the newest spec or the one before names, and what the next drill needs.
 fn images(state: &State) -> Vec<String> {
     let run =
         state.members.values().filter_map(|member| Some(member.rendering.as_ref()?.rendered.image.clone()));
@@ -56,10 +56,11 @@ fn images(state: &State) -> Vec<String> {
         images.filter_map(|(_, value)| Some(value.as_str()?.to_owned()))
     });
     let pinned = state.services.values().flat_map(|row| {
-        let revisions = row.previous.keys().next_back().into_iter().chain([&row.revision]);
-        revisions.flat_map(|revision| row.pins.at(*revision))
+        let revisions = row.previous.keys().next_back().into_iter().chain([&row.revision]).copied();
+        revisions.chain(row.served().map(|served| served.revision)).flat_map(|revision| row.pins.at(revision))
     });
-    let names: BTreeSet<String> = run.chain(written).collect();
+    let served = state.services.values().filter_map(|row| Some(row.served()?.image));
+    let names: BTreeSet<String> = run.chain(served).chain(written).collect();
     let pinned = pinned.filter(|(image, _)| names.contains(*image));
     let tags: Vec<String> = pinned.filter_map(|(image, row)| row.content.local_tag(image)).collect();
     let all: BTreeSet<String> = names.into_iter().chain(tags).chain([WRITER_IMAGE.to_owned()]).collect();

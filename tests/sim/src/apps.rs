@@ -1,12 +1,12 @@
 //! Seeds with a routed app behind gateways: start-first updates, a migration, a scheduled job, and stop and start.
 //!
 //! They are a series of their own (`--apps`), so the seeds for databases are unaffected. Each has a phase in which only
-//! messages, leaders and agents fail and no request may be lost, and one with every fault.
+//! messages, leaders and agents fail and no request may be lost, one with every fault, and the loss of a host during a failed update.
 
 mod checks;
 
 use muster_agent::container::status::ContainerPhase;
-use muster_core::reconcile::{maintenance_refusal, request_refusal, rollback_of};
+use muster_core::reconcile::{maintenance_refusal, request_refusal, rollback_of, woken};
 use muster_core::state::OperationKind;
 use muster_core::state::command::{CommandKind, Verb};
 use muster_core::state::format::STATE_FORMAT;
@@ -29,6 +29,8 @@ const PORT: u16 = 3000;
 const UPDATES: u64 = 120_000;
 const FAULTS: u64 = 120_000;
 const REPAIR: u64 = 400_000;
+/// The time for a replacement, or for an update, while a host is down.
+const OUTAGE: u64 = 150_000;
 /// Everything must stay right for this long, so that no older plan is on its way.
 const QUIET: u64 = 5_000;
 
@@ -82,7 +84,49 @@ impl Run {
                 run.meddle();
             }
         })?;
-        self.repair()
+        let repaired = self.repair()?;
+
+        self.lose_host_during_failed_update()?;
+        Ok(repaired.max(self.repair()?))
+    }
+
+    /// Without an operator, all replicas must serve the last good image again. Then a good update must finish without the host.
+    fn lose_host_during_failed_update(&mut self) -> Result<(), String> {
+        let good = self.image("good");
+        let quality = if self.world.rng.chance(700) { "bad" } else { "broken" };
+        self.apply(quality);
+        let delay = self.world.rng.between(1_000, 45_000);
+        self.during(delay, |_| ())?;
+        let members =
+            self.world.state.members.values().filter(|row| row.is_of(&name(APP)) && row.is_planned());
+        let hosts: Vec<usize> =
+            members.filter_map(|row| self.world.hosts.iter().position(|host| host.id == row.host)).collect();
+        let at = *self.world.rng.pick(&hosts).ok_or("the app has no member")?;
+        self.world.hosts[at].power_cut(self.world.now + 3 * OUTAGE);
+        self.await_serving(&good)?;
+        let before = self.world.state.clone();
+        self.apply("good");
+        for command in woken(&before, &self.world.state, self.world.clock()) {
+            self.world.enter(command.what);
+        }
+        self.await_serving(&self.image("good"))
+    }
+
+    fn await_serving(&mut self, image: &str) -> Result<(), String> {
+        let (end, replicas) = (self.world.now + OUTAGE, self.replicas as usize);
+        while self.world.now < end {
+            self.tick()?;
+            if checks::serving(&self.world, image) >= replicas
+                && checks::routing_error(&self.world, replicas).is_none()
+            {
+                return Ok(());
+            }
+        }
+        Err(format!("with one host down, {replicas} members do not serve {image} after {OUTAGE} ms"))
+    }
+
+    fn image(&self, quality: &str) -> String {
+        format!("demo/web:{quality}-{}", self.version)
     }
 
     fn bad_weather(&mut self) {
@@ -181,7 +225,7 @@ impl Run {
 
     fn apply(&mut self, quality: &str) {
         self.version += 1;
-        self.world.apply_spec(self.spec(&format!("demo/web:{quality}-{}", self.version)));
+        self.world.apply_spec(self.spec(&self.image(quality)));
     }
 
     fn spec(&self, image: &str) -> PlatformSpec {

@@ -19,6 +19,7 @@ pub mod oracle;
 pub mod plant;
 pub mod questions;
 pub mod rate;
+pub mod replacements;
 pub mod restores;
 pub mod rng;
 pub mod scenario;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use muster_core::facts::{jobs, kind_of, layout_of, service_facts};
+use muster_core::facts::{jobs, kind_of, layout_of};
+use muster_core::reconcile::present_facts;
 use muster_core::state::command::{Act, Command, CommandKind};
 use muster_core::state::{Member, Phase, State};
 use muster_model::ids::{Generation, HostId, MemberId, Name, Slot};
@@ -86,7 +87,7 @@ impl Oracle {
                 // What was seen not to serve takes nothing with it.
                 continue;
             }
-            let Some(facts) = service_facts(state, service, now) else { continue };
+            let Some(facts) = present_facts(state, service, now) else { continue };
             let Some(kind) = state.services.get(service).and_then(kind_of) else { continue };
             if let Err(why) = kind.may_stop(&facts, *member) {
                 judged.0.push(format!("member {member} was taken down although {why}"));
@@ -103,7 +104,9 @@ impl Oracle {
                 // Both were to go by earlier orders: the other one serves on in the container before.
                 let stays =
                     on_purpose && row.refused().is_some() && row.seen().is_some_and(|seen| seen.ready);
-                if other != *member && row.started && !waits && !served && !never && !stays {
+                // A stateless member on a host that is down is not awaited, provided that another one remains.
+                let skipped = facts.members.len() > 1 && facts.members.iter().all(|it| it.member != other);
+                if other != *member && !skipped && row.started && !waits && !served && !never && !stays {
                     judged.0.push(format!("member {member} was taken down while {other} had not served yet"));
                 }
             }

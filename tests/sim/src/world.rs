@@ -239,6 +239,9 @@ impl World {
         self.engines.tick(&mut moment)?;
         self.lead();
         self.deliver();
+        if self.now.is_multiple_of(LOOK_EVERY) {
+            crate::replacements::check(&self.state, self.clock())?;
+        }
         let oracle = std::mem::take(&mut self.oracle);
         let (oracle, verdict) = oracle.look(self);
         self.oracle = oracle;

@@ -11,9 +11,7 @@ use muster_model::spec::ServiceSpec;
 use super::{Refusal, event, job, platform, reason, refusals, security, traffic, unfit, unknown};
 use crate::state::command::{Act, LogMeta, NewBlock, Rejected};
 use crate::state::secret_is_of;
-use crate::state::{
-    Member, Phase, RECORD_LEN_MAX, RECORDS_MAX, Removal, Rendering, Service, ServiceParent, State,
-};
+use crate::state::{Member, Phase, Removal, Rendering, Service, ServiceParent, State};
 
 /// Most services, and most members, of a platform.
 pub const SERVICES_MAX: usize = 500;
@@ -159,8 +157,7 @@ fn start(state: &mut State, name: &Name, id: MemberId, meta: LogMeta) -> Result<
 }
 
 fn record(service: &mut Service, key: &str, value: &str) -> Result<(), Refusal> {
-    let full = service.records.len() >= RECORDS_MAX && !service.records.contains_key(key);
-    if full || key.len() > RECORD_LEN_MAX || value.len() > RECORD_LEN_MAX {
+    if !service.can_record(key, value) {
         return Err(unfit(&refusals::record_limit_exceeded(key)));
     }
     service.records.insert(key.to_owned(), value.to_owned());
@@ -324,7 +321,8 @@ pub fn go_back(state: &mut State, name: &Name, to: Option<Revision>, meta: LogMe
     let found = to.map_or_else(|| row.previous.last_key_value(), |to| row.previous.get_key_value(&to));
     let (target, spec) = found.ok_or_else(|| unfit(&refusals::no_such_earlier_revision(name)))?;
     let (target, spec) = (*target, Arc::new(crate::model::claims::carried_over(spec, &row.spec)));
-    if row.pins.restore(target, row.revision.next()) {
+    let served = row.served();
+    if row.pins.restore(target, row.revision.next(), served.as_ref()) {
         platform::add_revision(row, &spec, meta.index);
     } else {
         platform::set_spec(row, &spec, meta.index);

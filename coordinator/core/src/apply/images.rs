@@ -25,8 +25,9 @@ pub fn apply_spec(
     platform::apply_spec(state, spec, yaml, at, meta)?;
     for ((name, Pin { image, content }), before) in pins.iter().zip(before) {
         let Some(service) = state.services.get_mut(name) else { continue };
+        let served = service.served();
         let Some(present) = service.pins.get(image, service.revision).and_then(Content::id) else {
-            service.pins.set(image, service.revision, content.clone());
+            service.pins.set(image, service.revision, content.clone(), served.as_ref());
             service.version = meta.index;
             continue;
         };
@@ -37,7 +38,7 @@ pub fn apply_spec(
             platform::add_revision(service, &Arc::clone(&service.spec), meta.index);
         }
         let from = service.revision;
-        service.pins.push(image, PinRow { from, content: content.clone(), replaces: true });
+        service.pins.push(image, PinRow { from, content: content.clone(), replaces: true }, served.as_ref());
         if let Some(platform) = &mut state.platform {
             platform.spec_index = meta.index;
         }
@@ -58,7 +59,8 @@ pub fn pin(
     if service.pins.get(&pin.image, revision) != replaces {
         return Err(unfit(&refusals::image_pin_changed(&pin.image)));
     }
-    service.pins.set(&pin.image, revision, pin.content.clone());
+    let served = service.served();
+    service.pins.set(&pin.image, revision, pin.content.clone(), served.as_ref());
     service.version = meta.index;
     if replaces.and_then(Content::id).is_some() {
         let text = &reason::image_repinned(&pin.image, &pin.content.short());

@@ -35,7 +35,7 @@ pub fn change(state: &mut State, name: &Name, change: &JobChange, meta: LogMeta)
                 service.pins = Pins::default();
             }
             if let Some(pin) = pin {
-                service.pins.set(&pin.image, service.revision, pin.content.clone());
+                service.pins.set(&pin.image, service.revision, pin.content.clone(), None);
             }
             None
         }

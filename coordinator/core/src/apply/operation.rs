@@ -5,7 +5,7 @@ use std::sync::Arc;
 use muster_model::ids::{MemberId, Name, OperationId};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::Task;
-use muster_model::reason::Reason;
+use muster_model::reason::{Reason, Signal};
 use muster_model::view::KeptReason;
 
 use super::{
@@ -14,6 +14,7 @@ use super::{
 use crate::model::drill::{DrillProgress, DrillStep};
 use crate::model::procedure::{OPERATORS_WORD, ProcedureProgress};
 use crate::state::command::{Act, Advance, LogMeta, Rejected, TaskDraft, Verb};
+use crate::state::format::FORMAT_4;
 use crate::state::{
     DrillReport, OPERATIONS_KEPT, Operation, OperationKind, Outcome, State, Step, SwapStep, TaskRow,
     restarted_key,
@@ -25,7 +26,7 @@ const ANSWERS_KEPT: usize = 16;
 /// Starts an operation, if no other one holds the service's family.
 ///
 /// A rollback, or a removal, takes the place of an update or a procedure that waits for an operator, and the replacement of a member
-/// that lost its data that of any work on members; whatever an operator asks for takes the place of work that can wait. A
+/// that lost its data or its host that of any work on members; whatever an operator asks for takes the place of work that can wait. A
 /// stop takes the place of any work on members.
 pub fn start(
     state: &mut State,
@@ -64,7 +65,7 @@ pub fn start(
             let (operation, kind) = (id, holder.kind.name().to_owned());
             return Err(Rejected::Held { service: service.clone(), operation, kind }.into());
         }
-        end(state, id, Outcome::Cancelled, &reason::operation_superseded(kind.title()), meta);
+        supersede(state, id, service, kind, meta);
     }
     let todo = begin(state, service, kind, meta)?;
     note_restart(state, service, kind, actor);
@@ -118,6 +119,14 @@ pub fn start(
     Ok(id)
 }
 
+/// Cancels operation `id` in favour of a new one.
+fn supersede(state: &mut State, id: OperationId, service: &Name, kind: &OperationKind, meta: LogMeta) {
+    if replaces_unreachable(state, service, kind) {
+        hold_failed_update(state, id);
+    }
+    end(state, id, Outcome::Cancelled, &reason::operation_superseded(kind.title()), meta);
+}
+
 fn takes_place(state: &State, service: &Name, kind: &OperationKind) -> bool {
     let ends_it = kind.name() == OperationKind::Rollback.name() || *kind == OperationKind::Remove;
     ends_it || replaces_lost(state, service, kind)
@@ -127,6 +136,23 @@ fn takes_place(state: &State, service: &Name, kind: &OperationKind) -> bool {
 fn replaces_lost(state: &State, service: &Name, kind: &OperationKind) -> bool {
     let OperationKind::Replace { slot, .. } = kind else { return false };
     state.members_of(service).get(slot).is_some_and(|(_, member)| member.has_lost_data())
+        || replaces_unreachable(state, service, kind)
+}
+
+/// Whether it replaces a member whose host is down. A coordinator of 0.2 gives that no precedence.
+fn replaces_unreachable(state: &State, service: &Name, kind: &OperationKind) -> bool {
+    let OperationKind::Replace { slot, .. } = kind else { return false };
+    let host = state.members_of(service).get(slot).and_then(|(_, member)| state.hosts.get(&member.host));
+    state.format >= FORMAT_4 && host.is_some_and(|host| !host.is_up())
+}
+
+/// Keeps an update that is paused by its own failure from starting again after it was superseded.
+fn hold_failed_update(state: &mut State, id: OperationId) {
+    let Some(update) = state.operations.get(&id).filter(|it| it.kind.is_rollout()) else { return };
+    let has_failed = update.needs_operator.as_ref().is_some_and(|it| !it.reason.has(Signal::HostUnavailable));
+    if let Some(row) = state.services.get_mut(&update.service).filter(|_| has_failed) {
+        row.held = Some(row.revision);
+    }
 }
 
 /// The platform restarts a slot because its engine asked for it: not a second time at the same revision.

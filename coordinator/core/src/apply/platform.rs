@@ -128,9 +128,9 @@ pub fn set_spec(service: &mut Service, written: &ServiceSpec, index: LogIndex) {
 pub fn add_revision(service: &mut Service, written: &ServiceSpec, index: LogIndex) {
     let old = std::mem::replace(&mut service.spec, Arc::new(written.clone()));
     service.previous.insert(service.revision, old);
-    while service.previous.len() > PREVIOUS_KEPT {
-        service.previous.pop_first();
-    }
+    let served = service.served().map(|served| served.revision);
+    let oldest = service.previous.keys().nth_back(PREVIOUS_KEPT - 1).copied();
+    service.previous.retain(|revision, _| Some(*revision) >= oldest || Some(*revision) == served);
     service.revision = service.revision.next();
     service.held = None;
     service.version = index;

@@ -23,7 +23,7 @@ mod s3;
 pub mod tracing;
 mod writer;
 
-pub(crate) use app::{schedule_problem, timezone_problem};
+pub(crate) use app::{empty_references, schedule_problem, timezone_problem};
 pub use job::EXIT as JOB_EXIT;
 pub use writer::IMAGE as WRITER_IMAGE;
 

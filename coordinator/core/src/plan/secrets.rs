@@ -67,9 +67,16 @@ pub fn removal_refusal(state: &State, name: &Name) -> Option<String> {
         ));
     }
     let stored = declared_secret(name);
+    let needs_for_replacements = |service: &Service| {
+        let spec = service.spec_at(service.served()?.revision)?;
+        Some(kind_of(service)?.startup_secrets(spec, state.spec()?).contains(&stored))
+    };
     let needs = |it: &Rendering| super::of_member(&it.rendered, it.guard.as_deref()).contains(&stored);
     let mut planned = state.members.values().filter(|member| member.is_planned());
-    let user = planned.find(|member| member.rendering.iter().chain(&member.pending).any(needs))?;
+    let user = planned.find(|member| {
+        member.rendering.iter().chain(&member.pending).any(needs)
+            || state.services.get(&member.slot.service).and_then(needs_for_replacements) == Some(true)
+    })?;
     Some(format!(
         "secret `{name}` is still used by {}; try again after its update or, for a job, its next run",
         user.slot

@@ -21,6 +21,7 @@ pub use members::dependencies::awaited_prerequisite;
 pub use members::expand::kept_image;
 pub use members::retire::surplus_waits;
 pub use members::start::may_start;
+pub use operations::host_loss::present_facts;
 #[cfg(test)]
 pub use operations::operate::crossed;
 pub use operations::operate::woken;

@@ -62,8 +62,8 @@ pub use security::{
     login_secret, registry_of, secret_is_of,
 };
 pub use service::{
-    ChildOrder, PREVIOUS_KEPT, RECORD_LEN_MAX, RECORDS_MAX, Removal, SERVED_IMAGE, Service, ServiceParent,
-    restarted_key,
+    ChildOrder, PREVIOUS_KEPT, RECORD_LEN_MAX, RECORDS_MAX, Removal, SERVED_IMAGE, SERVED_REVISION, Served,
+    Service, ServiceParent, restarted_key,
 };
 pub use swap::{Addition, INCOMPLETE_DATA, RestoreSpec, Staged, SwapChange, SwapStep};
 pub use upgrade::{REHEARSAL, Rehearsal, UPGRADE_IMAGE, UpgradeSpec, UpgradeStep};

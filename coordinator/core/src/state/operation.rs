@@ -286,6 +286,19 @@ impl Operation {
         matches!(&self.kind, OperationKind::Procedure(procedure) if procedure.can_wait)
     }
 
+    /// The member that it waits for to become ready, also while a procedure interrupts it.
+    #[must_use]
+    pub fn awaited_member(&self) -> Option<MemberId> {
+        let step = match &self.step {
+            Step::Procedure { then, .. } => &**then,
+            step => step,
+        };
+        match step {
+            Step::Settle { member, .. } | Step::Surge { member, .. } => Some(*member),
+            _ => None,
+        }
+    }
+
     /// Adds a line to the log.
     pub(crate) fn note(&mut self, at: Timestamp, text: &str) {
         if self.log.len() >= LOG_KEPT {

@@ -6,7 +6,7 @@ use muster_model::ids::Revision;
 use muster_model::image::pin::Content;
 use serde::{Deserialize, Serialize};
 
-use super::PREVIOUS_KEPT;
+use super::{PREVIOUS_KEPT, Served};
 
 /// Rows per name, and names per service: enough for every revision that a rollback can reach.
 const KEPT: usize = PREVIOUS_KEPT + 2;
@@ -60,25 +60,29 @@ impl Pins {
     }
 
     /// Sets the content of the row that covers a revision, or adds a name's first row.
-    pub fn set(&mut self, image: &str, revision: Revision, content: Content) {
+    pub fn set(&mut self, image: &str, revision: Revision, content: Content, served: Option<&Served>) {
         match self.0.get_mut(image).and_then(|rows| {
             let at = position(rows, revision);
             rows.get_mut(at)
         }) {
             Some(row) => row.content = content,
-            None => self.push(image, PinRow { from: revision, content, replaces: false }),
+            None => self.push(image, PinRow { from: revision, content, replaces: false }, served),
         }
     }
 
-    /// Adds a row for the newest revision.
-    pub fn push(&mut self, image: &str, row: PinRow) {
+    /// Adds a row for the newest revision, and drops the oldest one that `served` does not need.
+    pub fn push(&mut self, image: &str, row: PinRow, served: Option<&Served>) {
         let rows = self.0.entry(image.to_owned()).or_default();
         rows.push(row);
         if rows.len() > KEPT {
-            rows.remove(0);
+            let is_needed = served.is_some_and(|it| it.image == image && position(rows, it.revision) == 0);
+            rows.remove(usize::from(is_needed));
         }
         if self.0.len() > KEPT {
-            let others = self.0.iter().filter(|(name, _)| *name != image);
+            let others = self
+                .0
+                .iter()
+                .filter(|(name, _)| *name != image && served.is_none_or(|it| it.image != **name));
             let oldest = others.min_by_key(|(_, rows)| rows.last().map(|row| row.from));
             if let Some(name) = oldest.map(|(name, _)| name.clone()) {
                 self.0.remove(&name);
@@ -87,7 +91,7 @@ impl Pins {
     }
 
     /// Gives the next revision the pins of an earlier one. Returns whether any differs from the newest.
-    pub fn restore(&mut self, earlier: Revision, next: Revision) -> bool {
+    pub fn restore(&mut self, earlier: Revision, next: Revision, served: Option<&Served>) -> bool {
         let newest = |image: &str| self.0.get(image).and_then(|rows| rows.last());
         let differs = |(image, row): &(&str, &PinRow)| {
             newest(image).is_some_and(|last| (&last.content, last.replaces) != (&row.content, row.replaces))
@@ -96,7 +100,7 @@ impl Pins {
         let restored: Vec<(String, PinRow)> = self.at(earlier).filter(differs).map(copy).collect();
         let changed = !restored.is_empty();
         for (image, row) in restored {
-            self.push(&image, row);
+            self.push(&image, row, served);
         }
         changed
     }

@@ -20,6 +20,18 @@ pub const RECORD_LEN_MAX: usize = 1024;
 /// or the first of them if that has no way back.
 pub const SERVED_IMAGE: &str = "served-image";
 
+/// Record of a service: its [`Served`] revision and image, separated by a space. Only in state format 4.
+pub const SERVED_REVISION: &str = "served-revision";
+
+/// The last revision that served. Its spec and its image pin are kept however many revisions follow.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Served {
+    /// The revision.
+    pub revision: Revision,
+    /// The name of its image.
+    pub image: String,
+}
+
 /// Start order of a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChildOrder {
@@ -54,7 +66,7 @@ pub struct Service {
     pub spec: Arc<ServiceSpec>,
     /// Revision of that spec.
     pub revision: Revision,
-    /// Earlier revisions, bounded by [`PREVIOUS_KEPT`].
+    /// Earlier revisions: the last [`PREVIOUS_KEPT`] and the [`Served`] one.
     pub previous: BTreeMap<Revision, Arc<ServiceSpec>>,
     /// Absent for a service that the operator wrote.
     pub parent: Option<ServiceParent>,
@@ -107,6 +119,20 @@ impl Service {
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.held == Some(self.revision)
+    }
+
+    /// Whether this record is within the limits.
+    #[must_use]
+    pub fn can_record(&self, key: &str, value: &str) -> bool {
+        let has_room = self.records.len() < RECORDS_MAX || self.records.contains_key(key);
+        has_room && key.len() <= RECORD_LEN_MAX && value.len() <= RECORD_LEN_MAX
+    }
+
+    /// The last revision that was recorded as serving.
+    #[must_use]
+    pub fn served(&self) -> Option<Served> {
+        let (revision, image) = self.records.get(SERVED_REVISION)?.split_once(' ')?;
+        Some(Served { revision: Revision(revision.parse().ok()?), image: image.to_owned() })
     }
 
     /// Records that a revision met its prerequisites, for as long as a rollback can reach it.

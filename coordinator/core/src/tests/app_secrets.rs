@@ -307,3 +307,34 @@ fn a_rollback_to_a_reference_to_a_removed_user_is_refused() {
     }
     assert_eq!(refusals, [false, false, true]);
 }
+
+#[test]
+fn no_rollback_of_an_app_or_of_its_database_empties_a_reference() {
+    let services = |pool: bool, part: &str, user: &str| {
+        let mut db = json!({ "kind": "postgres", "users": [{ "name": user }], "databases": [{ "name": "shop", "owner": user }] });
+        if pool {
+            db["pool"] = json!({});
+        }
+        let (uses, url) = (json!([{ "service": "db", "user": user }]), format!("${{uses:db.{part}}}"));
+        spec(
+            json!({ "db": db, "web": app(json!({ "networks": ["dbnet"], "uses": uses, "env": { "URL": url } })) }),
+        )
+    };
+    let (pooled, direct) = (services(true, "pool-url", "old"), services(false, "url", "old"));
+    let (unused_pool, renamed) = (services(true, "url", "old"), services(false, "url", "new"));
+    for (first, second, service, missing) in [
+        (&pooled, &direct, "web", Some("`${uses:db.pool-url}`")),
+        (&direct, &pooled, "db", Some("`web` refers to `${uses:db.pool-url}`")),
+        (&direct, &renamed, "db", Some("user `new` of `db`")),
+        (&direct, &pooled, "web", None),
+        (&direct, &unused_pool, "db", None),
+    ] {
+        let mut world = upgraded(3);
+        world.apply_spec(first);
+        world.apply_spec(second);
+        let kind = crate::state::OperationKind::Rollback;
+        let refusal = crate::reconcile::rollback_refusal(&world.state, &name(service), &kind);
+        assert_eq!(refusal.is_some(), missing.is_some(), "{service}: {refusal:?}");
+        assert!(refusal.zip(missing).is_none_or(|(why, what)| why.contains(what)));
+    }
+}

@@ -362,3 +362,20 @@ fn a_revision_that_is_applied_again_after_its_rollback_is_migrated_again() {
     world.run_until("updated again", |state| is_at(state, "web", "web:2", 1));
     assert_eq!(runs(&world), ["web:1", "web:2", "web:2"]);
 }
+
+#[test]
+fn a_job_avoids_a_host_without_a_mesh() {
+    let mut world = World::for_apps(3);
+    let jobs = json!({ "tidy": { "command": ["tidy"] } });
+    world.apply_services(json!({ "web": { "kind": "app", "image": "web:1", "jobs": jobs } }));
+    world.rounds(10);
+    // The app's host is otherwise the last choice.
+    let intact = world.host_of_first("web");
+    for (_, host) in world.state.hosts.iter_mut().filter(|(id, _)| **id != super::host_id(intact)) {
+        host.conditions =
+            vec![muster_model::observed::Condition { code: "mesh-device".to_owned(), text: String::new() }];
+    }
+    world.must(CommandKind::RunJob { service: name("web-tidy") });
+    world.rounds(4);
+    assert_eq!(world.host_of_first("web-tidy"), intact);
+}

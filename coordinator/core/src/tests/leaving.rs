@@ -106,7 +106,7 @@ fn while_too_many_hosts_are_down_nobody_is_replaced_beside_an_operation_that_wai
 }
 
 #[test]
-fn beside_an_update_that_waits_for_an_operator_a_lost_member_is_replaced_only_if_all_others_serve() {
+fn beside_an_update_that_waits_for_an_operator_a_lost_member_is_replaced_even_if_another_has_failed() {
     let mut world = web();
     pause(&mut world, OperationKind::Update);
     let lost = lose(&mut world, 1);
@@ -114,7 +114,7 @@ fn beside_an_update_that_waits_for_an_operator_a_lost_member_is_replaced_only_if
     assert_eq!(retired(&world), BTreeSet::from([lost]));
     let (other, _) = world.state.members_of(&name("web"))[&2];
     seen(&mut world, other).ready = false;
-    assert_eq!(retired(&world), BTreeSet::new(), "a new one might be as bad");
+    assert_eq!(retired(&world), BTreeSet::from([lost]));
 }
 
 #[test]

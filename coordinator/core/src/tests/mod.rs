@@ -45,6 +45,7 @@ mod locks;
 mod logs;
 mod loss;
 mod lost_data;
+mod lost_during_operations;
 mod maintenance;
 mod major_upgrades;
 mod mended;

@@ -308,16 +308,16 @@ fn two_services_never_lose_their_last_spares_at_once() {
 #[test]
 fn a_new_member_that_never_served_takes_the_image_that_mends_it() {
     let mut world = World::new(3);
-    world.bad_image = "bad".to_owned();
     let app =
         |image: &str| spec(serde_json::json!({ "web": { "kind": "app", "image": image, "replicas": 2 } }));
     world.apply_spec(&app("demo/web:1"));
     world.run_until("ready", |s| s.members.len() == 2 && all_ready(s));
     world.run_for(Millis::seconds(5));
-    let id = replace(&mut world, "web", 2, false);
-    world.apply_spec(&app("demo/web:bad"));
+    let id = replace(&mut world, "web", 1, false);
+    world.run_until("retired", |s| !s.members_of(&name("web")).contains_key(&1));
+    world.bad_image = "web:1".to_owned();
     world.run_for(Millis::seconds(30));
-    assert!(world.operation(id).outcome.is_none(), "what was placed anew has the newest image, a broken one");
+    assert!(world.operation(id).outcome.is_none(), "the image no longer works");
     world.apply_spec(&app("demo/web:2"));
     assert_eq!(world.await_end(id), OperationState::Done);
     world.run_until("both updated", |s| {

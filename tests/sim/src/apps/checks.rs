@@ -87,6 +87,11 @@ pub fn routing_error(world: &World, least: usize) -> Option<String> {
     })
 }
 
+/// The number of the app's containers that serve this image.
+pub fn serving(world: &World, image: &str) -> usize {
+    running(world, APP).filter(|(_, it)| it.made_of.rendered.image == image && serves(it, world.now)).count()
+}
+
 fn running<'a>(world: &'a World, service: &'a str) -> impl Iterator<Item = (&'a FakeHost, &'a Container)> {
     let all =
         world.hosts.iter().flat_map(|host| host.containers.values().map(move |container| (host, container)));

@@ -27,6 +27,7 @@ use muster_model::view::Health;
 
 pub(crate) use self::jobs::{schedule_problem, timezone_problem};
 use self::settings::Settings;
+pub(crate) use self::unresolved::empty_references;
 use serde_json::Value;
 
 use crate::kind::prerequisites::Prerequisites;

@@ -184,6 +184,17 @@ impl Scope {
         resolved
     }
 
+    /// The `${uses:...}` references in a text that have no value, in backquotes.
+    pub fn without_value(&self, text: &str) -> Vec<String> {
+        let empty = |rest: &str| {
+            let (inner, _) = rest.split_once('}')?;
+            let (connection, (_, part)) =
+                self.connections.get(&service_of(inner)?).zip(inner.split_once('.'))?;
+            connection.part(part).is_none().then(|| format!("`{USES}{}}}`", shown(inner)))
+        };
+        text.split(USES).skip(1).filter_map(empty).collect()
+    }
+
     fn resolve_part(&self, inner: &str, resolved: &mut Resolved) {
         let named = inner.split_once('.').and_then(|(service, part)| {
             Some((self.connections.get_key_value(&Name::new(service).ok()?)?, part))

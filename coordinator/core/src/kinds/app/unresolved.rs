@@ -1,11 +1,11 @@
-//! Finds text that looks like a reference but stays literal, as it did in 0.1.
+//! Finds text that looks like a reference but stays literal, as it did in 0.1, and references that have no value.
 
 use std::collections::BTreeSet;
 
-use muster_model::spec::ServiceSpec;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
 use serde_json::Value;
 
-use super::references::{OIDC, command_has_reference, referenced_services};
+use super::references::{OIDC, Scope, command_has_reference, referenced_services};
 use super::settings::Settings;
 use super::settings::command::{NOT_IN_COMMANDS, REFERENCE_HELP};
 
@@ -32,4 +32,14 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let no_client =
         no_client.then(|| "`${oidc:...}` stays literal text; add `oidc` to replace it".to_owned());
     commands.chain(unused).chain(no_client).collect()
+}
+
+/// The `${uses:...}` references of an app and its jobs that would be empty on this platform.
+pub fn empty_references(spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<String> {
+    let settings = Settings::of(spec);
+    let scope = Scope::new(&settings.uses, None, platform);
+    let jobs = spec.settings.get("jobs").and_then(Value::as_object).into_iter().flatten();
+    let variables: Vec<String> = jobs.filter_map(|(_, job)| Some(job.get("env")?.to_string())).collect();
+    let texts = settings.templates().chain(variables.iter().map(String::as_str));
+    texts.flat_map(|text| scope.without_value(text)).collect()
 }

@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use muster_model::ids::{HostId, Name};
 use muster_model::plan::Attachment;
 
-use crate::facts::{per_host, policy_of};
+use crate::facts::{jobs, per_host, policy_of};
 use crate::kind::{Affinity, Layout};
 use crate::model::addresses;
 use crate::placement::shared_volumes::companions;
@@ -73,6 +73,8 @@ impl std::fmt::Display for NoHost {
 struct Score {
     /// Not where its owner's member is, although it is for that one.
     astray: bool,
+    /// It is a job, and would have to wait for the mesh of this host.
+    without_mesh: bool,
     /// Members there that should be on a host of their own, like this one.
     crowded: usize,
     /// Members of the same service on this host.
@@ -193,6 +195,8 @@ fn score(request: &Request<'_>, id: &HostId, host: &Host) -> Score {
             Affinity::Coordinator => request.state.coordinators.values().all(|name| *name != host.name),
             _ => beside(request.state, request.row, request.slot).is_some_and(|best| best != id),
         },
+        without_mesh: host.conditions.iter().any(|it| it.code == "mesh-device")
+            && jobs::policy(request.row).is_some(),
         crowded: here.clone().filter(|other| !request.layout.may_share(request.slot, *other, false)).count(),
         same_service: here.clone().count(),
         wanted_by_others: empty.filter(fits).count(),

@@ -1,15 +1,16 @@
 //! Records what happens once: a cluster was formed, a member has data. Both stay true for good. And with
-//! which image a service served: an older one may not read its files.
+//! which revision and image a service served: an older image may not read its files.
 
 use crate::facts::policy_of;
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
 
-use crate::facts::{kind_of, layout_of, prerequisites, service_facts};
+use crate::facts::{kind_of, layout_of, prerequisites, served, service_facts};
 use crate::kind::versions::ReleaseLine;
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
-use crate::state::{Member, SERVED_IMAGE, Service, State, UPGRADE_IMAGE};
+use crate::state::format::FORMAT_4;
+use crate::state::{Member, SERVED_IMAGE, SERVED_REVISION, Service, State, UPGRADE_IMAGE};
 
 /// One command per service with something to record.
 pub fn bootstrap(state: &State, now: Timestamp) -> Vec<Command> {
@@ -17,6 +18,7 @@ pub fn bootstrap(state: &State, now: Timestamp) -> Vec<Command> {
         let mut acts = has_data(state, name, service);
         acts.extend(formed(state, name, service, now));
         acts.extend(served_image(state, name, service));
+        acts.extend(served_revision(state, name, service, now));
         acts.extend(cleared(state, name, service));
         fenced(state, name, acts)
     });
@@ -39,6 +41,22 @@ fn cleared(state: &State, name: &Name, service: &Service) -> Option<Act> {
     prerequisites::of(service)?;
     let revision = prerequisites::cleared_revision(state, name)?;
     (!service.cleared.contains(&revision)).then_some(Act::Clear { revision })
+}
+
+/// A coordinator of 0.2 would not keep the spec of the recorded revision.
+fn served_revision(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Act> {
+    let known = service.served().map(|served| served.revision);
+    let value = if !served::is_tracked(service) {
+        known.map(|_| String::new())?
+    } else if state.format >= FORMAT_4 && known != Some(service.revision) {
+        let newer = served::serving(state, name, now).filter(|it| Some(it.revision) > known)?;
+        format!("{} {}", newer.revision.0, newer.rendered.image)
+    } else {
+        return None;
+    };
+    service
+        .can_record(SERVED_REVISION, &value)
+        .then(|| Act::Record { key: SERVED_REVISION.to_owned(), value })
 }
 
 fn formed(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Act> {

@@ -10,6 +10,7 @@ pub(super) mod reason;
 pub(super) mod render;
 pub(super) mod repair;
 pub(super) mod retire;
+pub(super) mod revision;
 pub(super) mod start;
 pub(super) mod traffic;
 pub(super) mod unfence;

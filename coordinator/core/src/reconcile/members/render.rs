@@ -3,7 +3,8 @@
 use crate::facts::policy_of;
 use muster_model::ids::{MemberId, Name, Revision};
 
-use crate::facts::{has_secrets, jobs, prerequisites, secrets_of, settings};
+use super::revision::start_revision;
+use crate::facts::{has_secrets, jobs, secrets_of, settings};
 use crate::plan::draft::Source;
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
@@ -20,25 +21,25 @@ pub fn render(state: &State) -> Vec<Command> {
     let ready = |name: &Name| complete || has_secrets(state, name);
     let wanted = state.services.iter().filter(|(name, service)| service.removing.is_none() && ready(name));
     let commands = wanted.filter_map(|(name, service)| {
-        let newest = Source::new(state, name, service.revision)?;
-        fenced(state, name, members(state, service, &newest, name))
+        let newest = Source::new(state, name, service.revision);
+        fenced(state, name, members(state, service, newest.as_ref(), name))
     });
     commands.collect()
 }
 
 /// As many of its members as one command takes; the next round finds the others.
-fn members(state: &State, service: &Service, newest: &Source<'_>, name: &Name) -> Vec<Act> {
+fn members(state: &State, service: &Service, newest: Option<&Source<'_>>, name: &Name) -> Vec<Act> {
     let (mut acts, mut length) = (Vec::new(), 0);
     let incoming = state.members.of(name).filter(|(_, row)| row.phase == Phase::Incoming);
-    let fallback = prerequisites::fallback_revision(state, name);
     for (id, row) in state.members_of(name).into_values().chain(incoming) {
-        let more = match fallback.filter(|_| !keeps_container(state, id, row)) {
+        let earlier = if keeps_container(state, id, row) { None } else { start_revision(state, row) };
+        let more = match earlier {
             Some(revision) => at_revision(state, revision, id, row).into_iter().collect(),
             // A run keeps its container until it ends.
             None if row.started && jobs::policy(service).is_some() => {
                 refresh(state, id, row).into_iter().collect()
             }
-            None => member(state, service, newest, id, row),
+            None => newest.map(|newest| member(state, service, newest, id, row)).unwrap_or_default(),
         };
         length += serde_json::to_vec(&more).expect("plain data always has a JSON form").len();
         if length > COMMAND_MAX && !acts.is_empty() {
@@ -94,7 +95,7 @@ fn keeps_container(state: &State, id: MemberId, row: &Member) -> bool {
     row.started || crate::facts::backups::is_paused(state, id, row)
 }
 
-/// A new member starts at an earlier revision while the newest one has not met its prerequisites.
+/// Renders a member that does not run at its [`start_revision`].
 fn at_revision(state: &State, revision: Revision, id: MemberId, row: &Member) -> Option<Act> {
     let source = Source::new(state, &row.slot.service, revision)?;
     let draft = source.draft(id, row)?;

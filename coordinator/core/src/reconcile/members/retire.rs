@@ -9,8 +9,8 @@ use super::place::{fill, filled};
 use super::reason;
 use crate::apply::apply;
 use crate::facts::backends::is_routed;
-use crate::facts::{brake, jobs, kind_of, layout_of, placed_layout, prerequisites, service_facts};
-use crate::kind::{Affinity, MemberFacts, REPLACE_DATA_AFTER};
+use crate::facts::{brake, jobs, kind_of, layout_of, placed_layout, prerequisites, restore, service_facts};
+use crate::kind::{Affinity, Layout, MemberFacts, REPLACE_DATA_AFTER};
 use crate::model::program;
 use crate::placement::scheduler::{beside, choose};
 use crate::plan::needs_secret_of;
@@ -20,7 +20,9 @@ use crate::reconcile::reason::{no_other_host, unknown_kind};
 use crate::state::ChildOrder;
 use crate::state::command::{Act, Command, CommandKind, LogMeta};
 use crate::state::secret_is_of;
-use crate::state::{Host, Member, Operation, OperationKind, Phase, Service, State};
+use crate::state::{
+    DrainChange, Host, Member, Operation, OperationKind, Phase, Service, State, Step, SwapStep,
+};
 
 /// How long after a host is marked down a fenced failover has priority over the replacement of its proxies.
 const FAILOVER_FIRST: Millis = Millis::seconds(3);
@@ -41,13 +43,15 @@ pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
         let acts = match service.removing {
             Some(removal) => removed(state, name, service, removal.destroy),
             None if jobs::policy(service).is_some() => Vec::new(),
-            None if !calm && brake(state).is_none() && bears_loss(state, name, service) => {
-                lost(state, name, service, now, &mut room).into_iter().collect()
+            None if brake(state).is_some() => Vec::new(),
+            None if !calm => {
+                let is_free = |id, row: &Member| !is_deferred(state, service, id, row);
+                let act = lost(state, name, service, now, &mut room, is_free);
+                act.map(|act| undrain(state, name).chain([act]).collect()).unwrap_or_default()
             }
-            None if !calm => Vec::new(),
             None => relieved(state, name, now)
                 .or_else(|| surplus(state, name, service, now))
-                .or_else(|| lost(state, name, service, now, &mut room))
+                .or_else(|| lost(state, name, service, now, &mut room, |_, _| true))
                 .or_else(|| astray(state, name, service))
                 .into_iter()
                 .collect(),
@@ -57,18 +61,68 @@ pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
     commands
 }
 
-/// Its operation waits for an operator, maybe for days, and has nothing to do with what members are made of, or only for hosts.
-/// After an update that failed, a new member would be as bad as the last one, and a returning host's good one would be gone.
-/// Housekeeping takes hours, and is about data: what keeps none does not wait for it.
-fn bears_loss(state: &State, name: &Name, service: &Service) -> bool {
-    let keeps = || layout_of(name, service).is_none_or(|layout| layout.has_data);
-    let waits = |op: &Operation| {
-        let moves = matches!(op.kind, OperationKind::Restart { .. } | OperationKind::Switchover { .. });
-        op.needs_operator.is_some() && (moves || only_hosts_miss(state, state.root(name)))
+/// Returns the members that an operation was about to stop to the gateways. They may be the only ones left.
+fn undrain(state: &State, name: &Name) -> impl Iterator<Item = Act> {
+    let members = state.members_of(name).into_values();
+    let drained = members.filter(|(_, row)| row.drain.is_some_and(|drain| drain.operation.is_some()));
+    drained.map(|(member, _)| Act::Drain { member, change: DrainChange::End })
+}
+
+/// Whether the replacement of a lost member has to wait for the present step of its family's operation.
+fn is_deferred(state: &State, service: &Service, id: MemberId, member: &Member) -> bool {
+    let name = &member.slot.service;
+    let Some((_, operation)) = state.holder(name) else { return false };
+    let has_data = own_layout(service, member).is_none_or(|layout| layout.has_data);
+    let runs = operation.needs_operator.is_none();
+    // Only that operation can use the operator's confirmation.
+    let is_confirmed = matches!(operation.kind, OperationKind::Replace { confirm_lost: true, .. })
+        && operation.todo.contains(&id);
+    let needs_same_peers = match operation.step {
+        // Its answers are about the present members. One that may wait for long ends through `lost_with_data`.
+        Step::Procedure { .. } | Step::Swap(SwapStep::Stage { repairs: false }) => true,
+        Step::Switching { .. } => runs,
+        _ => false,
     };
-    // No member has been changed yet, and a new one gets the revision that runs.
-    let prepares = |op: &Operation| op.kind.is_rollout() && prerequisites::are_pending(state, name);
-    state.holder(name).is_some_and(|(_, op)| waits(op) || prepares(op) || op.is_housekeeping() && !keeps())
+    is_stopped_by(state, name, operation) || runs && is_confirmed || has_data && needs_same_peers
+}
+
+/// Whether members are down on purpose, so that no new one may start: for a drill, for a change of all data, or for a cold start.
+fn is_stopped_by(state: &State, name: &Name, operation: &Operation) -> bool {
+    let family =
+        crate::facts::serving_family(state, state.root(name)).filter(|(_, row)| jobs::policy(row).is_none());
+    let mut members = family.flat_map(|(name, _)| state.members_of(name).into_values());
+    let is_parked = |row: &Member| row.parked && state.hosts.get(&row.host).is_some_and(Host::is_up);
+    let stops = match &operation.step {
+        Step::Swap(step) => !matches!(step, SwapStep::Stage { .. } | SwapStep::Start | SwapStep::Load),
+        Step::Upgrade(step) => !step.is_serving(),
+        Step::Procedure { .. } => members.any(|(_, row)| is_parked(row)),
+        _ => false,
+    };
+    stops || operation.drill.is_some() || restore::is_withheld(state, name)
+}
+
+/// The next step of replacing a lost member with data that only waits for the procedure of this operation.
+pub fn lost_with_data<'a>(
+    state: &'a State,
+    operation: &'a Operation,
+    now: Timestamp,
+) -> Option<(&'a Name, Act)> {
+    let family = crate::facts::serving_family(state, state.root(&operation.service));
+    family.filter(|(_, service)| service.removing.is_none()).find_map(|(name, service)| {
+        let waits = |id, row: &Member| {
+            is_deferred(state, service, id, row)
+                && !is_stopped_by(state, name, operation)
+                && brake(state).is_none()
+        };
+        Some((name, lost(state, name, service, now, &mut Room::default(), waits)?))
+    })
+}
+
+/// The layout that says whether a member has data. An unfinished update of an app may add or remove its volumes.
+fn own_layout(service: &Service, member: &Member) -> Option<Layout> {
+    let rendering = member.rendering.as_ref().filter(|_| policy_of(service).independent_members);
+    let spec = rendering.and_then(|it| service.spec_at(it.revision)).unwrap_or(&service.spec);
+    Some(kind_of(service)?.layout(&member.slot.service, spec))
 }
 
 /// Some members of a family are on hosts that are not there, and every other one serves.
@@ -236,12 +290,21 @@ impl Room {
 }
 
 /// The first member that was lost with its host and may be replaced.
-fn lost(state: &State, name: &Name, service: &Service, now: Timestamp, room: &mut Room) -> Option<Act> {
+fn lost(
+    state: &State,
+    name: &Name,
+    service: &Service,
+    now: Timestamp,
+    room: &mut Room,
+    is_free: impl Fn(MemberId, &Member) -> bool,
+) -> Option<Act> {
     let members = state.members_of(name);
-    let (slot, (member, row)) =
-        members.iter().find(|(_, (id, row))| may_replace(state, name, service, *id, row, now).is_ok())?;
+    let (slot, (member, row)) = members.iter().find(|(_, (id, row))| {
+        may_replace(state, name, service, *id, row, now).is_ok() && is_free(*id, row)
+    })?;
     let why = format!("host {} is down, so it is being replaced", state.host_name(&row.host));
-    let act = give_up(service, *member, row, why, false);
+    // If only a newer revision is exclusive, the slot need not wait for this member to stop.
+    let act = give_up(service, *member, row, why, layout_of(name, service)?.exclusive);
     room.take(state, name, *slot, &act, now).then_some(act)
 }
 
@@ -313,10 +376,11 @@ pub fn is_lost(
         return Err(reason::host_not_rejoined());
     }
     let layout = layout_of(name, service).ok_or_else(unknown_kind)?;
-    if layout.exclusive {
+    let own = own_layout(service, row).ok_or_else(unknown_kind)?;
+    if own.exclusive {
         return Err(reason::stop_unconfirmed());
     }
-    let default = if layout.has_data { REPLACE_DATA_AFTER } else { Millis(0) };
+    let default = if own.has_data { REPLACE_DATA_AFTER } else { Millis(0) };
     let after = service.spec.replace_after.map_or(default, |span| span.0);
     if now.since(host.since) < after {
         return Err(reason::host_may_return());
@@ -324,7 +388,7 @@ pub fn is_lost(
     if now.since(host.since) < FAILOVER_FIRST && would_delay_failover(state, name, row) {
         return Err(reason::failover_first(state.root(name)));
     }
-    if layout.has_data && !service.formed {
+    if own.has_data && !service.formed {
         return Err(reason::not_bootstrapped());
     }
     let Ok(choice) = choose(state, name, &layout, row.slot.index) else {
@@ -362,7 +426,7 @@ mod tests {
     use crate::tests::{World, host_id, name};
 
     #[test]
-    fn a_lost_proxy_does_not_wait_for_housekeeping() {
+    fn a_lost_proxy_does_not_wait_for_a_procedure() {
         let proxy = name("pg-main-proxy");
         for can_wait in [false, true] {
             let mut world = World::with_postgres();
@@ -381,8 +445,7 @@ mod tests {
                 CommandKind::Service { service, .. } => Some(service),
                 _ => None,
             });
-            let wanted = if can_wait { vec![&proxy] } else { Vec::new() };
-            assert_eq!(given_up.collect::<Vec<_>>(), wanted, "members with data stay");
+            assert_eq!(given_up.collect::<Vec<_>>(), [&proxy], "members with data stay");
         }
     }
 

@@ -6,7 +6,8 @@ use muster_model::time::Timestamp;
 
 use super::dependencies::awaited_prerequisite;
 use super::reason;
-use crate::facts::{has_secrets, jobs, kind_of, prerequisites, service_facts, settings};
+use super::revision::{replacement_revision, start_revision};
+use crate::facts::{has_secrets, jobs, kind_of, service_facts, settings};
 use crate::plan::draft::Source;
 use crate::reconcile::fenced;
 use crate::reconcile::reason::{service_being_removed, unknown_kind};
@@ -31,7 +32,8 @@ fn ready(state: &State, name: &Name, now: Timestamp) -> Vec<MemberId> {
     let waits = |row: &Member| !row.started && !row.parked;
     let is_up = |row: &Member| state.hosts.get(&row.host).is_some_and(|host| host.is_up());
     // Those that are to run until the new one in their slot serves may have been stopped meanwhile: their data may be what is needed.
-    let runs_on = |row: &Member| row.phase == Phase::Outgoing && waits(row) && is_up(row);
+    let runs_on =
+        |row: &Member| row.phase == Phase::Outgoing && row.rendering.is_some() && waits(row) && is_up(row);
     let incoming = state.members.of(name).filter(|(_, row)| row.phase == Phase::Incoming);
     let members = state.members_of(name).into_values().chain(incoming);
     let prepared = members.filter(|(_, row)| waits(row) && is_prepared(state, name, row, now).is_ok());
@@ -69,7 +71,7 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
     if !state.hosts.get(&member.host).is_some_and(|host| host.is_up()) {
         return Err(reason::host_down(&state.host_name(&member.host)));
     }
-    if !has_secrets(state, name) {
+    if !has_secrets(state, name) && replacement_revision(state, member).is_none() {
         return Err(crate::facts::secrets::not_set(state, name)
             .pop()
             .unwrap_or_else(reason::awaiting_secrets));
@@ -82,7 +84,7 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
     else {
         return Err(reason::retiring());
     };
-    let fallback = prerequisites::fallback_revision(state, name);
+    let fallback = start_revision(state, member);
     // The spec of a single server does not say how another one joins it.
     let is_single = |revision| {
         let layout =

@@ -14,10 +14,12 @@ use crate::facts::backends::{is_routed, may_receive, serves};
 use crate::facts::{brake, kind_of, placed_layout, prerequisites, service_facts};
 use crate::kinds::gateway::has_loaded;
 use crate::kinds::gateway::routes::is_gateway;
+use crate::placement::scheduler::choose;
 use crate::reconcile::fenced;
 use crate::reconcile::hosts::maintenance::is_prepared;
+use crate::reconcile::operations::host_loss::present_facts;
 use crate::state::command::{Act, Command};
-use crate::state::{DrainChange, Host, Member, Phase, Service, State, Step};
+use crate::state::{DrainChange, Host, Member, Phase, Service, State};
 
 /// Why a member leaves the gateways.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,9 +80,11 @@ fn next(state: &State, service: &Service, id: MemberId, member: &Member, now: Ti
     let retire = |why: String| Some(Act::Retire { member: id, why, destroy: false, lost: false });
     let change = |change| Some(Act::Drain { member: id, change });
     if member.phase == Phase::Incoming {
-        let step = state.holder(&member.slot.service).map(|(_, operation)| &operation.step);
-        let is_awaited = matches!(step, Some(Step::Surge { member, .. }) if *member == id);
-        return if is_awaited { None } else { retire("its update no longer needs it".to_owned()) };
+        return if is_needed(state, id, member) {
+            None
+        } else {
+            retire("its update no longer needs it".to_owned())
+        };
     }
     let Some(purpose) = purpose(state, service, id, member, now) else {
         return member.drain.and_then(|_| change(DrainChange::End));
@@ -99,6 +103,21 @@ fn next(state: &State, service: &Service, id: MemberId, member: &Member, now: Ti
     }
 }
 
+/// Whether an update waits for this incoming member. One that has failed is kept for its log, unless its host is unavailable or
+/// the replacement of a lost member needs its capacity.
+fn is_needed(state: &State, id: MemberId, member: &Member) -> bool {
+    let name = &member.slot.service;
+    let works = |row: &Member| state.hosts.get(&row.host).is_some_and(Host::works);
+    let lacks_host = |row: &Member| {
+        !works(row)
+            && placed_layout(state, name).is_some_and(|it| choose(state, name, &it, row.slot.index).is_err())
+    };
+    let is_kept = || works(member) && !state.members_of(name).values().any(|(_, row)| lacks_host(row));
+    state.holder(name).is_some_and(|(_, update)| {
+        update.awaited_member() == Some(id) && (update.needs_operator.is_none() || is_kept())
+    })
+}
+
 fn purpose(
     state: &State,
     service: &Service,
@@ -110,7 +129,6 @@ fn purpose(
         return None;
     }
     let (name, kind) = (&member.slot.service, kind_of(service)?);
-    let facts = || service_facts(state, name, now);
     let is_surplus = !placed_layout(state, name)?.indexes().contains(&member.slot.index);
     if member.phase == Phase::Outgoing {
         let successor = state.members_of(name).remove(&member.slot.index);
@@ -119,13 +137,15 @@ fn purpose(
     }
     if is_surplus
         && brake(state).is_none()
-        && (prerequisites::is_dormant(state, name) || kind.may_retire(&facts()?, id).is_ok())
+        && (prerequisites::is_dormant(state, name)
+            || kind.may_retire(&service_facts(state, name, now)?, id).is_ok())
     {
         return Some(Purpose::Surplus);
     }
     if let Some(requester) = member.drain.and_then(|drain| drain.operation) {
         let runs = state.holder(name).is_some_and(|(id, op)| id == requester && op.needs_operator.is_none());
-        return (runs && kind.may_stop(&facts()?, id).is_ok()).then_some(Purpose::Operation);
+        return (runs && kind.may_stop(&present_facts(state, name, now)?, id).is_ok())
+            .then_some(Purpose::Operation);
     }
     if crate::facts::backups::pause_of(state, id, member) == Some(crate::state::PauseStep::Draining) {
         return Some(Purpose::Backup);

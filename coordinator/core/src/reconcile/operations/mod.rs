@@ -4,6 +4,7 @@ mod check;
 mod confirm;
 pub(super) mod drill;
 pub(super) mod drill_report;
+pub(super) mod host_loss;
 pub(super) mod operate;
 pub(super) mod pending_restart;
 mod prepare;

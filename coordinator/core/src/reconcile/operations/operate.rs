@@ -11,15 +11,17 @@ use super::reason::{step as reason, update};
 use super::replace::COPY_SPAN;
 use super::step::{Turn, gets_revision};
 use super::{
-    check, confirm, drill, prepare, procedure, redundancy, replace, restart, rollout, stop, surge, switchover,
+    check, confirm, drill, host_loss, prepare, procedure, redundancy, replace, restart, rollout, stop, surge,
+    switchover,
 };
 use crate::apply::apply;
 use crate::facts::{jobs, kind_of, prerequisites, service_facts, settings};
 use crate::kind::parts::title;
 use crate::kind::reason::{host_down, host_in_maintenance, not_caught_up, not_ready, not_running};
-use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell};
+use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell, why_not_ready};
 use crate::plan::draft::Source;
 use crate::reconcile::members::dependencies::unmet;
+use crate::reconcile::members::revision::start_revision;
 use crate::reconcile::members::unguard::order;
 use crate::reconcile::reason::{service_being_removed, stop_guard_failed};
 use crate::state::command::{Act, Advance, Command, LogMeta};
@@ -50,6 +52,9 @@ pub fn operate(state: &State, now: Timestamp) -> Vec<Command> {
 
 /// One that waits for an operator still lets its service be helped up.
 fn next(turn: &Turn<'_>) -> Option<Advance> {
+    if let Some(end) = procedure::yield_to_replacement(turn) {
+        return Some(end);
+    }
     if let Some(step) = turn.operation.swap_step() {
         return super::swap::next(turn, step);
     }
@@ -96,6 +101,9 @@ pub fn woken(before: &State, state: &State, now: Timestamp) -> Vec<Command> {
 fn resumed(turn: &Turn<'_>) -> Option<Advance> {
     let operation = turn.operation;
     let asked = operation.needs_operator.as_ref()?;
+    if let ControlFlow::Break(paused) = host_loss::stay_paused(turn) {
+        return paused;
+    }
     let facts = facts_of(turn)?;
     let kind = kind_of(turn.state.services.get(&operation.service)?)?;
     let missed_host = asked.reason.has(Signal::HostUnavailable);
@@ -138,12 +146,13 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
         Step::Choose if not_held && others_are_as_ordered(turn) => {
             Some(turn.to(Step::Choose, None, reason::resumed_stops_completed()))
         }
-        Step::Choose if missed_host && family_serves(turn) => {
+        Step::Choose if missed_host && (family_serves(turn) || can_repair(turn, &facts, kind)) => {
             Some(turn.to(Step::Choose, None, reason::resumed_hosts_up()))
         }
         Step::Choose => {
             let OperationKind::Replace { slot, .. } = &operation.kind else { return None };
-            let came = operation.todo.is_empty() && replace::is_refilled(turn.state, &facts, kind, *slot);
+            let came =
+                !operation.todo.iter().any(is_there) && replace::is_refilled(turn.state, &facts, kind, *slot);
             let goes_on = || turn.to(Step::Choose, None, reason::resumed_replacement_ready());
             came.then(goes_on).or_else(|| replace::resumed(turn, &facts, kind))
         }
@@ -189,15 +198,21 @@ fn family_serves(turn: &Turn<'_>) -> bool {
     members.all(|(_, row)| host_works(row) && row.seen().is_some_and(|seen| seen.ready))
 }
 
-/// Updates and restarts skip the members of a per-host service whose hosts are unavailable: no other member depends on
-/// them. Another update begins when such a host returns.
+/// Whether a rollout can re-create a failed member. The family does not serve until it has.
+fn can_repair(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> bool {
+    let has_failed = |member| serves_not(turn.state, facts, member);
+    turn.operation.kind.is_rollout()
+        && (matches!(kind.next_update(facts), UpdateStep::Recreate(member) if has_failed(member))
+            || host_loss::failed_member(turn.state, facts).is_some())
+}
+
+/// The service as this operation sees it.
 fn facts_of<'a>(turn: &Turn<'a>) -> Option<ServiceFacts<'a>> {
-    let kind = &turn.operation.kind;
-    let mut facts = service_facts(turn.state, &turn.operation.service, turn.now)?;
-    if facts.per_host && (kind.is_rollout() || matches!(kind, OperationKind::Restart { slot: None })) {
-        facts.members.retain(|member| member.host_up);
+    let (kind, name) = (&turn.operation.kind, &turn.operation.service);
+    match kind.is_rollout() || matches!(kind, OperationKind::Restart { slot: None }) {
+        true => host_loss::present_facts(turn.state, name, turn.now),
+        false => service_facts(turn.state, name, turn.now),
     }
-    Some(facts)
 }
 
 fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
@@ -319,7 +334,13 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
     };
     match next {
         UpdateStep::Done => confirm::finish(turn, facts, kind),
-        UpdateStep::Wait(why) => held_up(turn, facts, &why),
+        UpdateStep::Wait(why) => match host_loss::failed_member(turn.state, facts) {
+            Some(member) => recreate(turn, facts, kind, member, policy.deadline.0),
+            None => held_up(turn, facts, &why),
+        },
+        UpdateStep::Recreate(member) if host_loss::is_starting(turn, member) => {
+            turn.show(&why_not_ready(facts, facts.members.iter().find(|it| it.member == member)?))
+        }
         UpdateStep::Fail(why) => {
             let mut next = turn.fail(&why);
             if let Some(asked) = &mut next.needs_operator {
@@ -451,13 +472,14 @@ fn recreate(
 /// Whether every member's newest rendering is stored: before that nobody knows what is new.
 fn rendered(state: &State, facts: &ServiceFacts<'_>) -> bool {
     let Some(newest) = Source::new(state, facts.name, facts.revision) else { return false };
-    let has_fallback = prerequisites::fallback_revision(state, facts.name).is_some();
     let members = state.members_of(facts.name);
-    members.values().filter(|(_, member)| member.started || !has_fallback).all(|(id, member)| {
-        let inputs = newest.draft(*id, member).map(|draft| draft.inputs());
-        let stored = member.pending.as_ref().or(member.rendering.as_ref()).map(|r| &r.inputs);
-        inputs.as_ref() == stored
-    })
+    members.values().filter(|(_, member)| member.started || start_revision(state, member).is_none()).all(
+        |(id, member)| {
+            let inputs = newest.draft(*id, member).map(|draft| draft.inputs());
+            let stored = member.pending.as_ref().or(member.rendering.as_ref()).map(|r| &r.inputs);
+            inputs.as_ref() == stored
+        },
+    )
 }
 
 /// Waits until a member serves again and stays so.
@@ -507,7 +529,12 @@ fn is_mended(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member:
     let crosses = || crossed(turn.state, facts, kind).is_some();
     let first = || matches!(kind.next_update(facts), UpdateStep::Recreate(next) if next == member);
     let free = || serves_not(turn.state, facts, member) || is_kept_in_vain(turn, facts, kind, member);
-    made && pending && !prerequisites::are_pending(turn.state, facts.name) && free() && !crosses() && first()
+    let is_next = || free() && first() || host_loss::failed_member(turn.state, facts) == Some(member);
+    made && pending
+        && !prerequisites::are_pending(turn.state, facts.name)
+        && !host_loss::is_starting(turn, member)
+        && is_next()
+        && !crosses()
 }
 
 /// It serves on as it was, because no container can be made of what it was updated to, and may be stopped for something else.

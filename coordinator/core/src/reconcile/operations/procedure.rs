@@ -13,6 +13,7 @@ use crate::facts::{kind_of, service_facts, settings};
 use crate::kind::{Kind, ProcedureStep, ServiceFacts, growth, rotate};
 use crate::model::drill::DrillStep;
 use crate::model::procedure::{OPERATORS_WORD, Procedure, ProcedureProgress};
+use crate::reconcile::members::retire::lost_with_data;
 use crate::state::command::{Act, Advance, Command, CommandKind};
 use crate::state::{FenceStage, Member, NeedsOperator, Operation, OperationKind, Outcome, State, Step};
 
@@ -153,6 +154,25 @@ fn gives_way(turn: &Turn<'_>, procedure: &Procedure) -> Option<Advance> {
     };
     let (_, urgent) = due_in_family(turn.state, turn.root(), turn.now, |other| !other.can_wait)?;
     Some(over(turn, outcome, status(operation_name(&urgent.name), &urgent.why)))
+}
+
+/// Ends a procedure that is paused or can wait, so that a lost member with data is replaced. One that is still due starts again.
+pub fn yield_to_replacement(turn: &Turn<'_>) -> Option<Advance> {
+    let Step::Procedure { procedure, .. } = &turn.operation.step else { return None };
+    let is_rotation = procedure.name == rotate::NAME;
+    if !(turn.operation.needs_operator.is_some()
+        || procedure.can_wait
+        || is_rotation && turn.answer().is_none())
+    {
+        return None;
+    }
+    let (service, act) = lost_with_data(turn.state, turn.operation, turn.now)?;
+    let why = format!("{service} lost a member with its host");
+    let end = match is_rotation {
+        true => over(turn, Outcome::Failed, reason::rotation_preempted("replace", &why)),
+        false => over(turn, Outcome::Cancelled, reason::preempted("replace", &why)),
+    };
+    Some(end.with_acts(service, vec![act]))
 }
 
 /// What comes next, as the kind says, or as all kinds have in common.

@@ -10,7 +10,7 @@ use super::reason::step as reason;
 use super::step::Turn;
 use crate::facts::{kind_of, service_facts};
 use crate::reconcile::reason::stop_guard_failed;
-use crate::state::{Member, Operation, OperationKind, State, Step};
+use crate::state::{Host, Member, Operation, OperationKind, State, Step};
 
 /// Whether `member` may be taken away for a moment although operations of other services have members away. Not while another one
 /// of its own service is about to go, as soon as its agent finds that the rest bears it.
@@ -22,6 +22,10 @@ pub fn may_take(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(),
         && let Some(ordered) = others.find_map(|(_, row)| Some(stop_guard_failed(&row.slot, row.refused()?)))
     {
         return Err(ordered);
+    }
+    let is_up = |row: &Member| turn.state.hosts.get(&row.host).is_some_and(Host::is_up);
+    if turn.state.members.get(&member).is_some_and(|row| is_up(row) && serves(row)) {
+        super::host_loss::may_stop(turn, service, member)?;
     }
     may_take_last(turn, service, member)
 }

@@ -46,7 +46,10 @@ pub fn replace(
         return if turn.rested() { switchover::begin(turn, facts, kind, heir) } else { None };
     }
     let allowed = may_replace(turn.state, facts, kind, old.member, confirm_lost);
-    if let Err(why) = allowed.and_then(|()| redundancy::may_take(turn, facts.name, old.member)) {
+    // Replacing a lost member uses up no redundancy, so it does not wait for the operations of other services.
+    let is_lost = old.lost || turn.state.hosts.get(&old.host).is_some_and(|host| !host.is_up());
+    let may_take = |()| if is_lost { Ok(()) } else { redundancy::may_take(turn, facts.name, old.member) };
+    if let Err(why) = allowed.and_then(may_take) {
         // What its agent said meanwhile would be old by then.
         let asked = turn.answer().is_some();
         return if asked { Some(turn.to(Step::Choose, Some(span), why)) } else { turn.wait(span, &why) };

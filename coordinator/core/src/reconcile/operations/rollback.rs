@@ -3,7 +3,7 @@
 use muster_model::ids::{Name, Revision};
 use muster_model::spec::{RouteSpec, ServiceSpec};
 
-use crate::facts::{growth, kind_of, settings};
+use crate::facts::{growth, kind_of, references, settings};
 use crate::kind::Problem;
 use crate::kinds::gateway::routes;
 use crate::model::claims;
@@ -33,8 +33,11 @@ pub fn rollback_of(state: &State, service: &Name) -> OperationKind {
     };
     let members = state.members_of(service);
     let serves = members.values().filter(|(_, member)| member.seen().is_some_and(|seen| seen.ready));
-    let served: Vec<Revision> =
+    let mut served: Vec<Revision> =
         serves.filter_map(|(_, member)| Some(member.rendering.as_ref()?.revision)).collect();
+    if served.is_empty() {
+        served.extend(row.served().map(|served| served.revision));
+    }
     let before = row.previous.keys().next_back();
     if served.is_empty()
         || served.iter().any(|revision| Some(revision) == before || *revision == row.revision)
@@ -58,8 +61,9 @@ pub fn rollback_refusal(state: &State, service: &Name, kind: &OperationKind) -> 
         .or_else(|| unreadable(service, row, to))
         .or_else(|| irrevocable(state, service, row, to));
     let refused = refused.or_else(|| dangling(state, row, to)).or_else(|| ungranted(state, to));
-    let refused =
-        refused.or_else(|| lost_user(state, service, row, to)).or_else(|| rerouted(state, service, to))?;
+    let refused = refused
+        .or_else(|| lost_reference(state, service, row, to))
+        .or_else(|| rerouted(state, service, to))?;
     Some(format!("{}: {}", refused.message, refused.help))
 }
 
@@ -98,21 +102,20 @@ fn dangling(state: &State, row: &Service, to: &ServiceSpec) -> Option<Problem> {
     Some(Problem::new("uses", message, "edit the spec and apply it instead"))
 }
 
-/// References to the connection of a removed user would become empty text. A claim brings its user back.
-fn lost_user(state: &State, service: &Name, row: &Service, to: &ServiceSpec) -> Option<Problem> {
-    let kind = kind_of(row)?;
-    let referenced = kind.configurable()?.requires(to);
-    let mut platform = (**state.spec()?).clone();
-    platform.services.insert(service.clone(), to.clone());
-    claims::merge(&mut platform);
-    kind.logins(to).into_iter().filter(|(used, _)| referenced.contains(used)).find_map(|(used, user)| {
-        let spec = platform.services.get(&used)?;
-        let provider = crate::kinds::kind(spec.kind.as_str())?.provider()?;
-        let user = user.filter(|user| {
-            provider.connection(&used, spec, &[], &Default::default(), Some(user)).is_none()
-        })?;
-        let message = format!("that revision connects to `{used}` as `{user}`, which has been removed");
-        Some(Problem::new("uses", message, "declare the user again, or edit the spec and apply it"))
+/// References of this service, or of those that use it, would become empty text. A claim brings its user back.
+fn lost_reference(state: &State, service: &Name, row: &Service, to: &ServiceSpec) -> Option<Problem> {
+    let before = state.spec()?;
+    let mut after = (**before).clone();
+    *after.services.get_mut(service)? = claims::carried_over(to, &row.spec);
+    claims::merge(&mut after);
+    after.services.iter().find_map(|(name, spec)| {
+        let is_new = |what: &String| name == service || !references::missing(spec, before).contains(what);
+        let what = references::missing(spec, &after).into_iter().find(is_new)?;
+        let message = match name == service {
+            true => format!("that revision refers to {what}, which no longer exists"),
+            false => format!("`{name}` refers to {what}, which the rollback would remove"),
+        };
+        Some(Problem::new("uses", message, "edit the spec and apply it instead"))
     })
 }
 

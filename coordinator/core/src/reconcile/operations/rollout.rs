@@ -2,7 +2,8 @@
 
 use muster_model::ids::Name;
 
-use crate::facts::{per_host, prerequisites, settings};
+use super::host_loss::is_skipped;
+use crate::facts::{prerequisites, settings};
 use crate::reconcile::members::dependencies::unmet;
 use crate::state::ChildOrder;
 use crate::state::command::{Command, CommandKind};
@@ -56,7 +57,7 @@ fn has_new(state: &State, name: &Name, service: &Service) -> bool {
     }
     let members = state.members_of(name);
     if !prerequisites::block_start(state, name) {
-        let is_outdated = |member: &Member| member.pending.is_some() && !per_host::is_absent(state, member);
+        let is_outdated = |member: &Member| member.pending.is_some() && !is_skipped(state, member);
         return members.values().any(|(_, member)| is_outdated(member))
             || settings::are_held(state, name)
             || settings::need_update(state, name, service);

@@ -11,7 +11,7 @@ use muster_model::time::{Millis, Timestamp};
 use super::reason::{step, update};
 use super::step::{Turn, gets_revision};
 use crate::facts::backends::{is_routed, serves};
-use crate::facts::layout_of;
+use crate::facts::{layout_of, placed_layout};
 use crate::placement::scheduler::choose;
 use crate::reconcile::members::traffic::{self, Progress};
 use crate::state::command::{Act, Advance};
@@ -71,12 +71,20 @@ fn place_beside(state: &State, id: MemberId, old: &Member) -> Result<Act, Reason
     Ok(Act::PlaceIncoming { slot, member: state.next_member, host, addresses, blocks })
 }
 
-/// Whether an incoming member is of no use any more: the spec changed, or its host or the member to replace is gone.
+/// Whether an incoming member is of no use any more: the spec changed, or its host or its slot is gone.
 pub fn is_obsolete(state: &State, id: MemberId) -> bool {
     let Some(new) = state.members.get(&id).filter(|new| new.phase == Phase::Incoming) else { return true };
     let old = state.members_of(&new.slot.service).remove(&new.slot.index);
     let host_works = state.hosts.get(&new.host).is_some_and(Host::works);
-    new.pending.is_some() || !host_works || old.is_none_or(|(_, old)| old.pending.is_none())
+    let revision = |member: &Member| member.rendering.as_ref().map(|rendering| rendering.revision);
+    // A lost member's slot is empty for a moment, and its replacement has nothing pending until it has started.
+    let is_outdated = match old {
+        Some((_, old)) => old.pending.is_some() || !old.started || revision(old) < revision(new),
+        None => {
+            placed_layout(state, &new.slot.service).is_some_and(|it| it.indexes().contains(&new.slot.index))
+        }
+    };
+    new.pending.is_some() || !host_works || !is_outdated
 }
 
 /// Waits until the incoming member has been ready for the soak time, then gives it the slot.
