@@ -139,6 +139,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             muster_model::connection::TUNNEL_FEATURE.to_owned(),
             OPTIONS_FEATURE.to_owned(),
             muster_model::plan::SETUP_FEATURE.to_owned(),
+            muster_model::plan::LEDGER_FEATURE.to_owned(),
             LINKS_FEATURE.to_owned(),
             muster_model::plan::HOST_FAULTS_FEATURE.to_owned(),
             muster_model::plan::QUARANTINE_FEATURE.to_owned(),

@@ -92,7 +92,8 @@ impl HostPlan {
         let setup = self.members.iter().any(|member| member.rendered.has_setup()).then_some(SETUP_FEATURE);
         let inherits = self.members.iter().any(|member| member.inherits.is_some());
         let needed = needed.chain(inherits.then_some(QUARANTINE_FEATURE));
-        needed.chain(setup).find(|needed| !features.iter().any(|feature| feature == needed))
+        let ledger = self.members.iter().any(|member| member.rendered.has_ledger()).then_some(LEDGER_FEATURE);
+        needed.chain(setup).chain(ledger).find(|needed| !features.iter().any(|feature| feature == needed))
     }
 }
 

@@ -129,7 +129,10 @@ impl Controls {
         let read = |state: &State| {
             let present = state.spec().map(AsRef::as_ref);
             let upgrading = !state.pins_images();
-            judge_with(&request.yaml, &Options { present, supplied: Some(&supplied), read_only, upgrading })
+            let before_format_4 = state.format < muster_core::state::format::FORMAT_4;
+            let options =
+                Options { present, supplied: Some(&supplied), read_only, upgrading, before_format_4 };
+            judge_with(&request.yaml, &options)
         };
         Ok(self.plan_of(read).await)
     }

@@ -1,6 +1,6 @@
 manifest: 1
 name: keycloak
-version: 1
+version: 2
 summary: Single sign-on with OpenID Connect, on its own PostgreSQL.
 homepage: https://www.keycloak.org
 tested: { run: true, note: "26.7.3 from Maven Central on Debian's Java 21; not the official image" }
@@ -52,10 +52,12 @@ settings:
   realm:
     type: object
     default: {}
-    description: The realm. Muster creates and updates what is listed here, and deletes nothing.
+    description: The realm. Muster creates and updates what is listed here.
     properties:
       name: { type: string, format: name, default: main, description: Part of the issuer URL. }
       display_name: { type: string, maxLength: 255, description: The title of the login page. }
+      revoke: { type: boolean, default: false, description: "Revokes the users, clients, memberships and role assignments that Muster created when they leave the spec." }
+      adopt: { type: boolean, default: false, description: "Treats everything that the spec lists as created by Muster, even if it existed before." }
       options: { type: object, additionalProperties: true, description: "Further fields of Keycloak's RealmRepresentation, such as rememberMe." }
       roles: { type: array, items: { type: string, minLength: 1, maxLength: 64 }, maxItems: 100, default: [], description: Realm roles. }
       groups:

@@ -13,16 +13,18 @@
       config: {{ dict({"claim.name": claim, "id.token.claim": "true", "access.token.claim": "true", "userinfo.token.claim": "true"}, **config) }}
 {% endmacro %}
 
-{# `owner` is the path of a group or user. Roles and groups are saved under their positions in the spec. #}
-{% macro grant(title, owner, roles) %}
+{# `kind` is `group` or `user`, and `id` refers to its saved id. Roles and groups are saved under their positions in the spec. #}
+{% macro grant(kind, title, id, roles) %}
+  {% set owner = base ~ "/" ~ kind ~ "s/" ~ id %}
   {% for role in realm.roles %}
   {% if role in roles %}
-  - name: {{ "role " ~ role ~ " of " ~ title }}
+  - name: {{ "role " ~ role ~ " of " ~ kind ~ " " ~ title }}
     find: {{ owner ~ "/role-mappings/realm" }}
     match: { name: {{ role }} }
     create:
       path: {{ owner ~ "/role-mappings/realm" }}
       body: [{ id: { $id: {{ "role-" ~ loop.index }} }, name: {{ role }} }]
+    record: {{ [kind ~ "-role", id, "{id}", role] }}
   {% endif %}
   {% endfor %}
 {% endmacro %}
@@ -51,6 +53,7 @@
             protocolMapper: oidc-audience-mapper
             config: { included.client.audience: {{ id }}, access.token.claim: "true" }
     update: {{ base ~ "/clients/{id}" }}
+    record: [client, "{id}"]
     fields:
   {% for key, value in dict(own, **options) | items if key != "attributes" %}
       {{ key }}: {{ value }}
@@ -67,6 +70,30 @@ port: 8080
 token:
   path: /realms/master/protocol/openid-connect/token
   form: { grant_type: client_credentials, client_id: muster-agent, client_secret: {{ secret("agent") }} }
+
+# The names of these types, the order of their values and the names of recorded steps are stored in Keycloak.
+# Renaming a step revokes its object.
+{% set logout = {"method": "POST", "path": base ~ "/users/{1}/logout"} %}
+{% set recorded_role = [{"id": {"$id": "2"}, "name": {"$id": "3"} }] %}
+ledger:
+  after: ledger
+  path: {{ base ~ "/clients/{ledger}/roles" }}
+  revoke: {{ realm.revoke }}
+  adopt: {{ realm.adopt }}
+  types:
+    user:
+      revoke: [{ method: PUT, path: {{ base ~ "/users/{1}" }}, body: { enabled: false } }, {{ logout }}]
+      restore: [{ method: PUT, path: {{ base ~ "/users/{1}" }}, body: { enabled: true } }]
+    client:
+      revoke: [{ method: PUT, path: {{ base ~ "/clients/{1}" }}, body: { enabled: false } }]
+      restore: [{ method: PUT, path: {{ base ~ "/clients/{1}" }}, body: { enabled: true } }]
+    membership:
+      revoke: [{ method: DELETE, path: {{ base ~ "/users/{1}/groups/{2}" }} }, {{ logout }}]
+    user-role:
+      revoke: [{ method: DELETE, path: {{ base ~ "/users/{1}/role-mappings/realm" }}, body: {{ recorded_role }} }, {{ logout }}]
+    group-role:
+      revoke: [{ method: DELETE, path: {{ base ~ "/groups/{1}/role-mappings/realm" }}, body: {{ recorded_role }} }]
+
 steps:
   - name: {{ "realm " ~ realm.name }}
     find: {{ base }}
@@ -75,6 +102,16 @@ steps:
       body: { realm: {{ realm.name }}, enabled: true, bruteForceProtected: true }
     update: {{ base }}
     fields: {{ dict({"displayName": realm.display_name} if realm.display_name is defined else {}, **(realm.options | default({}))) }}
+
+  # Each entry is a role of a disabled client, whose name no client of a spec can have.
+  - name: ledger
+    find: {{ base ~ "/clients" }}
+    query: { clientId: ledger@muster }
+    match: { clientId: ledger@muster }
+    create:
+      path: {{ base ~ "/clients" }}
+      body: { enabled: false, bearerOnly: true, standardFlowEnabled: false, description: Records what Muster created. Do not change or delete it. }
+    save: ledger
 
   # Every client has the scope `profile` by default, also one that is made in the console.
   - name: client scope profile
@@ -101,7 +138,7 @@ steps:
     create: { path: {{ base ~ "/groups" }} }
     save: {{ saved }}
   {% for written in groups_with_roles if written.name == group %}
-{{ grant("group " ~ group, base ~ "/groups/{" ~ saved ~ "}", written.roles | default([])) }}
+{{ grant("group", group, "{" ~ saved ~ "}", written.roles | default([])) }}
   {% endfor %}
 {% endfor %}
 
@@ -147,6 +184,7 @@ steps:
       {{ field }}: {{ user[key] }}
   {% endfor %}
     save: user
+    record: [user, "{id}"]
   {% for group in group_names %}
   {% if group in user.groups %}
   - name: {{ "group " ~ group ~ " of user " ~ user.name }}
@@ -154,9 +192,10 @@ steps:
     query: { search: {{ group }} }
     match: { path: {{ "/" ~ group }} }
     create: { method: PUT, path: {{ base ~ "/users/{user}/groups/{group-" ~ loop.index ~ "}" }} }
+    record: [membership, "{user}", "{id}"]
   {% endif %}
   {% endfor %}
-{{ grant("user " ~ user.name, base ~ "/users/{user}", user.roles) }}
+{{ grant("user", user.name, "{user}", user.roles) }}
 {% endfor %}
 
   # The master realm has no route under the public host name, so the admin console logs in at its own address.

@@ -83,6 +83,7 @@ pub const LONG: &[&str] = &[
     "s3-owner",
     "scheduled-drill",
     "sso",
+    "sso-access",
     "sysbench-load",
     "tour",
     "traces",

@@ -50,6 +50,15 @@ impl<'a> Api<'a> {
         }
     }
 
+    /// Like [`Self::write`], for an object that may have been deleted.
+    pub async fn write_if_present(&mut self, method: &str, path: &str, body: &Value) -> Result<(), String> {
+        let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
+        match self.authorized(method, path, body).await? {
+            (200..300 | 404, _) => Ok(()),
+            (status, body) => Err(self.refusal(method, status, &body)),
+        }
+    }
+
     /// A token can expire between two steps, so a request that gets 401 is repeated once with a new one.
     async fn authorized(&mut self, method: &str, path: &str, body: Bytes) -> Result<(u16, Vec<u8>), String> {
         if self.token.is_some() {

@@ -1,6 +1,7 @@
 //! Runs the setup steps of members: finds each object through the program's API, and creates or updates it.
 
 mod api;
+mod ledger;
 mod objects;
 pub(super) mod schedule;
 #[cfg(test)]
@@ -12,8 +13,9 @@ use muster_model::observed::Answer;
 use muster_model::plan::{SetupAsk, SetupMethod, SetupStep};
 use serde_json::{Map, Value};
 
-use self::api::{Api, encode, form};
-use self::objects::{covers, merge, resolve};
+use self::api::{Api, form};
+use self::ledger::Ledger;
+use self::objects::{covers, fill_path, fill_word, merge, resolve};
 use super::request::Target;
 
 /// The ids of objects, by the names under which steps saved them.
@@ -24,9 +26,15 @@ type Saved = BTreeMap<String, String>;
 /// # Errors
 /// The step that failed, and why. The text contains no secret.
 pub(super) async fn ask(target: &Target, ask: &SetupAsk) -> Result<Answer, String> {
-    let mut run = Run { api: Api::new(target, ask)?, target, saved: Saved::new() };
+    let mut run = Run { api: Api::new(target, ask)?, target, saved: Saved::new(), ledger: None };
     for step in &ask.steps {
         run.step(step).await.map_err(|error| format!("{}: {error}", step.name))?;
+        // Revocation comes first, so that no later step can prevent it by failing.
+        if let Some(spec) = ask.ledger.as_deref().filter(|ledger| ledger.after == step.name) {
+            let opened = Ledger::open(&mut run.api, spec, &run.saved).await;
+            let ledger = run.ledger.insert(opened.map_err(|error| format!("{}: {error}", step.name))?);
+            ledger.revoke_removed(&mut run.api, &ask.steps).await?;
+        }
     }
     Ok(Answer { ok: true, code: None, body: ask.id.clone() })
 }
@@ -35,6 +43,7 @@ struct Run<'a> {
     api: Api<'a>,
     target: &'a Target,
     saved: Saved,
+    ledger: Option<Ledger<'a>>,
 }
 
 impl Run<'_> {
@@ -49,8 +58,15 @@ impl Run<'_> {
             Value::Number(id) => Some(id.to_string()),
             _ => None,
         };
+        if let Some(ledger) = self.ledger.as_mut().filter(|_| !step.record.is_empty()) {
+            let words = step.record.iter().map(|word| fill_word(word, &self.saved, id.as_deref()));
+            let words = words.collect::<Result<Vec<_>, _>>()?;
+            if ledger.found(&mut self.api, step, words).await? {
+                object = self.find(step).await?.ok_or("it was restored, but cannot be found")?;
+            }
+        }
         if let Some(update) = step.update.as_ref().filter(|_| !covers(&object, &fields)) {
-            let path = self.path(update, id.as_deref())?;
+            let path = fill_path(update, &self.saved, id.as_deref())?;
             merge(&mut object, &fields);
             self.api.write("PUT", &path, &object).await?;
         }
@@ -61,7 +77,7 @@ impl Run<'_> {
     }
 
     async fn find(&mut self, step: &SetupStep) -> Result<Option<Value>, String> {
-        let mut path = self.path(&step.find, None)?;
+        let mut path = fill_path(&step.find, &self.saved, None)?;
         if !step.query.is_empty() {
             path = format!("{path}?{}", form(&step.query));
         }
@@ -83,29 +99,23 @@ impl Run<'_> {
             SetupMethod::Post => "POST",
             SetupMethod::Put => "PUT",
         };
-        let path = self.path(&create.path, None)?;
+        let path = fill_path(&create.path, &self.saved, None)?;
+        if let Some(ledger) = self.ledger.as_mut().filter(|_| !step.record.is_empty()) {
+            ledger.begin_creation(&mut self.api, step).await?;
+        }
         let created = self.api.write(method, &path, &body).await;
         // The request also fails if another member has just created the object.
-        match self.find(step).await? {
-            Some(object) => Ok(object),
-            None => Err(created.err().unwrap_or_else(|| "it was created, but cannot be found".to_owned())),
+        if let Some(object) = self.find(step).await? {
+            return Ok(object);
         }
+        if let Some(ledger) = &mut self.ledger {
+            ledger.end_creation(&mut self.api, step).await?;
+        }
+        Err(created.err().unwrap_or_else(|| "it was created, but cannot be found".to_owned()))
     }
 
     fn resolve(&self, value: &Value) -> Result<Value, String> {
         let value = if value.is_null() { &Value::Object(Map::new()) } else { value };
         resolve(value, &self.saved, &self.target.secrets)
-    }
-
-    /// A path with the ids that it names.
-    fn path(&self, template: &str, own_id: Option<&str>) -> Result<String, String> {
-        let segment = |segment: &str| {
-            let Some(name) = segment.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) else {
-                return Ok(segment.to_owned());
-            };
-            let id = if name == "id" { own_id } else { self.saved.get(name).map(String::as_str) };
-            id.map(encode).ok_or_else(|| format!("`{segment}` has no value"))
-        };
-        Ok(template.split('/').map(segment).collect::<Result<Vec<_>, String>>()?.join("/"))
     }
 }

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::Saved;
+use super::api::encode;
 use crate::storage::files::{SecretMap, fill_in};
 
 /// Whether `present` has every field of `wanted`. Lists are compared without their order, and a field that is absent
@@ -47,6 +48,23 @@ pub fn resolve(value: &Value, saved: &Saved, secrets: &SecretMap) -> Result<Valu
         },
         other => other.clone(),
     })
+}
+
+/// The id that `{id}` or `{NAME}` stands for; any other word as it is.
+pub fn fill_word(word: &str, saved: &Saved, own_id: Option<&str>) -> Result<String, String> {
+    let Some(name) = word.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) else {
+        return Ok(word.to_owned());
+    };
+    let id = if name == "id" { own_id } else { saved.get(name).map(String::as_str) };
+    id.map(str::to_owned).ok_or_else(|| format!("`{word}` has no value"))
+}
+
+/// A path with the ids that it names.
+pub fn fill_path(template: &str, saved: &Saved, own_id: Option<&str>) -> Result<String, String> {
+    let segment = |word: &str| {
+        fill_word(word, saved, own_id).map(|text| if word.starts_with('{') { encode(&text) } else { text })
+    };
+    Ok(template.split('/').map(segment).collect::<Result<Vec<_>, String>>()?.join("/"))
 }
 
 pub fn with_secrets(text: &str, secrets: &SecretMap) -> Result<String, String> {

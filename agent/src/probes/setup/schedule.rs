@@ -17,6 +17,9 @@ const LOOK: Duration = Duration::from_millis(500);
 /// The first and the longest pause after a failure.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(20));
 
+/// The time for which an agent must have been connected before it takes its host plan for current.
+const PLAN_ARRIVES: Duration = Duration::from_secs(3);
+
 /// The last run for a member.
 struct Last {
     /// See [`inputs`].
@@ -32,10 +35,15 @@ pub async fn run(shared: &Shared) {
     let mut in_progress = FuturesUnordered::new();
     let mut ticks = interval(LOOK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut disconnected = Instant::now();
     loop {
         tokio::select! {
             _ = ticks.tick() => {
-                in_progress.extend(due(shared, &mut runs).into_iter().map(|(member, spec)| once(shared, member, spec)));
+                if !shared.is_connected() {
+                    disconnected = Instant::now();
+                }
+                let due = due(shared, &mut runs, disconnected.elapsed() >= PLAN_ARRIVES);
+                in_progress.extend(due.into_iter().map(|(member, spec)| once(shared, member, spec)));
             }
             Some((member, pause)) = in_progress.next(), if !in_progress.is_empty() => {
                 let Some(last) = runs.get_mut(&member) else { continue };
@@ -60,13 +68,21 @@ async fn once(shared: &Shared, member: MemberId, spec: ProbeSpec) -> (MemberId, 
 }
 
 /// The steps to start now, which are marked as in progress.
-fn due(shared: &Shared, runs: &mut BTreeMap<MemberId, Last>) -> Vec<(MemberId, ProbeSpec)> {
+fn due(
+    shared: &Shared,
+    runs: &mut BTreeMap<MemberId, Last>,
+    plan_is_current: bool,
+) -> Vec<(MemberId, ProbeSpec)> {
     let state = shared.state();
     let members = state.host.plan().map_or(&[][..], |plan| &plan.members);
     runs.retain(|id, last| last.again.is_none() || members.iter().any(|member| member.member == *id));
     let mut due = Vec::new();
     for member in members {
         let Some((spec, ask)) = setup_of(member) else { continue };
+        // Outdated steps would revoke what a newer spec has added, and restore what it has removed.
+        if ask.ledger.is_some() && !plan_is_current {
+            continue;
+        }
         // Results are dropped when the container stops.
         let result = |name: &String| state.probes.get(&(member.member, name.clone()));
         let mut others = member.rendered.probes.iter().filter(|other| other.name != spec.name);

@@ -1,4 +1,4 @@
-//! Setup steps against a server with scripted responses. The scenario `sso` runs them against Keycloak.
+//! Setup steps against a server with scripted responses. The `sso` scenarios run them against Keycloak.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -15,11 +15,21 @@ const TOKEN: (u16, &str) = (200, r#"{"access_token":"t"}"#);
 
 /// Runs steps. Returns the result, and each request as `METHOD PATH BODY`.
 async fn run(steps: Value, responses: &[(u16, &str)]) -> (Result<Answer, String>, Vec<String>) {
+    run_with(steps, Value::Null, responses).await
+}
+
+async fn run_with(
+    steps: Value,
+    ledger: Value,
+    responses: &[(u16, &str)],
+) -> (Result<Answer, String>, Vec<String>) {
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
     let token = json!({ "path": "/token", "form": { "secret": "${secret:auth/key}" } });
     let port = listener.local_addr().unwrap().port();
-    let steps =
-        serde_json::from_value(json!({ "id": "7", "port": port, "token": token, "steps": steps })).unwrap();
+    let steps = serde_json::from_value(
+        json!({ "id": "7", "port": port, "token": token, "steps": steps, "ledger": ledger }),
+    )
+    .unwrap();
     let secrets = Arc::new(BTreeMap::from([("auth/key".to_owned(), Secret::new(SECRET.into()))]));
     let target = Target { address: Some(Ipv4Addr::LOCALHOST), container: None, launcher: false, secrets };
     let responses = responses.iter().map(|(status, body)| (*status, (*body).to_owned())).collect();
@@ -92,4 +102,63 @@ async fn an_error_names_its_step_and_repeats_no_secret() {
         let (result, _) = run(json!([client()]), &responses).await;
         assert_eq!(result.unwrap_err(), format!("client web: POST returned 400{shown}"));
     }
+}
+
+/// How ledgers name the step `user bob`. It is stored, so it must never change.
+const BOB: &str = "a5e357a72366c01c";
+const FOUND: (u16, &str) = (200, r#"{"id":"7"}"#);
+const DONE: (u16, &str) = (204, "");
+
+/// Runs steps with or without Bob's on a ledger with `entries`. Returns the result, and the requests that change something.
+async fn with_ledger(
+    switch: &str,
+    lists_bob: bool,
+    entries: &[&str],
+    responses: &[(u16, &str)],
+) -> (Result<Answer, String>, Vec<String>) {
+    let user = json!({
+        "revoke": [{ "method": "POST", "path": "/disable/{1}" }], "restore": [{ "method": "POST", "path": "/enable/{1}" }],
+    });
+    let ledger = json!({ "after": "ledger", "path": "/ledger", "types": { "user": user }, switch: true });
+    let bob = json!({ "name": "user bob", "find": "/bob", "create": { "path": "/users" }, "record": ["user", "{id}"] });
+    let steps = std::iter::once(json!({ "name": "ledger", "find": "/" })).chain(lists_bob.then_some(bob));
+    let entry = |name: &&str| json!({ "name": name.replace("BOB", BOB), "description": "user bob" });
+    let entries = entries.iter().map(entry).collect::<Value>().to_string();
+    let responses = [&[TOKEN, FOUND, (200, entries.as_str())], responses].concat();
+    let (result, requests) = run_with(steps.collect(), ledger, &responses).await;
+    let short = |request: &String| {
+        let added =
+            request.strip_prefix("POST /ledger ").map(|body| serde_json::from_str::<Value>(body).unwrap());
+        let line =
+            added.map_or_else(|| request.clone(), |entry| format!("+{}", entry["name"].as_str().unwrap()));
+        line.replace("DELETE /ledger/", "-").replace("%2C", ",").replace(BOB, "BOB")
+    };
+    (result, requests[1..].iter().filter(|request| !request.starts_with("GET")).map(short).collect())
+}
+
+#[tokio::test]
+async fn only_objects_that_a_step_created_or_adopted_are_recorded() {
+    let (_, new) = with_ledger("revoke", true, &[], &[(404, ""), DONE, DONE, FOUND, DONE, DONE]).await;
+    assert_eq!(new, ["+creating,BOB", "POST /users {}", "+created,BOB,user,7", "-creating,BOB"]);
+    let (_, interrupted) = with_ledger("revoke", true, &["creating,BOB"], &[FOUND, DONE, DONE]).await;
+    assert_eq!(interrupted, ["+created,BOB,user,7", "-creating,BOB"]);
+    let (_, refused) = with_ledger("revoke", true, &[], &[(404, ""), DONE, (400, ""), (404, ""), DONE]).await;
+    assert_eq!(refused, ["+creating,BOB", "POST /users {}", "-creating,BOB"]);
+    let (result, replaced_by_hand) = with_ledger("revoke", true, &["created,BOB,user,6"], &[FOUND]).await;
+    assert!(result.is_ok() && replaced_by_hand.is_empty(), "{result:?}");
+    assert_eq!(with_ledger("adopt", true, &[], &[FOUND, DONE]).await.1, ["+created,BOB,user,7"]);
+}
+
+#[tokio::test]
+async fn a_removed_object_is_revoked_only_on_request_and_restored_when_it_returns() {
+    let entries = ["created,BOB,user,7", "created,BOB,user,..", "other"];
+    let (result, kept) = with_ledger("adopt", false, &entries, &[]).await;
+    assert!(result.is_ok() && kept.is_empty(), "{result:?}");
+    let (_, revoked) = with_ledger("revoke", false, &entries, &[DONE; 4]).await;
+    assert_eq!(revoked, ["+revoked,BOB,user,7", "POST /disable/7", "-created,BOB,user,7", "POST /disable/7"]);
+    let (result, _) = with_ledger("revoke", false, &entries, &[DONE, (500, "")]).await;
+    assert_eq!(result.unwrap_err(), "revoking user bob: POST returned 500");
+    let (_, restored) =
+        with_ledger("revoke", true, &["revoked,BOB,user,7"], &[FOUND, DONE, DONE, DONE, FOUND]).await;
+    assert_eq!(restored, ["+created,BOB,user,7", "POST /enable/7", "-revoked,BOB,user,7"]);
 }

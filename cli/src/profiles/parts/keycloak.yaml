@@ -5,4 +5,5 @@
     database: { mode: single }    # `ha` later adds members; the data stays
     realm:
       name: main
+      revoke: true                # users and memberships lose access when they leave this file
       groups: [admins, staff]

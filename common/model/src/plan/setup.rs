@@ -7,8 +7,10 @@ use serde_json::{Map, Value};
 
 /// The agent feature that runs [`super::Ask::Setup`].
 pub const SETUP_FEATURE: &str = "http-setup";
+/// The agent feature that keeps a [`SetupLedger`].
+pub const LEDGER_FEATURE: &str = "setup-ledger";
 
-/// Steps that create or update objects, and never delete one. The answer is `id` if all of them succeeded.
+/// Steps that create or update objects. The answer is `id` if all of them succeeded.
 ///
 /// `${secret:NAME}` is replaced in the strings of `token.form`, `fields` and `create.body`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +26,63 @@ pub struct SetupAsk {
     pub token: Option<SetupToken>,
     /// The steps, in order.
     pub steps: Vec<SetupStep>,
+    /// Where the objects that steps create are recorded; absent = nothing is ever revoked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ledger: Option<Box<SetupLedger>>,
+}
+
+/// The record of what steps have created. The program stores it, so it is backed up and restored with those objects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetupLedger {
+    /// The step after which `path` exists.
+    pub after: String,
+    /// A collection of `{name, description}` with GET and POST. Each entry has GET and DELETE at `path/NAME`.
+    pub path: String,
+    /// Revokes the recorded objects whose steps no longer exist.
+    #[serde(default)]
+    pub revoke: bool,
+    /// Also records the objects that a step finds and has not created.
+    #[serde(default)]
+    pub adopt: bool,
+    /// The requests for each type of object in [`SetupStep::record`].
+    pub types: BTreeMap<String, SetupRevocation>,
+}
+
+/// How one type of object is revoked. The requests must be idempotent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetupRevocation {
+    /// Sent when its step has been removed.
+    pub revoke: Vec<SetupRequest>,
+    /// Sent when a step finds the revoked object again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restore: Vec<SetupRequest>,
+}
+
+/// A request about a recorded object, whose values are saved as `1`, `2` and so on. 404 counts as success.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetupRequest {
+    /// The method. `PUT` sends the object at `path` with `body` merged in.
+    pub method: SetupRequestMethod,
+    /// The path.
+    pub path: String,
+    /// The body.
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub body: Value,
+}
+
+/// The methods that revoke or restore an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum SetupRequestMethod {
+    /// `POST`
+    Post,
+    /// `PUT`
+    Put,
+    /// `DELETE`
+    Delete,
 }
 
 /// An OAuth 2.0 token request.
@@ -62,6 +121,9 @@ pub struct SetupStep {
     /// The name under which later steps refer to its `id`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub save: Option<String>,
+    /// Its type in the ledger, followed by the values that identify it: text, `{id}` or `{NAME}`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub record: Vec<String>,
 }
 
 /// The request that creates an object.
@@ -103,6 +165,21 @@ impl super::Rendered {
     /// Whether only an agent with [`SETUP_FEATURE`] can read it.
     #[must_use]
     pub fn has_setup(&self) -> bool {
-        self.probes.iter().any(|probe| matches!(probe.probe.ask, super::Ask::Setup(_)))
+        self.setup().is_some()
+    }
+
+    /// Whether only an agent with [`LEDGER_FEATURE`] can read it.
+    #[must_use]
+    pub fn has_ledger(&self) -> bool {
+        self.setup().is_some_and(|setup| setup.ledger.is_some())
+    }
+
+    /// Its setup steps.
+    #[must_use]
+    pub fn setup(&self) -> Option<&SetupAsk> {
+        self.probes.iter().find_map(|probe| match &probe.probe.ask {
+            super::Ask::Setup(setup) => Some(setup),
+            _ => None,
+        })
     }
 }

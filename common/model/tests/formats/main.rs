@@ -36,6 +36,22 @@ fn reports_of_every_agent_are_read_and_lose_nothing() {
 }
 
 #[test]
+fn setup_steps_with_a_ledger_are_read_and_lose_nothing() {
+    let request = |method: &str| serde_json::json!({ "method": method, "path": "/users/{1}", "body": { "enabled": false } });
+    let user =
+        serde_json::json!({ "revoke": [request("POST"), request("DELETE")], "restore": [request("PUT")] });
+    let ask = serde_json::json!({
+        "id": "01", "port": 8080,
+        "steps": [{ "name": "ledger", "find": "/ledger" }, { "name": "user bob", "find": "/bob", "record": ["user", "{id}"] }],
+        "ledger": { "after": "ledger", "path": "/ledger", "revoke": true, "adopt": true, "types": { "user": user } },
+    });
+    holds::<muster_model::plan::SetupAsk>(
+        "setup-ledger",
+        &[serde_json::from_value(ask).expect("valid steps")],
+    );
+}
+
+#[test]
 fn host_plans_of_every_coordinator_are_read_and_lose_nothing() {
     holds("host-plan", &[host_plan::first(), host_plan::present(), host_plan::with_pins()]);
 }

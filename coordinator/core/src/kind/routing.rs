@@ -58,6 +58,9 @@ pub struct Routing {
     pub default_certificate: Option<SecretVersion>,
     /// The thumbprint of the ACME account's key, with which challenges are answered.
     pub acme_thumbprint: Option<String>,
+    /// The service that checks logins. No other may receive their cookies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub login: Option<Name>,
 }
 
 impl Routing {

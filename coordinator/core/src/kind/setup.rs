@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{Ask, ProbeSpec, SetupAsk, SetupStep, hash_of};
+use muster_model::plan::{Ask, ProbeSpec, Rendered, SetupAsk, SetupLedger, SetupStep, hash_of};
 use muster_model::spec::ServiceSpec;
 use muster_model::view::{Health, HealthWord};
 use serde_json::Value;
@@ -41,9 +41,18 @@ pub fn probe(rendered: Value, spec: &ServiceSpec) -> Result<ProbeSpec, String> {
     let ask: SetupAsk = serde_json::from_value(rendered).map_err(|error| error.to_string())?;
     let mut saved = BTreeSet::new();
     ask.token.iter().try_for_each(|token| check_path(&token.path, &saved))?;
+    let mut opened = None;
     for step in &ask.steps {
-        check_step(step, &saved).map_err(|error| format!("step `{}`: {error}", step.name))?;
+        let checked = check_step(step, &saved).and_then(|()| check_record(step, opened, &saved));
+        checked.map_err(|error| format!("step `{}`: {error}", step.name))?;
         saved.extend(step.save.as_deref());
+        if let Some(ledger) = ask.ledger.as_deref().filter(|ledger| ledger.after == step.name) {
+            check_path(&ledger.path, &saved).map_err(|error| format!("ledger: {error}"))?;
+            opened = Some(ledger);
+        }
+    }
+    if ask.ledger.is_some() && opened.is_none() {
+        return Err("`ledger.after` must be the name of a step".to_owned());
     }
     Ok(parts::probe(PROBE, EVERY_MS, TIMEOUT_MS, Ask::Setup(SetupAsk { id: id(spec), ..ask })))
 }
@@ -55,6 +64,30 @@ fn check_step(step: &SetupStep, saved: &BTreeSet<&str>) -> Result<(), String> {
         Some(path) => check_path(&path.replace("{id}", "id"), saved),
         None if step.fields.is_empty() => Ok(()),
         None => Err("`fields` needs `update`; put what is set only once into `create.body`".to_owned()),
+    }
+}
+
+fn check_record(
+    step: &SetupStep,
+    ledger: Option<&SetupLedger>,
+    saved: &BTreeSet<&str>,
+) -> Result<(), String> {
+    let Some((kind, values)) = step.record.split_first() else { return Ok(()) };
+    let ledger = ledger.ok_or("`record` needs a `ledger` whose `after` is an earlier step")?;
+    let kind = ledger.types.get(kind).ok_or_else(|| format!("`ledger.types` has no `{kind}`"))?;
+    check_path(&format!("/{}", step.record.join("/")).replace("{id}", "id"), saved)
+        .map_err(|_| "`record` takes only plain words, `{id}`, and `{NAME}`s that an earlier step saves")?;
+    let numbers: Vec<String> = (1..=values.len()).map(|number| number.to_string()).collect();
+    let numbers = numbers.iter().map(String::as_str).collect();
+    kind.revoke.iter().chain(&kind.restore).try_for_each(|request| check_path(&request.path, &numbers))
+}
+
+/// Removes the steps from a member's rendering. Its agent still reports them as done.
+pub fn suspend(rendered: &mut Rendered) {
+    for probe in &mut rendered.probes {
+        if let Ask::Setup(ask) = &mut probe.probe.ask {
+            (ask.steps, ask.ledger) = (Vec::new(), None);
+        }
     }
 }
 

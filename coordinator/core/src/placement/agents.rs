@@ -19,6 +19,7 @@ pub fn is_too_old(host: &Host, member: &Member) -> bool {
         let has_options = !rendering.rendered.options.is_default();
         let has_allow_list = rendering.rendered.ports.iter().any(|port| !port.allow.is_empty());
         (rendering.rendered.has_setup() && lacks(host, muster_model::plan::SETUP_FEATURE))
+            || (rendering.rendered.has_ledger() && lacks(host, muster_model::plan::LEDGER_FEATURE))
             || (rendering.rendered.options.needs_host_access() && lacks(host, HOST_ACCESS_FEATURE))
             || (has_options && lacks(host, OPTIONS_FEATURE))
             || (has_allow_list && lacks(host, ALLOW_LISTS_FEATURE))

@@ -137,6 +137,11 @@ impl<'a> Plans<'a> {
                 .map(|(id, _)| *id)
                 .collect(),
             probes: active.iter().filter_map(|(id, row)| Some((*id, fences::probe(state, row)?))).collect(),
+            outdated_setups: active
+                .iter()
+                .filter(|(_, row)| has_outdated_setup(state, row))
+                .map(|(id, _)| *id)
+                .collect(),
             discard: discarded(state, host),
             purge: state.purges.get(host).into_iter().flatten().copied().collect(),
             inherits: active.iter().filter_map(|(id, member)| Some((*id, member.inherits?))).collect(),
@@ -166,6 +171,8 @@ struct Outline<'a> {
     unguarded: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     probes: Vec<(MemberId, muster_model::plan::ProbeSpec)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    outdated_setups: Vec<MemberId>,
     discard: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     purge: Vec<muster_model::plan::Purge>,
@@ -194,6 +201,13 @@ fn line<'a>(state: &State, id: MemberId, member: &'a Member) -> Option<Line<'a>>
         member.restarts,
         member.has_data,
     ))
+}
+
+/// Whether a member's setup steps could revoke what a newer revision has added, or restore what it has removed.
+fn has_outdated_setup(state: &State, member: &Member) -> bool {
+    member.rendering.as_ref().filter(|own| own.rendered.has_ledger()).is_some_and(|own| {
+        state.services.get(&member.slot.service).is_some_and(|service| service.revision != own.revision)
+    })
 }
 
 /// Of the whole platform: a plan that is sent once more for another host's secret changes nothing.
@@ -234,6 +248,9 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
     let rendering = member.rendering.as_ref()?;
     let mut rendered = (*rendering.rendered).clone();
     rendered.probes.extend(fences::probe(state, member));
+    if has_outdated_setup(state, member) {
+        crate::kind::setup::suspend(&mut rendered);
+    }
     Some(MemberPlan {
         slot: member.slot.clone(),
         member: id,

@@ -24,6 +24,7 @@ pub fn of(state: &State, service: &Name, spec: &ServiceSpec) -> Routing {
         certificates: hosts.iter().filter_map(|host| stored(state, &host.served(state))).collect(),
         default_certificate: stored(state, &secrets::default_certificate(service)),
         acme_thumbprint: secrets::thumbprint(state, service).map(str::to_owned),
+        login: login::service(platform).map(|(holder, _)| holder.name.clone()),
     }
 }
 

@@ -104,9 +104,10 @@ fn old_agents(after: &State, name: &Name, places: &Places, view: &mut PlanView) 
             .get(&member.host)
             .filter(|host| is_too_old(host, member) || (refers && lacks(host, LINKS_FEATURE)))
     });
-    for host in old.map(|host| &host.name).collect::<BTreeSet<_>>() {
+    let needed = |host| if lacks(host, LINKS_FEATURE) { "0.2.0" } else { "0.3.0" };
+    for (host, version) in old.map(|host| (&host.name, needed(host))).collect::<BTreeSet<_>>() {
         let message =
-            format!("the settings of `{name}` need an agent of Muster 0.2.0 or later on host {host}");
+            format!("the settings of `{name}` need an agent of Muster {version} or later on host {host}");
         let help = "upgrade that host first; `muster upgrade` lists the steps";
         view.refusals.push(places.diagnostic(&format!("services.{name}"), message, help));
     }

@@ -63,6 +63,7 @@ pub(super) fn as_written(spec: &PlatformSpec) -> PlatformSpec {
 
 pub(super) fn review(state: &State, spec: &PlatformSpec, places: &Places, view: &mut PlanView) {
     let present = |name: &Name| state.spec().and_then(|present| present.services.get(name));
+    super::setup_review::review(state, spec, places, view);
     let mut exporters = Vec::new();
     for (name, service) in &spec.services {
         manifest(name, service, view);

@@ -29,6 +29,7 @@ pub mod refusals;
 pub mod restore;
 pub mod routes;
 pub mod schema;
+mod setup_review;
 mod sizing;
 pub mod spec_file;
 pub mod traces;

@@ -8,7 +8,7 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{PlanSection, PlanView};
 
 use crate::kind::routing::Route;
-use crate::kinds::gateway::{Settings, has_loaded, routes};
+use crate::kinds::gateway::{Settings, cookie_filter, has_loaded, routes};
 use crate::placement::scheduler::not_allowed;
 use crate::plan::certificates::gateway::{self as secrets, Host};
 use crate::plan::routing;
@@ -24,6 +24,7 @@ const LOAD_TIME_MAX: Millis = Millis::seconds(30);
 pub fn review(state: &State, platform: &PlatformSpec, view: &mut PlanView) {
     exposure(platform).into_iter().for_each(|line| view.note(PlanSection::OPEN, line));
     view.warnings.extend(warnings(state, platform));
+    view.warnings.extend(cookie_filter::warnings(state.spec().map(AsRef::as_ref), platform));
 }
 
 /// One line for each gateway and each route.
@@ -116,7 +117,7 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
 /// Disabled routes, certificates that need attention, and members that do not load their configuration.
 #[must_use]
 pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
-    let mut notices = Vec::new();
+    let mut notices = state.spec().map(|platform| cookie_filter::notices(platform)).unwrap_or_default();
     for (gateway, row) in secrets::gateways(state) {
         let all = routing::of(state, gateway, &row.spec).routes;
         for route in all.iter().filter(|route| route.unusable_secret.is_some()) {

@@ -34,6 +34,8 @@ pub struct Options<'a> {
     pub read_only: bool,
     /// The state is not in format 3 yet, so new services get the versions and the defaults of 0.1.
     pub upgrading: bool,
+    /// The state is not in format 4 yet, so no setting is added that a coordinator of 0.2 does not know.
+    pub before_format_4: bool,
 }
 
 /// [`parse_with`] for a new platform and the built-in manifests.
@@ -78,7 +80,11 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
         parsed.spec.drills.retain(|_, drill| !deferred.contains_key(&drill.service));
         parsed.places.deferred = Some(deferred);
     }
-    super::drill_schedules::entries::complete(expand(parsed)?)
+    let mut expanded = expand(parsed)?;
+    if !options.before_format_4 {
+        kinds::gateway::cookie_filter::wire(&mut expanded.spec);
+    }
+    super::drill_schedules::entries::complete(expanded)
 }
 
 fn schema_of(library: &Library<'_>, service: &str, kind: &str) -> Option<Arc<Value>> {

@@ -1,12 +1,12 @@
 //! Keycloak, routes with `login` and apps with `oidc`, from the spec file to the members' renderings.
 
-use muster_model::plan::{Ask, Rendered, SETUP_FEATURE, SetupAsk};
+use muster_model::plan::{LEDGER_FEATURE, Rendered, SETUP_FEATURE, SetupAsk};
 use muster_model::view::HealthWord;
 use muster_spec::Parsed;
 use serde_json::{Value, json};
 
 use super::app_secrets::serves;
-use super::claims::{apply_file, errors};
+use super::claims::{apply_file, errors, plan_of};
 use super::*;
 use crate::facts::{kind_of, service_facts};
 use crate::kinds::gateway;
@@ -53,8 +53,7 @@ fn rendered<'a>(world: &'a World, service: &str) -> &'a Rendered {
 }
 
 fn setup(world: &World) -> &SetupAsk {
-    let mut asks = rendered(world, "auth").probes.iter().map(|probe| &probe.probe.ask);
-    asks.find_map(|ask| if let Ask::Setup(setup) = ask { Some(setup) } else { None }).unwrap()
+    rendered(world, "auth").setup().unwrap()
 }
 
 fn owned_fields(world: &World, step: &str) -> Value {
@@ -144,9 +143,12 @@ fn a_route_with_login_asks_the_proxy_and_fails_closed_without_it() {
     let http = traefik(&world);
     let check = &http["middlewares"]["web_2_auth"]["forwardAuth"];
     assert!(check["address"].as_str().unwrap().ends_with("/?allowed_groups=staff,admins"), "{http:#}");
-    assert_eq!(http["routers"]["web_2_https"]["middlewares"], json!(["web_2_auth", "retry"]));
+    assert_eq!(
+        http["routers"]["web_2_https"]["middlewares"],
+        json!(["web_2_auth", "web_2_cookies", "retry"])
+    );
     assert_eq!(http["routers"]["web_2_login_https"]["service"], "auth-login_4180_http");
-    assert_eq!(http["routers"]["web_3_https"]["middlewares"], json!(["anonymous", "retry"]));
+    assert_eq!(http["routers"]["web_3_https"]["middlewares"], json!(["anonymous", "web_3_cookies", "retry"]));
     assert_eq!(
         http["middlewares"]["anonymous"]["headers"]["customRequestHeaders"]["X_Auth.Request-User"],
         ""
@@ -211,4 +213,133 @@ fn the_service_is_degraded_until_the_newest_steps_have_succeeded() {
     let features =
         [muster_model::plan::OPTIONS_FEATURE, muster_model::image::pin::PINS_FEATURE].map(str::to_owned);
     assert_eq!(plan.unsupported_feature(&features), Some(SETUP_FEATURE));
+    let features = [&features[..], &[SETUP_FEATURE.to_owned()]].concat();
+    assert_eq!(plan.unsupported_feature(&features), Some(LEDGER_FEATURE));
+}
+
+#[test]
+fn login_pages_admit_the_clients_of_their_routes_at_no_higher_rate() {
+    let (office, home) = ("allow: [192.0.2.0/24]", "allow: [198.51.100.7]");
+    let (slow, fast) = ("rate_limit: { average: 60, period: 1h }", "rate_limit: { average: 5 }");
+    let both = json!(["192.0.2.0/24", "198.51.100.7/32"]);
+    for (first, second, allowed, average) in [
+        (format!("{office}, {slow}"), format!("{office}, {fast}"), json!(["192.0.2.0/24"]), json!(5)),
+        (office.to_owned(), format!("{home}, {fast}"), both, json!(5)),
+        (format!("{office}, {fast}"), slow.to_owned(), Value::Null, json!(60)),
+        (format!("{office}, {slow}"), String::new(), Value::Null, Value::Null),
+    ] {
+        let routes = format!(
+            "routes: [{{ host: a.example.com, login: true, {first} }}, {{ host: a.example.com, path: /open }}, \
+             {{ host: a.example.com, path: /b, login: true, {second} }}, {{ host: b.example.com, login: true }}]"
+        );
+        let yaml = file(AUTH, &routes).replace("kind: gateway", "kind: gateway, trusted_proxies: [10.0.0.1]");
+        let http = traefik(&running(&yaml));
+        for router in ["web_2_login_https", "web_2_login_http", "web_2_login_proxied_https"] {
+            let setting = |pointer: &str| {
+                let mut names = http["routers"][router]["middlewares"].as_array().into_iter().flatten();
+                let found = names.find_map(|name| http["middlewares"][name.as_str()?].pointer(pointer));
+                found.cloned().unwrap_or_default()
+            };
+            assert_eq!(setting("/ipAllowList/sourceRange"), allowed, "{router}: {routes}");
+            assert_eq!(setting("/rateLimit/average"), average, "{router}: {routes}");
+        }
+    }
+}
+
+#[test]
+fn only_the_login_service_receives_its_cookies() {
+    let routes = "routes: [{ host: a.example.com, login: true }, { host: '*.example.com' }, \
+        { host: a.example.com, path: /b, forward_auth: { service: web } }, \
+        { host: a.example.com, path: /c, forward_auth: { service: auth-login } }]";
+    let http = traefik(&running(&file(AUTH, routes)));
+    for (router, chain) in [
+        ("web_2_login_https", json!(["retry"])),
+        ("web_3_https", json!(["anonymous", "web_3_cookies", "retry"])),
+        ("web_4_https", json!(["anonymous", "web_4_cookies", "web_4_auth", "retry"])),
+        ("web_5_https", json!(["anonymous", "web_5_auth", "web_5_cookies", "retry"])),
+    ] {
+        assert_eq!(http["routers"][router]["middlewares"], chain);
+    }
+}
+
+fn warns(world: &World, yaml: &str, text: &str) -> bool {
+    plan_of(world, yaml).warnings.iter().any(|line| line.contains(text))
+}
+
+#[test]
+fn an_existing_gateway_gets_the_cookie_filter_with_the_next_apply() {
+    let (mut world, yaml) = (World::for_apps(2), file(AUTH, LOGIN));
+    let options = spec_file::Options { before_format_4: true, ..Default::default() };
+    let spec = spec_file::parse_with(&yaml, &options).unwrap().spec.into();
+    world.must(CommandKind::ApplySpec { spec, yaml: yaml.as_str().into(), at: None });
+    world.rounds(25);
+    let has_plugin = |world: &World| json!(rendered(world, "edge")).to_string().contains("cookies");
+    let has_notice = |world: &World| {
+        crate::query::routes::notices(&world.state, world.now)
+            .iter()
+            .any(|line| line.contains("session cookie"))
+    };
+    assert!(!has_plugin(&world) && has_notice(&world));
+    assert!(warns(&world, &yaml, "muster secret rotate auth-login/cookie"));
+
+    apply_file(&mut world, &yaml);
+    world.rounds(40);
+    assert!(has_plugin(&world) && !has_notice(&world) && !warns(&world, &yaml, "session cookie"));
+    let declined = yaml.replace("kind: gateway", "kind: gateway, filter_login_cookies: false");
+    assert!(warns(&world, &declined, "session cookie"));
+}
+
+#[test]
+fn a_plan_says_what_happens_to_users_and_memberships_that_leave_the_spec() {
+    let realm =
+        |fields: &str| file(&format!("host: auth.example.com, realm: {{ groups: [staff], {fields} }}"), "");
+    let mut world = running(&realm("users: [{ name: alice, groups: [staff] }, { name: bob }]"));
+    for (revoke, result) in [(false, ", but keeps its access"), (true, " and will be revoked")] {
+        let yaml = realm(&format!("revoke: {revoke}, users: [{{ name: alice }}]"));
+        for object in ["user bob", "group staff of user alice"] {
+            assert!(warns(&world, &yaml, &format!("auth: {object} leaves the spec{result}")), "{object}");
+        }
+        assert!(!warns(&world, &yaml, "auth: user alice"));
+    }
+    world.state.format = crate::state::format::PINS_FORMAT;
+    assert!(plan_of(&world, &realm("")).refusals.iter().any(|one| one.message.contains("every coordinator")));
+}
+
+#[test]
+fn a_member_of_an_earlier_revision_runs_no_steps() {
+    let mut world = running(&file(&format!("{AUTH}, replicas: 2"), ""));
+    apply_file(&mut world, &file(&format!("{AUTH}, replicas: 2, log_level: warn"), ""));
+    let newest = world.state.services[&name("auth")].revision;
+    let mut seen = std::collections::BTreeSet::new();
+    for _ in 0..25 {
+        world.round();
+        let plans = world.state.hosts.keys().filter_map(|host| plan::published(&world.state, host));
+        for member in plans.flat_map(|plan| plan.members) {
+            seen.extend(
+                member.rendered.setup().map(|setup| (member.revision == newest, !setup.steps.is_empty())),
+            );
+        }
+    }
+    assert_eq!(Vec::from_iter(seen), [(false, false), (true, true)]);
+}
+
+#[test]
+fn a_setting_of_a_newer_manifest_names_the_option_that_takes_it() {
+    let mut bundle =
+        json!(crate::kinds::catalog::library::built_in("keycloak").unwrap().unwrap().bundle).to_string();
+    bundle = bundle.replace("adopt: { type", "earlier: { type");
+    let manifests = [("old".to_owned(), serde_json::from_str(&bundle).unwrap())].into();
+    let supplied = muster_spec::catalog::Supplied { manifests, ..Default::default() };
+    let options = spec_file::Options { supplied: Some(&supplied), ..Default::default() };
+    let mut present =
+        spec_file::parse_with(&format!("{}catalog: [old]\n", file(AUTH, "")), &options).unwrap().spec;
+    // Without an origin, it is pinned like the built-in manifest of an earlier version.
+    present.services.get_mut(&name("auth")).unwrap().settings.get_mut("program").unwrap()["origin"] =
+        Value::Null;
+    let options = spec_file::Options { present: Some(&present), ..Default::default() };
+    for (field, is_newer) in [("adopt", true), ("unheard", false)] {
+        let yaml = file(&format!("host: auth.example.com, realm: {{ {field}: true }}"), "");
+        let found = spec_file::parse_with(&yaml, &options).unwrap_err();
+        assert_eq!(found[0].help.contains("--upgrade-catalog"), is_newer, "{found:?}");
+    }
 }

@@ -59,8 +59,13 @@ impl Controls {
         } else {
             let supplied = supplied(&request.catalog)?;
             let read_only = role != Role::Admin;
-            let options =
-                Options { present: Some(current), supplied: Some(&supplied), read_only, upgrading: false };
+            let options = Options {
+                present: Some(current),
+                supplied: Some(&supplied),
+                read_only,
+                upgrading: false,
+                before_format_4: state.format < muster_core::state::format::FORMAT_4,
+            };
             let _turn = self.judging.lock().await;
             let judged = simulated::in_place(|| {
                 let Parsed { spec, places } = judge_with(&request.yaml, &options).ok()?;

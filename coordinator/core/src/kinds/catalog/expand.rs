@@ -11,7 +11,7 @@ use muster_spec::{SchemaOf, generated};
 use serde_json::{Map, Value, json};
 
 use super::Catalog;
-use super::library::Entry;
+use super::library::{self, Entry};
 use super::secrets::{named_in, refuse_references};
 use super::templates::{Source, Templates, only_setup_reads_declared, words_of_members};
 use crate::kind::{Configurable, Problem};
@@ -112,6 +112,12 @@ impl Written {
         let mistakes = manifest.schema.check(&settings, "").into_iter();
         let mut problems: Vec<Problem> =
             mistakes.map(|it| Problem::new(&it.path, it.message, it.help)).collect();
+        if !problems.is_empty() && self.newer_manifest_accepts(&settings) {
+            for problem in &mut problems {
+                "the service's manifest is older than this setting; add `--upgrade-catalog`"
+                    .clone_into(&mut problem.help);
+            }
+        }
         if let Some(reference) = refuse_references(&settings, "") {
             problems.retain(|problem| problem.path != reference.path);
             problems.push(reference);
@@ -125,6 +131,12 @@ impl Written {
         }
         let declared = declared.into_iter().map(|(_, name)| name).collect();
         self.expand_valid(platform, declared, schema_of).map_err(|problem| vec![problem])
+    }
+
+    fn newer_manifest_accepts(&self, settings: &Value) -> bool {
+        let built_in = library::built_in(self.entry.manifest.name.as_str()).and_then(Result::ok);
+        self.entry.origin.is_none()
+            && built_in.is_some_and(|new| new.manifest.schema.check(settings, "").is_empty())
     }
 
     fn expand_valid(

@@ -1,11 +1,13 @@
 //! Routes with `login`: their validation, and the Traefik middleware that asks the service with the role `login`.
 
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::Name;
-use muster_model::spec::{PlatformSpec, RouteLogin, RouteSpec, ServiceSpec};
+use muster_model::spec::{AddressRange, PlatformSpec, RateLimit, RouteLogin, RouteSpec, ServiceSpec};
 use serde_json::{Value, json};
 
+use super::middleware::period_ms;
 use super::{Settings, routes};
 use crate::kind::Problem;
 use crate::model::roles::{self, Holder};
@@ -15,7 +17,7 @@ pub const PATH: &str = "/.muster/login";
 const GROUPS_MAX: usize = 32;
 
 /// The session cookie. One that exceeds 4 kB is split into numbered parts.
-const COOKIE: &str = "__Host-muster-login";
+pub(super) const COOKIE: &str = "__Host-muster-login";
 const COOKIE_PARTS: usize = 4;
 /// The headers that name the user, and a pattern for every spelling that a server may take for one of them.
 const IDENTITY_HEADERS: [&str; 4] = [
@@ -118,6 +120,37 @@ fn public_port(platform: &PlatformSpec, service: &ServiceSpec, route: &RouteSpec
             format!("gateway `{name}` serves HTTPS on port {port}, but the issuer URL has port {exported}");
         Problem::new("", message, format!("set services.{}.https_port to {port}", provider.name))
     })
+}
+
+/// The restrictions of the login pages that a host's routes with `login` share. They admit the clients of any of these
+/// routes, and give none a higher rate than some route that admits it.
+pub(super) fn pages(routes: &[&RouteSpec]) -> Option<RouteSpec> {
+    let lists: Option<Vec<_>> = routes.iter().map(|route| route.allow.as_ref()).collect();
+    let ranges = lists.map(|lists| lists.into_iter().flatten().map(|range| range.0).collect::<BTreeSet<_>>());
+    let fastest = routes.iter().filter_map(|route| {
+        routes.iter().filter(|other| admits_clients_of(other, route)).max_by(|a, b| by_rate(a, b))
+    });
+    Some(RouteSpec {
+        allow: ranges.map(|ranges| ranges.into_iter().map(AddressRange).collect()),
+        ..RouteSpec::clone(fastest.min_by(|a, b| by_rate(a, b))?)
+    })
+}
+
+fn admits_clients_of(route: &RouteSpec, other: &RouteSpec) -> bool {
+    let Some(own) = &route.allow else { return true };
+    let is_covered = |range: &AddressRange| own.iter().any(|own| own.0.contains(&range.0));
+    other.allow.as_ref().is_some_and(|ranges| ranges.iter().all(is_covered))
+}
+
+/// Orders routes by their rate, and then by their burst. No limit is the highest.
+fn by_rate(a: &RouteSpec, b: &RouteSpec) -> Ordering {
+    let scaled = |limit: &RateLimit, other: &RateLimit| {
+        (u128::from(limit.average) * u128::from(period_ms(other)), limit.burst.unwrap_or(limit.average))
+    };
+    match (&a.rate_limit, &b.rate_limit) {
+        (Some(a), Some(b)) => scaled(a, b).cmp(&scaled(b, a)),
+        (a, b) => a.is_none().cmp(&b.is_none()),
+    }
 }
 
 /// Turns a `forwardAuth` middleware into one that requires a login. The service redirects a browser without a session,

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use muster_model::spec::{AddressRange, ForwardAuth, RouteSpec};
+use muster_model::spec::{AddressRange, ForwardAuth, RateLimit, RouteSpec};
 use serde_json::{Value, json};
 
 use super::document::duration;
 use super::render::secret_path;
-use super::{login, routes};
-use crate::kind::routing::Route;
+use super::{cookie_filter, login, routes};
+use crate::kind::routing::{Route, Upstream};
 
 /// Headers that describe the request to a `forward_auth` service, and that a load balancer may pass on from a client.
 const DESCRIBING_HEADERS: [&str; 4] =
@@ -37,7 +37,7 @@ pub fn admission(route: &RouteSpec, proxies: &[AddressRange]) -> Chain {
         chain.push(("allow".to_owned(), json!({ "ipAllowList": allow })));
     }
     if let Some(limit) = &route.rate_limit {
-        let period = duration(limit.period.map_or(1_000, |period| period.0.0));
+        let period = duration(period_ms(limit));
         let mut limit = json!({ "average": limit.average, "burst": limit.burst.unwrap_or(limit.average), "period": period });
         if let Some(strategy) = strategy {
             limit["sourceCriterion"] = json!({ "ipStrategy": strategy });
@@ -47,8 +47,19 @@ pub fn admission(route: &RouteSpec, proxies: &[AddressRange]) -> Chain {
     chain
 }
 
+/// The period of a rate limit.
+pub fn period_ms(limit: &RateLimit) -> u64 {
+    limit.period.map_or(1_000, |period| period.0.0)
+}
+
 /// The middleware between admission and the backend. `auth_origin` is where `forward_auth` requests go.
-pub fn forwarding(route: &Route, auth_origin: &str, proxied: bool) -> Chain {
+/// `hides_cookies` tells whether a service must not receive the login's cookies.
+pub fn forwarding(
+    route: &Route,
+    auth_origin: &str,
+    proxied: bool,
+    hides_cookies: impl Fn(&Upstream) -> bool,
+) -> Chain {
     let mut chain = Chain::new();
     let mut add = |name: &str, middleware| chain.push((name.to_owned(), middleware));
     let spec = &route.spec;
@@ -59,6 +70,10 @@ pub fn forwarding(route: &Route, auth_origin: &str, proxied: bool) -> Chain {
         // Traefik reads the file only when the configuration changes, so the version is part of the name.
         let auth = json!({ "usersFile": secret_path(users), "realm": spec.host, "removeHeader": true });
         add(&format!("users-v{}", users.version), json!({ "basicAuth": auth }));
+    }
+    let hidden_from_auth = route.auth.as_ref().is_some_and(&hides_cookies);
+    if hidden_from_auth {
+        add("cookies", cookie_filter::middleware());
     }
     let copied = spec.forward_auth.as_ref().map_or(&[][..], |auth| &auth.response_headers);
     if spec.forward_auth.is_some() || spec.login_groups().is_some() {
@@ -71,6 +86,9 @@ pub fn forwarding(route: &Route, auth_origin: &str, proxied: bool) -> Chain {
             login::require(&mut auth, groups);
         }
         add("auth", auth);
+    }
+    if !hidden_from_auth && hides_cookies(&route.upstream) {
+        add("cookies", cookie_filter::middleware());
     }
     if spec.strip_prefix {
         add("strip", json!({ "stripPrefix": { "prefixes": [routes::prefix(spec)] } }));

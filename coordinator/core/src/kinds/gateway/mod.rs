@@ -1,8 +1,10 @@
 //! The kind `gateway`: Traefik on the hosts' public ports, serving the `routes` of other services.
 
+pub mod cookie_filter;
 mod document;
 pub mod login;
 mod middleware;
+mod plugins;
 mod render;
 mod routers;
 pub mod routes;

@@ -1,4 +1,4 @@
-//! A gateway's container: Traefik's static configuration, the plugin, and the files that are reloaded.
+//! A gateway's container: Traefik's static configuration, the plugins, and the files that are reloaded.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -9,7 +9,7 @@ use muster_model::spec::ServiceSpec;
 use serde_json::{Value, json};
 
 use super::document::{self, duration};
-use super::{Settings, routers};
+use super::{Settings, plugins, routers};
 use crate::kind::routing::{Routing, SecretVersion};
 use crate::kind::{CA_SECRET, parts};
 use crate::kinds::exporter::gateway as metrics;
@@ -38,9 +38,6 @@ const ID_FILE: &str = "/muster/configuration-id";
 /// Traefik reloads when any file here changes, and parses those that end in `.yml`.
 const WATCHED: &str = "/muster/dynamic";
 pub const CA_FILE: &str = "/muster/dynamic/ca.pem";
-
-const PLUGIN_MODULE: &str = "muster.invalid/respond";
-const PLUGIN_SOURCE: &str = include_str!("respond/respond.go");
 
 #[cfg(test)]
 pub fn render(spec: &ServiceSpec, routing: &Routing) -> Rendered {
@@ -102,7 +99,7 @@ pub fn secret_path(secret: &SecretVersion) -> String {
     format!("{WATCHED}/{}.secret", hash_of(&secret.name))
 }
 
-/// Files that Traefik reads only at start. It looks for local plugins below its working directory, which is `/`.
+/// Files that Traefik reads only at start.
 fn static_files(spec: &ServiceSpec, tracing: Option<Tracing>) -> Vec<FileSpec> {
     let mut configuration = static_configuration(Settings::of(spec));
     if metrics::page(spec).is_some() {
@@ -114,19 +111,14 @@ fn static_files(spec: &ServiceSpec, tracing: Option<Tracing>) -> Vec<FileSpec> {
         configuration["entryPoints"][INTERNAL]["observability"]["tracing"] = json!(false);
         tracing.file
     });
-    let manifest = json!({
-        "displayName": "respond", "summary": "Returns a fixed text.",
-        "type": "middleware", "import": PLUGIN_MODULE, "testData": { "status": 200 },
-    });
-    let plugin = format!("/plugins-local/src/{PLUGIN_MODULE}");
-    let files = [
-        (STATIC_FILE.to_owned(), document::write(&configuration, 3)),
-        (format!("{plugin}/.traefik.yml"), document::write(&manifest, 1)),
-        (format!("{plugin}/respond.go"), PLUGIN_SOURCE.to_owned()),
-    ];
-    files
+    let mut files = Vec::new();
+    for plugin in plugins::of(Settings::of(spec)) {
+        configuration["experimental"]["localPlugins"][plugin.name] = json!({ "moduleName": plugin.module() });
+        files.extend(plugin.files());
+    }
+    std::iter::once((STATIC_FILE.to_owned(), document::write(&configuration, 3)))
+        .chain(files)
         .map(|(path, content)| parts::file(&path, content, 0o444, OnChange::Restart))
-        .into_iter()
         .chain(endpoint)
         .collect()
 }
@@ -161,7 +153,7 @@ fn static_configuration(settings: &Settings) -> Value {
         "ping": { "manualRouting": true },
         "entryPoints": { HTTP: public(HTTP_PORT), HTTPS: public(HTTPS_PORT), INTERNAL: internal },
         "providers": { "providersThrottleDuration": "100ms", "file": { "directory": WATCHED, "watch": true } },
-        "experimental": { "localPlugins": { "respond": { "moduleName": PLUGIN_MODULE } } },
+        "experimental": { "localPlugins": {} },
     });
     if settings.access_log {
         configuration["accessLog"] = json!({ "format": "common" });

@@ -33,6 +33,7 @@ const IDLE_TIMEOUT_MS: u64 = 1_500;
 
 struct Builder<'a> {
     settings: &'a Settings,
+    routing: &'a Routing,
     routers: Map<String, Value>,
     middlewares: Map<String, Value>,
     services: Map<String, Value>,
@@ -51,19 +52,23 @@ struct Router<'a> {
 pub fn configuration(settings: &Settings, routing: &Routing, id: &str) -> Value {
     let mut builder = Builder {
         settings,
+        routing,
         routers: Map::new(),
         middlewares: Map::new(),
         services: Map::new(),
         transports: Map::new(),
     };
-    builder.own_paths(routing, id);
+    builder.own_paths(id);
     for (index, route) in routing.routes.iter().enumerate() {
         let name = format!("{}_{index}", route.upstream.service);
-        builder.route(&name, index, route, expects_identity(route));
-        let has_login =
-            |other: &Route| other.spec.host == route.spec.host && other.spec.login_groups().is_some();
-        if routing.routes.iter().position(has_login) == Some(index) {
-            builder.login_pages(&format!("{name}_login"), route);
+        builder.route(&name, index, route);
+        let specs = routing.routes.iter().map(|other| &other.spec);
+        let with_login: Vec<&RouteSpec> =
+            specs.filter(|other| other.host == route.spec.host && other.login_groups().is_some()).collect();
+        if with_login.first() == Some(&&route.spec)
+            && let Some(pages) = login::pages(&with_login)
+        {
+            builder.login_pages(&format!("{name}_login"), route, &pages);
         }
         if can_be_bypassed(&route.spec, routing) {
             let (guard, rule) = (format!("{name}_parameters"), parameters_rule(&route.spec));
@@ -137,7 +142,7 @@ fn expects_identity(route: &Route) -> bool {
 }
 
 impl Builder<'_> {
-    fn own_paths(&mut self, routing: &Routing, id: &str) {
+    fn own_paths(&mut self, id: &str) {
         self.fixed("loaded", &[INTERNAL], &format!("Path(`{LOADED_PATH}`)"), 1, respond(200, id));
         let rule = format!("Path(`{HEALTH_PATH}`)");
         for entry_point in [HTTP, HTTPS] {
@@ -145,14 +150,14 @@ impl Builder<'_> {
                 Router { rule: &rule, priority: OWN_PRIORITY, middlewares: &[], service: "ping@internal" };
             self.router("health", entry_point, &router);
         }
-        if let Some(thumbprint) = &routing.acme_thumbprint {
+        if let Some(thumbprint) = &self.routing.acme_thumbprint {
             let mut response = respond(200, thumbprint);
             response["plugin"]["respond"]["token"] = true.into();
             self.fixed("challenge", &[HTTP, HTTPS], CHALLENGE_RULE, OWN_PRIORITY, response);
         }
     }
 
-    fn route(&mut self, name: &str, index: usize, route: &Route, anonymous: bool) {
+    fn route(&mut self, name: &str, index: usize, route: &Route) {
         let spec = &route.spec;
         let rule = rule(spec);
         let base =
@@ -167,29 +172,47 @@ impl Builder<'_> {
         let auth_origin =
             route.auth.as_ref().map(|auth| self.auth_router(name, index, auth)).unwrap_or_default();
         let service = self.service(&route.upstream, spec.protocol, true);
-        let chain = |proxies: &[_]| {
-            let mut chain = middleware::admission(spec, proxies);
-            chain.extend(middleware::forwarding(route, &auth_origin, !proxies.is_empty()));
-            chain
-        };
-        let direct = self.route_chain(name, chain(&[]), anonymous);
-        self.public(name, spec, &Router { rule: &rule, priority, middlewares: &direct, service: &service });
+        let (filters, login) = (self.settings.filter_login_cookies, self.routing.login.as_ref());
+        let hides_cookies = |upstream: &Upstream| filters && Some(&upstream.service) != login;
+        let mut first = Vec::new();
+        if expects_identity(route) {
+            self.middlewares.entry("anonymous").or_insert_with(login::without_identity);
+            first.push("anonymous".to_owned());
+        }
+        let router = Router { rule: &rule, priority, middlewares: &first, service: &service };
+        self.restricted(name, spec, &router, |proxied| {
+            middleware::forwarding(route, &auth_origin, proxied, hides_cookies)
+        });
+    }
+
+    /// The public routers for `router`, with a route's `allow` and `rate_limit` and then the middleware of `forwarding`.
+    fn restricted(
+        &mut self,
+        name: &str,
+        spec: &RouteSpec,
+        router: &Router<'_>,
+        forwarding: impl Fn(bool) -> Chain,
+    ) {
+        let chain =
+            |proxies: &[_]| [middleware::admission(spec, proxies), forwarding(!proxies.is_empty())].concat();
+        let direct = [router.middlewares.to_vec(), self.chain(name, chain(&[]))].concat();
+        self.public(name, spec, &Router { middlewares: &direct, ..*router });
 
         // Traefik takes a client's address either from the connection or from a header, so each way needs a router.
         let proxies = self.settings.header_proxies();
         if chain(proxies) != chain(&[]) {
             let name = format!("{name}_proxied");
             let sources: Vec<String> = proxies.iter().map(|range| format!("ClientIP(`{range}`)")).collect();
-            let rule = format!("{rule} && ({})", sources.join(" || "));
-            let proxied = self.route_chain(&name, chain(proxies), anonymous);
+            let rule = format!("{} && ({})", router.rule, sources.join(" || "));
+            let proxied = [router.middlewares.to_vec(), self.chain(&name, chain(proxies))].concat();
             let router =
-                Router { rule: &rule, priority: priority + 1, middlewares: &proxied, service: &service };
+                Router { rule: &rule, priority: router.priority + 1, middlewares: &proxied, ..*router };
             self.public(&name, spec, &router);
         }
     }
 
     /// Sends the callback and the logout of a host with `login` to the login service.
-    fn login_pages(&mut self, name: &str, route: &Route) {
+    fn login_pages(&mut self, name: &str, route: &Route, pages: &RouteSpec) {
         let rule = format!("{} && PathPrefix(`{}/`)", host_rule(&route.spec.host), login::PATH);
         let Some(auth) = route.auth.as_ref().filter(|auth| !auth.servers.is_empty()) else {
             return self.fixed(
@@ -201,20 +224,8 @@ impl Builder<'_> {
             );
         };
         let service = self.service(auth, RouteProtocol::Http, true);
-        let middlewares = self.chain(name, Chain::new());
-        let router =
-            Router { rule: &rule, priority: LOGIN_PRIORITY, middlewares: &middlewares, service: &service };
-        self.public(name, &route.spec, &router);
-    }
-
-    /// Like [`Self::chain`]. For an `anonymous` route, the identity headers are removed first.
-    fn route_chain(&mut self, route: &str, chain: Chain, anonymous: bool) -> Vec<String> {
-        let mut names = self.chain(route, chain);
-        if anonymous {
-            self.middlewares.entry("anonymous").or_insert_with(login::without_identity);
-            names.insert(0, "anonymous".to_owned());
-        }
-        names
+        let router = Router { rule: &rule, priority: LOGIN_PRIORITY, middlewares: &[], service: &service };
+        self.restricted(name, pages, &router, |_| Chain::new());
     }
 
     /// The HTTPS router of a route, and its HTTP router. The redirect lets a request pass if a trusted proxy received

@@ -38,6 +38,8 @@ pub struct Settings {
     pub proxy_protocol: bool,
     /// Every request is logged.
     pub access_log: bool,
+    /// The login's cookies are removed from requests to backends.
+    pub filter_login_cookies: bool,
     /// How long a stopping member accepts connections while its health URL fails.
     pub drain_delay_ms: u64,
     /// How long it then waits for open requests.
@@ -102,6 +104,9 @@ impl Settings {
             trusted_proxies,
             proxy_protocol,
             access_log: fields.get("access_log", "write true or false").unwrap_or(false),
+            filter_login_cookies: fields
+                .get(super::cookie_filter::KEY, "write true or false")
+                .unwrap_or(false),
             drain_delay_ms: delay.unwrap_or(5_000),
             drain_timeout_ms: timeout.unwrap_or(10_000),
         }

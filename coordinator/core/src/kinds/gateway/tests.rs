@@ -201,6 +201,7 @@ fn routing() -> Routing {
         certificates: vec![secret("certificate-shop.example.com"), secret("platform-*.example.com")],
         default_certificate: Some(secret("default-certificate")),
         acme_thumbprint: Some("9jg46WB3rR_AHD-EBXdN7cBkH1WOu0tA3M9fm21mqTI".to_owned()),
+        login: None,
     }
 }
 

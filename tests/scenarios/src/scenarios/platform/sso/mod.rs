@@ -1,5 +1,6 @@
 //! Single sign-on with Keycloak, oauth2-proxy and Chromium, from one member to a cluster that loses a host.
 
+mod access;
 pub mod loss;
 pub mod session;
 
@@ -17,14 +18,24 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::run::Scenario;
 
-pub const SCENARIOS: &[Scenario] = &[Scenario {
-    name: "sso",
-    what: "Chromium logs in to a protected app; the realm follows the spec and keeps other users; logins survive a lost host",
-    runs: 1,
-    in_ci: false,
-    medians: &[],
-    act: run,
-}];
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "sso",
+        what: "Chromium logs in to a protected app; the realm follows the spec and keeps other users; logins survive a lost host",
+        runs: 1,
+        in_ci: false,
+        medians: &[],
+        act: run,
+    },
+    Scenario {
+        name: "sso-access",
+        what: "login pages obey their route; no app receives the session cookie; what leaves the spec loses its access",
+        runs: 1,
+        in_ci: false,
+        medians: &[],
+        act: access::run,
+    },
+];
 
 const AUTH: &str = "auth";
 const ISSUER: &str = "https://auth.example.test/realms/shop";

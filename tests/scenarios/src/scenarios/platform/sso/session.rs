@@ -72,7 +72,37 @@ impl Visitor {
     pub fn log_in(&self, user: &str, password: &str, url: &str, headers: &[&str]) -> Result<String> {
         static JARS: AtomicU64 = AtomicU64::new(0);
         let jar = format!("cookies-{}-{}", now_ms(), JARS.fetch_add(1, Ordering::Relaxed));
-        let mut session = vec!["--location", "--cookie", &jar, "--cookie-jar", &jar];
+        self.log_in_with(&jar, user, password, url, headers)
+    }
+
+    /// Logs in with curl. Returns the cookies that the host of `url` has set, as the value of a `Cookie` header.
+    pub fn session(&self, user: &str, password: &str, url: &str) -> Result<String> {
+        let jar = format!("session-{user}-{}", now_ms());
+        self.log_in_with(&jar, user, password, url, &[])?;
+        let host = url.split('/').nth(2).context("no host")?;
+        let cookie = |line: &str| match line.split('\t').collect::<Vec<_>>()[..] {
+            [domain, .., name, value] if domain.ends_with(host) => Some(format!("{name}={value}")),
+            _ => None,
+        };
+        Ok(fs::read_to_string(self.dir.join(jar))?.lines().filter_map(cookie).collect::<Vec<_>>().join("; "))
+    }
+
+    /// The status of a request with these cookies. It follows no redirect.
+    pub fn status(&self, url: &str, cookies: &str) -> Result<u16> {
+        let options =
+            ["--no-fail", "--output", "/dev/null", "--write-out", "%{http_code}", "--header", "@-", url];
+        Ok(self.curl(&options, &format!("Cookie: {cookies}"))?.parse()?)
+    }
+
+    fn log_in_with(
+        &self,
+        jar: &str,
+        user: &str,
+        password: &str,
+        url: &str,
+        headers: &[&str],
+    ) -> Result<String> {
+        let mut session = vec!["--location", "--cookie", jar, "--cookie-jar", jar];
         session.extend(headers.iter().flat_map(|header| ["--header", header]));
         let page = self.curl(&[&session, &[url][..]].concat(), "")?;
         let action = page.split_once(" action=\"").and_then(|(_, rest)| rest.split('"').next());
@@ -107,6 +137,17 @@ impl Admin {
             format!("grant_type=password&client_id=admin-cli&username=admin&password={}", self.password);
         let response = local("/realms/master/protocol/openid-connect/token", &["--data", "@-"], &form)?;
         Ok(serde_json::from_str::<Value>(&response)?["access_token"].as_str().context("no token")?.to_owned())
+    }
+
+    /// Sends a request without a body to a path below `/admin/realms`.
+    pub fn request(&self, method: &str, path: &str) -> Result<Value> {
+        let authorization = format!("Authorization: Bearer {}", self.token()?);
+        let body = local(
+            &format!("/admin/realms/{path}"),
+            &["--request", method, "--header", "@-"],
+            &authorization,
+        )?;
+        Ok(if body.is_empty() { Value::Null } else { serde_json::from_str(&body)? })
     }
 
     /// Creates a user as the console does, with an address that is not verified.

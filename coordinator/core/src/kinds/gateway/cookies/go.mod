@@ -1,0 +1,3 @@
+module muster.invalid/cookies
+
+go 1.22
