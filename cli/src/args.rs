@@ -336,6 +336,9 @@ pub struct ScopeArgs {
     /// Update catalog services to the built-in manifests of this version; by default they keep theirs
     #[arg(long)]
     pub upgrade_catalog: bool,
+    /// Update the backup containers to the images of this version; by default they keep theirs
+    #[arg(long)]
+    pub upgrade_backups: bool,
 }
 
 /// Arguments of `apply`.

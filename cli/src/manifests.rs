@@ -55,8 +55,12 @@ pub fn read_spec(path: &str, scope: &ScopeArgs, paint: Paint) -> anyhow::Result<
     let mut file = SpecFile::read(path, paint)?;
     let manifests =
         read(&file, path, paint)?.into_iter().map(|listed| (listed.entry, listed.bundle)).collect();
-    let supplied =
-        Supplied { manifests, upgrade: scope.upgrade_catalog, upgrade_backups: false, phase: scope.phase };
+    let supplied = Supplied {
+        manifests,
+        upgrade: scope.upgrade_catalog,
+        upgrade_backups: scope.upgrade_backups,
+        phase: scope.phase,
+    };
     if supplied != Supplied::default() {
         file.catalog = serde_json::to_vec(&supplied)?;
     }

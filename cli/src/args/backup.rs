@@ -43,6 +43,14 @@ pub enum BackupCommand {
         #[arg(long, alias = "no-wait")]
         detach: bool,
     },
+    /// Permanently delete all backups of a closed lineage
+    Rm {
+        /// The service, which may have been removed
+        service: Name,
+        /// The lineage, from `muster backup ls`
+        #[arg(long, value_name = "ID")]
+        lineage: String,
+    },
     /// Print the encryption key and repository paths of a service's backups, for a restore without Muster
     Key {
         /// The service

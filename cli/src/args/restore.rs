@@ -24,6 +24,9 @@ pub struct RestoreArgs {
     /// Restore this backup of `muster backup ls`
     #[arg(long, value_name = "ID")]
     pub backup: Option<String>,
+    /// Restore the newest state of this lineage of `muster backup ls`
+    #[arg(long, value_name = "ID", conflicts_with_all = ["at", "backup", "empty"])]
+    pub lineage: Option<String>,
     /// Restore into a new service of this name
     #[arg(long = "as", value_name = "NEW")]
     pub as_name: Option<Name>,

@@ -8,6 +8,7 @@ use muster_model::view::RestoreResult;
 use muster_proto::control::{RestoreRequest, Started};
 use serde::Deserialize;
 
+use super::backup::list::{Listing, backups_of};
 use super::backup::repository::query;
 use super::op;
 use crate::age::utc;
@@ -75,8 +76,17 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
             Failure::new(Exit::Refused, format!("service `{taken}` already exists")).code("already-exists");
         return Err(failure.hint("choose another name for --as, or omit it to restore in place").into());
     }
-    let resolved = resolve(app, &client, service, args.at, args.backup.as_deref()).await?;
+    let resolved = match &args.lineage {
+        Some(id) => Listing::read(app, &client, &view, Some(service)).await?.end_of(service, id)?,
+        None => resolve(app, &client, service, args.at, args.backup.as_deref()).await?,
+    };
     app.console.note(describe(service, args.at, &resolved));
+    let retained = backups_of(&view, service).and_then(|backups| backups.retained.last());
+    if let Some(id) = retained.filter(|id| **id < resolved.source.lineage).map(|id| clean(id)) {
+        app.console.note(format!(
+            "warning: lineage {id} has earlier data of {service} that this backup may lack; `--lineage {id}` restores that instead"
+        ));
+    }
     if args.as_name.is_none() && exists(service) {
         let lost = if args.confirm_lost { " Its hosts that are down must be permanently off." } else { "" };
         let question = format!(
@@ -128,5 +138,6 @@ fn summary(result: &RestoreResult) -> Vec<String> {
     let kept = result.kept.map(|set| {
         format!("The previous data is kept: `muster data restore {set}` brings it back, and `muster data rm {set}` deletes it.")
     });
-    [instant, checks, kept].into_iter().flatten().collect()
+    let warnings = result.warnings.iter().map(|text| format!("warning: {}", clean(text)));
+    instant.into_iter().chain(checks).chain(warnings).chain(kept).collect()
 }

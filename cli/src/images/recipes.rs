@@ -46,6 +46,14 @@ struct Directory {
 pub static ALL: LazyLock<Vec<Recipe>> =
     LazyLock::new(|| DIRECTORIES.iter().flat_map(Directory::recipes).collect());
 
+/// The backup recipes under the image names of Muster 0.2, which a platform uses until `apply --upgrade-backups`. It may still
+/// have to build one: for a new service, a major upgrade or a recovery.
+static FORMER: LazyLock<Vec<Recipe>> = LazyLock::new(|| {
+    let renamed =
+        DIRECTORIES.iter().filter(|it| ["backup", "upgrade"].contains(&it.name)).flat_map(Directory::recipes);
+    renamed.map(|recipe| Recipe { image: recipe.image.replacen(":2", ":1", 1).leak(), ..recipe }).collect()
+});
+
 static DIRECTORIES: &[Directory] = include!(concat!(env!("OUT_DIR"), "/recipes.rs"));
 
 /// The recipe with this name or image name.
@@ -64,7 +72,7 @@ pub fn named(name: &str) -> Result<&'static Recipe> {
 #[must_use]
 pub fn of_image(image: &str) -> Option<&'static Recipe> {
     let wanted = Reference::parse(image);
-    ALL.iter().find(|recipe| {
+    ALL.iter().chain(&*FORMER).find(|recipe| {
         let built = Reference::parse(recipe.image());
         (wanted.own_name(), wanted.tag, wanted.suffix) == (built.own_name(), built.tag, None)
     })
@@ -267,12 +275,13 @@ mod tests {
 
     #[test]
     fn only_the_parents_that_are_missing_are_built_and_in_order() {
-        let upgrade = of_image("muster/upgrade:1-postgres-17").unwrap();
+        let upgrade = of_image("muster/upgrade:2-postgres-17").unwrap();
         let missing = |present: &str| -> Vec<&str> {
             upgrade.missing_ancestors(&|image| image == present).iter().map(|recipe| recipe.name).collect()
         };
         assert_eq!(missing(""), ["postgres-17", "backup-postgres-17", "postgres"]);
-        assert_eq!(missing("muster/backup:1-postgres-17"), ["postgres"]);
+        assert_eq!(missing("muster/backup:2-postgres-17"), ["postgres"]);
+        assert_eq!(of_image("muster/upgrade:1-postgres-17").unwrap().image(), "muster/upgrade:1-postgres-17");
         let given = [upgrade, named("backup-postgres-17").unwrap(), named("postgres-17").unwrap()];
         let ordered: Vec<&str> = parents_first(&given).iter().map(|recipe| recipe.name).collect();
         assert_eq!(ordered, ["postgres-17", "backup-postgres-17", upgrade.name]);

@@ -1,7 +1,10 @@
 //! The backups on the status pages.
 
+use std::collections::BTreeSet;
+
+use muster_model::backup::BackupInfo;
 use muster_model::time::Timestamp;
-use muster_model::view::{Activity, BackupView, PlatformView, Window};
+use muster_model::view::{Activity, BackupView, PlatformView, Verification, Window};
 
 use crate::age::{age, utc};
 use crate::output::{Paint, Table, Tone, clean};
@@ -21,6 +24,13 @@ pub fn size(bytes: u64) -> String {
 pub fn activity(doing: &Activity) -> String {
     let phase = clean(&doing.phase);
     doing.percent.map_or_else(|| phase.clone(), |percent| format!("{phase} ({percent}%)"))
+}
+
+/// One line for each distinct warning of a backup and a verification.
+#[must_use]
+pub fn warnings(backup: Option<&BackupInfo>, verification: Option<&Verification>) -> BTreeSet<String> {
+    let all = backup.map(|it| &it.warnings).into_iter().chain(verification.map(|it| &it.warnings));
+    all.flatten().map(|text| format!("warning: {}", clean(text))).collect()
 }
 
 fn window(window: Window) -> String {
@@ -83,11 +93,17 @@ pub fn lines(view: &BackupView, now: Timestamp, paint: Paint) -> Vec<String> {
         let to = gap.to.map_or_else(|| "the next backup".to_owned(), |to| format!("{} UTC", utc(to)));
         ("except", format!("from {} to {to}", utc(gap.from)))
     }));
+    rows.extend(
+        view.retained.iter().map(|id| ("earlier data", format!("lineage {id}, which does not expire"))),
+    );
     rows.extend(view.running.as_ref().map(|doing| ("backing up", activity(doing))));
     rows.extend(view.verifying.as_ref().map(|doing| ("verifying", activity(doing))));
     rows.extend(view.next.map(|at| ("next backup", upcoming(at))));
     rows.extend(view.next_verification.map(|at| ("next verify", upcoming(at))));
-    let problems = view.problems.iter().map(|problem| paint.tone(Tone::Warn, &clean(&problem.text)));
+    let problems = view.problems.iter().map(|problem| clean(&problem.text));
+    let problems = problems
+        .chain(warnings(view.last.as_ref(), view.last_verified.as_ref()))
+        .map(|text| paint.tone(Tone::Warn, &text));
     rows.into_iter().map(|(name, value)| format!("{name:<14} {}", clean(&value))).chain(problems).collect()
 }
 

@@ -177,8 +177,8 @@ impl Leader {
     /// What every command needs: the access to the repository, and the ids whose snapshots may be in it.
     fn request(&self, state: &State, spec: &BackupSpec) -> Result<Value, BackupError> {
         let origin = state.platform_backup.recovered.clone().unwrap_or_default();
-        if origin.read_only.is_some_and(|url| Repository::parse(&url) == Repository::parse(&spec.repository))
-        {
+        let read_only = origin.read_only.and_then(|url| Repository::parse(&url).ok());
+        if read_only.zip(Repository::parse(&spec.repository).ok()).is_some_and(|(a, b)| a.is_same_place(&b)) {
             let message =
                 "this platform was recovered with --read-only, and does not write to the repository";
             let hint = "to back it up, apply a spec with another `backup.repository`";

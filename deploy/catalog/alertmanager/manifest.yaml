@@ -1,6 +1,6 @@
 manifest: 1
 name: alertmanager
-version: 1
+version: 2
 summary: Groups Prometheus's alerts, and sends them to webhooks and by e-mail.
 homepage: https://prometheus.io/docs/alerting/latest/alertmanager/
 tested: { run: true, note: "Debian's build of 0.28.1; not the official image" }
@@ -91,6 +91,8 @@ service: |
   {% endif %}
   secrets: {{ values | select("mapping") | map(attribute="secret") | unique | list }}
   volumes: ["data:/alertmanager"]
+  # Silences are saved by replacing one file, so a copy needs no stop.
+  backup: { live: true }
   exclusive: false
   ports:
     - 9093

@@ -1,11 +1,11 @@
 manifest: 1
 name: grafana
-version: 1
+version: 2
 summary: Dashboards for the platform's metrics, logs and traces.
 homepage: https://grafana.com/oss/grafana/
 tested:
   run: false
-  note: "Its settings were compared with Grafana's documentation from versions before and after 12.4, not from 12.4.4 itself. The dashboards' queries were run against Prometheus and VictoriaLogs; those for Loki were not."
+  note: "Its settings were compared with Grafana's documentation from versions before and after 12.4, not from 12.4 itself. The dashboards' queries were run against Prometheus and VictoriaLogs; those for Loki were not."
 role: dashboards
 wants: [metrics, alerts, logs, traces, oidc]
 macros: macros.j2
@@ -57,7 +57,7 @@ service: |
   {% if single_sign_on and roles.oidc.exports.groups is defined and not groups | select("in", roles.oidc.exports.groups) | list %}
   {{ warn("admin_groups", "the realm declares none of Grafana's groups, and only their members can log in through it") }}
   {% endif %}
-  image: grafana/grafana:12.4.4
+  image: grafana/grafana:12.4.9
   user: 472
   networks: [proxy, monnet]
   uses:
@@ -70,6 +70,8 @@ service: |
     GF_PATHS_CONFIG: /muster/grafana.ini
     GF_PATHS_PROVISIONING: /muster/provisioning
   volumes: ["data:/var/lib/grafana"]
+  # Its database is small and rarely written.
+  backup: { live: true }
   ports: [3000]
   probe: { http: { port: 3000, path: /api/health }, every: 5s, timeout: 3s }
   resources: { memory: 512MiB }

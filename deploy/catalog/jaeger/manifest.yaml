@@ -1,6 +1,6 @@
 manifest: 1
 name: jaeger
-version: 1
+version: 2
 summary: Jaeger stores traces on one host, and has a web UI of its own.
 homepage: https://www.jaegertracing.io
 tested:
@@ -29,6 +29,8 @@ service: |
   networks: [monnet]
   ports: [16686, 4317, 4318, { port: 13133, audience: members }]
   volumes: [{ name: data, path: /data }]
+  # The data expires, and a consistent copy would need a stop.
+  backup: false
   probe: { http: { port: 13133, path: /status } }
   metrics: { port: 8888, path: /metrics }
   stop: { timeout: 30s }

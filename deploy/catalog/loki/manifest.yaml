@@ -1,6 +1,6 @@
 manifest: 1
 name: loki
-version: 1
+version: 2
 summary: Grafana Loki stores the logs of every member and of Muster.
 homepage: https://grafana.com/oss/loki/
 tested:
@@ -37,6 +37,8 @@ service: |
   networks: [monnet]
   ports: [3100]
   volumes: ["data:/loki"]
+  # The data expires, and a consistent copy would need a stop.
+  backup: false
   exclusive: false
   probe: { http: { port: 3100, path: /ready }, every: 5s, timeout: 3s }
   metrics: { port: 3100, path: /metrics }

@@ -1,9 +1,9 @@
 manifest: 1
 name: prometheus
-version: 1
+version: 2
 summary: Collects the metrics of every host and service, and evaluates alert rules.
 homepage: https://prometheus.io
-tested: { run: true, note: "Debian's build of 2.53.3; not the official image" }
+tested: { run: true, note: "Debian's build of 3.5.3; not 3.13 or the official image" }
 role: metrics
 wants: [alerts]
 
@@ -107,7 +107,7 @@ service: |
   {% if roles.alerts is not defined %}
   {{ warn("kind", "alerts are not sent anywhere: add a service with `kind: alertmanager` and `receivers`") }}
   {% endif %}
-  image: prom/prometheus:v2.53.3
+  image: prom/prometheus:v3.13.5
   replicas: {{ settings.replicas }}
   user: 65534
   networks: [monnet]
@@ -121,6 +121,8 @@ service: |
   secrets: {{ settings.secrets | unique | list }}
   {% endif %}
   volumes: ["data:/prometheus"]
+  # The data expires, and a consistent copy would need a stop.
+  backup: false
   exclusive: false
   ports: [9090]
   probe: { http: { port: 9090, path: /-/ready }, every: 5s, timeout: 3s }

@@ -26,4 +26,6 @@ scrape_config_files: [/muster/scrape.yml]
 scrape_configs:
   # Each target has its own `job` label.
   - job_name: platform
+    # For apps that send no Content-Type, or a wrong one.
+    fallback_scrape_protocol: PrometheusText0.0.4
     file_sd_configs: [{ files: [/muster/targets.json], refresh_interval: 30s }]

@@ -1,6 +1,6 @@
 manifest: 1
 name: tempo
-version: 1
+version: 2
 summary: Grafana Tempo stores traces on one host, for Grafana to show.
 homepage: https://grafana.com/oss/tempo/
 tested:
@@ -27,6 +27,8 @@ service: |
   networks: [monnet]
   ports: [3200, 4317, 4318]
   volumes: [{ name: data, path: /var/tempo }]
+  # The data expires, and a consistent copy would need a stop.
+  backup: false
   probe: { http: { port: 3200, path: /ready } }
   metrics: { port: 3200, path: /metrics }
   stop: { timeout: 60s }

@@ -1,6 +1,6 @@
 manifest: 1
 name: victoria-logs
-version: 1
+version: 2
 summary: VictoriaLogs stores the logs of every member and of Muster, and has a web UI of its own.
 homepage: https://docs.victoriametrics.com/victorialogs/
 tested: { run: true, note: "1.52 built from its Go module; not the official image" }
@@ -40,6 +40,8 @@ service: |
   networks: [monnet]
   ports: [9428]
   volumes: ["data:/victoria-logs-data"]
+  # The data expires, and a consistent copy would need a stop.
+  backup: false
   exclusive: false
   probe: { http: { port: 9428, path: /health }, timeout: 3s }
   metrics: { port: 9428, path: /metrics }

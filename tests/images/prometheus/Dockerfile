@@ -1,10 +1,10 @@
-# image: prom/prometheus:v2.53.3
-# Debian's Prometheus and promtool, at the paths of the official image. Debian's build has only the classic web UI.
+# image: prom/prometheus:v3.13.5
+# A stand-in: Prometheus 3 and promtool from Debian testing, which has an older release, at the paths of the official image.
 # parent: busybox
 ARG PARENT
-ARG DEBIAN_IMAGE=debian:13-slim
+ARG DEBIAN_TESTING_IMAGE=debian:forky-slim
 
-FROM ${DEBIAN_IMAGE} AS build
+FROM ${DEBIAN_TESTING_IMAGE} AS build
 ARG DEBIAN_MIRROR=
 ARG DEBIAN_SECURITY_MIRROR=
 WORKDIR /tmp
@@ -15,7 +15,7 @@ RUN set -eu; \
     apt-get update --error-on=any; \
     apt-get download prometheus promtool; \
     for package in ./*.deb; do dpkg-deb -x "$package" unpacked; done; \
-    unpacked/usr/bin/prometheus --version | grep -F 'version 2.53.3'; \
+    unpacked/usr/bin/prometheus --version | grep -F 'version 3.'; \
     install -D -t /out/bin unpacked/usr/bin/prometheus unpacked/usr/bin/promtool; \
     for library in $(ldd /out/bin/prometheus | grep -o '/[^ ]*'); do install -D "$library" "/out$library"; done; \
     mkdir -p /out/usr/share /out/etc /out/prometheus; \

@@ -56,6 +56,7 @@ const USES: &[(&str, &[&str])] = &[
     ("backup-interrupted", &["backup", "backup-postgres-17", "postgres-17"]),
     ("backup-redis", &["backup", "backup-redis-8", "backup-valkey", "redis-8"]),
     ("backup-s3", &["backup", "minio"]),
+    ("backup-lineages", &["backup"]),
     ("backup-volumes", &["backup"]),
     ("s3-grow", &["rclone"]),
     (

@@ -125,6 +125,7 @@ pub const TABLES: &[Table] = &[
     Table { scenarios: s::backups::recover::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::backups::postgres::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::backups::interrupted::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::backups::lineages::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::backups::redis::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::backups::s3::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::backups::volumes::SCENARIOS, prepare: s::apps::images::prepare },

@@ -51,6 +51,7 @@ const ALWAYS: &[&str] = &["app-secrets", "catalog", "gateway"];
 pub const LONG: &[&str] = &[
     "all-engines-noisy",
     "backup-interrupted",
+    "backup-lineages",
     "backup-mariadb",
     "backup-recover",
     "backup-redis",

@@ -25,6 +25,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("backup-interrupted", "its services stay, and their repository is gone"),
     ("backup-redis", "its services stay, and their repository is gone"),
     ("backup-s3", "its services stay, and their repository is gone"),
+    ("backup-lineages", "its services stay, and their repository is gone"),
     ("backup-volumes", "its services stay, and their repository is gone"),
     ("redis-workloads", "its services stay"),
     ("logical-replication", "its services stay"),

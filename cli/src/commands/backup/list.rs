@@ -1,20 +1,21 @@
 //! `muster backup ls` and `show`: the repository's content, joined with the results of verifications.
 
 use anyhow::Result;
-use muster_model::backup::{BackupError, BackupInfo};
+use muster_model::backup::{BackupError, BackupInfo, Source, Target};
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
 use muster_model::view::{BackupView, PlatformView, Verification};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::repository::{configured, query};
+use super::repository::{configured, failure, query};
 use crate::age::utc;
 use crate::app::App;
 use crate::client::{Client, PATIENCE};
+use crate::commands::restore::Resolved;
 use crate::exit::{self, Exit, Failure};
 use crate::output::{Table, Tone, clean};
-use crate::pages::backups::{lines, size};
+use crate::pages::backups::{lines, size, warnings};
 
 /// The output of `muster-backup list`.
 #[derive(Deserialize, Serialize)]
@@ -48,7 +49,7 @@ struct Range {
     to: Timestamp,
 }
 
-fn backups_of<'a>(view: &'a PlatformView, service: &Name) -> Option<&'a BackupView> {
+pub fn backups_of<'a>(view: &'a PlatformView, service: &Name) -> Option<&'a BackupView> {
     view.services.iter().find(|one| one.name == *service)?.backup.as_deref()
 }
 
@@ -114,7 +115,12 @@ impl Listing {
         for lineage in &mut self.lineages {
             let results =
                 backups_of(view, &lineage.service).map(|it| it.verifications.as_slice()).unwrap_or_default();
+            let last = backups_of(view, &lineage.service).and_then(|it| it.last.as_ref());
             for entry in &mut lineage.backups {
+                if let Some(last) = last.filter(|last| last.lineage == lineage.id && last.id == entry.info.id)
+                {
+                    entry.info.warnings.clone_from(&last.warnings);
+                }
                 entry.verification =
                     results.iter().rfind(|it| it.is_of(&lineage.id, &entry.info.id)).cloned();
             }
@@ -135,6 +141,29 @@ impl Listing {
                 .hint(format!("`muster backup ls {service}` lists its backups"))
                 .into()
         })
+    }
+
+    /// The newest state of a lineage: the end of its log archive, or else its last backup.
+    pub fn end_of(&self, service: &Name, id: &str) -> Result<Resolved> {
+        let lineage = self.lineages.iter().find(|lineage| lineage.id == id);
+        if let Some(error) = lineage.and_then(|lineage| lineage.error.as_ref()) {
+            return Err(failure(Exit::Error, "", error).into());
+        }
+        let Some(Entry { info, .. }) = lineage.and_then(|lineage| lineage.backups.last()) else {
+            let failure =
+                Failure::new(Exit::Error, format!("`{service}` has no backup in lineage `{}`", clean(id)));
+            return Err(failure
+                .code("backup-not-found")
+                .hint(format!("`muster backup ls {service}` lists its lineages"))
+                .into());
+        };
+        let archived_to = lineage.and_then(|lineage| lineage.windows.last()).map(|window| window.to);
+        let (backup, target, instant) = match archived_to {
+            Some(_) => (None, Target::Latest, None),
+            None => (Some(info.id.clone()), Target::Backup, Some(info.finished)),
+        };
+        let source = Source { service: service.clone(), lineage: id.to_owned(), backup, target };
+        Ok(Resolved { source, backup: info.clone(), instant, archived_to })
     }
 
     fn print(&self, app: &App) -> Result<()> {
@@ -243,5 +272,5 @@ fn details(lineage: &Lineage, Entry { info, verification }: &Entry) -> String {
         .into_iter()
         .chain(checks)
         .map(|(name, value)| format!("{name:<9} {}", clean(value.trim_end())));
-    rows.collect::<Vec<_>>().join("\n")
+    rows.chain(warnings(Some(info), verification.as_ref())).collect::<Vec<_>>().join("\n")
 }

@@ -1,7 +1,8 @@
-//! `muster backup`: takes, verifies and lists backups.
+//! `muster backup`: takes, verifies, lists and deletes backups.
 
 mod key;
-mod list;
+pub mod list;
+mod remove;
 pub mod repository;
 mod request;
 
@@ -19,6 +20,7 @@ pub async fn run(app: &App, command: BackupCommand) -> Result<Exit> {
         }
         BackupCommand::Ls { service } => list::ls(app, service.as_ref()).await,
         BackupCommand::Show { service, id } => list::show(app, &service, id.as_deref()).await,
+        BackupCommand::Rm { service, lineage } => remove::run(app, &service, &lineage).await,
         BackupCommand::Key { service } => key::run(app, &service).await,
     }
 }

@@ -18,7 +18,7 @@ use crate::client::{Client, PATIENCE, WATCHING};
 use crate::commands::status;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tone, clean};
-use crate::pages::backups::{activity, size};
+use crate::pages::backups::{activity, size, warnings};
 use crate::progress::Progress;
 
 const POLL: Duration = Duration::from_millis(500);
@@ -58,7 +58,12 @@ pub async fn back_up(app: &App, named: Vec<Name>, full: bool, detach: bool) -> R
             snapshot.as_ref().map(|it| json!({ "snapshot": it.as_ref().ok(), "error": it.as_ref().err() }));
         app.console.json(&json!({ "backups": outcomes, "platform": platform }))?;
     } else {
-        outcomes.iter().try_for_each(|outcome| app.console.say(summary(outcome)))?;
+        for outcome in &outcomes {
+            app.console.say(summary(outcome))?;
+            warnings(outcome.backup.as_ref(), None)
+                .iter()
+                .try_for_each(|line| app.console.say(format!("  {line}")))?;
+        }
         if let Some(Ok(id)) = &snapshot {
             app.console.say(format!("spec and secrets: snapshot {}", clean(id)))?;
         }
@@ -226,7 +231,12 @@ pub async fn verify(app: &App, service: &Name, backup: Option<String>, detach: b
                 clean(&passed.backup),
                 passed.duration_ms
             );
-            passed.checks.iter().fold(head, |text, check| format!("{text}\n  {}", clean(check)))
+            let warnings = warnings(None, Some(&passed));
+            passed
+                .checks
+                .iter()
+                .chain(&warnings)
+                .fold(head, |text, check| format!("{text}\n  {}", clean(check)))
         }
         None => format!("{service}: verification requested; `muster status {service}` shows its progress"),
     };

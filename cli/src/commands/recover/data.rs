@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use muster_model::backup::ImportStep;
 use muster_model::ids::{Name, OperationId};
-use muster_model::view::OperationView;
+use muster_model::view::{OperationView, RestoreResult};
 use muster_proto::control::{OperationsRequest, RestoreRequest};
 
 use super::import;
 use super::plan::{Data, Recovery, VOLUMES};
 use crate::client::{Client, WATCHING, decode};
 use crate::console::Console;
+use crate::output::clean;
 use crate::wait;
 
 /// The result for each service that this run of the command had to restore.
@@ -40,7 +41,13 @@ pub async fn restore(client: &Client, console: &Console, recovery: &Recovery) ->
                 Ok(OperationId(0)) => Ok(()),
                 Ok(id) => {
                     console.note(format!("Restoring {name}"));
-                    wait::judge(&wait::operation(client, console, id, async |_| Ok(())).await?)
+                    let ended = wait::operation(client, console, id, async |_| Ok(())).await?;
+                    let result: Option<RestoreResult> =
+                        ended.result.clone().map(serde_json::from_value).transpose()?;
+                    for text in result.unwrap_or_default().warnings {
+                        console.note(format!("warning: {name}: {}", clean(&text)));
+                    }
+                    wait::judge(&ended)
                 }
                 Err(error) => Err(error),
             };

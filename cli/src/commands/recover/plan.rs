@@ -85,8 +85,9 @@ impl Recovery {
         for (name, data) in &self.data {
             if let Data::Unusable { error } = data {
                 let message = format!("{name}: {}; nothing was changed", clean(&error.message));
-                let hint =
-                    format!("choose another time with --at, or pass --empty {name} and restore it later");
+                let hint = format!(
+                    "choose another time with --at, or pass --empty {name} and restore it later with `muster restore {name} --lineage ID`"
+                );
                 return Err(Failure::new(Exit::Refused, message).code(clean(&error.code)).hint(hint).into());
             }
         }

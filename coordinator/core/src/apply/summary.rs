@@ -76,6 +76,9 @@ pub fn of(what: &CommandKind) -> String {
         CommandKind::RequestBackup { service, change: crate::state::BackupChange::Request { .. } } => {
             format!("back up service {service}")
         }
+        CommandKind::RequestBackup { service, change: crate::state::BackupChange::DiscardLineage { id } } => {
+            format!("delete backup lineage {id} of service {service}")
+        }
         CommandKind::RequestBackup { service, .. } => format!("verify a backup of service {service}"),
         CommandKind::HoldForRestore { services } => format!("hold {} services for a restore", services.len()),
         CommandKind::StartEmpty { service } => format!("start held service {service} empty"),

@@ -18,6 +18,7 @@ muster_model::reasons! {
     "data-incomplete" fn data_incomplete(service: &Name) =>
         "its data is incomplete and is not backed up: run `muster restore {service}`, bring kept data back \
          (`muster data ls`), or accept the present data with `muster restore {service} --empty`";
+    "closed-to-clients" fn closed_to_clients() => "clients cannot connect until its data is complete";
     "being-restored" fn being_restored(operation: OperationId) =>
         "its data is being replaced; see `muster op watch {operation}`";
     "awaiting-restored-dependency" fn awaiting_dependency(service: &Name) => "waiting for {service} to be restored";
@@ -47,6 +48,15 @@ pub fn result(operation: &Operation) -> RestoreResult {
 pub fn is_loaded(state: &State, owner: &Name) -> bool {
     let method = state.services.get(owner).and_then(|row| backup::method(&row.spec));
     method.is_some_and(|method| !method.is_local())
+}
+
+/// Whether a service or its proxy is closed to clients, because only a part of the restored data has been loaded.
+#[must_use]
+pub fn refuses_clients(state: &State, name: &Name) -> bool {
+    let root = state.root(name);
+    state.is_incomplete(root)
+        && is_loaded(state, root)
+        && state.services.get(name).is_some_and(|row| !policy_of(row).sidecar)
 }
 
 /// The worker of the operation that holds a service, while it is needed.

@@ -12,6 +12,7 @@ use muster_model::plan::{
 
 use super::placeholders;
 use crate::facts::growth::addressed_spec;
+use crate::facts::restore::refuses_clients;
 use crate::facts::{child_peers, kind_of, peers_of};
 use crate::kind::connection::{Connection, ServiceAddress};
 use crate::kind::{CA_SECRET, parts, tls};
@@ -117,7 +118,11 @@ fn files(state: &State, service: &Name, connection: &Connection) -> Vec<FileSpec
 
 /// Adds what the state knows of the targets. The address itself is set by [`numbered`].
 fn with_targets(state: &State, service: &Name, offered: ServiceAddress) -> VirtualAddress {
-    let ServiceAddress { name, network, mut ports, targets } = offered;
+    let ServiceAddress { name, network, mut ports, mut targets } = offered;
+    // A connection to a virtual address is not subject to the port rules of the client's own host.
+    if refuses_clients(state, service) {
+        targets.clear();
+    }
     let family = state.family(service).flat_map(|(name, _)| state.members.of(name)).map(|(_, member)| member);
     let members: Vec<(Ipv4Addr, &Member)> = family
         .filter_map(|member| {

@@ -7,6 +7,7 @@ use ipnet::Ipv4Net;
 use muster_model::ids::{MemberId, Name};
 use muster_model::network::{AllowList, Audience, PortRule};
 
+use crate::facts::restore;
 use crate::state::{Member, State};
 
 /// The rules of the members of one host. What no rule names is reachable by nobody.
@@ -15,19 +16,21 @@ pub fn rules(state: &State, members: &[(MemberId, &Member)]) -> Vec<PortRule> {
     let mut rules = Vec::new();
     for (_, member) in members {
         let Some(rendering) = &member.rendering else { continue };
+        let is_closed = restore::refuses_clients(state, &member.slot.service);
         for port in &rendering.rendered.ports {
+            let audience = if is_closed { Audience::Members } else { port.audience };
             let restricted = port.publish.filter(|_| !port.allow.is_empty());
             let allow = restricted.map(|published| AllowList { published, sources: port.allow.clone() });
             let here = |network| port.only.as_ref().is_none_or(|only| only == network);
             for place in member.addresses.iter().filter(|place| here(&place.network)) {
-                let Some(sources) = sources(state, member, &place.network, port.audience) else { continue };
+                let Some(sources) = sources(state, member, &place.network, audience) else { continue };
                 rules.push(PortRule {
                     network: place.network.clone(),
                     address: place.address,
                     port: port.port,
                     protocol: port.protocol,
                     sources,
-                    public: port.audience == Audience::Public,
+                    public: audience == Audience::Public,
                     allow: allow.clone(),
                 });
             }

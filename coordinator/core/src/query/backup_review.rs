@@ -5,16 +5,21 @@ use std::sync::Arc;
 
 use muster_model::ids::Name;
 use muster_model::plan::hash_of;
-use muster_model::spec::{BackupSpec, DEFAULT_NETWORKS, PlatformSpec, Repository, ServiceSpec};
+use muster_model::spec::{
+    BackupSpec, DEFAULT_NETWORKS, PlatformSpec, Repository, ServiceBackup, ServiceSpec,
+};
 use muster_model::view::{CoordinatorView, PlanSection, PlanView};
 use muster_spec::Places;
 use serde_json::{Map, Value};
 
+use crate::facts::backups::retained_lineages;
 use crate::kind::parts::known_name;
-use crate::kinds::backup::{method, why_no_method};
+use crate::kinds::backup::{images, method, why_no_method};
+use crate::kinds::catalog::{Written, library};
 use crate::kinds::gateway::routes::covers;
 use crate::kinds::kind;
 use crate::model::backup::Method;
+use crate::model::program;
 use crate::state::State;
 
 /// The fields of `backup:` as a plan compares them.
@@ -31,6 +36,8 @@ pub(super) fn review(
     view: &mut PlanView,
 ) {
     coverage(spec, view);
+    view.warnings.extend(spec.services.keys().filter_map(|name| existing_backups(state, spec, name)));
+    view.warnings.extend(outdated_images(spec));
     let address = |spec: &PlatformSpec| Repository::parse(&spec.backup.as_ref()?.repository).ok();
     let repository = address(spec);
     match (state.spec().map(Arc::as_ref).and_then(address), &repository) {
@@ -49,6 +56,28 @@ pub(super) fn review(
     }
 }
 
+/// The warning for a service that is about to be created empty, although there are backups under its name.
+fn existing_backups(state: &State, spec: &PlatformSpec, name: &Name) -> Option<String> {
+    let is_new = !state.services.contains_key(name) && !state.held.contains(name);
+    // A recovery has imported the history, and plans its spec before it holds the services.
+    let is_recovering = state.platform_backup.recovered.is_some() && state.services.is_empty();
+    let repository = &spec.backup.as_ref().filter(|_| is_new && !is_recovering)?.repository;
+    let newest = &retained_lineages(state, name, repository).pop()?.id;
+    Some(format!(
+        "{name} will start empty, but the repository has backups of an earlier `{name}` (`muster backup ls {name}`), which are \
+         kept; to get that data back, run `muster restore {name} --lineage {newest}` before or after this apply"
+    ))
+}
+
+/// The advice for a platform that has the backup images of Muster 0.2.
+pub(super) fn outdated_images(spec: &PlatformSpec) -> Option<String> {
+    images::are_outdated(spec).then(|| {
+        "the backup containers run the images of Muster 0.2, which cannot restore every backup; update them with \
+         `muster apply FILE --upgrade-backups`, which restarts no other container"
+            .to_owned()
+    })
+}
+
 fn coverage(spec: &PlatformSpec, view: &mut PlanView) {
     let has_data = |(name, service): &(&Name, &ServiceSpec)| {
         kind(service.kind.as_str()).is_some_and(|kind| kind.layout(name, service).has_data)
@@ -56,14 +85,22 @@ fn coverage(spec: &PlatformSpec, view: &mut PlanView) {
     let mut without_repository = Vec::new();
     for (name, service) in spec.services.iter().filter(has_data) {
         match method(service) {
-            None => view.note(PlanSection::NOT_BACKED_UP, format!("{name}: {}", why_no_method(name, service))),
+            None => {
+                view.note(PlanSection::NOT_BACKED_UP, format!("{name}: {}", why_no_method(name, service)))
+            }
             Some(_) if spec.backup.is_none() => without_repository.push(name.as_str()),
             Some(_) if !service.is_backed_up() => {
-                view.note(PlanSection::NOT_BACKED_UP, format!("{name}: it has `backup: false`"));
+                let is_default = program::of(service).is_some_and(|it| !it.written.contains_key("backup"));
+                let why = if is_default {
+                    "its manifest opts out; `backup: true` overrides that"
+                } else {
+                    "it has `backup: false`"
+                };
+                view.note(PlanSection::NOT_BACKED_UP, format!("{name}: {why}"));
             }
             Some(Method::Volumes) if !service.backup_overrides().is_some_and(|own| own.live) => view.note(
                 PlanSection::STOPPED_FOR_BACKUP,
-                format!("{name}: one member at a time; `backup: {{ live: true }}` copies its volumes while it runs"),
+                format!("{name}: one member at a time; {}", without_stop(name, service, spec)),
             ),
             Some(_) => {}
         }
@@ -72,6 +109,25 @@ fn coverage(spec: &PlatformSpec, view: &mut PlanView) {
         let names = without_repository.join(", ");
         let line = format!("{names}: the spec has no `backup:`; see docs/guides/backups.md");
         view.note(PlanSection::NOT_BACKED_UP, line);
+    }
+}
+
+/// How to avoid the stop. A catalog service keeps its manifest, although the built-in one may need none.
+fn without_stop(name: &Name, service: &ServiceSpec, platform: &PlatformSpec) -> &'static str {
+    let upgraded = program::of(service).filter(|it| it.origin.is_none()).and_then(|program| {
+        let entry = library::built_in(program.name.as_str())?.ok()?;
+        Written { name: name.clone(), entry, fields: program.written.clone() }
+            .expand(platform, &|_, _| None)
+            .ok()
+    });
+    match upgraded.and_then(|it| it.spec.backup) {
+        Some(ServiceBackup::Enabled(false)) => {
+            "with `--upgrade-catalog`, it is neither stopped nor backed up"
+        }
+        Some(ServiceBackup::Custom(own)) if own.live => {
+            "with `--upgrade-catalog`, its volumes are copied while it runs"
+        }
+        _ => "`backup: { live: true }` copies its volumes while it runs",
     }
 }
 

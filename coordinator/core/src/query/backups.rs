@@ -11,6 +11,7 @@ use muster_model::view::{
 
 use crate::facts::backends::serves;
 use crate::facts::backups::{self, BackupPolicy, order_report, runners};
+use crate::facts::restore;
 use crate::model::backup::{Method, VERIFY_ROLE};
 use crate::reconcile::{backup_blocker, backup_retry, verification_blocker};
 use crate::state::{PauseStep, ServiceBackups, State};
@@ -36,6 +37,7 @@ pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<BackupView>
     let last = row.last.clone().filter(|last| is_readable(&last.lineage));
     let archive = backups::archive(state, name, now);
     let retry = backup_retry(state, name, now).filter(|_| !row.is_pending() && row.next.is_some());
+    let retained = backups::retained_lineages(state, name, &policy.repository);
     let mut view = BackupView {
         lineage: row.open_lineage().map(|open| open.id.clone()),
         last_verified: row.last_verified().filter(|result| is_readable(&result.lineage)).cloned(),
@@ -46,7 +48,7 @@ pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<BackupView>
             .map(|it| it.gaps.clone())
             .unwrap_or_default(),
         last,
-        retained: Vec::new(),
+        retained: retained.iter().map(|lineage| lineage.id.clone()).collect(),
         failure: row.failure().cloned(),
         archive,
         running: running(state, name, row, now),
@@ -69,9 +71,13 @@ pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<BackupView>
     Some(view)
 }
 
-/// Adds the backups to the view of a service. A member that a backup has stopped does not lower its health.
+/// Adds the backups to the view of a service. A member that a backup has stopped lowers its health only if it is the only one.
 pub fn complete(state: &State, mut view: ServiceView, now: Timestamp) -> ServiceView {
     view.backup = service(state, &view.name, now).map(Box::new);
+    if restore::refuses_clients(state, &view.name) {
+        view.health.word = HealthWord::Down;
+        view.health.reasons.insert(0, restore::closed_to_clients());
+    }
     let Some(stopped) = backups::planned_stop(state, &view.name, now) else { return view };
     for member in view.members.iter_mut().filter(|member| member.member == stopped) {
         if state.members.get(&stopped).is_some_and(|row| !row.started) {
@@ -83,7 +89,11 @@ pub fn complete(state: &State, mut view: ServiceView, now: Timestamp) -> Service
     let members = state.members_of(&view.name);
     let is_fine =
         |slot: &u32| members.get(slot).is_some_and(|(id, member)| *id == stopped || serves(state, member));
-    if runners::slots(state, &view.name).iter().all(is_fine) {
+    let slots = runners::slots(state, &view.name);
+    if slots.len() == 1 {
+        view.health =
+            Health { word: HealthWord::Down, reasons: vec![backups::reason::only_member_stopped()] };
+    } else if slots.iter().all(is_fine) {
         view.health = Health { word: HealthWord::Healthy, reasons: Vec::new() };
     }
     view
@@ -216,10 +226,18 @@ pub fn platform(state: &State, now: Timestamp) -> Option<PlatformBackupView> {
     })
 }
 
-/// The problems of all backups.
+/// The problems of all backups, and what the newest ones lack.
 pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
-    let of_services =
-        state.backups.keys().filter_map(|name| service(state, name, now)).flat_map(|view| view.problems);
     let of_platform = platform(state, now).into_iter().flat_map(|view| view.problems);
-    of_platform.chain(of_services).map(|problem| problem.text).collect()
+    let mut notices: Vec<String> = of_platform.map(|problem| problem.text).collect();
+    for name in state.backups.keys() {
+        let Some(view) = service(state, name, now) else { continue };
+        notices.extend(view.problems.into_iter().map(|problem| problem.text));
+        let saved = view.last.iter().flat_map(|last| &last.warnings);
+        let verified = view.last_verified.iter().flat_map(|result| &result.warnings);
+        let warnings = backups::warnings(state, saved.chain(verified));
+        notices.extend(warnings.iter().map(|text| format!("backups of {name}: {text}")));
+    }
+    notices.extend(state.spec().and_then(|spec| super::backup_review::outdated_images(spec)));
+    notices
 }

@@ -76,6 +76,7 @@ pub fn plan(
     super::sizing::review(&after, spec, &mut view);
     super::routes::review(state, spec, &mut view);
     backup_review::review(state, (spec, places), coordinators, &mut view);
+    view.warnings.extend(super::advisories::plan_warnings(&after));
     drill_review::review((state, &after), (spec, places), now, &mut view);
     view.warnings.extend(super::connection::plan_warnings(state, spec));
     view.warnings.extend(muster_spec::unexpanded_variables(&catalog_review::as_written(spec)));

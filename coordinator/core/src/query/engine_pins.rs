@@ -15,6 +15,8 @@ pub(super) struct Pins<'a> {
     pub present: Option<&'a PlatformSpec>,
     /// A coordinator of 0.1 may still read the spec, so new services are created as 0.1 would.
     pub upgrading: bool,
+    /// The backup containers do not keep their images.
+    pub upgrade_backups: bool,
 }
 
 /// The versions that a service's `version` selects from.

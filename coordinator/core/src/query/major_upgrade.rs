@@ -32,6 +32,7 @@ pub fn preview(
     upgrade::is_settled(state, name, now)?;
     let helpers =
         kinds::backup::sidecar(name, &path.spec).into_iter().chain([path.worker(name, &service.spec, None)]);
+    let helpers = helpers.map(|child| crate::facts::backups::with_image(state, name, child));
     let mut images = vec![path.to.image.to_owned()];
     images.extend(helpers.filter_map(|child| image(&child.spec).map(str::to_owned)));
     images.dedup();

@@ -1,5 +1,6 @@
 //! Read-only results for operators: views, plans, explanations and predictions.
 
+mod advisories;
 pub mod app_review;
 mod backup_review;
 pub mod backups;

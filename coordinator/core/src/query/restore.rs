@@ -22,7 +22,8 @@ use crate::model::{identity, program};
 use crate::placement::agents::lacks;
 use crate::reconcile::{recalled_spec, swap_capacity, unreachable_hosts};
 use crate::state::command::CommandKind;
-use crate::state::{Addition, KeptSet, OperationKind, RestoreSpec, Service, State};
+use crate::state::format::FORMAT_4;
+use crate::state::{Addition, BackupChange, KeptSet, OperationKind, RestoreSpec, Service, State};
 
 muster_model::reasons! {
     "restore-needs-upgrade" fn needs_upgrade() => "not all coordinators are upgraded; finish `muster upgrade` first";
@@ -48,6 +49,9 @@ muster_model::reasons! {
         "the newest settings of {service} were rejected; run `muster service rollback {service}` first";
     "restore-copy-of-program" fn copy_of_program(service: &Name) =>
         "{service} is a catalog service, which cannot be copied; restore it in place";
+    "lineage-open" fn lineage_open(service: &Name, lineage: &str) =>
+        "{service} is writing to lineage {lineage}; its backups expire after `retention`";
+    "lineage-discarded" fn lineage_discarded(lineage: &str) => "lineage {lineage} is being deleted";
     "recall-unknown-set" fn unknown_set(id: &str) => "`{id}` is not a set that can be brought back; see `muster data ls`";
     "recall-other-kind" fn other_kind(service: &Name, kind: &Name) =>
         "{service} is now a service of kind {kind}; remove it with `muster service remove {service} --keep-data` first";
@@ -116,7 +120,11 @@ pub fn restore(state: &State, request: Request, now: Timestamp) -> Result<Accept
         return Err(worker_name_taken(&worker));
     }
     let mut lineages = state.backups.get(&source.service).into_iter().flat_map(|all| &all.lineages);
-    let backed_up = lineages.find(|lineage| lineage.id == source.lineage).map(|lineage| &*lineage.spec);
+    let lineage = lineages.find(|lineage| lineage.id == source.lineage);
+    if lineage.is_some_and(|lineage| lineage.discarded) {
+        return Err(lineage_discarded(&source.lineage));
+    }
+    let backed_up = lineage.map(|lineage| &*lineage.spec);
     let unknown = unknown_lineage(&source.service, &source.lineage);
     let has_key = state.secrets.contains_key(&key_secret(&source.service));
     let Some(row) = state.services.get(&service) else {
@@ -170,6 +178,21 @@ pub fn recall(state: &State, id: &str) -> Result<Accepted, Reason> {
     }
     is_in_place(state, set)?;
     Ok(Accepted { spec: Some(with_service(platform, &service, spec)), service, kind, stopped: false })
+}
+
+/// The command that deletes a closed lineage from the repository.
+///
+/// # Errors
+/// Why it cannot be deleted.
+pub fn discard_lineage(state: &State, service: Name, id: &str) -> Result<CommandKind, Reason> {
+    let platform = state.spec().filter(|_| state.format >= FORMAT_4).ok_or_else(needs_upgrade)?;
+    let repository = &platform.backup.as_ref().ok_or_else(no_repository)?.repository;
+    let lineage =
+        state.backups.get(&service).and_then(|row| row.lineage(id)).filter(|it| it.is_in(repository));
+    if lineage.ok_or_else(|| unknown_lineage(&service, id))?.closed.is_none() {
+        return Err(lineage_open(&service, id));
+    }
+    Ok(CommandKind::RequestBackup { service, change: BackupChange::DiscardLineage { id: id.to_owned() } })
 }
 
 /// Whether the set with this id exists, but cannot start according to what its hosts have reported so far.

@@ -71,7 +71,8 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
     if !found.is_empty() {
         return Err(found);
     }
-    let pins = Pins { present: options.present, upgrading: options.upgrading };
+    let upgrade_backups = options.supplied.is_some_and(|supplied| supplied.upgrade_backups);
+    let pins = Pins { present: options.present, upgrading: options.upgrading, upgrade_backups };
     let expand =
         |parsed| wiring::expand(parsed, &library, &|name, kind| schema_of(&library, name, kind), pins);
     if let Some(phase) = options.supplied.and_then(|supplied| supplied.phase) {
@@ -131,6 +132,10 @@ pub fn with_setting(
                 let expanded = written.expand(present, &|name, kind| schema_of(&library, name, kind));
                 *service =
                     expanded.map_err(|problems| problems.into_iter().map(at).collect::<Vec<_>>())?.spec;
+                // A manifest's backup settings apply only if there is a repository.
+                service
+                    .backup
+                    .take_if(|_| present.backup.is_none() && !written.fields.contains_key("backup"));
                 wire_one(&mut spec, name);
             }
             None => {
@@ -138,7 +143,8 @@ pub fn with_setting(
                 if key == "image" {
                     // The version follows the new tag, or stays if the tag names none.
                     service.settings.remove(engine_version::KEY);
-                    Pins { present: Some(present), upgrading: true }.complete(name, service);
+                    Pins { present: Some(present), upgrading: true, upgrade_backups: false }
+                        .complete(name, service);
                 }
                 wiring::canonicalize(service);
             }

@@ -390,6 +390,7 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     notices.extend(super::jobs::notices(state, local.now));
     notices.extend(super::backups::notices(state, local.now));
     notices.extend(super::drill_schedules::notices(state, local.now));
+    notices.extend(super::advisories::notices(state));
     notices.extend(super::encryption::notices(state));
     notices.extend(crate::plan::telemetry::bridge::notices(state));
     let missing = needed_secrets(state);

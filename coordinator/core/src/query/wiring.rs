@@ -111,7 +111,7 @@ pub(super) fn expand(
     if let Some(present) = pins.present {
         keep_companions_with_data(&mut spec, &mut places, present);
     }
-    kinds::backup::wiring::complete(&mut spec, pins.present, &places)?;
+    kinds::backup::wiring::complete(&mut spec, pins.present, pins.upgrade_backups, &places)?;
     Ok(Parsed { spec, places })
 }
 

@@ -119,9 +119,21 @@ pub struct Lineage {
     pub last_full: Option<Timestamp>,
     /// The latest gaps in its log archive, oldest first.
     pub gaps: Vec<Gap>,
+    /// The first lineage of the same data, if that is another one. Only in state format 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continues: Option<String>,
+    /// An admin has asked for its deletion. Only in state format 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub discarded: bool,
 }
 
 impl Lineage {
+    /// The id of the first lineage of its data. Only a lineage of the same origin can make it obsolete.
+    #[must_use]
+    pub fn origin(&self) -> &str {
+        self.continues.as_deref().unwrap_or(&self.id)
+    }
+
     /// Whether it is in the repository with this address, however that is spelled.
     #[must_use]
     pub fn is_in(&self, repository: &str) -> bool {
@@ -286,6 +298,14 @@ pub enum BackupChange {
         id: String,
         /// See [`Lineage::repository`].
         repository: String,
+        /// See [`Lineage::continues`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        continues: Option<String>,
+    },
+    /// Sets [`Lineage::discarded`] of a closed lineage. Only in state format 4.
+    DiscardLineage {
+        /// Its id.
+        id: String,
     },
     /// Closes the open lineage, if there is one, and withdraws the backup in progress.
     CloseLineage,
@@ -349,6 +369,9 @@ pub enum BackupChange {
         taken: Option<Timestamp>,
         /// The checks that passed.
         checks: Vec<String>,
+        /// What was not restored. Only in state format 4.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        warnings: Vec<String>,
         /// Why it failed.
         error: Option<Box<BackupError>>,
     },

@@ -1,13 +1,16 @@
 //! Backup containers: where they run, what they are given, and that their owners never wait for them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use muster_model::backup::OrderState;
 use muster_model::ids::MemberId;
 use muster_model::plan::Rendered;
 use muster_model::spec::{
     BACKUP_ACCESS_KEY, BACKUP_PASSPHRASE, BACKUP_SECRET_KEY, BACKUP_SERVICE, PlatformSpec, declared_secret,
 };
 use muster_model::view::{HealthWord, OperationState, PlanView, Scheduling};
+use muster_spec::catalog::Supplied;
 use serde_json::{Value, json};
 
 use super::app_secrets::{plan_of, serves};
@@ -232,4 +235,84 @@ fn no_command_changes_the_image_that_has_the_passphrase() {
     let update = |service: &str| spec_file::with_setting(&present, &name(service), "image", "other:1".into());
     assert!(update(BACKUP_SERVICE).is_err());
     assert!(update("wiki").unwrap().spec.services[&name("wiki")].is_backed_up());
+}
+
+#[test]
+fn no_monitoring_program_is_stopped_for_a_backup() {
+    let world = World::for_apps(3);
+    for kind in ["prometheus", "alertmanager", "grafana", "loki", "victoria-logs", "tempo", "jaeger"] {
+        let stops = |more: &str| {
+            let spec = spec(&world, REPOSITORY, &format!("  watch: {{kind: {kind}{more}}}\n"));
+            let service = &spec.services[&name("watch")];
+            service.is_backed_up() && !service.backup_overrides().is_some_and(|own| own.live)
+        };
+        assert!(!stops("") && stops(", backup: true"), "{kind}");
+    }
+    let without = spec(&world, "", "  watch: {kind: grafana}\n");
+    let updated = spec_file::with_setting(&without, &name("watch"), "image", json!("grafana:13")).unwrap();
+    assert!(!updated.spec.services[&name("watch")].is_backed_up(), "there is no repository");
+}
+
+/// A platform whose spec was stored by Muster 0.2.
+fn with_previous_images(services: &str) -> World {
+    let mut world = World::for_apps(3);
+    set_secrets(&mut world);
+    let mut stored = spec(&world, REPOSITORY, services);
+    Arc::make_mut(&mut stored).services.get_mut(&name(BACKUP_SERVICE)).unwrap().settings.remove("image");
+    world.apply_spec(&stored);
+    world.rounds(40);
+    world.run_until("all are ready", all_ready);
+    world
+}
+
+#[test]
+fn a_platform_keeps_its_backup_images_until_it_is_told_to_upgrade_them() {
+    let images = |state: &State| {
+        let all = state
+            .members
+            .values()
+            .filter_map(|member| Some(member.rendering.as_ref()?.rendered.image.clone()));
+        let tags: BTreeSet<String> =
+            all.filter_map(|it| Some(it.strip_prefix("muster/backup:")?.to_owned())).collect();
+        Vec::from_iter(tags)
+    };
+    let services = format!("{DB}{WIKI}");
+    let mut world = with_previous_images(&services);
+    world.save_backup_keys();
+    world.run_until("both are verified", |state| {
+        assert_eq!(images(state), ["1", "1-postgres-17"]);
+        state.backups.values().filter(|row| row.last_verified().is_some()).count() == 2
+    });
+    let id = world.start_restore("wiki", None);
+    assert_eq!(world.await_end(id), OperationState::Done);
+    let advises = |plan: &PlanView| plan.warnings.iter().any(|it| it.contains("--upgrade-backups"));
+    let plan = plan_of(&world, &spec(&world, REPOSITORY, &services));
+    assert!(plan.changes.is_empty() && advises(&plan), "{plan:?}");
+
+    let supplied = Supplied { upgrade_backups: true, ..Supplied::default() };
+    let present = world.state.spec().map(Arc::as_ref);
+    let options = spec_file::Options { present, supplied: Some(&supplied), ..Default::default() };
+    let yaml = format!("muster: 1\nplatform: demo\n{REPOSITORY}\nservices:\n{services}");
+    let upgraded = Arc::new(spec_file::parse_with(&yaml, &options).unwrap().spec);
+    let plan = plan_of(&world, &upgraded);
+    assert!(plan.changes.len() == 1 && plan.refusals.is_empty() && !advises(&plan), "{plan:?}");
+    world.apply_spec(&upgraded);
+    world.run_until("the new images", |state| {
+        let mut pending = state.members.values().filter(|member| member.pending.is_some());
+        assert!(pending.all(|it| crate::kinds::backup::is_backup(&state.services[&it.slot.service].spec)));
+        images(state) == ["2", "2-postgres-17"]
+    });
+    assert_eq!(spec(&world, REPOSITORY, &services), upgraded);
+}
+
+#[test]
+fn a_previous_image_that_retries_silently_does_not_keep_an_app_stopped() {
+    let mut world = with_previous_images(WIKI);
+    (world.programs.backups.stop_apps, world.programs.backups.hang_at) =
+        (true, Some(OrderState::AwaitingStop));
+    world.save_backup_keys();
+    world.run_until("it is stopped", |state| !members(state, "wiki")[0].started);
+    let since = world.now;
+    world.run_until("it is started", |state| members(state, "wiki")[0].started);
+    assert!(world.now.since(since).0 <= 25_000);
 }

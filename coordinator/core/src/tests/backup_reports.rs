@@ -33,6 +33,12 @@ pub struct Containers {
     pub fail_backups: bool,
     /// Restores and verifications fail.
     pub fail_stages: bool,
+    /// The code of those failures, if it is not `damaged`.
+    pub code: Option<&'static str>,
+    /// The warnings of every order.
+    pub warnings: Vec<String>,
+    /// They miss their probes, so their last reports are carried over.
+    pub frozen: bool,
     /// They are dead, and report nothing.
     pub killed: bool,
     /// What they report about the archive, for whichever lineage they have.
@@ -53,6 +59,7 @@ impl Containers {
             (seen.running, seen.ready) = (false, false);
             return;
         }
+        seen.ready &= !self.frozen;
         let assignment: Assignment = serde_json::from_str(&file.content).unwrap();
         let report = Report {
             order: assignment.order.as_ref().map(|order| self.work(member.member, order)),
@@ -94,7 +101,7 @@ impl Containers {
         let backup =
             BackupInfo { id, kind: kind.to_owned(), started: at, finished: at, ..BackupInfo::default() };
         let error = BackupError {
-            code: "damaged".to_owned(),
+            code: self.code.unwrap_or("damaged").to_owned(),
             message: "an object is damaged".to_owned(),
             hint: String::new(),
         };
@@ -104,6 +111,7 @@ impl Containers {
             phase: "copying".to_owned(),
             backup: (state == OrderState::Done).then_some(backup),
             error: (state == OrderState::Failed).then_some(error),
+            warnings: self.warnings.clone(),
             ..OrderReport::default()
         }
     }

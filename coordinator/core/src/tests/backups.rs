@@ -14,19 +14,19 @@ use crate::state::command::CommandKind;
 use crate::state::format::{decode_state, encode_state};
 use crate::state::{BackupChange, BackupRun, OperationKind, PauseStep, ServiceBackups, State};
 
-const DB: &str = "pg-main";
-const APP: &str = "wiki";
+pub(super) const DB: &str = "pg-main";
+pub(super) const APP: &str = "wiki";
 
-fn database() -> Value {
+pub(super) fn database() -> Value {
     json!({ DB: { "kind": "postgres", "backup": true } })
 }
 
-fn app(more: &Value) -> Value {
+pub(super) fn app(more: &Value) -> Value {
     let wiki = json!({ "kind": "app", "image": "wiki:1", "backup": true, "volumes": [{ "name": "data", "path": "/data" }] });
     json!({ APP: with(wiki, more) })
 }
 
-fn row<'a>(state: &'a State, service: &str) -> &'a ServiceBackups {
+pub(super) fn row<'a>(state: &'a State, service: &str) -> &'a ServiceBackups {
     &state.backups[&name(service)]
 }
 
@@ -34,11 +34,11 @@ fn run<'a>(state: &'a State, service: &str) -> Option<&'a BackupRun> {
     state.backups.get(&name(service))?.run.as_ref()
 }
 
-fn last_id(state: &State, service: &str) -> Option<String> {
+pub(super) fn last_id(state: &State, service: &str) -> Option<String> {
     Some(state.backups.get(&name(service))?.last.as_ref()?.id.clone())
 }
 
-fn is_idle(state: &State, service: &str) -> bool {
+pub(super) fn is_idle(state: &State, service: &str) -> bool {
     let row = row(state, service);
     let has_worker = state.services.contains_key(&name(&format!("{service}-verify")));
     !row.is_pending() && row.verify_request.is_none() && row.verify_run.is_none() && !has_worker
@@ -49,7 +49,7 @@ fn is_stopped(state: &State) -> bool {
 }
 
 /// A platform whose service has its first backup.
-fn backed_up(service: &str, services: &Value, settings: &Value) -> World {
+pub(super) fn backed_up(service: &str, services: &Value, settings: &Value) -> World {
     let mut world = World::for_apps(3);
     world.programs.backups.stop_apps = service == APP;
     world.apply_with_backups(services, settings);
@@ -65,7 +65,7 @@ fn unverified(service: &str, services: &Value) -> World {
 }
 
 impl World {
-    fn ask_backups(&mut self, service: &str, change: BackupChange) {
+    pub(super) fn ask_backups(&mut self, service: &str, change: BackupChange) {
         self.must(CommandKind::RequestBackup { service: name(service), change });
     }
 
@@ -78,7 +78,7 @@ impl World {
         run(&self.state, service).unwrap().clone()
     }
 
-    fn finish_backup(&mut self, service: &str) {
+    pub(super) fn finish_backup(&mut self, service: &str) {
         self.programs.backups.hang_at = None;
         self.run_until("it ends", |state| !row(state, service).is_pending());
     }
@@ -87,7 +87,7 @@ impl World {
         self.shown(service).backup.unwrap().problems.iter().map(|problem| problem.kind).collect()
     }
 
-    fn skip(&mut self, seconds: u64) {
+    pub(super) fn skip(&mut self, seconds: u64) {
         self.now = self.now.after(Millis::seconds(seconds));
         self.rounds(2);
     }
@@ -287,11 +287,12 @@ fn a_routed_member_leaves_the_gateways_before_it_is_stopped() {
 #[test]
 fn an_app_starts_again_however_its_backup_ends() {
     type Ending = (&'static str, u64, fn(&mut World));
-    let endings: [Ending; 6] = [
+    let endings: [Ending; 7] = [
         ("the time limit", 605, |_| {}),
         ("a failure", 5, |world| {
             (world.programs.backups.hang_at, world.programs.backups.fail_backups) = (None, true);
         }),
+        ("a frozen container", 25, |world| world.programs.backups.frozen = true),
         ("a dead container", 5, |world| world.programs.backups.killed = true),
         ("an operation", 5, |world| _ = world.request(APP, OperationKind::Restart { slot: None })),
         ("an opt-out", 5, |world| world.apply_with_backups(&app(&json!({ "backup": false })), &json!({}))),
@@ -343,4 +344,43 @@ fn another_repository_or_a_new_service_of_the_same_name_gets_a_new_lineage() {
     assert_eq!(row(&world.state, APP).open_lineage(), None);
     world.apply_with_backups(&services, &settings("https://s3.example.com/other"));
     world.run_until("a third lineage", |state| row(state, APP).lineages.len() == 3);
+}
+
+#[test]
+fn an_app_whose_only_member_is_stopped_is_not_healthy() {
+    let mut world = unverified(APP, &app(&json!({})));
+    world.start_backup(APP, OrderState::AwaitingStop);
+    world.run_until("it is stopped", is_stopped);
+    let shown = world.shown(APP);
+    assert_eq!(shown.health.word, HealthWord::Down);
+    assert!(shown.backup.unwrap().planned_stop && shown.details[0].contains("stopped for a backup"));
+}
+
+#[test]
+fn an_app_is_backed_up_after_it_gains_a_member_or_a_volume() {
+    for more in [json!({ "replicas": 2 }), json!({ "volumes": ["data:/data", "files:/files"] })] {
+        let mut world = unverified(APP, &app(&json!({})));
+        let before = last_id(&world.state, APP);
+        world.apply_with_backups(&app(&more), &json!({ "verify": "never" }));
+        world.run_until("another backup", |state| last_id(state, APP) != before);
+        let orders = row(&world.state, APP).orders;
+        world.rounds(200);
+        assert_eq!((row(&world.state, APP).orders, row(&world.state, APP).lineages.len()), (orders, 1));
+    }
+}
+
+#[test]
+fn the_warnings_of_a_backup_and_of_its_verification_are_shown() {
+    let mut world = unverified(DB, &database());
+    let warnings = vec!["unlogged tables are restored empty: cache".to_owned()];
+    world.programs.backups.warnings.clone_from(&warnings);
+    world.ask_backups(DB, BackupChange::Request { full: false });
+    world.finish_backup(DB);
+    world.ask_backups(DB, BackupChange::RequestVerification { backup: None, awaited: true });
+    world.run_until("it is verified", |state| is_idle(state, DB));
+    let shown = world.shown(DB).backup.unwrap();
+    assert_eq!(shown.last.unwrap().warnings, warnings);
+    assert_eq!(shown.last_verified.unwrap().warnings, warnings);
+    let notices = crate::query::backups::notices(&world.state, world.now);
+    assert!(matches!(&notices[..], [one] if one.ends_with(&warnings[0])), "{notices:?}");
 }

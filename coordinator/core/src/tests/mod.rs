@@ -39,6 +39,7 @@ mod identity;
 mod jenkins;
 mod jobs;
 mod leaving;
+mod lineages;
 mod links;
 mod liveness;
 mod locks;

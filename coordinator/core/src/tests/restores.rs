@@ -8,7 +8,7 @@ use std::sync::Arc;
 use muster_model::backup::{OrderState, Source, Target};
 use muster_model::ids::{MemberId, OperationId};
 use muster_model::observed::HostFacts;
-use muster_model::plan::{Purge, Quarantined};
+use muster_model::plan::{LINKS_FEATURE, Purge, Quarantined};
 use muster_model::reason::Signal;
 use muster_model::time::Timestamp;
 use muster_model::view::{KeptReason, OperationState};
@@ -68,7 +68,7 @@ impl World {
         Request { service: name(service), as_name: as_name.map(name), source, confirm_lost: false }
     }
 
-    fn start_restore(&mut self, service: &str, as_name: Option<&str>) -> u64 {
+    pub(super) fn start_restore(&mut self, service: &str, as_name: Option<&str>) -> u64 {
         let accepted = restore(&self.state, self.restore_request(service, as_name), self.now).unwrap();
         self.must(accepted.command(&self.state)).operation.unwrap().0
     }
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    fn start_recall(&mut self, set: u64) -> u64 {
+    pub(super) fn start_recall(&mut self, set: u64) -> u64 {
         self.report_quarantine(None);
         let accepted = recall(&self.state, &set.to_string()).unwrap();
         self.must(accepted.command(&self.state)).operation.unwrap().0
@@ -282,6 +282,37 @@ fn an_unfinished_load_stops_backups_and_dependents_until_the_data_is_accepted() 
     world.must(CommandKind::StartEmpty { service: cache.clone() });
     assert!(awaited(&world.state, &name("web")).is_none());
     world.run_until("a lineage", |state| state.backups[&cache].open_lineage().is_some());
+}
+
+#[test]
+fn clients_cannot_connect_while_data_is_loaded() {
+    let is_open = |state: &State| {
+        let members: Vec<_> = state.members.iter().map(|(id, member)| (*id, member)).collect();
+        let rules = crate::plan::rules::rules(state, &members);
+        let links = crate::plan::links::AllLinks::of(state).of_member(&state.members[&ids(state, "web")[0]]);
+        [
+            rules.iter().any(|rule| rule.public || rule.sources.iter().any(|net| net.prefix_len() < 32)),
+            links.addresses.iter().any(|link| !link.targets.is_empty()),
+        ]
+    };
+    let services = json!({
+        "cache": { "kind": "redis", "mode": "single", "backup": true },
+        "web": { "kind": "app", "image": "web:1", "uses": ["cache"], "networks": ["cachenet"] },
+    });
+    let mut world = backed_up("cache", &services);
+    for host in world.state.hosts.values_mut() {
+        Arc::make_mut(&mut host.facts).features.push(LINKS_FEATURE.to_owned());
+    }
+    world.programs.backups.warnings = vec!["1 key was not restored".to_owned()];
+    let id = world.start_restore("cache", None);
+    world.run_until("the stop", |state| matches!(step(state, id), Some(SwapStep::Stop { .. })));
+    assert_eq!(is_open(&world.state), [true; 2], "the old data is served during staging");
+    world.run_until("the load", |state| step(state, id) == Some(&SwapStep::Load));
+    assert_eq!(is_open(&world.state), [false; 2]);
+    world.programs.backups.warnings.push("1 function was not restored".to_owned());
+    assert_eq!(world.await_end(id), OperationState::Done);
+    assert_eq!(is_open(&world.state), [true; 2]);
+    assert_eq!(result(world.operation(id)).warnings, world.programs.backups.warnings);
 }
 
 #[test]

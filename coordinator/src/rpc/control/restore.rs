@@ -82,9 +82,7 @@ impl Controls {
         if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
-        let id = kept_id(&request.id)?;
-        let unknown = || Status::not_found(format!("there is no kept data `{id}`; see `muster data ls`"));
-        let what = kept::discard(&state, id).ok_or_else(unknown)?;
+        let what = deletion(&state, &request.id)?;
         let reply = self.propose(actor, request.caller, what).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
@@ -125,6 +123,16 @@ impl Controls {
         let reply = self.propose(actor, caller, accepted.command(state)).await?;
         Ok(started(&reply, advice))
     }
+}
+
+/// The command that deletes data on the hosts or, for `SERVICE@LINEAGE`, backups in the repository.
+fn deletion(state: &State, id: &str) -> Result<CommandKind, Status> {
+    if let Some((service, lineage)) = id.split_once('@').filter(|(_, lineage)| is_id(lineage)) {
+        let command = restore::discard_lineage(state, name("service", service)?, lineage);
+        return command.map_err(|why| errors::refused("delete the backups", &why));
+    }
+    let unknown = || Status::not_found(format!("there is no kept data `{id}`; see `muster data ls`"));
+    kept::discard(state, kept_id(id)?).ok_or_else(unknown)
 }
 
 fn started(reply: &Reply, advice: String) -> Response<pb::Started> {

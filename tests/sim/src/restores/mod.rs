@@ -4,6 +4,7 @@
 
 mod containers;
 mod quarantine;
+mod successor;
 
 pub use quarantine::Quarantine;
 
@@ -60,7 +61,7 @@ pub fn run(seed: u64) -> Result<Tally, Failure> {
     let containers = Containers::default();
     let mut run =
         Run { world, containers, used: BTreeMap::new(), is_created: false, checked: BTreeSet::new() };
-    let result = run.play(1 + seed % 3);
+    let result = run.play(1 + seed % 3).and_then(|time| run.lose_data(seed % 4 < 2).map(|()| time));
     outcome(&run.world, result)
 }
 

@@ -87,7 +87,10 @@ fn truncate<T>(entries: &mut Vec<T>, limit: usize) {
 impl Edit<'_> {
     fn apply(&mut self, change: &BackupChange) -> Applied {
         match change {
-            BackupChange::OpenLineage { id, repository } => return self.open(id, repository),
+            BackupChange::OpenLineage { id, repository, continues } => {
+                return self.open(id, repository, continues.as_ref());
+            }
+            BackupChange::DiscardLineage { id } => return self.discard(id),
             BackupChange::CloseLineage => return Ok(self.close()),
             BackupChange::ForgetLineage { id } => return Ok(self.forget(id)),
             BackupChange::Gap(from) => return self.gap(*from),
@@ -97,8 +100,8 @@ impl Edit<'_> {
             BackupChange::Fail(error) => return self.fail(error),
             BackupChange::BeginVerification(source) => return self.begin_verification(source),
             BackupChange::PostponeVerification(cause) => return self.postpone_verification(cause),
-            BackupChange::EndVerification { taken, checks, error } => {
-                return self.end_verification(*taken, checks, error.as_deref());
+            BackupChange::EndVerification { taken, checks, warnings, error } => {
+                return self.end_verification(*taken, checks, warnings, error.as_deref());
             }
             BackupChange::Request { full } => self.request(*full, true),
             BackupChange::Due => self.request(false, false),
@@ -143,7 +146,7 @@ impl Edit<'_> {
         self.row.lineages.last_mut().filter(|lineage| lineage.closed.is_none()).ok_or(outdated)
     }
 
-    fn open(&mut self, id: &str, repository: &str) -> Applied {
+    fn open(&mut self, id: &str, repository: &str, continues: Option<&String>) -> Applied {
         let is_free = self.row.open_lineage().is_none() && self.row.lineage(id).is_none();
         let service =
             self.state.services.get(self.name).filter(|_| is_free).ok_or_else(|| self.outdated())?;
@@ -156,6 +159,8 @@ impl Edit<'_> {
             oldest: None,
             last_full: None,
             gaps: Vec::new(),
+            continues: continues.cloned(),
+            discarded: false,
         });
         truncate(&mut self.row.lineages, LINEAGES_KEPT);
         self.request(false, false);
@@ -170,6 +175,13 @@ impl Edit<'_> {
         self.row.archiver = None;
         self.requeue();
         Some(text)
+    }
+
+    fn discard(&mut self, id: &str) -> Applied {
+        let outdated = self.outdated();
+        let mut closed = self.row.lineages.iter_mut().filter(|lineage| lineage.closed.is_some());
+        closed.find(|lineage| lineage.id == id).ok_or(outdated)?.discarded = true;
+        Ok(Some(reason::lineage_discarded(id)))
     }
 
     fn forget(&mut self, id: &str) -> Option<Reason> {

@@ -7,6 +7,7 @@ muster_model::reasons! {
     "backup-lineage-opened" fn lineage_opened(lineage: &str) => "backup lineage {lineage} opened";
     "backup-lineage-closed" fn lineage_closed(lineage: &str) => "backup lineage {lineage} closed";
     "backup-lineage-expired" fn lineage_expired(lineage: &str) => "backup lineage {lineage} expired";
+    "backup-lineage-discarded" fn lineage_discarded(lineage: &str) => "deleting backup lineage {lineage}";
     "backup-archive-gap" fn archive_gap() => "the log archive has a gap; a new backup is needed";
     "backup-started" fn started(slot: u32) => "backup started in slot {slot}";
     "backup-interrupted" fn interrupted(cause: &str) => "backup interrupted, and queued again: {cause}";

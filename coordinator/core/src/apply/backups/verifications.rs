@@ -58,6 +58,7 @@ impl Edit<'_> {
         &mut self,
         taken: Option<Timestamp>,
         checks: &[String],
+        warnings: &[String],
         error: Option<&BackupError>,
     ) -> Applied {
         let run = self.row.verify_run.take().ok_or_else(|| self.outdated())?;
@@ -74,7 +75,7 @@ impl Edit<'_> {
             at: self.meta.at,
             duration_ms,
             checks: checks.iter().take(CHECKS_KEPT).cloned().collect(),
-            warnings: Vec::new(),
+            warnings: warnings.to_vec(),
             error: error.cloned(),
             request: run.request.index,
         });

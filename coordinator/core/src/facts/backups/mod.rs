@@ -1,10 +1,15 @@
 //! What decisions about backups read: the settings in force, the containers' reports, and what may expire.
 
+mod expiry;
+pub mod origin;
 mod policy;
 pub(crate) mod reason;
 pub mod runners;
 
+pub use expiry::{expired_lineages, protected_backups, retained_lineages};
 pub use policy::{BackupPolicy, policy};
+
+use std::collections::BTreeSet;
 
 use muster_model::backup::{Archive, Order, OrderReport, Report, Work};
 use muster_model::ids::{MemberId, Name};
@@ -15,10 +20,13 @@ use super::{kind_of, restore, service_facts};
 use crate::kind::Child;
 use crate::kinds;
 use crate::model::backup::{BACKUP_ROLE, Method, REPORT_FACT, VERIFY_ROLE, WorkerNeed};
-use crate::state::{BackupRun, Host, Lineage, Member, Operation, PauseStep, ServiceBackups, State};
+use crate::state::format::FORMAT_4;
+use crate::state::{BackupRun, Host, Lineage, Member, Operation, PauseStep, State};
 
 /// How long an app member may take to be ready again after a backup.
 const RESTART_PATIENCE: Millis = Millis::seconds(180);
+/// Warnings stored per result.
+const WARNINGS_MAX: usize = 16;
 
 /// What a backup container last reported, if it is running.
 #[must_use]
@@ -40,6 +48,15 @@ pub fn child<'a>(state: &'a State, owner: &'a Name, role: &str) -> Option<&'a Na
     children
         .find(|(_, row)| row.parent.as_ref().is_some_and(|it| it.role.as_str() == role))
         .map(|(name, _)| name)
+}
+
+/// A child of `owner`, with the backup image of the platform's generation.
+#[must_use]
+pub fn with_image(state: &State, owner: &Name, child: Child) -> Child {
+    match state.spec().zip(state.services.get(owner)) {
+        Some((platform, row)) => kinds::backup::images::of_platform(platform, &row.spec, child),
+        None => child,
+    }
 }
 
 /// The temporary children that a service needs now.
@@ -127,39 +144,9 @@ pub fn planned_stop(state: &State, service: &Name, now: Timestamp) -> Option<Mem
     run.stopped_member().or_else(|| is_starting.then_some(id))
 }
 
-/// The closed lineages that may be deleted from the repository, as (service, lineage).
-#[must_use]
-pub fn expired_lineages(state: &State, now: Timestamp) -> Vec<(Name, String)> {
-    let expired = state.backups.iter().flat_map(|(name, row)| {
-        let policy = policy(state, name).filter(|policy| has_successor(state, name, row, policy));
-        let is_expired = move |lineage: &&Lineage| {
-            let is_old = |(closed, policy): (Timestamp, &BackupPolicy)| now.since(closed) > policy.retention;
-            lineage.closed.zip(policy.as_ref()).is_some_and(is_old)
-                && !is_needed(state, name, row, &lineage.id)
-        };
-        row.lineages.iter().filter(is_expired).map(move |lineage| (name.clone(), lineage.id.clone()))
-    });
-    expired.collect()
-}
-
-/// Whether the open lineage has a verified backup or, without verification, any backup.
-fn has_successor(state: &State, name: &Name, row: &ServiceBackups, policy: &BackupPolicy) -> bool {
-    writable_lineage(state, name).is_some_and(|open| {
-        row.last_verified().is_some_and(|verified| verified.lineage == open.id)
-            || policy.verify.is_none() && open.oldest.is_some()
-    })
-}
-
-fn is_needed(state: &State, name: &Name, row: &ServiceBackups, lineage: &str) -> bool {
-    protected_backups(row, lineage).next().is_some() || is_being_restored(state, name, lineage)
-}
-
-/// The ids of a lineage's backups that must not expire: the last verified one, and those being verified.
-pub fn protected_backups<'a>(row: &'a ServiceBackups, lineage: &'a str) -> impl Iterator<Item = &'a String> {
-    let verified = row.last_verified().map(|result| (&result.lineage, &result.backup));
-    let running =
-        row.verify_run.as_ref().and_then(|run| Some((&run.source.lineage, run.source.backup.as_ref()?)));
-    let queued =
-        row.verify_request.as_ref().and_then(|it| it.backup.as_ref()).map(|it| (&it.lineage, &it.id));
-    [verified, running, queued].into_iter().flatten().filter(move |(of, _)| *of == lineage).map(|(_, id)| id)
+/// The distinct warnings among these, as many as are stored.
+pub fn warnings<'a>(state: &State, all: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let distinct = all.into_iter().filter(|text| state.format >= FORMAT_4 && seen.insert(*text));
+    distinct.take(WARNINGS_MAX).cloned().collect()
 }

@@ -3,6 +3,7 @@
 //! A sidecar (`SVC-backup`) lasts as long as its owner is backed up, a worker (`SVC-verify`, `SVC-restore`) for one
 //! task, and `muster-backup` as long as the platform has a repository. No other service waits for any of them.
 
+pub mod images;
 mod mariadb;
 mod platform;
 mod postgres;
@@ -41,6 +42,7 @@ use crate::model::observed::Observed;
 pub use settings::{NETWORK, sidecar, worker};
 pub use subject::{Subject, method};
 pub use validate::why_no_method;
+pub use volumes::has_volumes_of;
 
 /// The secrets that `backup:` declares.
 const SECRETS: [&str; 3] = [BACKUP_ACCESS_KEY, BACKUP_SECRET_KEY, BACKUP_PASSPHRASE];

@@ -8,8 +8,6 @@ use super::render::secret_file;
 use crate::kind::{RenderContext, parts};
 use crate::model::backup::{KIND, key_secret};
 
-/// The image with the backup tools and no engine.
-pub const IMAGE: &str = "muster/backup:1";
 pub const LIMITS: Limits =
     Limits { memory_bytes: 512 * parts::MIB, cpu_millis: 0, pids: 256, shm_bytes: 16 * parts::MIB };
 

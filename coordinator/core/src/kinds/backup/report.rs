@@ -39,6 +39,9 @@ fn bounded(mut report: Report) -> Report {
     if let Some(order) = &mut report.order {
         order.percent = order.percent.map(|percent| percent.min(100));
         order.checks.truncate(CHECKS_MAX);
+        order.warnings.truncate(CHECKS_MAX);
+        order.warnings.iter_mut().for_each(|text| clip(text, MESSAGE_MAX));
+        order.backup.iter_mut().for_each(|backup| backup.warnings.clear());
         let backup = order.backup.iter_mut();
         let names = backup
             .flat_map(|it| [&mut it.id, &mut it.lineage, &mut it.kind, &mut it.engine, &mut it.version]);

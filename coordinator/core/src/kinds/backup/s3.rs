@@ -14,7 +14,7 @@ use crate::model::backup::BACKUP_ROLE;
 const PASSWORD_FILE: &str = "/muster/secrets/root-password";
 
 pub fn image(_spec: &ServiceSpec) -> String {
-    "muster/backup:1".to_owned()
+    "muster/backup:2".to_owned()
 }
 
 /// None: objects are streamed.

@@ -5,8 +5,8 @@ use muster_model::plan::Limits;
 use muster_model::spec::{BACKUP_SERVICE, FailureDomain, PlaceSpec, ServiceSpec};
 use serde::{Deserialize, Serialize};
 
-use super::platform;
 use super::subject::{engine, method};
+use super::{images, platform};
 use crate::kind::{Child, Layout, parts};
 use crate::kinds::kind;
 use crate::model::backup::{BACKUP_ROLE, Method, RESTORE_ROLE, VERIFY_ROLE, WorkerNeed};
@@ -58,7 +58,7 @@ pub(super) struct Settings {
     pub loads: bool,
 }
 
-/// The settings of `muster-backup`, whose spec therefore has none.
+/// The settings of `muster-backup`, whose spec has at most `image`.
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -66,7 +66,7 @@ impl Default for Settings {
             method: None,
             service: None,
             source: None,
-            image: platform::IMAGE.to_owned(),
+            image: images::PREVIOUS.to_owned(),
             network: parts::known_name(NETWORK),
             limits: platform::LIMITS,
             slots: vec![1],
@@ -121,7 +121,7 @@ impl Settings {
     }
 }
 
-fn layout(name: &Name, spec: &ServiceSpec) -> Option<Layout> {
+pub(super) fn layout(name: &Name, spec: &ServiceSpec) -> Option<Layout> {
     Some(kind(spec.kind.as_str())?.layout(name, spec))
 }
 

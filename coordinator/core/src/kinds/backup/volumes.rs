@@ -5,15 +5,17 @@ use muster_model::plan::{Limits, Rendered, UserIds, VolumeSpec};
 use muster_model::spec::ServiceSpec;
 use serde_json::{Value, json};
 
-use super::Subject;
+use super::settings::layout;
+use super::{Subject, method};
 use crate::kind::parts;
 use crate::kinds::app::settings::Settings;
+use crate::model::backup::Method;
 
 /// What root needs to read the files of any user, and to restore their owners and modes.
 const CAPABILITIES: [&str; 4] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID"];
 
 pub fn image(_spec: &ServiceSpec) -> String {
-    "muster/backup:1".to_owned()
+    "muster/backup:2".to_owned()
 }
 
 /// The app's own volumes. One that it mounts from another service is backed up with that service.
@@ -21,6 +23,17 @@ pub fn volumes(spec: &ServiceSpec) -> Vec<VolumeSpec> {
     let mounted =
         |name: &Name| VolumeSpec { name: name.clone(), path: format!("/volumes/{name}"), may_be_empty: true };
     Settings::of(spec).own_volumes().map(|volume| mounted(&volume.name)).collect()
+}
+
+/// Whether an app has every slot and volume that it has with the spec `other`. Always true of a database.
+#[must_use]
+pub fn has_volumes_of(name: &Name, spec: &ServiceSpec, other: &ServiceSpec) -> bool {
+    if method(other) != Some(Method::Volumes) {
+        return true;
+    }
+    let slots = |spec| layout(name, spec).map(|layout| layout.slots);
+    let own = volumes(spec);
+    slots(spec) >= slots(other) && volumes(other).iter().all(|volume| own.contains(volume))
 }
 
 pub const fn limits(_spec: &ServiceSpec, _role: &str) -> Limits {

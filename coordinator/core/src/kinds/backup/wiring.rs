@@ -8,7 +8,7 @@ use muster_model::spec::{
 use muster_model::view::Diagnostic;
 use muster_spec::Places;
 
-use super::{NETWORK, SECRETS, method, platform, validate};
+use super::{NETWORK, SECRETS, images, method, platform, validate};
 use crate::kind::parts::known_name;
 
 /// The value of `verify` that turns scheduled verification off.
@@ -48,6 +48,7 @@ fn respell(schedule: &mut Option<String>) {
 pub fn complete(
     spec: &mut PlatformSpec,
     present: Option<&PlatformSpec>,
+    upgrade_images: bool,
     places: &Places,
 ) -> Result<(), Vec<Diagnostic>> {
     if spec.backup.is_none() {
@@ -75,7 +76,11 @@ pub fn complete(
         spec.secrets.insert(known_name(secret), SecretSpec { external: true, ..SecretSpec::default() });
     }
     let name = known_name(BACKUP_SERVICE);
-    spec.services.insert(name.clone(), platform::spec());
+    let mut service = platform::spec();
+    if upgrade_images || !present.is_some_and(images::are_outdated) {
+        service.settings.insert("image".to_owned(), images::CURRENT.into());
+    }
+    spec.services.insert(name.clone(), service);
     // As a companion, it is removed by the apply that removes `backup:`.
     spec.companions.insert(name.clone(), name);
     Ok(())

@@ -5,12 +5,15 @@ use muster_model::ids::Name;
 use muster_model::time::Millis;
 
 use super::{Backups, error, only, reason};
+use crate::kinds::backup::images::are_outdated;
 use crate::reconcile::members::traffic::{Progress, progress};
 use crate::state::command::Act;
-use crate::state::{BackupChange, BackupRun, PauseStep, ServiceBackups, State};
+use crate::state::{BackupChange, BackupRun, Member, PauseStep, ServiceBackups, State};
 
 /// The longest that a backup keeps a member stopped.
 const STOP_LIMIT: Millis = Millis::seconds(600);
+/// The same while the final pass shows no progress.
+const SILENCE_LIMIT: Millis = Millis::seconds(20);
 
 /// The start of the member that the service's backup has stopped, unless the service is to stay stopped.
 pub(super) fn restart(state: &State, name: &Name, row: &ServiceBackups) -> Option<Act> {
@@ -49,8 +52,22 @@ impl Backups<'_> {
                 Some(self.fail(error(&reason::stop_limit(STOP_LIMIT), hint)))
             }
             PauseStep::Stopping => member.is_halted().then(|| only(BackupChange::Pause(PauseStep::Stopped))),
-            PauseStep::Stopped => None,
+            PauseStep::Stopped => {
+                self.is_silent(run, member).then(|| self.interrupt(run, &reason::stalled(SILENCE_LIMIT)))
+            }
         }
+    }
+
+    /// Whether the final pass hangs in a way that its container does not report, as it does for a failing repository.
+    fn is_silent(&self, run: &BackupRun, stopped: &Member) -> bool {
+        let Some(sidecar) = self.state.members.get(&run.runner.member) else { return true };
+        let responds = sidecar.seen().is_some_and(|seen| seen.ready);
+        // The images of Muster 0.2 retry silently, which looks like a slow upload. The second attempt gets more time: it stops
+        // the app only after its first pass has reached the repository.
+        let may_hide_failure =
+            run.request.interruptions == 0 && self.state.spec().is_some_and(|spec| are_outdated(spec));
+        (!responds || may_hide_failure)
+            && self.now.since(sidecar.observed_at.max(stopped.observed_at)) >= SILENCE_LIMIT
     }
 
     pub(super) fn resume(&self) -> Vec<Act> {

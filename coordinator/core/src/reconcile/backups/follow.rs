@@ -1,11 +1,11 @@
 //! Follows the backup in progress: moves it when its runner is lost, enforces time limits and records its result.
 
-use muster_model::backup::{BackupError, OrderReport, OrderState};
+use muster_model::backup::{BackupError, BackupInfo, OrderReport, OrderState};
 use muster_model::reason::Reason;
 use muster_model::time::Millis;
 
 use super::{Backups, RESTARTS_MAX, STALL_LIMIT, app_stop, error, mark, only, reason};
-use crate::facts::backups::{order_report, planned_stop, runners};
+use crate::facts::backups::{order_report, planned_stop, runners, warnings};
 use crate::facts::restore;
 use crate::model::backup::{BACKUP_ROLE, Method};
 use crate::state::command::Act;
@@ -103,7 +103,10 @@ impl Backups<'_> {
         }
         Some(done.backup.clone().map_or_else(
             || self.fail(error(&reason::report_incomplete(), self.see_logs(BACKUP_ROLE))),
-            |backup| only(BackupChange::Finish { backup: Box::new(backup), oldest: done.oldest }),
+            |backup| {
+                let backup = BackupInfo { warnings: warnings(self.state, &done.warnings), ..backup };
+                only(BackupChange::Finish { backup: Box::new(backup), oldest: done.oldest })
+            },
         ))
     }
 

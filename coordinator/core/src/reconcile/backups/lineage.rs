@@ -4,8 +4,8 @@ use cronexpr::jiff;
 use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 
-use super::{Backups, app_stop, only, reason};
-use crate::facts::backups::{archive, runners};
+use super::{Backups, only, reason};
+use crate::facts::backups::{archive, origin, runners};
 use crate::facts::{prerequisites, restore};
 use crate::model::backup::Method;
 use crate::state::command::Act;
@@ -25,17 +25,21 @@ fn lineage_id(at: Timestamp) -> Option<String> {
 impl Backups<'_> {
     pub(super) fn lineage(&self) -> Option<Vec<Act>> {
         if let Some(open) = self.row.open_lineage() {
-            let close = std::iter::once(Act::Backup(BackupChange::CloseLineage));
-            return self
-                .must_close(open)
-                .then(|| close.chain(app_stop::restart(self.state, self.name, self.row)).collect());
+            if self.must_close(open) {
+                return Some(self.with_restart(BackupChange::CloseLineage));
+            }
+            let record = origin::record(self.state, self.name, open.origin());
+            return record.filter(|_| !origin::is_broken(self.state, self.name)).map(|act| vec![act]);
         }
         self.may_open().ok()?;
         // Ids sort by time, also if this leader's clock is behind that of the last one.
         let earliest = self.row.lineages.last().map(|last| last.opened.after(Millis::seconds(1)));
         let id = lineage_id(self.now.max(self.state.at).max(earliest.unwrap_or_default()))?;
         let is_newest = self.row.lineages.last().is_none_or(|last| last.id < id);
-        is_newest.then(|| only(BackupChange::OpenLineage { id, repository: self.policy.repository.clone() }))
+        let continues = origin::present(self.state, self.name);
+        let record = origin::record(self.state, self.name, continues.as_ref().unwrap_or(&id));
+        let open = BackupChange::OpenLineage { id, repository: self.policy.repository.clone(), continues };
+        is_newest.then(|| std::iter::once(Act::Backup(open)).chain(record).collect())
     }
 
     fn must_close(&self, open: &Lineage) -> bool {
@@ -44,6 +48,9 @@ impl Backups<'_> {
             || self.state.held.contains(self.name)
             || !self.is_formed()
             || self.now.since(open.opened) >= LINEAGE_AGE_MIN && is_spoiled()
+            // Not before a backup is due: until then, a restore of the newest backup brings the lost volume back.
+            || self.row.is_pending() && origin::is_broken(self.state, self.name)
+            || self.row.is_pending() && self.is_beyond_repair(open)
     }
 
     /// Apps form no cluster.

@@ -1,6 +1,7 @@
 //! Takes and verifies backups: opens lineages, follows the schedules, gives orders to backup containers and records results.
 
 mod app_stop;
+mod damage;
 mod follow;
 mod lineage;
 mod reason;

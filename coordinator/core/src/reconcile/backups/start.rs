@@ -4,8 +4,9 @@ use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 
 use super::{Backups, error, only, reason};
-use crate::facts::backups::{archive, runners, writable_lineage};
+use crate::facts::backups::{archive, origin, runners, writable_lineage};
 use crate::facts::prerequisites::is_dormant;
+use crate::kinds::backup::has_volumes_of;
 use crate::model::backup::Method;
 use crate::state::command::Act;
 use crate::state::{BackupChange, BackupRequest, Lineage, Runner};
@@ -52,9 +53,18 @@ impl Backups<'_> {
         let is_settled = self.row.attempt.as_ref().is_none_or(|last| self.now.since(last.at) >= REPORT_DELAY);
         self.row.open_lineage().is_some_and(|open| {
             open.oldest.is_none()
+                || self.needs_replacement(open)
+                || self.has_grown(open)
                 || is_settled && open.gaps.last().is_some_and(|gap| gap.to.is_none())
                 || is_settled && archive(self.state, self.name, self.now).is_some_and(|it| it.needs_backup)
         })
+    }
+
+    /// Whether an app has slots or volumes that its newest backup lacks, and has lost none.
+    fn has_grown(&self, open: &Lineage) -> bool {
+        let service = self.state.services.get(self.name);
+        service.is_some_and(|service| !has_volumes_of(self.name, &open.spec, &service.spec))
+            && !origin::is_broken(self.state, self.name)
     }
 
     pub(super) fn retry_at(&self) -> Option<Timestamp> {
@@ -130,6 +140,7 @@ impl Backups<'_> {
         let Some(last_full) = open.last_full else { return true };
         let failed = self.row.verifications.last().filter(|result| result.error.is_some());
         failed.is_some_and(|result| result.lineage == open.id && result.at >= last_full)
+            || self.damage_found(open) >= Some(last_full)
             || self.policy.method == Method::Postgres && self.now.since(last_full) >= FULL_PERIOD
     }
 }

@@ -5,7 +5,7 @@ use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 
 use super::{Backups, RESTARTS_MAX, STALL_LIMIT, error, mark, only, reason};
-use crate::facts::backups::{child, order_report, report, restores};
+use crate::facts::backups::{child, order_report, report, restores, warnings};
 use crate::facts::{placed_layout, restore};
 use crate::model::backup::VERIFY_ROLE;
 use crate::placement::scheduler::choose;
@@ -146,10 +146,12 @@ impl Backups<'_> {
         }
         if reports.len() == workers.len() && reports.iter().all(|report| report.state == OrderState::Done) {
             let taken = reports.iter().find_map(|report| Some(report.backup.as_ref()?.finished));
+            let warnings = warnings(self.state, reports.iter().flat_map(|report| &report.warnings));
             let checks = reports.into_iter().flat_map(|report| report.checks).collect();
             return Some(BackupChange::EndVerification {
                 taken: taken.or_else(|| self.taken(run)),
                 checks,
+                warnings,
                 error: None,
             });
         }
@@ -174,6 +176,7 @@ impl Backups<'_> {
         BackupChange::EndVerification {
             taken: self.taken(run),
             checks: Vec::new(),
+            warnings: Vec::new(),
             error: Some(Box::new(error)),
         }
     }

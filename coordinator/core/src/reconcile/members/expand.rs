@@ -36,6 +36,7 @@ fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
     }
     let mut wanted = Vec::new();
     for child in kinds::children(owner, &service.spec).into_iter().chain(backups::workers(state, owner)) {
+        let child = backups::with_image(state, owner, child);
         let Ok(name) = Name::new(format!("{owner}-{}", child.role)) else { continue };
         let row = state.services.get(&name);
         // A job can have had the name of a backup container, or the reverse. It is removed first.

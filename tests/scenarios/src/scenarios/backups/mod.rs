@@ -3,6 +3,7 @@
 pub mod commands;
 pub mod enable;
 pub mod interrupted;
+pub mod lineages;
 pub mod major_upgrades;
 pub mod mariadb;
 pub mod postgres;

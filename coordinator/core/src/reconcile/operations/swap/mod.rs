@@ -23,6 +23,7 @@ use self::workers::Progress;
 use super::procedure;
 use super::reason::step::{cancelled, paused, service_gone};
 use super::step::Turn;
+use crate::facts::backups::{origin, warnings};
 use crate::facts::{jobs, layout_of, policy_of, restore};
 use crate::state::command::{Act, Advance};
 use crate::state::{
@@ -158,7 +159,10 @@ fn advance(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
             Progress::Failed(error) => Some(failed(turn, step, &error)),
             Progress::Done(report) => {
                 let mut result = turn.operation.result.clone().unwrap_or_else(|| json!({}));
-                result["checks"] = json!([restore::result(turn.operation).checks, report.checks].concat());
+                let staged = restore::result(turn.operation);
+                result["checks"] = json!([staged.checks, report.checks].concat());
+                result["warnings"] =
+                    json!(warnings(turn.state, staged.warnings.iter().chain(&report.warnings)));
                 let done = finish(turn).with_acts(turn.root(), vec![mark_incomplete(false)]);
                 Some(Advance { result: Some(result), ..done })
             }
@@ -238,7 +242,24 @@ fn finish(turn: &Turn<'_>) -> Advance {
         if start::is_dormant(turn.state, root) { reason::done_dormant(root) } else { reason::done(root) };
     let kept = turn.state.kept.contains_key(&turn.id.0);
     let status = if kept { reason::done_and_kept(turn.id.0, &done) } else { done };
-    workers::discard(turn, turn.end(Outcome::Done, status))
+    let next = workers::discard(turn, turn.end(Outcome::Done, status));
+    match record_origin(turn) {
+        Some(act) => next.with_acts(root, vec![act]),
+        None => next,
+    }
+}
+
+/// Links the new data to the backups that it descends from, so that those can expire. A recalled set has its own record.
+fn record_origin(turn: &Turn<'_>) -> Option<Act> {
+    let (state, root) = (turn.state, turn.root());
+    let origin = match &turn.operation.kind {
+        OperationKind::Restore(restore) if restore.source.service == *root => {
+            state.backups.get(root)?.lineage(&restore.source.lineage)?.origin().to_owned()
+        }
+        OperationKind::Upgrade(_) => origin::recorded(state.kept.get(&turn.id.0)?.services.get(root)?)?,
+        _ => return None,
+    };
+    origin::record(state, root, &origin)
 }
 
 fn failed(turn: &Turn<'_>, step: &SwapStep, error: &BackupError) -> Advance {

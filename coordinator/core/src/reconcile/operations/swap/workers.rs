@@ -22,7 +22,7 @@ pub enum Progress {
     Pending(Option<Advance>),
     /// It failed in at least one worker.
     Failed(BackupError),
-    /// It succeeded in all workers; this is the first one's report.
+    /// It succeeded in all workers; this is the first one's report, with the warnings of all.
     Done(Box<OrderReport>),
 }
 
@@ -71,7 +71,8 @@ pub fn run(turn: &Turn<'_>, number: u64, host: Option<&HostId>) -> Progress {
             hint: "name one with `--backup`".to_owned(),
         });
     }
-    Progress::Done(Box::new(first.clone()))
+    let warnings = backups::warnings(turn.state, known().flat_map(|report| &report.warnings));
+    Progress::Done(Box::new(OrderReport { warnings, ..first.clone() }))
 }
 
 /// One step towards a worker in every slot. The error is the operation's next advance.
@@ -104,7 +105,8 @@ fn place(turn: &Turn<'_>, host: Option<&HostId>) -> Result<(), Option<Box<Advanc
     }
     let slots = layout_of(&name, row).map(|layout| layout.indexes()).unwrap_or_default();
     let Some(slot) = slots.into_iter().find(|slot| !filled.contains_key(slot)) else { return Ok(()) };
-    if restore::worker(state, turn.root()).is_none_or(|wanted| wanted.spec != *row.spec) {
+    let wanted = restore::worker(state, turn.root()).map(|it| backups::with_image(state, turn.root(), it));
+    if wanted.is_none_or(|wanted| wanted.spec != *row.spec) {
         return Err(pending());
     }
     let placed = match host {
