@@ -127,7 +127,7 @@ impl Recipe {
     /// Whether only backup containers run its image.
     #[must_use]
     pub fn is_backup(&self) -> bool {
-        self.directory.name == "backup"
+        self.directory.name.starts_with("backup")
     }
 
     /// The `name:tag` of the result.
@@ -250,10 +250,9 @@ mod tests {
         assert_eq!(of_image(muster_core::kinds::WRITER_IMAGE).unwrap().name, WRITER);
         assert_eq!(of_image("docker.io/muster/postgres:15").unwrap().name, "postgres");
         assert!(of_image("muster/postgres:14").is_none() && of_image("postgres:15").is_none());
-        assert!(
-            ALL.iter()
-                .all(|recipe| recipe.image().starts_with(&format!("muster/{}:", recipe.directory.name)))
-        );
+        assert!(ALL.iter().all(|recipe| {
+            recipe.image().starts_with(&format!("muster/{}:", recipe.directory.name.trim_end_matches("-s3")))
+        }));
     }
 
     #[test]

@@ -55,7 +55,7 @@ const USES: &[(&str, &[&str])] = &[
     ("backup-postgres", &["backup", "backup-postgres-17", "postgres-17"]),
     ("backup-interrupted", &["backup", "backup-postgres-17", "postgres-17"]),
     ("backup-redis", &["backup", "backup-redis-8", "backup-valkey", "redis-8"]),
-    ("backup-s3", &["backup", "minio"]),
+    ("backup-s3", &["backup", "backup-s3", "minio"]),
     ("backup-lineages", &["backup"]),
     ("backup-volumes", &["backup"]),
     ("s3-grow", &["rclone"]),

@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use super::Subject;
 use crate::kind::{Peer, parts};
-use crate::kinds::s3::settings::Settings;
+use crate::kinds::s3::settings::{Bucket, Settings};
 use crate::kinds::s3::{GATE_PORT, PORT, render};
 use crate::model::backup::BACKUP_ROLE;
 
 const PASSWORD_FILE: &str = "/muster/secrets/root-password";
 
 pub fn image(_spec: &ServiceSpec) -> String {
-    "muster/backup:2".to_owned()
+    "muster/backup:2-s3".to_owned()
 }
 
 /// None: objects are streamed.
@@ -32,8 +32,12 @@ pub fn network(spec: &ServiceSpec) -> Option<Name> {
 
 /// The members' plain port is open to a service's children, even with `tls: required`.
 pub fn adjust(subject: &Subject<'_>, rendered: &mut Rendered) -> Value {
+    let buckets = |has: fn(&Bucket) -> bool| -> Vec<String> {
+        Settings::of(subject.spec).buckets.iter().filter(|it| has(it)).map(|it| it.name.clone()).collect()
+    };
+    let (versioned, public) = (buckets(|it| it.versioning), buckets(|it| it.public));
     if subject.role != BACKUP_ROLE && !subject.loads {
-        return json!({});
+        return json!({ "versioned": versioned });
     }
     let password = format!("${{secret:{}}}", render::secret(subject.service, "root"));
     rendered.files.push(parts::file(PASSWORD_FILE, password, 0o400, OnChange::None));
@@ -46,5 +50,7 @@ pub fn adjust(subject: &Subject<'_>, rendered: &mut Rendered) -> Value {
         "user": render::ROOT,
         "password_file": PASSWORD_FILE,
         "own_bucket": render::BUCKET,
+        "versioned": versioned,
+        "public": public,
     })
 }
