@@ -109,10 +109,26 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
         Err(error) => return Err(explained(&client, &request, error).await),
     };
     if id == OperationId(0) && request.kind == "update" {
-        // The spec has this image already, but an update to it may have been cancelled half way.
-        id = op::start(&client, op::request("update", &request.service, String::new(), None)).await?;
+        id = rollout(app, &client, &request.service, wait.detach).await?;
     }
     op::follow(app, &client, id, wait.detach).await
+}
+
+/// Starts the update to an image that the spec already has. An earlier update may have been cancelled, or another
+/// operation may come first, such as the test of an S3 image.
+async fn rollout(app: &App, client: &Client, service: &str, detach: bool) -> Result<OperationId> {
+    loop {
+        let refusal = match op::start(client, op::request("update", service, String::new(), None)).await {
+            Ok(id) => return Ok(id),
+            Err(error) => error,
+        };
+        let open = op::fetch(client, false).await?;
+        let first = open.iter().find(|one| one.service.as_str() == service).ok_or(refusal)?;
+        if detach || first.kind == "update" {
+            return Ok(first.id);
+        }
+        wait::judge(&wait::operation(client, &app.console, first.id, async |_| Ok(())).await?)?;
+    }
 }
 
 /// An update to an image also looks up what the name stands for now, where the coordinators can.

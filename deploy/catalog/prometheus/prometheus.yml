@@ -26,6 +26,9 @@ scrape_config_files: [/muster/scrape.yml]
 scrape_configs:
   # Each target has its own `job` label.
   - job_name: platform
-    # For apps that send no Content-Type, or a wrong one.
+{% set tag = image | default("") | replace(":v", ":") %}
+{% if ":2." not in tag %}
+    # For apps that send no Content-Type, or a wrong one. Prometheus 2 accepts those, and rejects this setting.
     fallback_scrape_protocol: PrometheusText0.0.4
+{% endif %}
     file_sd_configs: [{ files: [/muster/targets.json], refresh_interval: 30s }]

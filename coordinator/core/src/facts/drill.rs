@@ -98,6 +98,12 @@ pub fn refusal(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Reason
     if let Err(why) = all_serve(&facts) {
         return Some(why);
     }
+    if spec.fault.hits_neighbours()
+        && let Some(why) =
+            aim(state, spec, now).ok().and_then(|aim| hosts::data_at_risk(state, &aim.host, now))
+    {
+        return Some(why);
+    }
     let health = kind_of(state.services.get(&spec.service)?)?.health(&facts);
     if health.word != HealthWord::Healthy {
         return Some(general::drill_service_unhealthy(health.word, &join(&health.reasons)));

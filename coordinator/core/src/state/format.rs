@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::state::State;
-use crate::state::command::Command;
+use crate::state::command::{Command, CommandKind};
 
 /// Every format ever written, with what changed. Append only; each has a fixture under `fixtures/`. A new one is due whenever
 /// a program without the change would read what is stored, and miss something.
@@ -11,7 +11,7 @@ pub const HISTORY: &[(u32, &str)] = &[
     (1, "first"),
     (2, "hosts at rest, a new CA, members that are shut out"),
     (PINS_FORMAT, "image pins, image settings, registry logins, typed reasons, jobs, drains"),
-    (FORMAT_4, "outages of primaries, revisions of reloadable files"),
+    (FORMAT_4, "outages, file revisions, served revisions, lineage origins, backup warnings, setup ledgers"),
 ];
 
 /// The format that `Init` sets in every version. A new platform raises it in its next entry. In an upgrade, the leader raises it
@@ -82,11 +82,29 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, FormatError> {
 /// Bytes of an entry. One that programs of an earlier format would misunderstand must say so, as `format`.
 #[must_use]
 pub fn encode_command(command: &Command) -> Vec<u8> {
-    serde_json::to_vec(command).expect("plain data always has a JSON form")
+    let mut bytes = serde_json::to_vec(command).expect("plain data always has a JSON form");
+    // 0.2 knows this command, and would otherwise apply it and then misread the entries that follow.
+    if let CommandKind::RaiseFormat { to: format @ FORMAT_4.. } = command.what {
+        bytes.splice(1..1, format!(r#""format":{format},"#).into_bytes());
+    }
+    bytes
 }
 
 /// Reads an entry.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, FormatError> {
     check("command", bytes)?;
     serde_json::from_slice(bytes).map_err(|source| FormatError::Unreadable { what: "command", source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_raise_to_an_unknown_format_is_refused() {
+        let raise = |to| Command::internal(CommandKind::RaiseFormat { to });
+        assert_eq!(decode_command(&encode_command(&raise(STATE_FORMAT))).unwrap(), raise(STATE_FORMAT));
+        let newer = decode_command(&encode_command(&raise(STATE_FORMAT + 1)));
+        assert!(matches!(newer, Err(FormatError::Newer { .. })), "{newer:?}");
+    }
 }

@@ -129,10 +129,7 @@ fn no_host_is_taken_down_until_a_returned_s3_server_is_healed() {
     world.run_for(Millis::seconds(10));
     world.up(other, "boot-2");
     world.run_for(Millis::seconds(10));
-    assert_eq!(
-        refusals(&world).map(Option::unwrap),
-        ["drill-service-unhealthy", "drill-neighbour-unhealthy"]
-    );
+    assert_eq!(refusals(&world).map(Option::unwrap), ["drill-data-not-redundant"; 2]);
     assert_eq!(refused(&world, &drill("pg-main", "kill-container")), None);
     world.run_for(Millis::seconds(60));
     assert_eq!(refusals(&world), [None, None]);

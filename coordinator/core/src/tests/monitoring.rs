@@ -60,6 +60,15 @@ fn alerts_that_go_nowhere_cause_a_warning_and_need_no_egress() {
 }
 
 #[test]
+fn an_image_of_prometheus_2_gets_no_setting_of_version_3() {
+    for (image, expected) in [("", true), (", image: 'prom/prometheus:v2.55.1'", false)] {
+        let member = first_member(&parsed(&format!("metrics: {{ kind: prometheus{image} }}")), "metrics");
+        let job = &yaml(&member, "prometheus.yml")["scrape_configs"][0];
+        assert_eq!(job.get("fallback_scrape_protocol").is_some(), expected, "{job}");
+    }
+}
+
+#[test]
 fn prometheus_is_bounded_and_keeps_the_operators_rules_as_written() {
     let rule = json!({ "alert": "Mine", "expr": "up{job=\"a\"}\n== 0", "annotations": { "summary": "{{ $value }}: #1" } });
     let platform = parsed(&format!(

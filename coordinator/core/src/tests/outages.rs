@@ -39,7 +39,7 @@ fn lose_host_of(world: &mut World, id: MemberId) {
 fn upgraded() -> (World, MemberId) {
     let mut world = World::with_postgres();
     world.must(CommandKind::RaiseFormat { to: FORMAT_4 });
-    world.run_for(Millis::seconds(5));
+    world.run_for(Millis::seconds(30));
     let primary = world.leaders[&name("pg-main")];
     (world, primary)
 }
@@ -155,4 +155,5 @@ fn format_4_is_read_and_written_without_loss() {
     let state = decode_state(&bytes).unwrap();
     assert!(state.format == FORMAT_4 && encode_state(&state) == bytes);
     assert!(outage(&state, "pg-main", 60).is_some());
+    assert!(state.services[&name("pg-main")].served().is_some());
 }

@@ -30,6 +30,15 @@ pub(super) fn refusal(state: &State, id: &HostId, drill: &DrillSpec, now: Timest
     quorum.or_else(|| drill.fault.hits_neighbours().then(|| neighbours(state, id, drill, now)).flatten())
 }
 
+/// Whether some data still depends on this host, as that of S3 does until a returned server is healed.
+pub(super) fn data_at_risk(state: &State, host: &HostId, now: Timestamp) -> Option<Reason> {
+    state.members_on(host).map(|(_, member)| &member.slot.service).find_map(|name| {
+        let survives = survivability::of_service(state, name, now, FailureDomain::Host)?;
+        let why = survives.may_lose_with.get(host)?;
+        Some(reason::data_not_redundant(name, &state.hosts.get(host)?.name, why))
+    })
+}
+
 /// The fault as the host's agent is told it; absent if it has a task of its own.
 ///
 /// # Errors

@@ -22,6 +22,8 @@ muster_model::reasons! {
         "another host drill is in progress (operation {operation})";
     "drill-service-fenced" fn fenced(service: &Name, host: &str) =>
         "the members of `{service}` on host {host} are still fenced after a failover";
+    "drill-data-not-redundant" fn data_not_redundant(service: &Name, host: &Name, why: &str) =>
+        "`{service}` could lose data with host {host}: {why}; run the drill again when `muster status {service}` no longer warns of this";
     "drill-coordinator-quorum" fn coordinator_quorum(host: &Name, left: usize, voters: usize) =>
         "without host {host}, {left} of {voters} coordinators would remain, which is no quorum; see `muster coordinator ls`";
     "drill-coordinator-unknown" fn coordinator_unknown() => "the leading coordinator is not known";

@@ -120,6 +120,7 @@ fn values(
     let own = [
         ("me", peer(service, context.me)),
         ("peers", context.peers.iter().map(|it| peer(service, it)).collect()),
+        ("image", json!(Settings::of(context.spec).image)),
         ("uses", uses.into()),
         ("targets", json!(context.targets)),
     ];

@@ -90,6 +90,8 @@ impl Kind for Haproxy {
         Policy {
             // Clients' writes may be there until it leaves.
             follows_outgoing: true,
+            // 1: the request filter of S3.
+            file_revision: 1,
             ..Policy::DEFAULT
         }
     }

@@ -45,7 +45,7 @@ class Applier:
             self.client.rows("SET GLOBAL slave_exec_mode=IDEMPOTENT")
             status = self._run(end)
         if status[_ERROR_CODE] != "0" or _position(status) < end:
-            raise Failure("replay-failed", f"the replay stopped in {status[_FILE]} at offset {status[_OFFSET]}: {without_statement(status[_ERROR])}",
+            raise Failure("tool-failed", f"the replay stopped in {status[_FILE]} at offset {status[_OFFSET]}: {without_statement(status[_ERROR])}",
                           "choose an earlier time with --at, and take a new backup with `muster backup run`")
 
     def _run(self, end: Position) -> list[str]:

@@ -123,7 +123,10 @@ pub fn prepare(platform: &Platform) -> Result<()> {
 /// The same on empty hosts.
 pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
     let released = install_release(platform, &fs::canonicalize(earlier()?)?)?;
-    load(&released.testbed, &["busybox", "etcd", "haproxy", "mariadb", "minio-2026-02-12", "postgres", "redis"])?;
+    load(
+        &released.testbed,
+        &["busybox", "etcd", "haproxy", "mariadb", "minio-2026-02-12", "postgres", "redis"],
+    )?;
     released.up()?;
     step("all engines", || released.apply(&with_client(&released)?))?;
     wait_whole(platform).map(drop)

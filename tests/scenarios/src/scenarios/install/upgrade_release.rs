@@ -1,5 +1,6 @@
 //! A platform that 0.2.0 created with its own images, data and backups is upgraded to this version.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
@@ -32,8 +33,10 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
 const RELEASE: &str = "51859dac3c145c08cc017a9eb540b7cb807c2c9d";
 const IMAGES: &str = "backup backup-mariadb-11 backup-postgres-17 backup-redis-8 busybox etcd haproxy-3 mariadb-11 minio \
                       postgres-17 redis-8 traefik";
-/// What `muster apply` builds after the upgrade.
-const NEW_IMAGES: &[&str] = &["backup", "backup-mariadb-11", "backup-postgres-17", "backup-redis-8", "minio"];
+/// What the CLI builds for the updates after the upgrade.
+const NEW_IMAGES: &[&str] =
+    &["backup", "backup-mariadb-11", "backup-postgres-17", "backup-redis-8", "backup-s3", "minio"];
+const S3_UPDATE: &str = "service update files --image muster/minio:2026-02-12-p1";
 const WITH_DATA: [&str; 5] = ["db", "rows", "keys", "files", "shop"];
 const SERVICES: &str = r#"  db: { kind: postgres }
   rows: { kind: mariadb, mode: single }
@@ -57,7 +60,10 @@ fn load_released_images(platform: &Platform) -> Result<()> {
     let source = tempfile::tempdir()?;
     let unpack = format!("git archive {RELEASE} deploy/images tests/images | tar -x -C \"$0\"");
     succeeded(Command::new("sh").args(["-c", &unpack]).arg(source.path()).current_dir(checkout()?))?;
-    let mut build = Command::new(source.path().join("tests/images/build"));
+    // Other tests run the builder's images by these names.
+    let script = source.path().join("tests/images/build");
+    fs::write(&script, fs::read_to_string(&script)?.replace("muster-cache/", "muster-released/"))?;
+    let mut build = Command::new(script);
     build.arg("--archives").args(IMAGES.split(' ')).env("MUSTER_CACHE", &platform.testbed.config().cache_dir);
     succeeded(&mut build)?.lines().try_for_each(|archive| platform.testbed.load(Path::new(archive)))
 }
@@ -103,14 +109,28 @@ fn restore(platform: &Platform, backups: &[Value]) -> Result<()> {
     expect(platform, "saved")
 }
 
+fn update_images(platform: &Platform, spec: &str) -> Result<()> {
+    let named = || {
+        let notices = platform.status()?.notices.join("\n");
+        anyhow::Ok([S3_UPDATE, "--upgrade-backups"].map(|command| notices.contains(command)))
+    };
+    ensure!(named()? == [true; 2], "status does not name both updates");
+    platform.cli.run(&format!("--yes {S3_UPDATE}").split(' ').collect::<Vec<_>>())?;
+    let path = platform.write_spec("spec.yaml", spec)?;
+    platform.cli.run(&["--yes", "apply", "--upgrade-backups", &path.to_string_lossy()])?;
+    ensure!(named()? == [false; 2], "status still names an update");
+    Ok(())
+}
+
 fn run(platform: &Platform) -> Result<Value> {
     let released =
         install_release(platform, &platform.testbed.config().cache_dir.join("programs").join(RELEASE))?;
     step("the images of 0.2.0", || load_released_images(&released))?;
     released.up()?;
     let repository = Repository::start(&released)?;
-    let apply = |platform| repository.apply(platform, &["verify: never"], &[SERVICES.to_owned()]);
-    step("0.2.0 applies the spec", || apply(&released))?;
+    repository.set_secrets(&released)?;
+    let spec = repository.spec(&released, &["verify: never"], &[SERVICES.to_owned()])?;
+    step("0.2.0 applies the spec", || released.apply(&spec))?;
     let backups = step("0.2.0 backs up the data", || {
         WITH_DATA.iter().try_for_each(|service| commands::wait_for(&released, service, "last").map(drop))?;
         wait("writes", SOON, || write(&released, "saved"))?;
@@ -127,13 +147,16 @@ fn run(platform: &Platform) -> Result<Value> {
     expect(platform, "saved")?;
     let after = all_starts(&hosts)?;
     ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
+    step("the S3 proxies have the request filter", || {
+        request(platform, &hosts[0], ("GET", "note?select-type=2", ""), "501")
+    })?;
 
     step("the primary's host loses power during a bulk load", || lose_primary(platform, "db")?.start())?;
     wait_whole(platform)?;
     expect(platform, "saved")?;
     restore(platform, &backups).context("with the backup images of 0.2.0")?;
     load(&platform.testbed, NEW_IMAGES)?;
-    step("this version applies the spec", || apply(platform))?;
+    step("the updates that status names", || update_images(platform, &spec))?;
     wait_whole(platform)?;
     restore(platform, &backups).context("with the current backup images")?;
     Ok(json!({ "restored": WITH_DATA }))
