@@ -106,7 +106,7 @@ fn acknowledged_rows_survive_a_crash_and_a_missing_one_is_found() {
     let before = acknowledged();
     server.run();
     for _ in 0..300 {
-        if acknowledged() > before + 20 {
+        if acknowledged() > (before + 20).max(100) {
             break;
         }
         sleep(Duration::from_millis(100));

@@ -27,17 +27,15 @@ fn stored(yaml: &str) -> PlatformSpec {
 fn add_pins(document: &mut Value) {
     let Some(services) = document.get_mut("services").and_then(Value::as_object_mut) else { return };
     for service in services.values_mut() {
-        let version = match service["kind"].as_str() {
-            Some("postgres") => Some("17"),
-            Some("mariadb") => Some("11.8"),
-            Some("redis") => Some("8.0"),
-            Some("s3") => None,
+        let (key, value) = match service["kind"].as_str() {
+            Some("postgres") => ("version", "17"),
+            Some("mariadb") => ("version", "11.8"),
+            Some("redis") => ("version", "8.0"),
+            Some("s3") => ("image", "muster/minio:2026-02-12-p1"),
             _ => continue,
         };
         service["defaults"] = json!(2);
-        if let Some(version) = version {
-            service["version"] = json!(version);
-        }
+        service[key] = json!(value);
     }
 }
 

@@ -37,7 +37,7 @@ fn a_few_growth_seeds_hold_and_going_back_too_late_is_caught() {
     let loses_data = |seed| {
         muster_sim::growth::run(seed, false).is_err_and(|failure| failure.what.contains("acknowledged"))
     };
-    assert!([9, 13].into_iter().chain(0..100).any(loses_data));
+    assert!([103, 107].into_iter().chain(0..200).any(loses_data));
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn one_seed_is_one_run() {
 
 /// The seed that caught each bug last; another one is looked for if it does so no more.
 const CAUGHT: [u64; 27] =
-    [15, 3, 13, 13, 7, 0, 2, 22, 9, 11, 61, 285, 20, 28, 48, 28, 28, 100, 15, 59, 2, 2, 71, 71, 3, 3, 3];
+    [15, 3, 24, 13, 7, 0, 2, 14, 9, 35, 61, 285, 32, 28, 48, 28, 28, 100, 15, 15, 2, 2, 263, 103, 3, 3, 3];
 
 #[test]
 fn every_planted_bug_is_caught() {

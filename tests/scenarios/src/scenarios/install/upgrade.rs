@@ -153,6 +153,7 @@ pub fn install_release(platform: &Platform, earlier: &Path) -> Result<Platform> 
             exec(host, &["sh", "-c", "printf %s \"$1\" >/etc/systemd/system/$0.service", unit, &text])?;
         }
         exec(host, &["systemctl", "daemon-reload"])?;
+        exec(host, &["systemctl", "enable", AGENT, COORDINATOR, "muster-mesh"])?;
     }
     let context = testbed.config().dir.join("operator.context.json");
     let cli = Some(earlier.join("muster")).filter(|path| path.exists());

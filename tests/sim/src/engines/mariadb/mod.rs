@@ -90,7 +90,8 @@ impl Galera {
             return Ok(());
         }
         let has_data = |id: &MemberId| {
-            moment.hosts.iter().any(|host| host.volumes.get(id).is_some_and(|volume| volume.data))
+            let mut remaining = moment.hosts.iter().filter(|host| !host.removed);
+            remaining.any(|host| host.volumes.get(id).is_some_and(|volume| volume.data))
         };
         self.disks.retain(|id, _| has_data(id));
         let leaving: Vec<MemberId> =
