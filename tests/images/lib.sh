@@ -161,7 +161,7 @@ parents_of() {
 ancestry_of() {
   local pair
   echo "$1"
-  for pair in $(parents_of "$1"); do ancestry_of "${pair#*=}"; done
+  for pair in $(parents_of "$1") $(header "$1" base-for); do ancestry_of "${pair#*=}"; done
 }
 
 # context_files: the files of the recipe in the current directory, separated by NUL, without the caches of Python's tools.

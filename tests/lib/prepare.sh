@@ -73,26 +73,27 @@ build_as_shipped() {
   cp -lf "$CARGO_TARGET_DIR"/dist/muster-{agent,coordinator} "$MUSTER_BIN_DIR"
 }
 
-# What the item `upgrade` begins with: programs of an earlier commit, MUSTER_EARLIER or the last one before the day of the newest.
-build_earlier() {
-  local day commit source=$CARGO_TARGET_DIR/earlier
-  day=$(git -C "$CLONE" log -1 --format=%cs)
-  commit=${MUSTER_EARLIER:-$(git -C "$CLONE" log -1 --format=%H --until="$day 00:00")}
-  commit=$(git -C "$CLONE" rev-parse --quiet --verify "$commit^{commit}") ||
-    { say "no earlier commit '$commit' in this clone: set MUSTER_EARLIER, or fetch the whole history" >&2; exit 1; }
-  export MUSTER_EARLIER_BIN_DIR=$MUSTER_CACHE/programs/$commit
-  [ ! -d "$MUSTER_EARLIER_BIN_DIR" ] || return 0
-  say "building the programs of ${commit:0:12}"
-  rm -rf "$source" "$MUSTER_EARLIER_BIN_DIR.part"
-  mkdir -p "$source" "$MUSTER_EARLIER_BIN_DIR.part"
-  # Files as of now: by their own times cargo would take what another commit left for up to date.
+# build_commit REVISION: puts that commit's binaries into the cache, and prints their directory.
+build_commit() {
+  local commit directory source=$CARGO_TARGET_DIR/earlier
+  commit=$(git -C "$CLONE" rev-parse --quiet --verify "$1^{commit}") ||
+    { say "no commit '$1' in this clone: fetch the whole history" >&2; return 1; }
+  directory=$MUSTER_CACHE/programs/$commit
+  say "$directory"
+  [ ! -d "$directory" ] || return 0
+  say "building the binaries of ${commit:0:12}" >&2
+  rm -rf "$source" "$directory.part"
+  mkdir -p "$source" "$directory.part"
+  # With the files' own times, cargo would take the output of another commit as up to date.
   git -C "$CLONE" archive "$commit" | tar -xm -C "$source"
-  (cd "$source" && cargo build --release --quiet -p muster-cli -p muster-agent -p muster-coordinator --bins)
-  cp "$CARGO_TARGET_DIR"/release/muster{,-agent,-coordinator} "$MUSTER_EARLIER_BIN_DIR.part/"
-  mv "$MUSTER_EARLIER_BIN_DIR.part" "$MUSTER_EARLIER_BIN_DIR"
-  rm -rf "$source"
-  build_programs # both share a folder: cargo puts ours back
+  (cd "$source" && CARGO_TARGET_DIR=$source-target MUSTER_COMMIT=${commit:0:7} \
+    cargo build --release --quiet -p muster-cli -p muster-agent -p muster-coordinator --bins) || return
+  cp "$source-target"/release/muster{,-agent,-coordinator} "$directory.part/" && mv "$directory.part" "$directory" && rm -rf "$source"
 }
 
-# Puts the binaries of 0.2.0 into the cache, for the scenario `upgrade-release`.
-build_release() { (MUSTER_EARLIER=51859dac MUSTER_COMMIT=51859da build_earlier) && build_programs; }
+# The binaries that scenarios upgrade from and downgrade to: 0.1.0, 0.2.0, and an earlier commit with this state format.
+build_earlier() {
+  export MUSTER_EARLIER_BIN_DIR MUSTER_SAME_FORMAT_BIN_DIR
+  MUSTER_EARLIER_BIN_DIR=$(build_commit "${MUSTER_EARLIER:-f1f638d}") && build_commit 51859dac >/dev/null &&
+    MUSTER_SAME_FORMAT_BIN_DIR=$(build_commit "$(git -C "$CLONE" log -1 --format=%H -- coordinator/core/src/state/format.rs)")
+}

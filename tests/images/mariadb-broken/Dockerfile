@@ -1,6 +1,6 @@
-# image: muster/mariadb:10.11-broken
+# image: muster/mariadb:11.8-broken
 # Never becomes healthy: a rolling update must stop at it.
-# parent: mariadb
+# parent: mariadb-11
 ARG PARENT
 FROM ${PARENT}
 USER 0

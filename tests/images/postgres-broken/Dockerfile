@@ -1,6 +1,6 @@
-# image: muster/postgres:15-broken
+# image: muster/postgres:17-broken
 # Never becomes healthy: a rolling update must stop at it.
-# parent: postgres
+# parent: postgres-17
 ARG PARENT
 FROM ${PARENT}
 USER 0

@@ -1,6 +1,6 @@
-# image: muster/redis:7.0-broken
+# image: muster/redis:8.0-broken
 # Never becomes healthy: a rolling update must stop at it.
-# parent: redis
+# parent: redis-8
 ARG PARENT
 FROM ${PARENT}
 USER 0

@@ -1,6 +1,6 @@
-# image: muster/redis:7.0-next
+# image: muster/redis:8.0-next
 # The same files with another image id: the target of a rolling update.
-# parent: redis
+# parent: redis-8
 ARG PARENT
 FROM ${PARENT}
 LABEL muster.test=next

@@ -1,13 +1,18 @@
-//! Which images a run builds and seeds into its hosts: only those that its scenarios use.
+//! Which images a run builds and seeds into its hosts: only those that its scenarios declare.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use crate::run::Scenario;
+use crate::suite::Scenario;
 
-/// PostgreSQL, the demo application and the drills' writer.
-const COMMON: &[&str] = &["busybox", "etcd", "haproxy-3", "postgres", "writer"];
-const OTHERS: &[&str] = &[
+/// On every platform: PostgreSQL, the demo application and the drills' writer.
+const COMMON: &[&str] = &["busybox", "etcd", "haproxy-3", "postgres-17", "writer"];
+/// An engine's default version, and another image of that version to update to.
+pub const MARIADB: &[&str] = &["mariadb-11", "mariadb-before"];
+pub const REDIS: &[&str] = &["redis-8", "redis-next"];
+pub const S3: &[&str] = &["minio", "minio-next"];
+/// Every engine, with its older version and its test variants.
+pub const ENGINES: &[&str] = &[
     "exporters",
     "haproxy",
     "mariadb",
@@ -21,7 +26,7 @@ const OTHERS: &[&str] = &[
     "nats",
     "nats-exporter",
     "pgbouncer",
-    "postgres-17",
+    "postgres",
     "postgres-before",
     "postgres-broken",
     "redis",
@@ -31,117 +36,22 @@ const OTHERS: &[&str] = &[
     "valkey",
 ];
 
-/// What scenarios use besides `COMMON`, by the start of their names. All matching lines apply. Large images are listed only here.
-const USES: &[(&str, &[&str])] = &[
-    ("rolling-update", &["postgres-before"]),
-    ("broken-image", &["postgres-broken"]),
-    ("mariadb-", &["mariadb", "mariadb-before"]),
-    ("mariadb-broken-image", &["mariadb-broken"]),
-    ("redis-", &["redis", "redis-next"]),
-    ("redis-broken-image", &["redis-broken"]),
-    ("s3-", &["minio", "minio-next"]),
-    ("s3-broken-image", &["minio-broken"]),
-    ("redis-workloads", &["haproxy-3", "redis-8"]),
-    ("logical-replication", &["pgbouncer", "postgres-17"]),
-    ("pooled-switchover", &["haproxy-3", "pgbouncer", "postgres-17"]),
-    ("rejected-settings", &["mariadb-11", "postgres-17", "redis-next"]),
-    ("postgres-owner", &["postgres-17"]),
-    ("s3-owner", &["haproxy-3", "traefik"]),
-    ("pgbench-load", &["haproxy-3", "postgres-17"]),
-    ("sysbench-load", &["haproxy-3", "mariadb-11"]),
-    ("proxy-sessions-redis-postgres", &["drivers", "haproxy", "postgres-17", "redis-8"]),
-    ("proxy-sessions-mariadb-s3", &["drivers", "mariadb-11", "minio"]),
-    ("backup-recover", &["backup", "backup-postgres-17", "postgres-17", "traefik"]),
-    ("backup-postgres", &["backup", "backup-postgres-17", "postgres-17"]),
-    ("backup-interrupted", &["backup", "backup-postgres-17", "postgres-17"]),
-    ("backup-redis", &["backup", "backup-redis-8", "backup-valkey", "redis-8"]),
-    ("backup-s3", &["backup", "backup-s3", "minio"]),
-    ("backup-lineages", &["backup"]),
-    ("backup-volumes", &["backup"]),
-    ("s3-grow", &["rclone"]),
-    (
-        "backup-upgrade-postgres",
-        &["backup", "backup-postgres-15", "backup-postgres-17", "haproxy", "postgres-17", "upgrade"],
-    ),
-    (
-        "backup-upgrade-mariadb",
-        &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"],
-    ),
-    (
-        "backup-upgrade-preview",
-        &[
-            "backup",
-            "backup-postgres-17",
-            "backup-postgres-18",
-            "postgres-17",
-            "postgres-18",
-            "upgrade-postgres-18",
-        ],
-    ),
-    ("backup-upgrade-redis", &["backup", "backup-redis-7", "backup-redis-8", "redis", "redis-8"]),
-    ("redis-grow", &["redis-8", "valkey"]),
-    ("mariadb-grow", &["mariadb-11"]),
-    ("backup-mariadb", &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"]),
-    ("version-postgres-18", &["postgres-18"]),
-    ("read-only-root", &["nginx"]),
-    ("nats", &["nats"]),
-    ("gateway", &["traefik"]),
-    ("drill-app", &["traefik"]),
-    ("sso", &["keycloak", "minio", "oauth2-proxy", "postgres-17", "traefik"]),
-    (
-        "profile-",
-        &["alertmanager", "exporters", "grafana-stand-in", "jaeger", "keycloak", "minio", "node-exporter"],
-    ),
-    ("profile-", &["oauth2-proxy", "postgres-17", "prometheus", "redis-8", "traefik", "victoria-logs"]),
-    ("profile-ha", &["mariadb-11"]),
-    ("profile-standard", &["jenkins-stand-in"]),
-    ("drivers", &["drivers"]),
-    ("logs", &["victoria-logs"]),
-    ("per-host", &["node-exporter"]),
-    ("traces", &["jaeger", "traefik"]),
-    (
-        "monitoring",
-        &[
-            "alertmanager",
-            "exporters",
-            "grafana-stand-in",
-            "jaeger",
-            "node-exporter",
-            "postgres-17",
-            "prometheus",
-            "traefik",
-            "victoria-logs",
-        ],
-    ),
-    ("compose-apps", &["mariadb", "miniflux", "nginx", "traefik", "wordpress"]),
-    ("singles", &["mariadb", "mariadb-before", "redis", "redis-next", "minio", "minio-next"]),
-];
-
 static SELECTED: Mutex<Option<BTreeSet<&'static str>>> = Mutex::new(None);
 
-/// Limits the images to those of these scenarios. A scenario that the test run never selects also gets all of `OTHERS`.
-pub fn select<'a>(scenarios: impl Iterator<Item = &'a Scenario>, turns: &[&str]) {
-    let of = |one: &Scenario| {
-        let in_test_run = one.in_ci || turns.contains(&one.name);
-        [used_by(one.name).as_slice(), if in_test_run { &[] } else { OTHERS }].concat()
-    };
-    let images = scenarios.flat_map(of).chain(COMMON.iter().copied()).collect();
+/// Limits the images to those of these scenarios.
+pub fn select<'a>(scenarios: impl Iterator<Item = &'a Scenario>) {
+    let images = scenarios.flat_map(|one| one.images).chain(COMMON).copied().collect();
     *SELECTED.lock().unwrap_or_else(PoisonError::into_inner) = Some(images);
 }
 
-/// Directory names in deploy/images and tests/images: `MUSTER_SHOW_IMAGES`, else the selected ones, else all.
+/// Directory names in deploy/images and tests/images: `MUSTER_SHOW_IMAGES`, else the selected ones, else all engines.
 pub fn selected() -> Vec<String> {
     if let Ok(list) = std::env::var("MUSTER_SHOW_IMAGES") {
         return list.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect();
     }
     let selected = SELECTED.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let names = selected.unwrap_or_else(|| COMMON.iter().chain(OTHERS).copied().collect());
+    let names = selected.unwrap_or_else(|| COMMON.iter().chain(ENGINES).copied().collect());
     names.into_iter().map(str::to_owned).collect()
-}
-
-fn used_by(scenario: &str) -> Vec<&'static str> {
-    let matching = USES.iter().filter(|(start, _)| scenario.starts_with(start));
-    matching.flat_map(|(_, images)| images.iter().copied()).collect()
 }
 
 #[cfg(test)]
@@ -151,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lists_name_every_recipe() {
+    fn scenarios_declare_every_recipe() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let entries = ["deploy/images", "tests/images"].map(|dir| root.join(dir).read_dir().unwrap());
         let recipes =
@@ -163,12 +73,7 @@ mod tests {
             variants.map(str::to_owned).chain(entry.file_name().into_string()).collect::<Vec<_>>()
         };
         let recipes: BTreeSet<String> = recipes.flat_map(with_variants).collect();
-        let listed: Vec<_> =
-            [COMMON, OTHERS].into_iter().chain(USES.iter().map(|(_, images)| *images)).flatten().collect();
-        assert_eq!(recipes, listed.iter().map(|name| (**name).to_owned()).collect());
-        for (start, _) in USES {
-            let mut scenarios = crate::run::TABLES.iter().flat_map(|table| table.scenarios);
-            assert!(scenarios.any(|scenario| scenario.name.starts_with(start)), "{start}");
-        }
+        let declared = crate::suite::all().flat_map(|one| one.images).chain(COMMON);
+        assert_eq!(recipes, declared.map(|name| (*name).to_owned()).collect());
     }
 }

@@ -1,35 +1,27 @@
 //! Runs scenarios on emulated hosts and shows what a client saw.
 
-mod campaign;
 mod cli;
 mod clock;
 mod connects;
-mod fault_matrix;
 mod image_sets;
 mod matrix;
 mod name_server;
 mod needles;
 mod peers;
 mod platform;
-mod run;
 mod scenarios;
-mod selection;
 mod settings;
 mod shape;
 mod specs;
-mod summary;
-mod tally;
+mod suite;
 mod witnesses;
 mod writer;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 
-use crate::campaign::Campaign;
 use crate::platform::Platform;
 
 /// Scenarios on a real platform of emulated hosts.
@@ -47,14 +39,8 @@ enum Command {
     /// Remove the hosts and everything of theirs.
     Down,
     /// Run scenarios once each, and print the number that passed and failed.
-    Run {
-        #[command(flatten)]
-        selection: selection::Selection,
-        /// Keep the hosts for a look afterwards.
-        #[arg(long)]
-        keep: bool,
-    },
-    /// List what can be shown.
+    Run(suite::run::Options),
+    /// List the scenarios.
     Items,
     /// Addresses from standard input that answer; for a container's network.
     #[command(hide = true)]
@@ -65,17 +51,6 @@ enum Command {
     /// Be a name server that knows one name; for the network between the hosts.
     #[command(hide = true)]
     Resolves,
-    /// Run what the tally still lacks of every item that is counted; goes on where an earlier campaign stopped.
-    Campaign {
-        /// Only these.
-        names: Vec<String>,
-        /// Where runs are recorded and counted.
-        #[arg(long)]
-        tally: PathBuf,
-        /// No run begins after so many minutes.
-        #[arg(long, default_value_t = 60)]
-        minutes: u64,
-    },
     /// Deploys, updates and faults beside Docker Swarm on engines of its own; three hosts each.
     BesideSwarm(peers::Rounds),
     /// The death of a PostgreSQL leader beside plain Patroni, on three hosts each.
@@ -90,28 +65,13 @@ enum Command {
     Idle(peers::idle::Span),
     /// The write gap of each engine when its primary's host loses power, on three hosts.
     Failover(peers::failover::Runs),
-    /// What the tally holds, as a table for the docs.
-    Summary {
-        /// Where runs are recorded.
-        #[arg(long)]
-        tally: PathBuf,
-    },
-    /// Each fault with the runs that made it; too few are a failure.
-    FaultMatrix {
-        /// Where runs are recorded.
-        #[arg(long)]
-        tally: PathBuf,
-    },
-    /// Show one promise: raw samples, and a wrong result is a failure.
+    /// Repeat one scenario, print its samples, and compare their medians with its targets.
     Show {
         /// Its name.
         item: String,
         /// How often.
         #[arg(long)]
         runs: Option<u32>,
-        /// Where each run is recorded.
-        #[arg(long)]
-        tally: Option<PathBuf>,
         /// Keep the hosts for a look, or for the next item.
         #[arg(long)]
         keep: bool,
@@ -133,9 +93,9 @@ fn execute(command: Command) -> Result<bool> {
     match command {
         Command::Up => Platform::from_env()?.up().map(|()| true),
         Command::Down => Platform::from_env()?.testbed.down(false, false).map(|()| true),
-        Command::Run { selection, keep } => run::run(&selection, keep),
+        Command::Run(options) => suite::run::run(&options),
         Command::Items => {
-            run::items();
+            suite::show::items();
             Ok(true)
         }
         Command::Connects => connects::run().map(|()| true),
@@ -172,16 +132,6 @@ fn execute(command: Command) -> Result<bool> {
             println!("{missed} targets missed");
             Ok(missed == 0)
         }
-        Command::Campaign { names, tally, minutes } => {
-            let most = Duration::from_secs(minutes * 60);
-            Campaign { tally: &tally, names: &names, most }.run()
-        }
-        Command::Summary { tally } => {
-            let runs = tally::read(&tally)?;
-            println!("{}\n{}", summary::table(&runs), summary::engines(&runs).trim_end());
-            Ok(true)
-        }
-        Command::FaultMatrix { tally } => Ok(fault_matrix::show(&tally::read(&tally)?)),
-        Command::Show { item, runs, tally, keep } => run::show(&item, runs, tally.as_deref(), keep),
+        Command::Show { item, runs, keep } => suite::show::show(&item, runs, keep),
     }
 }

@@ -14,11 +14,12 @@ use serde_json::Value;
 
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
+use crate::suite::Scenario;
 
 /// Items after which nothing else can be shown on the same platform, and why.
 const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("down", "nothing of it is left"),
+    ("all-engines-host-loss", "its services stay"),
     ("monitoring", "its services stay, and Prometheus remembers the alerts"),
     ("backup-recover", "it has one host, and its repository is gone"),
     ("backup-postgres", "its services stay, and their repository is gone"),
@@ -401,7 +402,7 @@ mod tests {
     #[test]
     fn every_item_that_ends_otherwise_is_one() {
         for (name, _) in ENDS_THE_PLATFORM.iter().chain(ENDS_OTHERWISE) {
-            let known = crate::run::TABLES.iter().flat_map(|table| table.scenarios).any(|s| s.name == *name);
+            let known = crate::suite::all().any(|s| s.name == *name);
             assert!(known, "{name}");
         }
     }

@@ -97,21 +97,21 @@ services:
 }
 
 /// Image of PostgreSQL in everyday use.
-pub const IMAGE: &str = "muster/postgres:15";
+pub const IMAGE: &str = "muster/postgres:17";
 /// PostgreSQL's etcd.
 pub const ETCD: &str = "muster/etcd:3.6.16";
 /// The version before Debian's last security update.
-pub const BEFORE: &str = "muster/postgres:15-before";
+pub const BEFORE: &str = "muster/postgres:17-before";
 /// One that never becomes healthy.
-pub const BROKEN: &str = "muster/postgres:15-broken";
+pub const BROKEN: &str = "muster/postgres:17-broken";
 /// MariaDB, in the same three.
-pub const MARIADB: &str = "muster/mariadb:10.11";
-pub const MARIADB_BEFORE: &str = "muster/mariadb:10.11-before";
-pub const MARIADB_BROKEN: &str = "muster/mariadb:10.11-broken";
+pub const MARIADB: &str = "muster/mariadb:11.8";
+pub const MARIADB_BEFORE: &str = "muster/mariadb:11.8-before";
+pub const MARIADB_BROKEN: &str = "muster/mariadb:11.8-broken";
 /// Redis, the same with another digest, and one that never becomes healthy.
-pub const REDIS: &str = "muster/redis:7.0";
-pub const REDIS_NEXT: &str = "muster/redis:7.0-next";
-pub const REDIS_BROKEN: &str = "muster/redis:7.0-broken";
+pub const REDIS: &str = "muster/redis:8.0";
+pub const REDIS_NEXT: &str = "muster/redis:8.0-next";
+pub const REDIS_BROKEN: &str = "muster/redis:8.0-broken";
 /// S3 in everyday use.
 pub const S3_IMAGE: &str = "muster/minio:2026-02-12-p1";
 /// The same with another checksum.

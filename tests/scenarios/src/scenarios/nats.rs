@@ -8,12 +8,11 @@ use muster_model::view::ServiceView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::all_engines::members::hosts_needed;
 use super::network::audiences::container;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 /// What they rely on.
 ///
@@ -28,16 +27,20 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "nats",
         what: "NATS: forms, survives the kill of a server, restarts one by one, refuses strangers",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["nats"],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: nats,
     },
     Scenario {
         name: "nats-replace",
-        what: "a server's host lost for good: replaced by command, the others forget it, streams have three copies again (4 hosts)",
+        what: "a server's host lost for good: replaced by command, the others forget it, streams have three copies again",
+        tier: Tier::Full,
+        hosts: 4,
+        images: &["nats"],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: nats_replace,
     },
@@ -84,7 +87,6 @@ fn nats(platform: &Platform) -> Result<Value> {
 }
 
 fn nats_replace(platform: &Platform) -> Result<Value> {
-    hosts_needed(platform, 4)?;
     let formed = form(platform)?;
     let name = formed.name.as_str();
     let password = password(&platform.cli.run(&["conn", name, "-o", "json"])?)?;

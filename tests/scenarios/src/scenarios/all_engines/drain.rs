@@ -9,14 +9,17 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::platform::{end, wait_whole, writers};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 pub const DRAIN: Scenario = Scenario {
     name: "all-engines-drain",
-    what: "the host with most members is emptied under writes to every engine: nothing lost, what stays says why (4 hosts)",
+    what: "the host with most members is emptied under writes to every engine: nothing lost, what stays says why",
+    tier: Tier::Full,
+    hosts: 4,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: drain,
 };
@@ -31,7 +34,6 @@ fn on<'a>(status: &'a PlatformView, host: &'a Host) -> impl Iterator<Item = &'a 
 
 fn drain(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
-    ensure!(hosts.len() >= 4, "this needs MUSTER_SHOW_HOSTS=4");
     let status = wait_whole(platform)?;
     let (client, others) = hosts.split_first().context("no host")?;
     let host = others.iter().max_by_key(|host| on(&status, host).count()).context("no other host")?;

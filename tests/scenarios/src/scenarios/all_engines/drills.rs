@@ -7,11 +7,12 @@ use anyhow::{Result, ensure};
 use serde_json::{Map, Value};
 
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::postgres::drills;
 use crate::scenarios::redis::replicated;
 use crate::scenarios::s3::cluster;
+use crate::suite::{Scenario, Tier};
 
 const WHOLE: Duration = Duration::from_secs(300);
 
@@ -27,8 +28,10 @@ const DRILLS: [(&str, &str, u64); 5] = [
 pub const MARIADB: Scenario = Scenario {
     name: "mariadb-drills",
     what: "all five drills against MariaDB, one after the other",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::MARIADB,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: |platform| all(platform, platform.settings.mariadb.as_str()),
 };
@@ -36,8 +39,10 @@ pub const MARIADB: Scenario = Scenario {
 pub const REDIS: Scenario = Scenario {
     name: "redis-drills",
     what: "all five drills against a Redis cluster, one after the other",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::REDIS,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: |platform| all(platform, platform.settings.cache_service.as_str()),
 };
@@ -45,8 +50,10 @@ pub const REDIS: Scenario = Scenario {
 pub const REDIS_REPLICATED: Scenario = Scenario {
     name: "redis-replicated-drills",
     what: "all five drills against one Redis master and its replicas, one after the other",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::REDIS,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: |platform| all(platform, &replicated::name(platform)),
 };
@@ -54,8 +61,10 @@ pub const REDIS_REPLICATED: Scenario = Scenario {
 pub const S3: Scenario = Scenario {
     name: "s3-drills",
     what: "all five drills against S3, one after the other",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::S3,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: |platform| all(platform, cluster::name(platform)),
 };

@@ -11,23 +11,27 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
-const fn scenario(name: &'static str, act: fn(&Platform) -> Result<Value>) -> Scenario {
+const fn scenario(
+    name: &'static str,
+    images: &'static [&'static str],
+    act: fn(&Platform) -> Result<Value>,
+) -> Scenario {
     let what = "real drivers in an app, with a claimed user, write through the loss of the host with the primary and a proxy";
-    Scenario { name, what, runs: 1, in_ci: false, medians: &[], act }
+    Scenario { name, what, runs: 1, tier: Tier::Full, hosts: 3, images, medians: &[], act }
 }
 
 pub const SCENARIOS: &[Scenario] = &[
-    scenario("drivers-postgres", |platform| run(platform, "postgres", "", "url jdbc-url")),
-    scenario("drivers-mariadb", |platform| {
+    scenario("drivers-postgres", &["drivers"], |platform| run(platform, "postgres", "", "url jdbc-url")),
+    scenario("drivers-mariadb", &["drivers", "mariadb-11"], |platform| {
         run(platform, "mariadb", "", "url jdbc-url host port user password database ca")
     }),
-    scenario("drivers-redis", |platform| {
+    scenario("drivers-redis", &["drivers", "redis-8"], |platform| {
         run(platform, "redis", ", mode: replicated, replicas: 2", "url tls-url ca")
     }),
-    scenario("drivers-s3", |platform| {
+    scenario("drivers-s3", &["drivers", "minio"], |platform| {
         run(platform, "s3", "", "endpoint tls-endpoint access-key secret-key bucket region ca")
     }),
     super::outside::OUTSIDE,

@@ -11,18 +11,21 @@ use serde_json::{Map, Value, json};
 use super::platform::{end, healthy, wait_whole, writers};
 use super::unreachable_host::longest_since;
 use crate::clock::{now_ms, wait};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::hosts::partial_faults::wait_well;
 use crate::scenarios::hosts::whatif::{may_lose, predicted};
 use crate::scenarios::network::dead_host::went_down;
+use crate::suite::{Scenario, Tier};
 use crate::writer::Writer;
 
 pub const PAUSED: Scenario = Scenario {
     name: "all-engines-paused",
     what: "the host of Galera's writer, a Redis master and an S3 server stands still for 30 s under writes to every engine: all go on without it and after it, only Redis may lose its last writes",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: paused,
 };

@@ -10,15 +10,18 @@ use serde_json::{Map, Value, json};
 
 use super::platform::{end, wait_whole, writers};
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 
 pub const LOST: Scenario = Scenario {
     name: "all-engines-volume-lost",
     what: "a member's data directory gone, of each engine: refused, never started empty, made anew by `service replace`; nothing lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: volumes_lost,
 };

@@ -10,12 +10,13 @@ use muster_model::view::{MemberView, OperationView, ServiceView};
 use serde_json::{Value, json};
 
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::mariadb::cluster as mariadb;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::redis::cluster as redis;
 use crate::scenarios::s3::cluster as s3;
+use crate::suite::{Scenario, Tier};
 
 const DEADLINE: Duration = Duration::from_secs(300);
 
@@ -36,27 +37,33 @@ pub fn version(platform: &Platform, service: &ServiceView, program: &str) -> Res
 
 pub const MARIADB_REPLACE: Scenario = Scenario {
     name: "mariadb-replace",
-    what: "the member that takes the writing is made anew on another host by command, and runs on until the new one serves (4 hosts)",
+    what: "the member that takes the writing is made anew on another host by command, and runs on until the new one serves",
+    tier: Tier::Full,
+    hosts: 4,
+    images: image_sets::MARIADB,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: mariadb_replace,
 };
 
 pub const MARIADB_SCALE: Scenario = Scenario {
     name: "mariadb-scale",
-    what: "three members become five and three again under load (5 hosts)",
+    what: "three members become five and three again under load",
+    tier: Tier::Full,
+    hosts: 5,
+    images: image_sets::MARIADB,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: mariadb_scale,
 };
 
 pub const REDIS_REPLACE: Scenario = Scenario {
     name: "redis-replace",
-    what: "the master of a shard is made anew on another host by command; the others forget the old one (4 hosts)",
+    what: "the master of a shard is made anew on another host by command; the others forget the old one",
+    tier: Tier::Full,
+    hosts: 4,
+    images: image_sets::REDIS,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: redis_replace,
 };
@@ -64,8 +71,10 @@ pub const REDIS_REPLACE: Scenario = Scenario {
 pub const REDIS_KILL_ALL: Scenario = Scenario {
     name: "redis-kill-all",
     what: "all members of a cluster killed at once come back with their keys",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::REDIS,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: redis_kill_all,
 };
@@ -73,19 +82,15 @@ pub const REDIS_KILL_ALL: Scenario = Scenario {
 pub const S3_REFUSALS: Scenario = Scenario {
     name: "s3-refusals",
     what: "verbs that S3 cannot have are refused with the reason, and nothing changes",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::S3,
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: s3_refusals,
 };
 
-pub fn hosts_needed(platform: &Platform, count: usize) -> Result<()> {
-    ensure!(platform.hosts()?.len() >= count, "this needs MUSTER_SHOW_HOSTS={count}");
-    Ok(())
-}
-
 fn mariadb_replace(platform: &Platform) -> Result<Value> {
-    hosts_needed(platform, 4)?;
     let before = mariadb::healthy(platform)?;
     let history = mariadb::history(platform, &before)?;
     let (writer, leader, _) = mariadb::writing(platform, "replace")?;
@@ -132,7 +137,6 @@ fn while_replaced(platform: &Platform, old: &MemberView) -> Result<(usize, bool)
 }
 
 fn mariadb_scale(platform: &Platform) -> Result<Value> {
-    hosts_needed(platform, 5)?;
     let usual = mariadb::usual(platform);
     let (writer, ..) = mariadb::writing(platform, "scale")?;
     let mut spans = Vec::new();
@@ -154,7 +158,6 @@ fn mariadb_scale(platform: &Platform) -> Result<Value> {
 }
 
 fn redis_replace(platform: &Platform) -> Result<Value> {
-    hosts_needed(platform, 4)?;
     let writer = redis::writer(platform, "replace")?;
     sleep(Duration::from_secs(3));
     let (leader, host) = redis::master(platform)?;

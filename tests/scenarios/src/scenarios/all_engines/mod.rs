@@ -5,6 +5,7 @@ pub mod drain;
 pub mod drills;
 pub mod drivers;
 pub mod frozen_host;
+pub mod host_loss;
 pub mod lost_volume;
 pub mod members;
 pub mod metrics;

@@ -11,17 +11,20 @@ use serde_json::{Value, json};
 
 use super::platform::{end, start_writers, wait_whole};
 use crate::clock::now_ms;
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::hosts::partial_faults::called_down;
 use crate::scenarios::postgres::fenced::fence_events;
+use crate::suite::{Scenario, Tier};
 
 pub const NOISY: Scenario = Scenario {
     name: "all-engines-noisy",
     what: "for an hour, 1 % of the packets between hosts are lost and round trips take 50 ± 50 ms: no host is declared down, no primary changes, no container restarts",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: noisy,
 };

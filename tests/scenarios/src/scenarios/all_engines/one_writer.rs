@@ -9,20 +9,23 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::{now_ms, wait};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::hosts::faults::MISSED;
 use crate::scenarios::hosts::partial_faults::wait_well;
 use crate::scenarios::mariadb::cluster as mariadb;
 use crate::scenarios::redis::cluster as redis;
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, WRITES_PER_SECOND, Writer, judge_losses_within};
 
 pub const MARIADB_PARTITION: Scenario = Scenario {
     name: "mariadb-partition",
     what: "the writer's host is cut off with a proxy and its client: it acknowledges nothing, never two writers, nothing is lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::MARIADB,
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: |platform| galera(platform, Away::CutOff),
 };
@@ -30,8 +33,10 @@ pub const MARIADB_PARTITION: Scenario = Scenario {
 pub const MARIADB_PAUSED: Scenario = Scenario {
     name: "mariadb-host-paused",
     what: "the writer's host stands still with a proxy and its client, and wakes up: never two writers, nothing is lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::MARIADB,
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: |platform| galera(platform, Away::Still),
 };
@@ -39,8 +44,10 @@ pub const MARIADB_PAUSED: Scenario = Scenario {
 pub const REDIS_PARTITION: Scenario = Scenario {
     name: "redis-partition",
     what: "a master's host is cut off with a client: it takes writes for one and a half `node_timeout` at most",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::REDIS,
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: |platform| shard(platform, Away::CutOff),
 };
@@ -48,8 +55,10 @@ pub const REDIS_PARTITION: Scenario = Scenario {
 pub const REDIS_PAUSED: Scenario = Scenario {
     name: "redis-host-paused",
     what: "a master's host stands still with a client, and wakes up: it takes writes beside the new master for no longer than if it were cut off",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::REDIS,
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: |platform| shard(platform, Away::Still),
 };

@@ -10,15 +10,18 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const OUTSIDE: Scenario = Scenario {
     name: "outside-access",
     what: "a published port admits only listed addresses, over verified TLS; a tunnel carries many connections to an app",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: outside,
 };

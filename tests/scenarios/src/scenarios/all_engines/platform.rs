@@ -12,16 +12,19 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses_within};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "all-engines",
         what: "every engine on three hosts from one file, all written to at once: memory",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::ENGINES,
         runs: 3,
-        in_ci: false,
         medians: &[("mib", 6_144.0)],
         act: all_engines,
     },

@@ -8,15 +8,18 @@ use muster_model::view::{OperationState, OperationView};
 use serde_json::{Map, Value, json};
 
 use super::platform::{end, spec, wait_whole, writers};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const UNDONE: Scenario = Scenario {
     name: "all-engines-rolls-back",
     what: "one apply gives every engine an image that never becomes healthy: each goes back by itself, nothing lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: rolls_back,
 };

@@ -13,19 +13,22 @@ use serde_json::{Map, Value, json};
 
 use super::platform::{end, healthy, spec, wait_whole, whole, writers};
 use crate::clock::{now_ms, wait};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::control_plane::recovery::{Starts, all_starts};
 use crate::scenarios::hosts::faults::starts;
 use crate::scenarios::hosts::whatif::{may_lose, predicted};
 use crate::scenarios::network::dead_host::{Idle, RESET_MAX_MS, went_down};
+use crate::suite::{Scenario, Tier};
 use crate::writer::Writer;
 
 pub const DARK: Scenario = Scenario {
     name: "all-engines-dark",
     what: "a host goes dark under writes to every engine: how long after *down* each is written to again",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[("s3_after_down_ms", 1_000.0)],
     act: dark,
 };
@@ -33,17 +36,21 @@ pub const DARK: Scenario = Scenario {
 pub const SILENT: Scenario = Scenario {
     name: "all-engines-silent-agent",
     what: "the agent is away for a minute on the host of PostgreSQL's leader and a Redis master: no role moves, nothing is reset or lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: silent,
 };
 
 pub const LATE: Scenario = Scenario {
     name: "all-engines-late-host",
-    what: "a host returns after its members were replaced, with no coordinator there: its old members do no harm (4 hosts)",
+    what: "a host returns after its members were replaced, with no coordinator there: its old members do no harm",
+    tier: Tier::Full,
+    hosts: 4,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: late,
 };
@@ -239,7 +246,6 @@ fn impatient(platform: &Platform) -> Result<String> {
 }
 
 fn late(platform: &Platform) -> Result<Value> {
-    ensure!(platform.hosts()?.len() >= 4, "this needs MUSTER_SHOW_HOSTS=4");
     platform.apply(&impatient(platform)?)?;
     wait_whole(platform)?;
     let client = platform.hosts()?.into_iter().next().context("no host")?;

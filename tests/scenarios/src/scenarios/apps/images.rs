@@ -14,39 +14,47 @@ use serde_json::{Value, json};
 
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "image-push",
         what: "an image brought to every host without a registry: interrupted, gone on with, no beat late, run from it",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: push,
     },
     Scenario {
         name: "image-gc",
         what: "images of three revisions: only that before the last goes, and nothing of anybody else",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: gc,
     },
     Scenario {
         name: "image-mirror",
         what: "a Docker Hub name is pulled through a mirror; while the pull fails the old container runs",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: super::registry::mirror,
     },
     Scenario {
         name: "image-host-build",
         what: "one of Muster's images is built on a host and copied to the others",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: super::registry::host_build,
     },
@@ -274,7 +282,7 @@ fn gc(platform: &Platform) -> Result<Value> {
     for host in &with_members {
         let here = images(host)?;
         ensure!(here.contains(&names[1]), "{} lost what a rollback needs: {here:?}", host.name());
-        ensure!(here.contains(&names[2]) && here.iter().any(|name| name == "muster/postgres:15"), "{here:?}");
+        ensure!(here.contains(&names[2]) && here.iter().any(|name| name == crate::specs::IMAGE), "{here:?}");
     }
     let events = platform.cli.run(&["events", "--tail", "100"])?;
     let told =

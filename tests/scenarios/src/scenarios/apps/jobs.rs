@@ -7,14 +7,16 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-jobs",
     what: "a migration runs once before each rollout and pauses it on failure; scheduled and manual jobs; stop and start",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: app_jobs,
 }];

@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::network::net_check::NET_CHECK,

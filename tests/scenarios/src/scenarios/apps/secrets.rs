@@ -9,14 +9,16 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-secrets",
     what: "secrets reach an app as files and variables and nowhere else; root, seeded and shared volumes; a crash names its fix",
+    tier: Tier::Commit,
+    hosts: 3,
+    images: &[],
     runs: 1,
-    in_ci: true,
     medians: &[],
     act: app_secrets,
 }];

@@ -11,15 +11,17 @@ use super::postgres::{SERVICE, WRITE_LOG, backups, expect, settled, sql, start_w
 use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-interrupted",
     what: "a backup and a restore survive the death of their container, its agent and the leading coordinator, and writes survive that of the repository",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup", "backup-postgres-17"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -7,13 +7,15 @@ use super::commands::{self, SOON};
 use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-lineages",
     what: "an app is created again and restored from its earlier lineage; a backup follows damage and scaling",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

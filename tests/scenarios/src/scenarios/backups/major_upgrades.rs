@@ -10,18 +10,20 @@ use super::commands::{self, SOON};
 use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::members::version;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::install::upgrade as muster_upgrade;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{self, Writer, connections_of, judge_losses};
 
 pub const POSTGRES: &[Scenario] = &[Scenario {
     name: "backup-upgrade-postgres",
     what: "PostgreSQL 15 from an earlier Muster is upgraded to 17 under writes, with equal checksums, and then goes back",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup", "backup-postgres-15", "backup-postgres-17", "haproxy", "postgres", "upgrade"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: postgres,
 }];
@@ -29,8 +31,10 @@ pub const POSTGRES: &[Scenario] = &[Scenario {
 pub const REDIS: &[Scenario] = &[Scenario {
     name: "backup-upgrade-redis",
     what: "Redis 7 is upgraded to 8 under writes, and the backup from before is restored as a Redis 7 service",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup", "backup-redis-7", "backup-redis-8", "redis", "redis-8"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: redis,
 }];
@@ -38,8 +42,10 @@ pub const REDIS: &[Scenario] = &[Scenario {
 pub const MARIADB: &[Scenario] = &[Scenario {
     name: "backup-upgrade-mariadb",
     what: "MariaDB 10.11 is upgraded to 11.8 under writes, and then goes back",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: |platform| there_and_back(platform, "mariadb", "mariadbd", ["10.11", "11.8"]),
 }];
@@ -47,8 +53,10 @@ pub const MARIADB: &[Scenario] = &[Scenario {
 pub const PREVIEW: &[Scenario] = &[Scenario {
     name: "backup-upgrade-preview",
     what: "PostgreSQL 17 is upgraded to 18 under writes, and then goes back",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup", "backup-postgres-17", "backup-postgres-18", "postgres-18", "upgrade-postgres-18"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: |platform| there_and_back(platform, "postgres", "postgres", ["17", "18"]),
 }];

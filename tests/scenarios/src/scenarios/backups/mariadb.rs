@@ -11,15 +11,17 @@ use super::commands::{self, SOON};
 use super::repository::Repository;
 use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::mariadb::cluster::history;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-mariadb",
     what: "Galera 10.11 is backed up under writes, restored to an instant after a password rotation, upgraded to 11.8, and rolled back",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -11,15 +11,17 @@ use super::commands::{self, SOON};
 use super::repository::Repository;
 use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-postgres",
     what: "PostgreSQL is restored to an instant across two failovers and in place, and a damaged backup fails verification",
+    tier: Tier::Commit,
+    hosts: 3,
+    images: &["backup", "backup-postgres-17"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

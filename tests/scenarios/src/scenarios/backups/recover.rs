@@ -15,15 +15,17 @@ use super::repository::Repository;
 use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::gateway::https::{Client, self_signed};
 use crate::scenarios::install::provision::{collect_binaries, empty_testbed, load};
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-recover",
     what: "all hosts are destroyed; on a new one, an HTTPS app comes back with its certificate, secret, volume and database",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup", "backup-postgres-17", "traefik"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

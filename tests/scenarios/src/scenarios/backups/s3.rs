@@ -9,15 +9,17 @@ use super::enable;
 use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::s3::cluster::signed;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-s3",
     what: "buckets are backed up under writes and restored to new drives; a damaged backup is refused",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup", "backup-s3", "minio"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

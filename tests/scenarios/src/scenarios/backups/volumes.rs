@@ -10,13 +10,15 @@ use super::enable;
 use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-volumes",
     what: "the volumes of two members are backed up and restored; kept data is brought back and deleted",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

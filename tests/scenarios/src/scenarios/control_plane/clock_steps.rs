@@ -14,19 +14,21 @@ use super::recovery::{UNIT, faketime, three, writer};
 use crate::cli::Cli;
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::hosts::partial_faults::{called_down, databases, wait_well};
 use crate::scenarios::security::ca::said;
 use crate::scenarios::security::certificates::ENVIRONMENT;
 use crate::scenarios::security::identity::{join, token};
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::judge_losses;
 
 pub const STEPS: Scenario = Scenario {
     name: "clock-steps",
     what: "the clock of the leading coordinator, then of the primary's agent, is set by +1 h, -1 h, +10 years, -10 years and back: never two writers, nothing lost or started again, and afterwards new tokens and certificates are good",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 15,
-    in_ci: false,
     medians: &[],
     act: clock_steps,
 };

@@ -15,15 +15,17 @@ use super::quorum::under_writes;
 use super::recovery::{DIR, UNIT};
 use crate::clock::{by_chance, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const FSYNC: Scenario = Scenario {
     name: "coordinator-fsync",
     what: "each fsync of the leading coordinator's log takes 1 to 5 s, then one fails: it stops and names the file, the others go on, it comes back, each acknowledged change is there once, no container restarts",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 20,
-    in_ci: false,
     medians: &[],
     act: fsync,
 };
@@ -31,8 +33,10 @@ pub const FSYNC: Scenario = Scenario {
 pub const DISK: Scenario = Scenario {
     name: "coordinator-disk",
     what: "the leading coordinator's disk is full to the last byte: changes are refused with that reason, and go on when there is room; a bit of another log is flipped: it does not start, names file and offset, and is replaced",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: disk,
 };

@@ -14,15 +14,17 @@ use super::membership::all_vote;
 use super::recovery::{UNIT, all_starts, three};
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::hosts::partial_faults::wait_well;
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::{Witnesses, longest_pause};
 
 pub const KILLED: Scenario = Scenario {
     name: "coordinators-killed",
     what: "the leading coordinator killed, then another one, two at once and all three, under an operator's changes: each acknowledged one is there once, one coordinator alone takes none, no container restarts",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 20,
-    in_ci: false,
     medians: &[("leader_gap_ms", 2_000.0)],
     act: coordinators_killed,
 };
@@ -30,8 +32,10 @@ pub const KILLED: Scenario = Scenario {
 pub const PAUSED: Scenario = Scenario {
     name: "host-paused",
     what: "the host of PostgreSQL's leader stands still for 2, 10 and 30 s: never two writers, nothing lost, all well afterwards",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: host_paused,
 };

@@ -13,10 +13,10 @@ use super::membership::{all_vote, remove};
 use super::recovery::{UNIT, WHOLE, lose, three};
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::hosts::partial_faults::wait_well;
 use crate::scenarios::postgres::bootstrap;
 use crate::scenarios::postgres::update::{other_image, samples, writer};
+use crate::suite::{Scenario, Tier};
 use crate::writer::{connections, judge_losses};
 
 /// Each run leaves the database with the other one of its two images.
@@ -24,8 +24,10 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "killed-at-each-step",
         what: "the leading coordinator killed at each step that status shows of a rolling update, a switchover, and a coordinator's removal and joining, under writes: all end well, nothing is lost",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["postgres-before"],
         runs: 5,
-        in_ci: false,
         medians: &[],
         act: killed_at_each_step,
     },

@@ -11,15 +11,17 @@ use serde_json::{Value, json};
 use super::recovery::{UNIT, WHOLE, all_starts, end, lose, three, writer};
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::hosts::partial_faults::databases;
+use crate::suite::{Scenario, Tier};
 use crate::writer::connections;
 
 pub const GROW: Scenario = Scenario {
     name: "coordinators-grow",
-    what: "three coordinators become five, three, one and three again under writes, the leader among those removed (5 hosts)",
+    what: "three coordinators become five, three, one and three again under writes, the leader among those removed",
+    tier: Tier::Full,
+    hosts: 5,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: grow,
 };
@@ -27,8 +29,10 @@ pub const GROW: Scenario = Scenario {
 pub const ADDRESS: Scenario = Scenario {
     name: "coordinator-address",
     what: "the host of the leading coordinator gets another address under writes, and its old one back: both join again, no database restarts",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: address,
 };
@@ -38,7 +42,6 @@ const AGENT: &str = "muster-agent";
 
 fn grow(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
-    ensure!(hosts.len() >= 5, "this needs five hosts: set MUSTER_SHOW_HOSTS=5");
     platform.wait_healthy(platform.settings.service.as_str(), WHOLE)?;
     all_vote(platform, 3)?;
     let before = all_starts(&hosts)?;

@@ -11,13 +11,15 @@ use super::leader_loss::{ON_ITS_WAY, Operator, under_changes};
 use super::membership::{all_vote, remove};
 use super::recovery::{UNIT, end, lose, three, writer};
 use crate::platform::Platform;
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 pub const LOST: Scenario = Scenario {
     name: "quorum-lost",
     what: "two of three coordinators are away for 60 s under writes, and one of them comes back empty: every change is refused in time, rows go on, no container restarts, changes go on afterwards",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: quorum_lost,
 };

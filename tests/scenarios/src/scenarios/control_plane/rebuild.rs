@@ -11,19 +11,22 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::recovery::{WHOLE, all_starts, end, lose, settled, three, whole_again, writer};
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform;
 use crate::scenarios::hosts::replacement;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::trust;
 
 pub const REBUILD: Scenario = Scenario {
     name: "rebuild",
     what: "all three coordinators and their disks lost under writes: rebuilt from the agents, no container restarts",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["postgres-before"],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: rebuild,
 };
@@ -31,8 +34,10 @@ pub const REBUILD: Scenario = Scenario {
 pub const WITHOUT: Scenario = Scenario {
     name: "rebuild-without",
     what: "all coordinators lost and a host with a database for good: rebuilt from the others, which take its place",
+    tier: Tier::Full,
+    hosts: 4,
+    images: &["postgres-before"],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: without,
 };
@@ -40,8 +45,10 @@ pub const WITHOUT: Scenario = Scenario {
 pub const ALL_ENGINES: Scenario = Scenario {
     name: "all-engines-rebuild",
     what: "all coordinators lost on a platform with every engine, all written to at once: no container restarts",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: all_engines,
 };
@@ -141,7 +148,6 @@ fn rebuild(platform: &Platform) -> Result<Value> {
 /// The last of the hosts with a replica of the database is gone with its disk.
 fn without(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
-    ensure!(platform.settings.hosts >= 4, "this needs a fourth host: set MUSTER_SHOW_HOSTS=4");
     let usual = replacement::impatient(platform, service)?;
     let view = platform.wait_healthy(service, WHOLE)?;
     let hosts = three(platform)?;

@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use super::membership::remove;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::hosts::faults::starts;
 use crate::scenarios::hosts::replacement::longest_gap;
 use crate::scenarios::postgres::bootstrap;
 use crate::scenarios::security::certificates::ENVIRONMENT;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections, connections_of, judge_losses};
 
 /// Three hosts with a coordinator each. The first one survives, since joiners are sent to it.
@@ -24,16 +24,20 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "coordinator-replace",
         what: "a coordinator lost for good is removed while it is down, and another joins in its place, under writes",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
         runs: 10,
-        in_ci: false,
         medians: &[],
         act: replace,
     },
     Scenario {
         name: "recover",
         what: "two of three coordinators lost for good: the third goes on alone, two join anew, no container restarts",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
         runs: 5,
-        in_ci: false,
         medians: &[],
         act: recover,
     },
@@ -42,8 +46,10 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "snapshot-restore",
         what: "set back, as if a day later, to the schedule's snapshot from before two services were made: nothing is started again, one is taken back as it runs, one is given up",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: restore,
     },

@@ -14,14 +14,16 @@ use super::faults::starts;
 use super::partial_faults::wait_well;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::{Witnesses, longest_pause};
 
 pub const CLONED: Scenario = Scenario {
     name: "agent-cloned",
     what: "a copy of the primary's host runs beside it at another address: status names both, the first keeps its session, the copy leaves the private network and acknowledges no row, nothing is lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: agent_cloned,
 };

@@ -10,17 +10,19 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::control_plane::recovery::{Starts, all_starts};
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "disk-pressure",
     what: "disks of two hosts filled above 85 %, then above 95 %, at once: said, new work refused with the reason, no role moved, nothing started again, writes go on, all resumes",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: pressure,
 }];

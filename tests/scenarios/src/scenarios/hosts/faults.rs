@@ -12,17 +12,19 @@ use serde_json::{Value, json};
 use super::partial_faults::{called_down, wait_well};
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::{Writer, connections, judge_losses};
 
 pub const LOSS_LIGHT: Scenario = Scenario {
     name: "packet-loss-light",
     what: "one in twenty of all packets between the hosts is lost for 30 s: no role moves, no container restarts, nothing is lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: light_loss,
 };
@@ -30,8 +32,10 @@ pub const LOSS_LIGHT: Scenario = Scenario {
 pub const LOSS_HALF: Scenario = Scenario {
     name: "packet-loss-half",
     what: "half of all packets between the hosts is lost for 20 s: whoever stops, never two writers, nothing acknowledged is lost, all well afterwards",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: half_loss,
 };

@@ -8,15 +8,17 @@ use serde_json::{Value, json};
 
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::apps::platform::spec;
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 
 pub const LOG_BOUNDS: Scenario = Scenario {
     name: "log-bounds",
     what: "a container writes 60 MiB to its standard output: its log files stay within three of 10 MB, and `logs` has the last lines",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: log_bounds,
 };

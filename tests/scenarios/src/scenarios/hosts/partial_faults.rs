@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 use super::faults::{MISSED, change_at_the_majority, starts};
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform::whole;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::bootstrap;
@@ -21,14 +20,17 @@ use crate::scenarios::postgres::update::writer;
 use crate::scenarios::security::exposure::plan;
 use crate::shape::connected;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::{connections, judge_losses};
 
 pub const ONE_WAY: Scenario = Scenario {
     name: "one-way-cut",
     what: "PostgreSQL's leader is not heard by its synchronous standby's host for 40 s, then neither hears the other, and a third host hears both: never two writers, nothing lost, changes go on",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["postgres-before"],
     runs: 20,
-    in_ci: false,
     medians: &[],
     act: one_way_cut,
 };
@@ -36,8 +38,10 @@ pub const ONE_WAY: Scenario = Scenario {
 pub const FROZEN: Scenario = Scenario {
     name: "agent-frozen",
     what: "the agent of the primary's host, then the leading coordinator, stand still for 0.5 to 30 s: no role moves, no database is started again, nothing is lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["postgres-before"],
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: agent_frozen,
 };
@@ -45,8 +49,10 @@ pub const FROZEN: Scenario = Scenario {
 pub const RESTORED: Scenario = Scenario {
     name: "agent-restored",
     what: "an agent's own files are put back from before an update: the members of the newest plan run on, nothing is lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["postgres-before"],
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: agent_restored,
 };

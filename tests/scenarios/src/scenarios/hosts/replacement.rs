@@ -13,66 +13,79 @@ use serde_json::{Value, json};
 use super::whatif::{coordinators, zones_are_hosts};
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections, connections_of, judge_losses};
 
-/// They need a fourth host: MUSTER_SHOW_HOSTS=4.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "replace",
         what: "the leading member replaced by command, its etcd member too; nothing acknowledged is lost",
+        tier: Tier::Full,
+        hosts: 4,
+        images: &[],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: replace,
     },
     Scenario {
         name: "host-lost",
         what: "the primary's host lost for good: everything on it is rebuilt on a spare host, without operator",
+        tier: Tier::Full,
+        hosts: 4,
+        images: &[],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: host_lost,
     },
     Scenario {
         name: "host-remove",
         what: "a dead host is taken off the platform once nothing is left on it; late, it is refused and does no harm",
+        tier: Tier::Full,
+        hosts: 4,
+        images: &[],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: host_remove,
     },
     Scenario {
         name: "scale",
         what: "one more member and back, under writes",
+        tier: Tier::Full,
+        hosts: 4,
+        images: &[],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: scale,
     },
     Scenario {
         name: "drain",
         what: "the primary's host emptied by command, under writes",
+        tier: Tier::Full,
+        hosts: 4,
+        images: &[],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: drain,
     },
     Scenario {
         name: "whatif",
         what: "each host killed in turn: what was predicted is what happened",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: what_if,
     },
     Scenario {
         name: "single-to-ha",
         what: "a single database with rows in it becomes a cluster on the same data",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: single_to_ha,
     },
@@ -81,11 +94,6 @@ pub const SCENARIOS: &[Scenario] = &[
 
 const WHOLE: Duration = Duration::from_secs(180);
 const WRITER_PORT: u16 = 9_411;
-
-fn spare_needed(platform: &Platform) -> Result<()> {
-    ensure!(platform.hosts()?.len() >= 4, "this needs a fourth host: set MUSTER_SHOW_HOSTS=4");
-    Ok(())
-}
 
 /// The service and everything that belongs to it.
 fn family(platform: &Platform, name: &str) -> Result<Vec<ServiceView>> {
@@ -142,7 +150,6 @@ fn end(writer: Writer) -> Result<(u64, Value)> {
 
 /// One member and its etcd member, one after the other.
 fn replace(platform: &Platform) -> Result<Value> {
-    spare_needed(platform)?;
     let name = platform.settings.service.as_str();
     wait_whole(platform, name, None, WHOLE)?;
     let (leader, host) = platform.leader(name)?;
@@ -196,7 +203,6 @@ pub(crate) fn impatient(platform: &Platform, name: &str) -> Result<String> {
 }
 
 fn host_lost(platform: &Platform) -> Result<Value> {
-    spare_needed(platform)?;
     let name = platform.settings.service.as_str();
     let usual = impatient(platform, name)?;
     let host = victim(platform, name)?;
@@ -229,7 +235,6 @@ fn host_lost(platform: &Platform) -> Result<Value> {
 
 /// Refused while it is up and while anything on it is wanted; booted late, its agent is refused.
 fn host_remove(platform: &Platform) -> Result<Value> {
-    spare_needed(platform)?;
     let name = platform.settings.service.as_str();
     let usual = impatient(platform, name)?;
     let host = victim(platform, name)?;
@@ -266,7 +271,6 @@ fn host_remove(platform: &Platform) -> Result<Value> {
 }
 
 fn scale(platform: &Platform) -> Result<Value> {
-    spare_needed(platform)?;
     let name = platform.settings.service.as_str();
     wait_whole(platform, name, None, WHOLE)?;
     let before = platform.service(name)?.members.len();
@@ -309,7 +313,6 @@ fn lead_from_the_top(platform: &Platform, name: &str, top: usize) -> Result<()> 
 }
 
 fn drain(platform: &Platform) -> Result<Value> {
-    spare_needed(platform)?;
     let name = platform.settings.service.as_str();
     wait_whole(platform, name, None, WHOLE)?;
     let host = victim(platform, name)?;

@@ -11,20 +11,23 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::{now_ms, wait};
+use crate::image_sets;
 use crate::matrix::{Cell, Matrix, Row, bearing, flow};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::membership::all_vote;
 use crate::scenarios::control_plane::recovery::UNIT;
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Reader, Writer, connections_of};
 
 pub const WHAT_IF: Scenario = Scenario {
     name: "all-engines-whatif",
     what: "each coordinator and each two stopped, each host and each two killed under writes to every engine: what was predicted is what happened",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: what_if,
 };
@@ -48,7 +51,6 @@ const REPLACE_AFTER: Millis = Millis::seconds(5);
 fn what_if(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     // With more of them two may be borne one after the other, and not at once.
-    ensure!(hosts.len() == 3, "this needs MUSTER_SHOW_HOSTS=3");
     wait_whole(platform)?;
     zones_are_hosts(platform)?;
     let mut matrix = Matrix::default();

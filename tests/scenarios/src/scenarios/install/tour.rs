@@ -15,17 +15,19 @@ use serde_json::{Value, json};
 use super::provision::{Operator, empty_testbed, load, share_context};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform::whole;
 use crate::scenarios::gateway::https::Client;
 use crate::scenarios::gateway::pebble::Pebble;
 use crate::scenarios::postgres::bulk_load;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "tour",
     what: "the README's tour; then the primary's host is lost in a bulk load, and the app's in a paused bad deploy, three times each",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

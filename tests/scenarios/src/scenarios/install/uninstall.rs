@@ -11,14 +11,16 @@ use serde_json::{Value, json};
 
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 /// It boots one host more than the platform has.
 pub const UNINSTALL: Scenario = Scenario {
     name: "uninstall",
     what: "a host joins, carries a member, is removed, uninstalled, and is as it was before; refused while it belongs",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[("differences", 0.0)],
     act: uninstall,
 };

@@ -17,30 +17,35 @@ use serde_json::{Value, json};
 use super::provision::{checkout, collect_binaries, empty_testbed, load, succeeded};
 use crate::cli::Cli;
 use crate::clock::{step, wait};
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::all_engines::members::version;
 use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::leader_loss_per_step::{beside, update};
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::update::{samples, writer};
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::judge_losses;
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "upgrade",
         what: "a platform of an earlier version of Muster gets this one, host by host, under writes to every engine: nothing restarts",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::ENGINES,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: upgrade,
     },
     Scenario {
         name: "downgrade",
         what: "the same platform gets this version, a change, and the earlier one again, coordinators first: nothing restarts, nothing is lost",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::ENGINES,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: downgrade,
     },
@@ -50,8 +55,10 @@ pub const SCENARIOS: &[Scenario] = &[
 pub const OVER_SSH: &[Scenario] = &[Scenario {
     name: "upgrade-ssh",
     what: "`muster upgrade --ssh` upgrades a manually installed platform of an earlier version under writes to every engine: nothing restarts until the services take `defaults: 2`",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["postgres-before"],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: upgrade_over_ssh,
 }];
@@ -60,8 +67,10 @@ pub const OVER_SSH: &[Scenario] = &[Scenario {
 pub const MIDWAY: Scenario = Scenario {
     name: "upgrade-midway",
     what: "while PostgreSQL gets another image under writes, the coordinators get the earlier programs, and these again: the update goes on with both and ends, nothing is lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 5,
-    in_ci: false,
     medians: &[],
     act: midway,
 };
@@ -77,7 +86,14 @@ const PROGRAMS: &str = "/usr/local/lib/muster";
 pub const COORDINATOR: &str = "muster-coordinator";
 pub const AGENT: &str = "muster-agent";
 
-/// Programs of the earlier version; `tests/show` builds them.
+/// The binaries of an earlier commit with this version's state format, to which a platform can be downgraded.
+fn same_format() -> Result<PathBuf> {
+    Ok(fs::canonicalize(
+        env::var_os("MUSTER_SAME_FORMAT_BIN_DIR").context("MUSTER_SAME_FORMAT_BIN_DIR is not set")?,
+    )?)
+}
+
+/// The binaries of 0.1.0, which `tests/show` and `tests/run --all` build.
 pub fn earlier() -> Result<PathBuf> {
     env::var_os("MUSTER_EARLIER_BIN_DIR")
         .map(PathBuf::from)
@@ -347,7 +363,7 @@ fn upgrade(platform: &Platform) -> Result<Value> {
 /// The other way round: newer agents read what older coordinators write, too. Both versions must have the same state format.
 fn downgrade(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
-    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), fs::canonicalize(earlier()?)?);
+    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), same_format()?);
     exchange_agents(platform, &newer)?;
     exchange_coordinators(platform, &newer)?;
     let changed = change(platform)?;
@@ -369,7 +385,7 @@ fn downgrade(platform: &Platform) -> Result<Value> {
 }
 
 fn midway(platform: &Platform) -> Result<Value> {
-    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), fs::canonicalize(earlier()?)?);
+    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), same_format()?);
     let same = fs::read(newer.join(COORDINATOR))? == fs::read(earlier.join(COORDINATOR))?;
     ensure!(!same, "the earlier coordinator is this one: nothing would be shown");
     let writer = writer(platform, "midway")?;

@@ -13,15 +13,17 @@ use super::upgrade::{AGENT, COORDINATOR, WATCHED, all_answer, earlier, install};
 use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform::{healthy, wait_whole};
 use crate::scenarios::control_plane::recovery::all_starts;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "upgrade-paused",
     what: "an update that 0.1 paused survives the upgrade, and resumes with mixed versions and afterwards; nothing restarts",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: upgrade_paused,
 }];

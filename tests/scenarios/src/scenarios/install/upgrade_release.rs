@@ -12,24 +12,26 @@ use super::provision::{checkout, load, succeeded};
 use super::upgrade::{WATCHED, install_release};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::backups::commands::{self, SOON};
 use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::backups::s3::request;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::bulk_load::{lose_primary, sql};
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "upgrade-release",
     what: "a platform of 0.2.0 is upgraded without a restart, fails over during a bulk load, and restores the backups of 0.2.0",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];
 
-/// The commit of 0.2.0, whose binaries `build_release` in tests/lib/prepare.sh puts into the cache.
+/// The commit of 0.2.0, whose binaries `build_earlier` in tests/lib/prepare.sh puts into the cache.
 const RELEASE: &str = "51859dac3c145c08cc017a9eb540b7cb807c2c9d";
 const IMAGES: &str = "backup backup-mariadb-11 backup-postgres-17 backup-redis-8 busybox etcd haproxy-3 mariadb-11 minio \
                       postgres-17 redis-8 traefik";

@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 
 use super::cluster::judged;
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of};
 
 const WHOLE: Duration = Duration::from_secs(240);
@@ -25,24 +26,30 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-two-kill-host",
         what: "two members and an arbitrator: the host that takes the writes loses power and returns, then the arbitrator's",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: false,
         medians: &[("writer_gap_ms", 8_000.0)],
         act: kill_hosts,
     },
     Scenario {
         name: "mariadb-two-update",
         what: "two members and an arbitrator: a new image under load",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: update,
     },
     Scenario {
         name: "mariadb-two-kill-all",
         what: "two members and an arbitrator, all three killed at once, come back on one history",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: kill_all,
     },

@@ -9,12 +9,13 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::all_engines::members;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::postgres::update::paused;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::Witnesses;
 use crate::writer::{Writer, connections_of, judge_losses};
 
@@ -29,32 +30,40 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-create",
         what: "a Galera cluster forms: one member begins, the others copy it one by one, one history",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: true,
         medians: &[],
         act: create,
     },
     Scenario {
         name: "mariadb-kill-member",
         what: "a member that clients do not write to is killed: restarted in place",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 5,
-        in_ci: false,
         medians: &[("max_gap_ms", 8_000.0)],
         act: kill_member,
     },
     Scenario {
         name: "mariadb-kill-writer",
         what: "the member that clients write to is killed: another takes the writing",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 10,
-        in_ci: true,
         medians: &[("max_gap_ms", 8_000.0)],
         act: kill_writer,
     },
     Scenario {
         name: "mariadb-kill-host",
         what: "the host of the member that clients write to loses power and returns",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 5,
-        in_ci: false,
         medians: &[("max_gap_ms", 8_000.0)],
         act: kill_host,
     },
@@ -63,40 +72,50 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-switchover",
         what: "the writing moves by command, after one proxy has read its file anew: never two writers",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 5,
-        in_ci: false,
         medians: &[("max_gap_ms", 2_000.0)],
         act: switchover,
     },
     Scenario {
         name: "mariadb-broken-image",
         what: "an image that never becomes healthy pauses the update; rollback works",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["mariadb-11", "mariadb-before", "mariadb-broken"],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: broken_image,
     },
     Scenario {
         name: "mariadb-kill-all",
         what: "all members killed at once under writes: back with one history and every acknowledged row",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: kill_all,
     },
     Scenario {
         name: "mariadb-kill-pair",
         what: "the member that clients write to is killed, and the next one while the others still agree on that: back with one history",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: kill_pair,
     },
     Scenario {
         name: "mariadb-cold-start",
         what: "all members stopped in an orderly way, one after another: begun anew by the platform where the most was written",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: cold_start,
     },
@@ -110,24 +129,30 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-secret-rotate",
         what: "all passwords change under load; open sessions stay",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: crate::scenarios::security::rotate::mariadb,
     },
     Scenario {
         name: "mariadb-foreign-volume",
         what: "a member's data is exchanged for another cluster's: it says so and is not overwritten; with its own data it joins",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: foreign_volume,
     },
     Scenario {
         name: "mariadb-tls",
         what: "clients check MariaDB's certificate; it changes under load, and TLS becomes a must",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: false,
         medians: &[("max_gap_ms", 500.0)],
         act: crate::scenarios::security::tls::mariadb,
     },
@@ -135,8 +160,10 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-rolling-update",
         what: "another version under load, the member that clients write to last",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::MARIADB,
         runs: 3,
-        in_ci: true,
         medians: &[("max_gap_ms", 2_000.0)],
         act: rolling_update,
     },

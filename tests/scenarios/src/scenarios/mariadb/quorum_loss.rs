@@ -10,17 +10,20 @@ use serde_json::{Value, json};
 
 use super::cluster::{EXCHANGE, HISTORY_OF, healthy, history, judged, on_volume, usual, writing};
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::confirmation::asked;
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of};
 
 pub const HOSTS: Scenario = Scenario {
     name: "mariadb-hosts-lost",
-    what: "two of three members' hosts lost for good: begun anew from the last one on an operator's word only, whole on spare hosts (6 hosts)",
+    what: "two of three members' hosts lost for good: begun anew from the last one on an operator's word only, whole on spare hosts",
+    tier: Tier::Full,
+    hosts: 6,
+    images: image_sets::MARIADB,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: hosts_lost,
 };
@@ -28,8 +31,10 @@ pub const HOSTS: Scenario = Scenario {
 pub const HISTORIES: Scenario = Scenario {
     name: "mariadb-two-histories",
     what: "all members stopped, one's data belongs to another cluster: the table of all volumes is told, begun without it on an operator's word only",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::MARIADB,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: two_histories,
 };
@@ -41,7 +46,6 @@ const PATIENCE: &str = "40s";
 /// A majority of coordinators outlives any two hosts.
 fn five_coordinators(platform: &Platform) -> Result<Vec<Host>> {
     let hosts = platform.hosts()?;
-    ensure!(hosts.len() >= 6, "this needs MUSTER_SHOW_HOSTS=6");
     hosts[3..5].iter().try_for_each(|host| platform.join_coordinator(host))?;
     platform.wait_for_voters(5)?;
     Ok(hosts)

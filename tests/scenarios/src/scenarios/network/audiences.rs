@@ -132,7 +132,7 @@ fn logins(platform: &Platform, status: &PlatformView) -> Result<BTreeMap<&'stati
     // psql is in the database's image; it is run in a member's container, but through the proxy's address.
     let inside = container(&host, &member)?;
     let psql = |url: &str| -> Result<bool> {
-        let words = ["exec", &inside, "/usr/lib/postgresql/15/bin/psql", url, "-w", "-tAc", "select 1"];
+        let words = ["exec", &inside, "/usr/lib/postgresql/17/bin/psql", url, "-w", "-tAc", "select 1"];
         Ok(host.docker_command(&words).output()?.status.success())
     };
     let good = psql(url)?;

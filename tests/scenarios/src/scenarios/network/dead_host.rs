@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::audiences::container;
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 const WHOLE: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(30);
@@ -25,8 +25,10 @@ const SPELL: Duration = Duration::from_secs(20);
 pub const DEAD_HOST: Scenario = Scenario {
     name: "dead-host",
     what: "a host goes dark: connections to its members are gone within 1 s after down; a silent agent resets nothing",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 5,
-    in_ci: false,
     medians: &[("gone_after_down_ms", 1_000.0)],
     act: dead_host,
 };

@@ -14,18 +14,20 @@ use super::audiences::{container, reaches};
 use crate::clock::wait;
 use crate::connects::server_in;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::hosts::replacement::wait_whole;
 use crate::scenarios::postgres::bootstrap::spec;
 use crate::scenarios::security::container_isolation::router;
 use crate::scenarios::security::exposure::Planted;
+use crate::suite::{Scenario, Tier};
 use crate::{name_server, specs};
 
 pub const DNS: Scenario = Scenario {
     name: "dns",
     what: "applications ask DNS: used services answer from the first moment, others do not, outside names only with egress; without the agent nothing waits",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: dns,
 };

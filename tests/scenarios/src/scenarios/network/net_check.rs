@@ -11,14 +11,16 @@ use serde_json::{Value, json};
 
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::security::exposure::plan;
+use crate::suite::{Scenario, Tier};
 
 pub const NET_CHECK: Scenario = Scenario {
     name: "net-check",
     what: "a way between two hosts cut, a UDP port shut, large packets lost, forwarding switched off: `net check` names each where it is, and nothing else",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: net_check,
 };

@@ -13,14 +13,16 @@ use super::audiences::{container, reaches};
 use super::dns::looked_up;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::hosts::replacement::wait_whole;
+use crate::suite::{Scenario, Tier};
 
 pub const FOLLOWS: Scenario = Scenario {
     name: "name-follows",
     what: "a proxy's host is emptied: an application that was never restarted reaches the database by the same name, and finds nobody by a name that it does not declare",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: follows,
 };

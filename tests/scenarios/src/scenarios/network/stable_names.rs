@@ -12,14 +12,16 @@ use super::dns::looked_up;
 use super::service_names::proxies;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::hosts::replacement::wait_whole;
+use crate::suite::{Scenario, Tier};
 
 pub const STABLE_NAME: Scenario = Scenario {
     name: "stable-name",
     what: "a client with one cached address keeps connecting: a proxy is killed; then, with all coordinators down, its own agent restarts and a proxy's host loses power",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[("failed", 1.0)],
     act: stable_name,
 };

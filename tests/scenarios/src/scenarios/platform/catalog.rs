@@ -7,14 +7,16 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "catalog",
     what: "an operator's manifest runs, reloads its files without a restart, and is rolled back, scaled, stopped and removed",
+    tier: Tier::Commit,
+    hosts: 3,
+    images: &[],
     runs: 1,
-    in_ci: true,
     medians: &[],
     act: catalog,
 }];

@@ -8,23 +8,27 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-grow",
         what: "a single Redis and a single Valkey become replicated under writes; no acknowledged write is lost",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["redis", "redis-8", "redis-next", "valkey"],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: redis_grow,
     },
     Scenario {
         name: "mariadb-grow",
         what: "a single MariaDB names its unsafe tables, then becomes a Galera cluster under writes; no acknowledged row is lost",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["mariadb", "mariadb-11", "mariadb-before"],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: mariadb_grow,
     },

@@ -9,15 +9,17 @@ use serde_json::{Value, json};
 use super::grow::{apply, refused, remove, spec_file};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::s3::cluster::signed;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{CA, Writer, connections_of, judge_losses};
 
 pub const SCENARIO: Scenario = Scenario {
     name: "s3-grow",
     what: "objects are copied from a single server to three hosts under writes, then to a larger layout; none is lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["minio", "minio-next", "rclone"],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: s3_grow,
 };

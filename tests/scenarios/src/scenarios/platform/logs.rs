@@ -10,17 +10,19 @@ use serde_json::{Value, json};
 
 use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[LOGS];
 
 pub const LOGS: Scenario = Scenario {
     name: "logs",
     what: "lines of an app and of Muster reach every replica of the log store, also across outages; `logs` reads a removed member",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["victoria-logs"],
     runs: 1,
-    in_ci: false,
     medians: &[("found_s", 10.0)],
     act: logs,
 };

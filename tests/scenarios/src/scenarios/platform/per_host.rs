@@ -13,16 +13,18 @@ use crate::clock::{now_ms, step, wait};
 use crate::connects::server_in;
 use crate::name_server;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::security::container_isolation::router;
 use crate::scenarios::security::exposure::Planted;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "per-host",
     what: "a member follows hosts that are added, drained and removed; host mounts are read-only and guarded; egress is per member",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["node-exporter"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -14,22 +14,54 @@ use super::sso::session::{Admin, Visitor};
 use super::{network_matrix, sso};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "profile-standard",
         what: "`standard` is applied in phases on one host; every target is up, and each program reaches only its networks",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[
+            "alertmanager",
+            "exporters",
+            "grafana-stand-in",
+            "jaeger",
+            "jenkins-stand-in",
+            "keycloak",
+            "minio",
+            "node-exporter",
+            "oauth2-proxy",
+            "prometheus",
+            "redis-8",
+            "traefik",
+            "victoria-logs",
+        ],
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: standard,
     },
     Scenario {
         name: "profile-ha",
         what: "`minimal` on one host grows into `ha` on three, with every acknowledged row and a Keycloak user",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[
+            "alertmanager",
+            "exporters",
+            "grafana-stand-in",
+            "jaeger",
+            "keycloak",
+            "mariadb-11",
+            "minio",
+            "node-exporter",
+            "oauth2-proxy",
+            "prometheus",
+            "redis-8",
+            "traefik",
+            "victoria-logs",
+        ],
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: grow_to_ha,
     },

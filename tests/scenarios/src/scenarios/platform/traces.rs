@@ -9,15 +9,17 @@ use serde_json::{Value, json};
 
 use crate::clock::{by_chance, now_ms, step, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::gateway::https::Client;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "traces",
     what: "spans of an app and a gateway reach Jaeger, and one apply is one trace from the CLI to the container",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["jaeger", "traefik"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -9,13 +9,15 @@ use serde_json::{Map, Value};
 use super::drills::{file_for, judge};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 pub const DRILL_FAULTS: Scenario = Scenario {
     name: "drill-faults",
     what: "drills stop Docker and an agent, kill the leading coordinator and partition a host; each fault ends without the agent",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: run,
 };

@@ -12,16 +12,18 @@ use serde_json::{Value, json};
 use super::update::{judge_gaps, writer};
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 use crate::writer::judge_losses;
 
 /// What this file shows.
 pub const DEFRAGMENT: Scenario = Scenario {
     name: "etcd-defragment",
     what: "etcd's large and empty files are made smaller one by one; full ones, with the alarm, too; PostgreSQL takes writes",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[("max_gap_ms", 500.0)],
     act: defragment,
 };

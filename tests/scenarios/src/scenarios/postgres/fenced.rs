@@ -10,18 +10,21 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::{now_ms, step, wait};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::install::upgrade::{AGENT, COORDINATOR, boot_earlier, install};
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::{Witnesses, longest_pause};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "postgres-fenced",
     what: "the primary's host is partitioned or paused, another way in each run: it is fenced, nothing is lost, and two members never acknowledge",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 20,
-    in_ci: false,
     medians: &[],
     act: fenced,
 }];
@@ -29,8 +32,10 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
 pub const OLD_AGENT: &[Scenario] = &[Scenario {
     name: "fence-old-agent",
     what: "with an agent of an earlier version on one host, a lost primary is replaced when its leader key expires, and nothing is lost",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: old_agent,
 }];

@@ -7,6 +7,7 @@ pub mod drills;
 pub mod etcd;
 pub mod fenced;
 pub mod operations;
+pub mod platform;
 pub mod quorum_loss;
 pub mod scheduled_drill;
 pub mod sync_modes;

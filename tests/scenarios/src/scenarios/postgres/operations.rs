@@ -13,9 +13,9 @@ use super::bootstrap::spec_with;
 use super::update::{judge_gaps, writer};
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::judge_losses;
 
 const WHOLE: Duration = Duration::from_secs(180);
@@ -26,8 +26,10 @@ const IN_PLACE_MAX_MS: u64 = 6_000;
 pub const RESTART_ASKED: Scenario = Scenario {
     name: "postgres-restart-asked",
     what: "a parameter that needs a restart takes effect member by member, also a lower one; a declared extension is there",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: restart_asked,
 };
@@ -36,8 +38,10 @@ pub const RESTART_ASKED: Scenario = Scenario {
 pub const RECLONE: Scenario = Scenario {
     name: "postgres-reclone",
     what: "a replica whose log is gone on the leader copies it anew by itself",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: reclone,
 };
@@ -46,8 +50,10 @@ pub const RECLONE: Scenario = Scenario {
 pub const LATE_LEADER: Scenario = Scenario {
     name: "postgres-late-leader",
     what: "a leader that returns when the log it needs is gone copies the new one anew by itself",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: late_leader,
 };
@@ -56,8 +62,10 @@ pub const LATE_LEADER: Scenario = Scenario {
 pub const REWIND_FAILED: Scenario = Scenario {
     name: "postgres-rewind-failed",
     what: "a leader that went apart from the others and cannot be rewound copies the new leader anew by itself",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: rewind_failed,
 };
@@ -66,8 +74,10 @@ pub const REWIND_FAILED: Scenario = Scenario {
 pub const ROLLS_BACK: Scenario = Scenario {
     name: "postgres-rolls-back",
     what: "with `on_failure: rollback` an image that never becomes healthy is taken back by itself",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["postgres-broken"],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: rolls_back,
 };
@@ -75,7 +85,7 @@ pub const ROLLS_BACK: Scenario = Scenario {
 /// What the server itself answers, over its own socket.
 fn ask(host: &Host, member: &MemberView, database: &str, query: &str) -> Result<String> {
     let id = container(host, member)?;
-    let psql = "/usr/lib/postgresql/15/bin/psql";
+    let psql = "/usr/lib/postgresql/17/bin/psql";
     let words =
         ["exec", &id, psql, "-h", "/run/postgresql", "-U", "postgres", "-d", database, "-XtAc", query];
     Ok(host.docker(&words, Duration::from_secs(60))?.trim().to_owned())

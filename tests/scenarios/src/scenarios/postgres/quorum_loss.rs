@@ -11,16 +11,18 @@ use serde_json::{Value, json};
 use super::bootstrap::spec_with;
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::hosts::replacement::wait_whole;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections};
 
 pub const LOST: Scenario = Scenario {
     name: "postgres-hosts-lost",
-    what: "two of five hosts lost for good, with the leader and most of its etcd: nothing is replaced and nobody leads before an operator's word, then all is whole on the others (5 hosts)",
+    what: "two of five hosts lost for good, with the leader and most of its etcd: nothing is replaced and nobody leads before an operator's word, then all is whole on the others",
+    tier: Tier::Full,
+    hosts: 5,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: lost,
 };
@@ -33,7 +35,6 @@ const HELD: Duration = Duration::from_secs(60);
 
 fn lost(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
-    ensure!(hosts.len() == 5, "this needs MUSTER_SHOW_HOSTS=5");
     hosts[3..].iter().try_for_each(|host| platform.join_coordinator(host))?;
     platform.wait_for_voters(5)?;
     platform.apply(&spec_with(platform, specs::IMAGE, "    replace_after: 40s\n")?)?;
@@ -51,10 +52,10 @@ fn lost(platform: &Platform) -> Result<Value> {
     let begin = Instant::now();
     wait("the brake", HELD, || {
         let notices = platform.status()?.notices;
-        ensure!(notices.iter().any(|line| line.contains("release-brake")), "{notices:?}");
+        ensure!(notices.iter().any(|line| line.contains("release-hold")), "{notices:?}");
         Ok(())
     })?;
-    platform.cli.run(&["--yes", "host", "release-brake"])?;
+    platform.cli.run(&["--yes", "host", "release-hold"])?;
     let words = answered(platform)?;
     let serves_s = begin.elapsed().as_secs_f64();
     wait_whole(platform, name, None, WHOLE)?;

@@ -8,14 +8,16 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "scheduled-drill",
     what: "a scheduled drill is skipped while its service is degraded, then runs, and its missed threshold is exported",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -12,16 +12,18 @@ use super::bootstrap::spec_with;
 use super::update::writer;
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{LAST_WRITES, connections, judge_losses, judge_losses_within};
 
 pub const STRICT: Scenario = Scenario {
     name: "postgres-strict",
     what: "`synchronous_strict`: without a replica nothing is acknowledged, and writes go on with the first that is back",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: strict,
 };
@@ -29,8 +31,10 @@ pub const STRICT: Scenario = Scenario {
 pub const ASYNCHRONOUS: Scenario = Scenario {
     name: "postgres-asynchronous",
     what: "`synchronous: false`: the leader is gone, no more is lost than the last two seconds of rows; another major version is refused",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: asynchronous,
 };

@@ -11,12 +11,13 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::all_engines::members;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::postgres::update::paused;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses};
 
@@ -29,40 +30,50 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-create",
         what: "a Redis Cluster forms: masters on hosts of their own, no shard on one host",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 3,
-        in_ci: true,
         medians: &[],
         act: create,
     },
     Scenario {
         name: "redis-kill-master",
         what: "a master's container killed: restarted in place",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 5,
-        in_ci: true,
         medians: &[("rto_ms", 8_500.0)],
         act: kill_master,
     },
     Scenario {
         name: "redis-kill-master-held",
         what: "the same with its restart held back: a replica is elected; masters spread again",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 5,
-        in_ci: false,
         medians: &[("rto_ms", 8_500.0)],
         act: kill_master_held,
     },
     Scenario {
         name: "redis-kill-master-quick",
         what: "the same with `node_timeout: 2s`",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 5,
-        in_ci: false,
         medians: &[("rto_ms", 5_000.0)],
         act: kill_master_quick,
     },
     Scenario {
         name: "redis-kill-host",
         what: "a master's host loses power and returns; masters spread again by themselves",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 5,
-        in_ci: false,
         medians: &[("rto_ms", 8_500.0)],
         act: kill_host,
     },
@@ -71,40 +82,50 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-secret-rotate",
         what: "all passwords change under load: both are good until every member takes the new one",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: crate::scenarios::security::rotate::redis,
     },
     Scenario {
         name: "redis-switchover",
         what: "a shard's master moves by command, stays there, and goes back by command",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 5,
-        in_ci: false,
         medians: &[("max_gap_ms", 500.0)],
         act: switchover,
     },
     Scenario {
         name: "redis-broken-image",
         what: "an image that never becomes healthy pauses the update; rollback works",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["redis-8", "redis-broken", "redis-next"],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: broken_image,
     },
     Scenario {
         name: "redis-emptied-master",
         what: "a master that lost its data waits for an election: its replica keeps every key",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: emptied_master,
     },
     Scenario {
         name: "redis-replicas",
         what: "one more replica for each shard under load, and one less again",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: replicas,
     },
@@ -115,9 +136,11 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::all_engines::drills::REDIS,
     Scenario {
         name: "redis-reshard",
-        what: "a fourth shard under load, the leading coordinator killed in the middle, and three shards again (4 hosts)",
+        what: "a fourth shard under load, the leading coordinator killed in the middle, and three shards again",
+        tier: Tier::Full,
+        hosts: 4,
+        images: image_sets::REDIS,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: reshard,
     },
@@ -125,8 +148,10 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-rolling-update",
         what: "a new image under load: replicas first, each master after it gave its role away",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::REDIS,
         runs: 3,
-        in_ci: true,
         medians: &[("max_gap_ms", 500.0)],
         act: rolling_update,
     },
@@ -504,7 +529,6 @@ fn spread_over(platform: &Platform, masters: usize) -> Result<()> {
 
 /// Hash slots move to a new shard while the writer writes, and the coordinators' leader dies while they do; then back.
 fn reshard(platform: &Platform) -> Result<Value> {
-    ensure!(platform.settings.hosts >= 4, "this needs MUSTER_SHOW_HOSTS=4");
     let writer = writer(platform, "reshard")?;
     sleep(Duration::from_secs(10));
     let begin = Instant::now();

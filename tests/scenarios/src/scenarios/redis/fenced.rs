@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 
 use super::replicated::{is_master, role};
 use crate::clock::{now_ms, step, wait};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::unreachable_host::longest_since;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::witnesses::only_at;
 use crate::writer::{LAST_WRITES, WRITES_PER_SECOND, Writer, connections_of, judge_losses_within};
 
@@ -27,8 +28,10 @@ const ALONE_MS: u64 = 7_000 + 1_000;
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "redis-fenced",
     what: "`failover: automatic`: the primary's host is partitioned with a client; no operator acts, the loss is bounded, and the old primary returns as a replica",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::REDIS,
     runs: 3,
-    in_ci: false,
     medians: &[("max_gap_ms", 4_000.0)],
     act: fenced,
 }];

@@ -10,9 +10,10 @@ use serde_json::{Value, json};
 
 use super::cluster::{finish, kill_held, master_of, members, writer};
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 
 const DOCKER: Duration = Duration::from_secs(20);
 const WHOLE: Duration = Duration::from_secs(180);
@@ -24,8 +25,10 @@ const FIRST_SHARD: u32 = 5_461;
 pub const TORN: Scenario = Scenario {
     name: "redis-torn-slot",
     what: "a hash slot on its way when its source is lost: the platform brings its keys together again",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::REDIS,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: torn,
 };

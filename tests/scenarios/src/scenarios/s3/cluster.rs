@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 
 use super::late_return::comes_back;
 use crate::clock::{now_ms, wait};
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{CA, Writer, connections_of, judge_losses, trust};
 
 const WHOLE: Duration = Duration::from_secs(240);
@@ -30,16 +31,20 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "s3-create",
         what: "S3 on three hosts from one file, a user writes",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 3,
-        in_ci: true,
         medians: &[],
         act: create,
     },
     Scenario {
         name: "s3-logins",
         what: "the login that everybody knows is refused, and no login at all is no start",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: logins,
     },
@@ -47,40 +52,50 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "s3-kill-member",
         what: "one member's container is killed: gap, losses",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 5,
-        in_ci: true,
         medians: &[("max_gap_ms", 1_000.0)],
         act: kill_member,
     },
     Scenario {
         name: "s3-rolling-restart",
         what: "all members restarted one by one under load, fewer than 1 % of requests fail",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 3,
-        in_ci: false,
         medians: &[("failed_percent", 1.0)],
         act: rolling_restart,
     },
     Scenario {
         name: "s3-broken-image",
         what: "a server that ends at once pauses the update before any member is touched; rollback works",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["minio", "minio-broken", "minio-next"],
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: broken_image,
     },
     Scenario {
         name: "s3-full-stop",
         what: "all members killed at once come back with every object",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: full_stop,
     },
     Scenario {
         name: "s3-kill-host",
         what: "a member's host loses power and returns",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 5,
-        in_ci: false,
         medians: &[],
         act: kill_host,
     },
@@ -95,32 +110,40 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "s3-replace",
         what: "a lost member is replaced with an empty drive and healed, no other is started again; its old server, back without \
                coordinators, stores nothing",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: replace,
     },
     Scenario {
         name: "s3-secret-rotate",
         what: "users' keys change without an interruption, the login of the deployment by one that is announced",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: crate::scenarios::security::rotate::s3,
     },
     Scenario {
         name: "s3-heal",
         what: "a host away while objects are written, the other servers killed: healed before another host goes, nothing is lost",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 3,
-        in_ci: false,
         medians: &[],
         act: super::heal::heal,
     },
     Scenario {
         name: "s3-tls",
         what: "clients check the certificate of S3's proxies; it changes under load, and TLS becomes a must, without a gap",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 3,
-        in_ci: false,
         medians: &[("max_gap_ms", 500.0)],
         act: crate::scenarios::security::tls_direct::s3,
     },
@@ -128,8 +151,10 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "s3-rolling-update",
         what: "another build of the server: two back to back, then the third, fewer than 1 % of requests fail",
+        tier: Tier::Full,
+        hosts: 3,
+        images: image_sets::S3,
         runs: 3,
-        in_ci: true,
         medians: &[("failed_percent", 1.0)],
         act: rolling_update,
     },

@@ -7,17 +7,20 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::cluster::{name, spec};
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::all_engines::metrics::page;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{CA, connections_of};
 
 pub const CONSOLE: Scenario = Scenario {
     name: "s3-console",
     what: "the web console shows its login page through each proxy, and lets a declared user in and nobody else",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::S3,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: console,
 };

@@ -10,15 +10,18 @@ use serde_json::{Value, json};
 
 use super::cluster::{name, prepare};
 use crate::clock::{now_ms, wait};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const COMPARED: Scenario = Scenario {
     name: "s3-dark-compared",
     what: "a member's host loses power: writes and reads again within a second of *down*; the same with the others' agents stopped, so that nobody resets",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::S3,
     runs: 3,
-    in_ci: false,
     medians: &[("writes_after_down_ms", 1_000.0), ("reads_after_down_ms", 1_000.0)],
     act: compared,
 };

@@ -9,16 +9,19 @@ use serde_json::{Value, json};
 
 use super::cluster::{finish, name, spec, writer};
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::metrics::page;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const METRICS: Scenario = Scenario {
     name: "s3-metrics",
     what: "metrics of S3 turned on under load, read where they may be and nowhere else, and turned off",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: metrics,
 };

@@ -9,15 +9,18 @@ use serde_json::{Value, json};
 
 use super::cluster::{name, rolling_restart};
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{CA, connections_of};
 
 pub const SDK: Scenario = Scenario {
     name: "s3-sdk",
     what: "all members restarted one by one: a client with an SDK's default retries (boto3) sees no failed request",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::S3,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: no_failures,
 };

@@ -9,15 +9,18 @@ use serde_json::{Value, json};
 
 use super::cluster::{Login, name, wait_whole};
 use crate::clock::{now_ms, wait};
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 use crate::writer::CA;
 
 pub const TRANSFERS: Scenario = Scenario {
     name: "s3-transfers",
     what: "a host loses power during slow uploads and downloads: those through the other servers complete with the right content",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::S3,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: transfers,
 };

@@ -9,15 +9,17 @@ use serde_json::{Value, json};
 use super::exposure::Planted;
 use crate::connects::listener_in_network_of;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const AUDIT: Scenario = Scenario {
     name: "audit-exposure",
     what: "`audit exposure` is clean; somebody listens on a host's public address: exit 1, host and port named; clean again without",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: audit,
 };

@@ -12,17 +12,20 @@ use serde_json::{Value, json};
 use super::{rotate, tls};
 use crate::cli::Cli;
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform;
 use crate::scenarios::control_plane::recovery::all_starts;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const ALL_ENGINES: Scenario = Scenario {
     name: "all-engines-ca-rotate",
     what: "the CA is rotated with every engine written to at once: nothing restarts, no session ends",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: all_engines,
 };

@@ -16,16 +16,19 @@ use serde_json::{Value, json};
 
 use crate::clock::now_ms;
 use crate::connects::{from_network_of, listener_in_network_of};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform::{spec, wait_whole};
 use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
 
 pub const EXPOSURE: Scenario = Scenario {
     name: "exposure",
     what: "from clients in every network, every port that anybody listens on and ports at random, at every member and host: only declared ones answer",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[("wrong", 0.0)],
     act: exposure,
 };

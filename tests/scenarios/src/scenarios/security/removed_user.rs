@@ -6,19 +6,22 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use crate::clock::{now_ms, wait};
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::mariadb::cluster;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{CA, Writer, judge_losses, trust};
 
 pub const POSTGRES: Scenario = Scenario {
     name: "postgres-user-left",
     what: "a user taken out of the file is cut off and refused; back in the file, it goes on with all its rows",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: of_postgres,
 };
@@ -26,8 +29,10 @@ pub const POSTGRES: Scenario = Scenario {
 pub const MARIADB: Scenario = Scenario {
     name: "mariadb-user-left",
     what: "the same; and a table that Galera would not replicate is refused",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::MARIADB,
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: of_mariadb,
 };

@@ -20,16 +20,19 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::now_ms;
+use crate::image_sets;
 use crate::needles::{Needles, parts};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::all_engines::platform::wait_whole;
+use crate::suite::{Scenario, Tier};
 
 pub const CANARY: Scenario = Scenario {
     name: "canary-secrets",
     what: "every password and key looked for in containers' settings, processes, logs, state, disks and answers: nowhere but where it must be",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[("found", 0.0)],
     act: canary_secrets,
 };

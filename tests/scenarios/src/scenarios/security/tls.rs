@@ -136,7 +136,7 @@ fn protocol_of_writers(platform: &Platform) -> Result<String> {
     let (member, host) = platform.leader(platform.settings.service.as_str())?;
     let query = "select distinct version from pg_stat_ssl join pg_stat_activity using (pid) \
                  where application_name = 'muster-writer' and ssl";
-    let psql = "/usr/lib/postgresql/15/bin/psql";
+    let psql = "/usr/lib/postgresql/17/bin/psql";
     let inside = container(&host, &member)?;
     let words = ["exec", &inside, psql, "-h", "/run/postgresql", "-U", "postgres", "-tAc", query];
     Ok(host.docker(&words, SOON)?.trim().to_owned())

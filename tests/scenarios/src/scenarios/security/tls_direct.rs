@@ -10,12 +10,13 @@ use serde_json::{Value, json};
 
 use super::{rotate, tls};
 use crate::clock::wait;
+use crate::image_sets;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences;
 use crate::scenarios::redis::replicated;
 use crate::scenarios::s3::cluster;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 use crate::writer::{CA, Writer, connections_of, judge_losses};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -31,8 +32,10 @@ const WATCH: Duration = Duration::from_secs(4);
 pub const CLUSTER: &[Scenario] = &[Scenario {
     name: "redis-tls-cluster",
     what: "clients of a Valkey cluster check certificates, those of its redirects too; TLS becomes a must",
+    tier: Tier::Full,
+    hosts: 3,
+    images: image_sets::ENGINES,
     runs: 3,
-    in_ci: false,
     medians: &[("max_gap_ms", 500.0)],
     act: valkey,
 }];

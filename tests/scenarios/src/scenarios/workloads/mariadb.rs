@@ -9,14 +9,16 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "mariadb-owner",
     what: "an owner's rights, time zones, collations, the read port and a full server on MariaDB 11.8, and the guide to moving in",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["haproxy", "mariadb", "mariadb-11"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

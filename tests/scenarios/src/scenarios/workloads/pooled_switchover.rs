@@ -7,16 +7,18 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 const SOON: Duration = Duration::from_secs(180);
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "pooled-switchover",
     what: "pgbench through the pool, without retries, sees no error in switchovers and a rolling restart",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["pgbouncer"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -9,14 +9,16 @@ use serde_json::{Value, json};
 
 use crate::clock::step;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "postgres-owner",
     what: "an owner's rights, locales, extensions and parallel joins on PostgreSQL 17, and the guide to moving in",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["haproxy"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -13,24 +13,28 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "proxy-sessions-redis-postgres",
         what: "sessions outlast a long script, a stalled Patroni, replica lag and a reload, and end at a failover",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["drivers", "haproxy", "redis-8"],
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: redis_and_postgres,
     },
     Scenario {
         name: "proxy-sessions-mariadb-s3",
         what: "sessions outlast a stalled writer, a desynced member and a frozen S3 peer, and end at a switchover",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["drivers", "mariadb-11", "minio"],
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: mariadb_and_s3,
     },

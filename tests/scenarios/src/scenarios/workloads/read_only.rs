@@ -7,14 +7,16 @@ use serde_json::{Value, json};
 
 use crate::clock::step;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "read-only-root",
     what: "nginx cannot start on a read-only root, the error names `tmpfs`, and with it nginx serves",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["nginx"],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 const SOON: Duration = Duration::from_secs(180);
 const SUMMARY: &str = "SELECT count(*), sum(id) FROM orders";
@@ -18,8 +18,10 @@ const SUMMARY: &str = "SELECT count(*), sum(id) FROM orders";
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "logical-replication",
     what: "a subscriber that is behind or ahead misses no row across failovers; the pool follows; slots are bounded",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["pgbouncer"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -10,14 +10,16 @@ use serde_json::{Value, json};
 use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "rejected-settings",
     what: "a rejected setting touches no member, one that fails later is taken back, and failing containers show why",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["mariadb-11", "redis-next"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];
@@ -28,7 +30,7 @@ const DB: &str = "db: { kind: postgres, members: 2, tls: none";
 const SQL: &str = "sql: { kind: mariadb, mode: single, tls: none, network: dbnet";
 /// Not one of Muster's own tags, so that only the server can judge commands.
 const CACHE: &str =
-    "cache: { kind: redis, image: 'muster/redis:7.0-next', mode: single, tls: none, network: dbnet";
+    "cache: { kind: redis, image: 'muster/redis:8.0-next', mode: single, tls: none, network: dbnet";
 const APP: &str = "kind: app, image: 'muster/busybox:1.35', stop: { timeout: 1s }, update: { deadline: 15s }";
 
 /// What the spec says beyond the above.

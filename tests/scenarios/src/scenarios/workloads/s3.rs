@@ -12,15 +12,17 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::gateway::https::Client;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "s3-owner",
     what: "a public bucket, the requests of boto3, rclone, restic and a registry, and the guide to moving in",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["minio", "minio-next", "traefik"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -1,4 +1,4 @@
-//! Each current engine version is created, loses its primary and its primary's host, and is updated, under writes.
+//! Each supported engine version is created, loses its primary and its primary's host, and is updated, under writes.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use crate::clock::step;
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::all_engines::members::version;
 use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
 use crate::scenarios::postgres::drills;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 const SERVICE: &str = "db";
 const SOON: Duration = Duration::from_secs(300);
@@ -23,24 +23,45 @@ struct Engine {
     program: &'static str,
 }
 
-const fn scenario(name: &'static str, act: fn(&Platform) -> Result<Value>) -> Scenario {
+const fn scenario(
+    name: &'static str,
+    images: &'static [&'static str],
+    act: fn(&Platform) -> Result<Value>,
+) -> Scenario {
     let what = "this version is created, loses its primary and then a host, and is updated; no acknowledged write is lost";
-    Scenario { name, what, runs: 3, in_ci: false, medians: &[], act }
+    Scenario { name, what, runs: 3, tier: Tier::Full, hosts: 3, images, medians: &[], act }
 }
 
-pub const POSTGRES_17: &[Scenario] = &[scenario("version-postgres-17", |platform| {
-    run(platform, &Engine { settings: "kind: postgres", version: "17", program: "postgres" })
-})];
-pub const POSTGRES_18: &[Scenario] = &[scenario("version-postgres-18", |platform| {
-    run(platform, &Engine { settings: "kind: postgres, version: 18", version: "18", program: "postgres" })
-})];
-pub const MARIADB_11: &[Scenario] = &[scenario("version-mariadb-11", |platform| {
-    run(platform, &Engine { settings: "kind: mariadb", version: "11.8", program: "mariadbd" })
-})];
-pub const REDIS_8: &[Scenario] = &[scenario("version-redis-8", |platform| {
-    let settings = "kind: redis, mode: cluster, network: dbnet, tls: required";
-    run(platform, &Engine { settings, version: "8.0", program: "redis-server" })
-})];
+pub const SCENARIOS: &[Scenario] = &[
+    scenario("version-postgres-15", &["postgres"], |platform| {
+        let settings = "kind: postgres, version: 15";
+        run(platform, &Engine { settings, version: "15", program: "postgres" })
+    }),
+    scenario("version-postgres-17", &[], |platform| {
+        let settings = "kind: postgres";
+        run(platform, &Engine { settings, version: "17", program: "postgres" })
+    }),
+    scenario("version-postgres-18", &["postgres-18"], |platform| {
+        let settings = "kind: postgres, version: 18";
+        run(platform, &Engine { settings, version: "18", program: "postgres" })
+    }),
+    scenario("version-mariadb-10", &["mariadb"], |platform| {
+        let settings = "kind: mariadb, version: '10.11'";
+        run(platform, &Engine { settings, version: "10.11", program: "mariadbd" })
+    }),
+    scenario("version-mariadb-11", &["mariadb-11"], |platform| {
+        let settings = "kind: mariadb";
+        run(platform, &Engine { settings, version: "11.8", program: "mariadbd" })
+    }),
+    scenario("version-redis-7", &["redis"], |platform| {
+        let settings = "kind: redis, version: '7.0', mode: cluster, network: dbnet";
+        run(platform, &Engine { settings, version: "7.0", program: "redis-server" })
+    }),
+    scenario("version-redis-8", &["redis-8"], |platform| {
+        let settings = "kind: redis, mode: cluster, network: dbnet, tls: required";
+        run(platform, &Engine { settings, version: "8.0", program: "redis-server" })
+    }),
+];
 
 fn apply(platform: &Platform, engine: &Engine, memory: &str) -> Result<()> {
     let service = format!(

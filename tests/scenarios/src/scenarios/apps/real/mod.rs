@@ -11,14 +11,16 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::gateway::pebble::Pebble;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "compose-apps",
     what: "Miniflux, WordPress and nginx run from imported Compose files behind HTTPS, also after their databases fail over",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["mariadb", "mariadb-11", "miniflux", "nginx", "postgres", "redis-8", "traefik", "wordpress"],
     runs: 3,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -17,15 +17,26 @@ use self::receivers::Receiver;
 use super::{logs, traces};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
 use crate::scenarios::security::rotate::untouched;
 use crate::specs;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "monitoring",
     what: "every target is up and every dashboard has data; a healthy platform sends no alert, and a lost host the right ones",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &[
+        "alertmanager",
+        "exporters",
+        "grafana-stand-in",
+        "jaeger",
+        "node-exporter",
+        "prometheus",
+        "traefik",
+        "victoria-logs",
+    ],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -16,22 +16,26 @@ use self::loss::Outage;
 use self::session::{ADMIN_URL, Admin, Visitor};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "sso",
         what: "Chromium logs in to a protected app; the realm follows the spec and keeps other users; logins survive a lost host",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["keycloak", "minio", "oauth2-proxy", "traefik"],
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: run,
     },
     Scenario {
         name: "sso-access",
         what: "login pages obey their route; no app receives the session cookie; what leaves the spec loses its access",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["keycloak", "minio", "oauth2-proxy", "traefik"],
         runs: 1,
-        in_ci: false,
         medians: &[],
         act: access::run,
     },

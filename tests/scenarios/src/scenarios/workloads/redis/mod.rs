@@ -14,13 +14,15 @@ use serde_json::{Value, json};
 use self::session::{Session, Tunnel};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::run::Scenario;
+use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "redis-workloads",
     what: "Redis 8: users' commands, parameters, long scripts, client limits, cluster TLS and the guide to moving in",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["redis", "redis-8"],
     runs: 1,
-    in_ci: false,
     medians: &[],
     act: run,
 }];

@@ -1,0 +1,97 @@
+//! Runs each selected scenario once.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use super::junit::Report;
+use super::selection::Selection;
+use super::tables::TABLES;
+use super::{Scenario, Table};
+use crate::platform::Platform;
+use crate::shape::{ends_the_platform, judged};
+
+/// What to run, and where to report it.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    #[command(flatten)]
+    selection: Selection,
+    /// Write the results to this file after each scenario.
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+    /// Skip the scenarios that have passed according to that file.
+    #[arg(long, requires = "junit")]
+    resume: bool,
+    /// Keep the hosts of the last scenario.
+    #[arg(long)]
+    keep: bool,
+}
+
+/// Returns whether none failed.
+///
+/// # Errors
+/// A name is unknown, or the testbed or the report is unusable.
+pub fn run(options: &Options) -> Result<bool> {
+    let earlier = options.junit.as_deref().filter(|path| options.resume && path.exists());
+    let mut report = earlier.map(Report::read).transpose()?.unwrap_or_default();
+    let (skipped, names): (Vec<_>, Vec<_>) =
+        options.selection.names()?.into_iter().partition(|name| report.has_passed(name));
+    println!("selected: {}", names.join(" "));
+    let mut failed = Vec::new();
+    for table in TABLES {
+        let selected = table.scenarios.iter().filter(|scenario| names.contains(&scenario.name));
+        crate::image_sets::select(selected.clone());
+        // The size of the platform that the previous scenario has left in order.
+        let mut reusable = None;
+        for scenario in selected {
+            let platform = scenario.platform()?;
+            if reusable != Some(scenario.hosts) {
+                platform.testbed.down(false, false).context("removing the previous platform")?;
+            }
+            let start = Instant::now();
+            let result = attempt(&platform, table, scenario);
+            reusable = (result.is_ok() && !ends_the_platform(scenario)).then_some(scenario.hosts);
+            failed.extend(result.is_err().then_some(scenario.name));
+            report.record(scenario.name, start.elapsed(), &result);
+            options.junit.iter().try_for_each(|path| report.write(path))?;
+        }
+    }
+    if !options.keep {
+        Platform::from_env()?.testbed.down(false, false)?;
+    }
+    if !failed.is_empty() {
+        println!("failed: {}", failed.join(", "));
+    }
+    println!("{} passed, {} failed, {} skipped", names.len() - failed.len(), failed.len(), skipped.len());
+    Ok(failed.is_empty())
+}
+
+/// Prepares the platform, runs the scenario, checks what it leaves behind, and prints the result.
+pub(super) fn attempt(platform: &Platform, table: &Table, scenario: &Scenario) -> Result<Value> {
+    println!("== {}: {}", scenario.name, scenario.what);
+    let start = Instant::now();
+    let result = table.prepare_for(platform, scenario).and_then(|()| judged(platform, scenario));
+    match &result {
+        Ok(samples) => println!("   PASSED in {:.1} s {samples}", start.elapsed().as_secs_f64()),
+        Err(error) => {
+            println!("   FAILED after {:.1} s: {error:#}", start.elapsed().as_secs_f64());
+            explain(platform);
+        }
+    }
+    result
+}
+
+/// Prints the platform's status, events and operations.
+fn explain(platform: &Platform) {
+    for arguments in [&["status"][..], &["events", "--tail", "40"], &["op", "ls"]] {
+        match platform.cli.output(arguments) {
+            Ok(out) => {
+                println!("--- muster {}", arguments.join(" "));
+                println!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+            }
+            Err(error) => println!("--- muster {}: {error:#}", arguments.join(" ")),
+        }
+    }
+}
