@@ -30,6 +30,7 @@ pub mod refusals;
 pub mod restore;
 pub mod routes;
 pub mod schema;
+mod schema_sharing;
 mod setup_review;
 mod sizing;
 pub mod spec_file;

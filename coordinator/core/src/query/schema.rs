@@ -50,6 +50,7 @@ pub fn of_spec() -> Value {
     services["maxProperties"] = json!(SERVICES_MAX);
     services["additionalProperties"] = any;
     schema["definitions"] = Value::Object(definitions);
+    super::schema_sharing::share_repeated(&mut schema);
     schema
 }
 
