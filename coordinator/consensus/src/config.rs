@@ -1,4 +1,4 @@
-//! Settings of one node and the presets behind them; must not read files or the environment.
+//! Node settings and their presets. Must not read files or the environment.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,14 +7,13 @@ use crate::disk::Disk;
 use crate::error::StartError;
 use crate::types::NodeId;
 
-/// Milliseconds since the epoch, read by a proposing leader. Only the simulator and tests lie.
+/// Returns milliseconds since the epoch; the leader timestamps proposals with it. Tests substitute a fake clock.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// Election and heartbeat times. After the leader's death a new one is there within about
-/// `election_max` plus up to `election_max`.
+/// Election and heartbeat timing. A failed leader is replaced after about one to two times `election_max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timings {
-    /// Between two heartbeats; also the deadline of each, so it must exceed the round trip.
+    /// The heartbeat interval. It is also each heartbeat's timeout, so it must exceed the round-trip time.
     pub heartbeat: Duration,
     pub election_min: Duration,
     pub election_max: Duration,
@@ -50,19 +49,19 @@ impl Timings {
     }
 }
 
-/// When a snapshot is taken: at the first of the three limits, `entries` not before `min_interval`
-/// after the last one.
+/// Snapshot triggers: `entries`, `bytes` or `interval`, whichever is reached first. `entries` applies only once
+/// `min_interval` has passed since the last snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotPolicy {
     /// Entries since the last snapshot.
     pub entries: u64,
-    /// Bytes of entries held in memory. At half of it a snapshot is taken, above it the oldest entries
-    /// that are in a snapshot go.
+    /// The limit on bytes of entries in memory. Half of it triggers a snapshot; above it, the oldest entries that a
+    /// snapshot covers are purged.
     pub bytes: u64,
     /// Age of the last snapshot, if anything was applied since.
     pub interval: Duration,
     pub min_interval: Duration,
-    /// Entries kept behind a snapshot, so that a follower that was briefly away needs no snapshot.
+    /// Entries retained although a snapshot covers them, so that a briefly absent follower can catch up from the log.
     pub keep: u64,
 }
 
@@ -78,7 +77,7 @@ impl Default for SnapshotPolicy {
     }
 }
 
-/// Everything a node needs to know about itself.
+/// The configuration of one node.
 #[derive(Clone)]
 pub struct Config {
     pub node_id: NodeId,
@@ -103,13 +102,13 @@ impl Config {
             install_snapshot_timeout: ms(self.timings.snapshot),
             max_payload_entries: 256,
             max_append_entries: Some(256),
-            // Snapshots are triggered by `upkeep`, which also knows time and bytes.
+            // `upkeep` triggers snapshots, because it also considers age and size.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: self.snapshots.keep,
             api_channel_size: Some(1024),
             enable_pre_vote: Some(true),
-            // Apply is not durable here: a leader that restarts must win an election first. `Core::leads_knowingly`
-            // relies on that, too: in a restored term an old entry would pass for the newest.
+            // Applied state is not durable, so a restarted leader must win an election first. `Core::is_ready_leader`
+            // also relies on this: in a restored term, it would mistake an old entry for proof of having caught up.
             enable_leader_restore: Some(false),
             ..openraft::Config::default()
         };

@@ -1,5 +1,5 @@
-//! One coordinator's part in the Raft group: starting, proposing, reading, stopping. This is the
-//! whole interface of the crate; nothing of openraft is visible through it.
+//! The crate's public interface: starts and stops a Raft node, proposes entries and serves linearizable reads. It
+//! exposes no openraft types.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,16 +17,16 @@ use crate::error::{ProposeError, ReadError, StartError};
 use crate::identity::Identity;
 use crate::leadership::{self, Leadership};
 use crate::log::{self, LogStore, Sizes};
-use crate::machine::{Machine, Pace};
+use crate::machine::{Machine, Signals};
 use crate::net::{CallError, Dialer, Lane, Network, Peers, RaftService};
 use crate::node::{Applied, Core, PAYLOAD_LIMIT, ProposeRefusal, Raft, ReadRefusal};
 use crate::snapshot::Snapshots;
 use crate::state_machine::StateMachine;
-use crate::succession::{self, Heard};
+use crate::succession::{self, LastContact};
 use crate::types::{Node, NodeId};
 use crate::upkeep;
 
-/// Between two tries while no leader is known.
+/// The retry interval while no leader is known.
 const RETRY: Duration = Duration::from_millis(30);
 
 /// A running node. Clones share it.
@@ -42,11 +42,11 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Recovers the node from its disk, or makes a new one there. It takes no part in anything until
-    /// its service is served and, on the first node of a platform, [`Consensus::initialize`] is called.
+    /// Recovers the node from its disk, or creates a new one there. The node is inactive until its RPC service is
+    /// mounted and, on the first node of a platform, [`Consensus::initialize`] is called.
     ///
     /// # Errors
-    /// Refuses a corrupt log, a directory of another node, and an empty one where a log must be.
+    /// The log is corrupt, or the directory belongs to another node, or it is empty although a log is expected.
     pub async fn start(
         config: Config,
         state: Box<dyn StateMachine>,
@@ -71,9 +71,10 @@ impl Consensus {
         let log = LogStore::start(memory, writer, sizes, failed.clone())?;
         let (applied_at, applied) = watch::channel(0);
         let ((running, runs), (outdated, is_outdated)) = (watch::channel(false), watch::channel(false));
-        let pace = Pace { runs, outdated };
+        let signals = Signals { runs, outdated };
         let (check, check_snapshot) = (state.check(), state.check_snapshot());
-        let machine = Machine::new(config.platform.clone(), state, Arc::clone(&snapshots), applied_at, pace);
+        let machine =
+            Machine::new(config.platform.clone(), state, Arc::clone(&snapshots), applied_at, signals);
         let peers = Arc::new(Peers::new(config.node_id, config.platform.clone(), dialer, config.timings));
         let network = Network::new(Arc::clone(&peers), config.timings);
         let raft = Raft::new(config.node_id, raft_config, network, log.clone(), machine)
@@ -91,7 +92,7 @@ impl Consensus {
             clock,
             check,
             check_snapshot,
-            heard: Heard::now(),
+            heard: LastContact::now(),
         });
         let first_session = u64::from_be_bytes(random()?);
         let service = RaftService::new(Arc::downgrade(&core), first_session);
@@ -99,21 +100,26 @@ impl Consensus {
         let mut tasks = JoinSet::new();
         tasks.spawn(leadership::follow(core.raft.clone(), config.timings.election_max, leader_at, failed));
         tasks.spawn(upkeep::snapshots(core.raft.clone(), core.log.clone(), config.snapshots));
-        let beat = config.timings.heartbeat;
-        tasks.spawn(succession::watch(core.raft.clone(), core.heard.clone(), beat, is_outdated.clone()));
+        let heartbeat_interval = config.timings.heartbeat;
+        tasks.spawn(succession::watch(
+            core.raft.clone(),
+            core.heard.clone(),
+            heartbeat_interval,
+            is_outdated.clone(),
+        ));
         tasks.spawn(succession::abstain(core.raft.clone(), is_outdated));
         let tasks = Arc::new(Mutex::new(tasks));
         Ok(Self { core, peers, service, leadership, failure, running, tasks })
     }
 
-    /// The service that peers talk to. The caller mounts it where only coordinators get in.
+    /// The RPC service for peers. The caller must restrict access to coordinators.
     pub fn raft_service(&self) -> RaftServer<RaftService> {
         RaftServer::new(self.service.clone())
             .max_decoding_message_size(crate::net::MESSAGE_LIMIT)
             .max_encoding_message_size(crate::net::MESSAGE_LIMIT)
     }
 
-    /// Commits and applies a payload, wherever the leader is.
+    /// Commits and applies a payload, forwarding it to the leader if necessary.
     ///
     /// # Errors
     /// See [`ProposeError`]; only after `Unknown` may it still take effect.
@@ -125,29 +131,29 @@ impl Consensus {
         let payload = payload.into();
         let deadline = Instant::now() + within;
         loop {
-            match decided(self.propose_once(&payload, deadline).await) {
+            match final_outcome(self.propose_once(&payload, deadline).await) {
                 Some(outcome) => return outcome,
                 None => self.pause(deadline, ProposeError::NoLeader, ProposeError::Stopped).await?,
             }
         }
     }
 
-    /// The same, but only if this node leads and knows everything that was acknowledged before the call;
-    /// `None` means that it does not, and the payload is certainly not in the log. Nobody else is asked
-    /// first: a node that no longer leads and has not noticed gets nothing agreed on.
+    /// Like [`Self::propose`], but only if this node is the leader and has applied everything acknowledged before the
+    /// call. Otherwise returns `None`, and the payload is not in the log. No quorum check is needed beforehand, because
+    /// a deposed leader cannot commit.
     pub async fn propose_as_leader(
         &self,
         payload: impl Into<Bytes>,
         within: Duration,
     ) -> Option<Result<Applied, ProposeError>> {
-        if !self.core.leads_knowingly() {
+        if !self.core.is_ready_leader() {
             return None;
         }
-        decided(self.core.propose_here(payload.into(), within).await)
+        final_outcome(self.core.propose_here(payload.into(), within).await)
     }
 
-    /// Waits until [`Self::propose_as_leader`] proposes: a leader that was elected just now does not know yet
-    /// what the others agreed on.
+    /// Waits until [`Self::propose_as_leader`] accepts proposals. A new leader must first apply the entries committed
+    /// in earlier terms.
     pub async fn wait_to_lead(&self) {
         self.core.wait_to_lead().await;
     }
@@ -167,7 +173,7 @@ impl Consensus {
         });
         let reply = tokio::select! {
             reply = call => reply,
-            // A host that went dark answers nothing: do not wait for it longer than for its successor.
+            // An unreachable host never responds, so stop waiting once it is no longer the leader.
             () = self.deposed(leader) => Err(CallError::Timeout),
         };
         match reply {
@@ -212,7 +218,7 @@ impl Consensus {
             other => return other,
         };
         let node = self.node(leader).ok_or(ReadRefusal::NotLeader(None))?;
-        // A dead leader must not use up the whole deadline: the next one can be asked again.
+        // A dead leader must not consume the entire timeout; leave time to retry with its successor.
         let limit = wait.min(self.core.timings.election_max);
         let wait_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         let peer = self.peers.get(&node, Lane::Forward);
@@ -231,7 +237,7 @@ impl Consensus {
         }
     }
 
-    /// Waits until this leader is none any more, and as long again as its last answers may take.
+    /// Waits until `leader` is no longer the leader, plus one heartbeat for responses still in flight.
     async fn deposed(&self, leader: NodeId) {
         let mut leadership = self.leadership.clone();
         // An error means that this node stops, which ends the wait as well.
@@ -239,13 +245,13 @@ impl Consensus {
         tokio::time::sleep(self.core.timings.heartbeat).await;
     }
 
-    /// Waits a moment for another leader, unless the deadline is over or this node has stopped.
+    /// Waits briefly for a leadership change. Fails if the deadline has passed or this node has stopped.
     async fn pause<E>(&self, deadline: Instant, late: E, stopped: E) -> Result<(), E> {
         let mut leadership = self.leadership.clone();
         leadership.mark_unchanged();
         let moment = deadline.min(Instant::now() + RETRY);
         match timeout_at(moment, leadership.changed()).await {
-            // Nobody will tell of a leader here any more: trying on would only keep a processor busy.
+            // The channel is closed, so retrying would be a busy loop.
             Ok(Err(_)) => Err(stopped),
             _ if Instant::now() < deadline => Ok(()),
             _ => Err(late),
@@ -262,7 +268,7 @@ impl Consensus {
         self.leadership.clone()
     }
 
-    /// Index of the last applied entry, for those who act after every change.
+    /// Subscribes to the index of the last applied entry.
     pub fn watch_applied(&self) -> watch::Receiver<u64> {
         self.core.applied.clone()
     }
@@ -273,12 +279,12 @@ impl Consensus {
         let mut failure = self.failure.clone();
         match failure.wait_for(Option::is_some).await {
             Ok(reason) => reason.clone().unwrap_or_default(),
-            // All senders are gone after an orderly stop, which is no failure.
+            // A clean shutdown drops all senders, and is not a failure.
             Err(_) => std::future::pending().await,
         }
     }
 
-    /// Hands leadership over if this node has it, then stops. Takes up to `within` for the former.
+    /// Stops the node. A leader first spends up to `within` on transferring leadership.
     pub async fn shutdown(&self, within: Duration) {
         if self.leadership.borrow().am_leader
             && let Err(error) = self.transfer_leader(None, within).await
@@ -301,10 +307,10 @@ impl Consensus {
         self.core.log.close().await;
     }
 
-    /// Runs a task that ends with this node at the latest.
+    /// Spawns a task that is aborted when this node stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
-        // What has ended is kept until somebody asks for it.
+        // A `JoinSet` retains finished tasks until they are joined.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(task);
     }
@@ -314,8 +320,8 @@ impl Consensus {
     }
 }
 
-/// What the proposer is told; `None` = another node may take the proposal.
-fn decided(outcome: Result<Applied, ProposeRefusal>) -> Option<Result<Applied, ProposeError>> {
+/// Converts an attempt's outcome to the caller's result; `None` if it can be retried on another node.
+fn final_outcome(outcome: Result<Applied, ProposeRefusal>) -> Option<Result<Applied, ProposeError>> {
     let error = match outcome {
         Ok(applied) => return Some(Ok(applied)),
         Err(ProposeRefusal::NotLeader(_)) => return None,

@@ -1,4 +1,4 @@
-//! Between openraft's types and the formats of [`crate::history`]; must not panic on any input.
+//! Conversions between openraft's types and the formats of [`crate::history`]. Must not panic on any input.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,8 +82,8 @@ pub(crate) fn append(request: &AppendEntriesRequest<Types>) -> AppendMessage {
     }
 }
 
-/// Also checks what openraft takes for granted: entries follow `prev` without a hole and none is
-/// newer than its leader.
+/// Converts an append message and validates what openraft assumes: the entries follow `prev` without a gap, and none is
+/// newer than the leader's vote.
 pub(crate) fn to_append(wire: AppendMessage) -> Result<AppendEntriesRequest<Types>, FormatError> {
     let mut before = wire.prev;
     for entry in &wire.entries {

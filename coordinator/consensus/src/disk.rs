@@ -1,4 +1,4 @@
-//! The one seam between this crate and files; must not know what the bytes mean.
+//! The file system abstraction for all of this crate's storage. Must not interpret file contents.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::FallocateFlags;
 
-/// How long [`OsDisk::open`] waits for a process that is just ending.
+/// How long [`OsDisk::open`] waits for an exiting process to release the lock.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
 
 /// One flat directory that belongs to one node.
@@ -22,7 +22,7 @@ pub trait Disk: Send + Sync + 'static {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes creations, renames and removals durable.
     fn sync_dir(&self) -> io::Result<()>;
-    /// The name as an operator would look for it.
+    /// The file's path, for error messages.
     fn describe(&self, name: &str) -> String;
 }
 
@@ -36,7 +36,7 @@ pub trait DiskFile: Send + Sync {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// True for a lack of space or quota, the one failure of a write that is waited out.
+/// Whether the error is a lack of space or quota, the only write failure that is retried.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -64,7 +64,7 @@ impl OsDisk {
     pub fn open(dir: &Path) -> io::Result<Self> {
         if !dir.exists() {
             fs::create_dir_all(dir)?;
-            // Or a power cut could take the whole directory away again.
+            // Sync the parent, or a power failure could lose the new directory.
             File::open(dir.parent().unwrap_or(dir))?.sync_all()?;
         }
         rustix::fs::chmod(dir, rustix::fs::Mode::RWXU)?;

@@ -1,11 +1,11 @@
-//! Everything that can go wrong, in words for the caller; must not mention openraft.
+//! The crate's public error types. Must not expose openraft.
 
 use std::io;
 
 use crate::types::NodeId;
 
-/// What an operator does about a log that is of no use any more.
-const REMEDY: &str = "If other coordinators are running, remove this one with `muster coordinator remove`, move its \
+/// Recovery instructions for a corrupt or missing log.
+const RECOVERY_HINT: &str = "If other coordinators are running, remove this one with `muster coordinator remove`, move its \
      directory away and join again. If it is the only one, run `muster-coordinator snapshots`, then \
      `muster-coordinator restore --older --from SNAPSHOT`. Never delete the directory: it contains the \
      snapshots and the encryption key for all secrets";
@@ -13,11 +13,11 @@ const REMEDY: &str = "If other coordinators are running, remove this one with `m
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("{file} is corrupt at offset {offset}: {what}. {REMEDY}")]
+    #[error("{file} is corrupt at offset {offset}: {what}. {RECOVERY_HINT}")]
     Corrupt { file: String, offset: u64, what: String },
     #[error(
         "node {node} was already a member of platform {platform}, but {dir} contains no log: it may have \
-         voted and must not vote again. {REMEDY}"
+         voted and must not vote again. {RECOVERY_HINT}"
     )]
     LogLost { node: NodeId, platform: String, dir: String },
     #[error("{file} belongs to {found}, but this is {expected}")]
@@ -33,18 +33,18 @@ pub enum StartError {
 /// Why a proposal has no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Certainly not in the log.
+    /// The proposal is definitely not in the log.
     #[error("timed out waiting for a leader to accept the change")]
     NoLeader,
-    /// May or may not take effect; repeat it with the same client id and serial.
+    /// The proposal may or may not take effect; retry it with the same client ID and serial.
     #[error("the change was not confirmed and may or may not have been committed")]
     Unknown,
-    /// Certainly not in the log.
+    /// The proposal is definitely not in the log.
     #[error("the leader's disk is full")]
     DiskFull,
     #[error("the proposal is larger than {limit} bytes")]
     TooLarge { limit: usize },
-    /// Certainly not in the log.
+    /// The proposal is definitely not in the log.
     #[error(
         "the leading coordinator runs an older version that does not support this change: upgrade it, then \
          try again"
@@ -78,7 +78,7 @@ pub enum ChangeError {
     Refused(String),
     #[error("the leader's disk is full")]
     DiskFull,
-    /// May or may not take effect; look at the status before repeating it.
+    /// The change may or may not take effect; check the status before retrying.
     #[error("timed out waiting for confirmation")]
     Unknown,
     #[error("this node has stopped")]

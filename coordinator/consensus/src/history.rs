@@ -1,6 +1,5 @@
-//! The numbered history of everything this crate stores or sends. A format that was released is
-//! never changed: a new one gets the next number here, a decoder for the old one stays, and a byte
-//! fixture under `fixtures/` is added. The tests below read every fixture.
+//! The versioned formats of everything this crate stores or sends. A released format never changes: a new one gets the
+//! next number and a byte fixture under `fixtures/`, and the old decoder stays. Tests decode every fixture.
 //!
 //! | what | number | since | content |
 //! |---|---|---|---|
@@ -50,7 +49,7 @@ pub(crate) struct WireNode {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireMembership {
-    /// Two voter sets while a change is under way, else one.
+    /// Two voter sets during joint consensus, otherwise one.
     pub configs: Vec<Vec<u64>>,
     pub nodes: Vec<WireNode>,
 }
@@ -130,7 +129,7 @@ pub(crate) struct VoteAnswer {
     pub last: Option<WireLogId>,
 }
 
-/// Header of a snapshot transfer, and its answer.
+/// The header of a snapshot transfer, also used as its response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotVote {
     pub vote: WireVote,
@@ -148,7 +147,7 @@ pub(crate) struct TransferAnswer {
     pub accepted: bool,
 }
 
-/// Bytes that are not what they should be.
+/// An encoding or decoding failure.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FormatError {
     #[error("format {0} is not supported by this version")]
@@ -171,17 +170,17 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError
     }
 }
 
-/// Appends one bare value, as segments and snapshot files hold it.
+/// Appends a value without a format byte, as stored in segments and snapshot files.
 pub(crate) fn put<T: Serialize>(value: &T, out: Vec<u8>) -> Result<Vec<u8>, FormatError> {
     postcard::to_extend(value, out).map_err(|error| FormatError::Malformed(error.to_string()))
 }
 
-/// Takes one bare value from the front.
+/// Decodes a value without a format byte, and returns the remaining bytes.
 pub(crate) fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), FormatError> {
     postcard::take_from_bytes(bytes).map_err(|error| FormatError::Malformed(error.to_string()))
 }
 
-/// One bare value and nothing after it.
+/// Like [`take`], but trailing bytes are an error.
 pub(crate) fn exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
     match take(bytes)? {
         (value, []) => Ok(value),

@@ -1,4 +1,4 @@
-//! Who leads, for those who act on it. Must not elect anybody.
+//! Publishes this node's view of the current leader. Must not start elections.
 
 use std::time::Duration;
 
@@ -11,16 +11,17 @@ use tokio::time::{Instant, timeout};
 use crate::node::Raft;
 use crate::types::NodeId;
 
-/// Longest silence of a majority, in longest waits for an election. Raft's own leader stays one until it hears of another. But
-/// those who still hear each other have a new one by then, which takes every host for dead whose agent is kept here.
-const SILENCES: u32 = 5;
-/// Looks within the longest wait for an election: a leader that hears nobody has no news.
-const LOOKS: u32 = 10;
-/// Raft tells of a change a moment before all of it can be read.
-const MOMENT: Duration = Duration::from_millis(1);
+/// How long a leader may go without a quorum's acknowledgement before it reports no leader, in multiples of
+/// `election_max`. An openraft leader steps down only when it learns of another. By then the majority has a new leader,
+/// which would consider a host down while its agent stays connected here.
+const QUORUM_LOSS_TIMEOUTS: u32 = 5;
+/// Polls per `election_max`. Polling is needed because a partitioned leader receives no change notifications.
+const POLLS_PER_TIMEOUT: u32 = 10;
+/// The delay before rereading the metrics: Raft signals a change just before all of it is visible.
+const REREAD_DELAY: Duration = Duration::from_millis(1);
 
-/// What this node believes; a leader that is cut off learns late that it is none any more, so
-/// whoever acts on `am_leader` must act through proposals.
+/// This node's view of the leadership. A partitioned leader learns late that it was deposed, so code that depends on
+/// `am_leader` must act through proposals.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub leader: Option<NodeId>,
@@ -28,37 +29,36 @@ pub struct Leadership {
     pub am_leader: bool,
 }
 
-/// Publishes every change until Raft ends, and the reason if it ends by a failure.
+/// Publishes every leadership change until Raft stops, and the error if it fails.
 pub(crate) async fn follow(
     raft: Raft,
     election_max: Duration,
     out: watch::Sender<Leadership>,
     failed: watch::Sender<Option<String>>,
 ) {
-    // All metrics are written anew at each step of Raft, several times an entry: waiting for them would wake
-    // this task as often.
+    // Wait on the server metrics only: the full metrics change several times per entry.
     let (metrics, mut changes) = (raft.metrics(), raft.server_metrics());
-    let (mut changed, mut over) = (false, false);
-    // The last moment in which this node did not need others to lead.
-    let mut free = Instant::now();
+    let (mut changed, mut closed) = (false, false);
+    // The last time this node needed no acknowledgements: it was not the leader, or was the only voter.
+    let mut quorum_needed_since = Instant::now();
     loop {
-        let (now, running, cut_off) = {
+        let (now, running, partitioned) = {
             let metrics = metrics.borrow_watched();
             let am_leader =
                 metrics.state == ServerState::Leader && metrics.current_leader == Some(metrics.id);
             let alone = metrics.membership_config.membership().voter_ids().nth(1).is_none();
             if !am_leader || alone {
-                free = Instant::now();
+                quorum_needed_since = Instant::now();
             }
-            let answered = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
-            let silence = answered.unwrap_or(Duration::MAX).min(free.elapsed());
+            let ack_age = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
+            let silence = ack_age.unwrap_or(Duration::MAX).min(quorum_needed_since.elapsed());
             let now = Leadership { leader: metrics.current_leader, term: metrics.current_term, am_leader };
-            (now, metrics.running_state.clone(), silence >= election_max * SILENCES)
+            (now, metrics.running_state.clone(), silence >= election_max * QUORUM_LOSS_TIMEOUTS)
         };
-        // Its last metrics say why Raft ended, unless it panicked.
-        let running = if over { running.and(Err(Fatal::Panicked)) } else { running };
-        let nobody = cut_off || running.is_err();
-        let now = if nobody { Leadership { term: now.term, ..Leadership::default() } } else { now };
+        // The final metrics contain the reason for stopping, unless Raft panicked.
+        let running = if closed { running.and(Err(Fatal::Panicked)) } else { running };
+        let no_leader = partitioned || running.is_err();
+        let now = if no_leader { Leadership { term: now.term, ..Leadership::default() } } else { now };
         out.send_if_modified(|before| std::mem::replace(before, now) != now);
         if let Err(error) = running {
             if error != Fatal::Stopped {
@@ -70,7 +70,9 @@ pub(crate) async fn follow(
             }
             return;
         }
-        let news = timeout(if changed { MOMENT } else { election_max / LOOKS }, changes.changed()).await;
-        (changed, over) = (news.is_ok(), matches!(news, Ok(Err(_))));
+        let update =
+            timeout(if changed { REREAD_DELAY } else { election_max / POLLS_PER_TIMEOUT }, changes.changed())
+                .await;
+        (changed, closed) = (update.is_ok(), matches!(update, Ok(Err(_))));
     }
 }

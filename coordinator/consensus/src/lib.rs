@@ -1,5 +1,5 @@
-//! Raft for the coordinators: log, transport, membership, reads. The only crate that names openraft,
-//! and nothing of it is visible outside. What is replicated is opaque here.
+//! Raft for the coordinators: log, transport, membership and reads. This is the only crate that uses openraft, and it
+//! exposes none of its types. Replicated payloads are opaque here.
 
 mod config;
 mod consensus;

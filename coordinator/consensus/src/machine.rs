@@ -20,12 +20,12 @@ use crate::snapshot::{SnapshotFile, Snapshots};
 use crate::state_machine::{Encode, StateMachine};
 use crate::types::{EntryBody, LogId, Payload, SnapshotMeta, StoredMembership, Types};
 
-/// Between two tries to write a snapshot on a full disk.
+/// The retry interval for writing a snapshot to a full disk.
 const FULL_RETRY: Duration = Duration::from_millis(500);
 
 pub(crate) struct Machine {
     platform: String,
-    /// Never locked, only borrowed: the mutex makes it shareable as openraft asks for.
+    /// Never locked: the mutex only provides the `Sync` bound that openraft requires.
     state: Mutex<Box<dyn StateMachine>>,
     last: Option<LogId>,
     membership: StoredMembership,
@@ -33,15 +33,15 @@ pub(crate) struct Machine {
     snapshots: Arc<Snapshots>,
     /// Index of the last applied entry.
     applied: watch::Sender<u64>,
-    pace: Pace,
+    signals: Signals,
 }
 
-/// What the node tells its machine, and the other way round.
+/// Signals between the node and its state machine.
 #[derive(Clone)]
-pub(crate) struct Pace {
-    /// From the end of the start to the beginning of the end.
+pub(crate) struct Signals {
+    /// True from the end of startup until shutdown starts.
     pub runs: watch::Receiver<bool>,
-    /// An entry needs a newer program; this one must not lead.
+    /// Set when an entry needs a newer binary. This node must then not be the leader.
     pub outdated: watch::Sender<bool>,
 }
 
@@ -58,26 +58,26 @@ impl Machine {
         state: Box<dyn StateMachine>,
         snapshots: Arc<Snapshots>,
         applied: watch::Sender<u64>,
-        pace: Pace,
+        signals: Signals,
     ) -> Self {
         let (state, membership) = (Mutex::new(state), StoredMembership::default());
-        Self { platform, state, last: None, membership, at_ms: 0, snapshots, applied, pace }
+        Self { platform, state, last: None, membership, at_ms: 0, snapshots, applied, signals }
     }
 
-    /// Stands still before an entry until the node ends; while it starts, that is its end.
-    async fn stand_still(&mut self, index: u64, reason: &str) -> io::Error {
+    /// Blocks at an unreadable entry until the node stops. During startup, returns the error immediately.
+    async fn block_at_entry(&mut self, index: u64, reason: &str) -> io::Error {
         self.publish();
         let reason = format!("entry {index} of the log: {reason}");
-        if *self.pace.runs.borrow() {
+        if *self.signals.runs.borrow() {
             tracing::error!(reason, "no further entries are applied until this coordinator is upgraded");
-            self.pace.outdated.send_replace(true);
+            self.signals.outdated.send_replace(true);
         }
         // An error means that the node is gone, which ends the wait as well.
-        drop(self.pace.runs.wait_for(|runs| !runs).await);
+        drop(self.signals.runs.wait_for(|runs| !runs).await);
         io::Error::other(reason)
     }
 
-    /// Tells those who follow what happens.
+    /// Publishes the index of the last applied entry.
     fn publish(&self) {
         self.applied.send_replace(self.last.map_or(0, |last| last.index));
     }
@@ -99,9 +99,9 @@ impl Machine {
     }
 }
 
-/// Goes to the end of the queue: those run first who are ready. Tokio's own `yield_now` may take much longer: it waits until
-/// this thread has nothing else to do.
-async fn step_aside() {
+/// Moves this task to the back of the run queue. Tokio's `yield_now` can take much longer, because it waits until the
+/// thread is idle.
+async fn yield_to_ready_tasks() {
     let enqueue = poll_fn(|context| {
         context.waker().wake_by_ref();
         Poll::Ready(())
@@ -110,7 +110,7 @@ async fn step_aside() {
     futures::pending!();
 }
 
-/// What openraft needs to know about a snapshot file.
+/// Converts a snapshot header to openraft's metadata.
 pub(crate) fn meta(head: &SnapshotHead) -> io::Result<SnapshotMeta> {
     let membership = convert::to_membership(head.membership.clone()).map_err(io::Error::other)?;
     Ok(SnapshotMeta {
@@ -133,7 +133,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         loop {
             let (snapshots, head, body) = (Arc::clone(&self.snapshots), head.clone(), Arc::clone(&body));
             match simulated::blocking(move || snapshots.write(&head, &body)).await? {
-                // Until there is space the log just grows on in what it has allocated.
+                // Until space is available, the log keeps growing within its preallocated segments.
                 Err(error) if is_full(&error) => tokio::time::sleep(FULL_RETRY).await,
                 Err(error) => return Err(error),
                 Ok(file) => return Ok(Snapshot { meta: meta(&file.head)?, snapshot: file }),
@@ -154,20 +154,20 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut answered = false;
+        let mut responded = false;
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             let mut reply = Vec::new();
             match entry.payload {
                 EntryBody::Blank => {}
                 EntryBody::Normal(proposal) => {
-                    // Leaders' clocks differ; the same rule on every node keeps time from going back.
+                    // Leaders' clocks differ. Taking the maximum keeps time monotonic and identical on every node.
                     self.at_ms = self.at_ms.max(proposal.at_ms);
                     let at_ms = self.at_ms;
                     let index = entry.log_id.index;
                     reply = match self.state().apply(index, at_ms, &proposal.payload.0) {
                         Ok(reply) => reply,
-                        Err(reason) => return Err(self.stand_still(index, &reason).await),
+                        Err(reason) => return Err(self.block_at_entry(index, &reason).await),
                     };
                 }
                 EntryBody::Membership(membership) => {
@@ -177,12 +177,12 @@ impl RaftStateMachine<Types> for Machine {
             self.last = Some(entry.log_id);
             if let Some(responder) = responder {
                 responder.send(Payload(reply.into()));
-                answered = true;
+                responded = true;
             }
         }
-        // Of the tasks that are woken here the last one runs first: answers would wait for those who only follow what happens.
-        if answered {
-            step_aside().await;
+        // Tokio runs the most recently woken task first. Yield, so that responses do not wait for index subscribers.
+        if responded {
+            yield_to_ready_tasks().await;
         }
         self.publish();
         Ok(())
@@ -204,7 +204,7 @@ impl RaftStateMachine<Types> for Machine {
         let body = snapshot.body()?;
         self.state().restore(&body).map_err(io::Error::other)?;
         self.at_ms = snapshot.head.at_ms;
-        // Named only now: a snapshot that cannot be restored must not be found at the next start.
+        // Rename only after restoring: the next start must not find a snapshot that cannot be restored.
         self.snapshots.finish(snapshot)?;
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();

@@ -1,4 +1,4 @@
-//! Changes of the membership and of the leader, and the view of both. Must not pick members.
+//! Membership changes, leadership transfer and group status. Must not choose the members.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,19 +14,19 @@ use crate::error::ChangeError;
 use crate::succession;
 use crate::types::{Address, Node, NodeId, Types};
 
-/// Space asked for before a change of the membership.
+/// The free log space required for a membership change.
 const CHANGE_BYTES: u64 = 64 << 10;
-/// Silence of a voter, in longest waits for an election, after which another one leads if there is a choice.
-const SILENCES: u32 = 3;
+/// A voter that is silent for this many times `election_max` is the last choice for a leadership transfer.
+const UNRESPONSIVE_TIMEOUTS: u32 = 3;
 
-/// One node of the membership as the asked node sees it.
+/// A member of the group, as seen by the local node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     pub node: Node,
     pub voter: bool,
     /// Last log index known to be on that node; only the leader knows.
     pub matched: Option<u64>,
-    /// How long ago it answered; only the leader knows, and only of others.
+    /// The time since its last response. Known only to the leader, and only for other nodes.
     pub heard: Option<Duration>,
 }
 
@@ -41,7 +41,7 @@ pub struct Status {
     pub applied: u64,
     /// Last index in the newest snapshot, 0 when there is none.
     pub snapshot: u64,
-    /// There is no space for more log: entries are refused here, at once or soon, until there is.
+    /// The log cannot grow. This node rejects entries, now or soon, until space is freed.
     pub disk_full: bool,
     pub members: Vec<Member>,
 }
@@ -65,10 +65,10 @@ impl Consensus {
         }
     }
 
-    /// Adds a node that gets the log but has no vote. It need not run yet.
+    /// Adds a node that replicates the log but does not vote. It need not be running yet.
     ///
     /// # Errors
-    /// See [`ChangeError`]; only the leader can.
+    /// See [`ChangeError`]. Leader only.
     pub async fn add_learner(&self, node: Node, within: Duration) -> Result<(), ChangeError> {
         if let Some(known) = self.node(node.id)
             && known != node
@@ -82,10 +82,10 @@ impl Consensus {
         self.change(within, self.core.raft.add_learner(id, node.into(), false)).await
     }
 
-    /// Gives learners a vote.
+    /// Promotes learners to voters.
     ///
     /// # Errors
-    /// See [`ChangeError`]; only the leader can.
+    /// See [`ChangeError`]. Leader only.
     pub async fn promote(
         &self,
         ids: impl IntoIterator<Item = NodeId>,
@@ -95,10 +95,10 @@ impl Consensus {
         self.change(within, self.core.raft.change_membership(ChangeMembers::AddVoterIds(ids), true)).await
     }
 
-    /// Takes a node out, whether voter or learner. The node itself is not told: stop it.
+    /// Removes a voter or learner. The removed node is not notified, and must be stopped separately.
     ///
     /// # Errors
-    /// See [`ChangeError`]; only the leader can, and not itself: it hands leadership over first.
+    /// See [`ChangeError`]. Leader only; to be removed itself, the leader must first transfer leadership.
     pub async fn remove(&self, id: NodeId, within: Duration) -> Result<(), ChangeError> {
         if id == self.core.id {
             return Err(ChangeError::Refused(
@@ -117,20 +117,19 @@ impl Consensus {
         self.change(within, self.core.raft.change_membership(change, false)).await
     }
 
-    /// Whether a change of the votes has only its first step behind it: decisions then take a majority of before and one
-    /// of after.
+    /// Whether the group is in joint consensus, where commits need a majority of both the old and the new voters.
     pub fn is_half_changed(&self) -> bool {
         let metrics = self.core.raft.metrics();
         metrics.borrow_watched().membership_config.membership().get_joint_config().len() > 1
     }
 
-    /// Does the second step of a change whose leader was lost after the first.
+    /// Leaves joint consensus, completing a change whose leader failed after the first step.
     ///
     /// # Errors
-    /// See [`ChangeError`]; only the leader can.
+    /// See [`ChangeError`]. Leader only.
     pub async fn finish_change(&self, within: Duration) -> Result<(), ChangeError> {
-        let nobody_more = ChangeMembers::AddVoterIds(BTreeSet::new());
-        self.change(within, self.core.raft.change_membership(nobody_more, false)).await
+        let no_change = ChangeMembers::AddVoterIds(BTreeSet::new());
+        self.change(within, self.core.raft.change_membership(no_change, false)).await
     }
 
     async fn change(&self, within: Duration, work: impl Future<Output = Written>) -> Result<(), ChangeError> {
@@ -145,7 +144,7 @@ impl Consensus {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::Fatal(_))) => Err(ChangeError::Stopped),
             Ok(Err(RaftError::APIError(error))) => Err(match error {
-                // It was the leader a moment ago, and the first of two steps may have been done.
+                // Leadership was just lost, and the joint configuration may already be committed.
                 ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_) => {
                     ChangeError::Unknown
                 }
@@ -157,22 +156,23 @@ impl Consensus {
         }
     }
 
-    /// Hands leadership to `to`, or to the voter that has most of the log among those that answer, and waits for
-    /// the new leader, which is returned.
+    /// Transfers leadership to `to`, or by default to the responsive voter with the longest log. Waits for the new
+    /// leader and returns it.
     ///
     /// # Errors
-    /// See [`ChangeError`]; only the leader can, and only with another voter.
+    /// See [`ChangeError`]. Leader only; requires another voter.
     pub async fn transfer_leader(&self, to: Option<NodeId>, within: Duration) -> Result<NodeId, ChangeError> {
         let deadline = Instant::now() + within;
         let status = self.status();
         if !status.am_leader {
             return Err(ChangeError::NotLeader { leader: self.core.leader_hint() });
         }
-        let target = successor(&status, to, self.core.timings.election_max * SILENCES).ok_or_else(|| {
-            ChangeError::Refused("there is no other voter to transfer leadership to".into())
-        })?;
+        let target = successor(&status, to, self.core.timings.election_max * UNRESPONSIVE_TIMEOUTS)
+            .ok_or_else(|| {
+                ChangeError::Refused("there is no other voter to transfer leadership to".into())
+            })?;
         self.core.raft.trigger().transfer_leader(target).await.map_err(|_| ChangeError::Stopped)?;
-        // A task of its own: whoever asked may not wait until the end.
+        // Spawned separately, because the caller may be cancelled or time out first.
         self.spawn(succession::resign(self.core.raft.clone(), target, self.core.timings.append()));
         let mut leadership = self.leadership.clone();
         let changed = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != self.core.id));
@@ -183,7 +183,7 @@ impl Consensus {
         }
     }
 
-    /// What this node knows now; not confirmed with anybody.
+    /// The local view of the group, not confirmed by a quorum.
     pub fn status(&self) -> Status {
         let metrics = self.core.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -221,10 +221,11 @@ impl Consensus {
     }
 }
 
-/// Who leads next. One that died keeps what it had of the log, which is all of it while nothing is written.
+/// Chooses the target of a leadership transfer. Responsiveness ranks above log position, because a dead voter appears
+/// fully caught up as long as nothing is written.
 pub(crate) fn successor(status: &Status, to: Option<NodeId>, silence: Duration) -> Option<NodeId> {
     let others = status.members.iter().filter(|member| member.voter && member.node.id != status.node);
-    let meant = others.filter(|member| to.is_none_or(|to| to == member.node.id));
-    let answers = |member: &Member| member.heard.is_some_and(|ago| ago < silence);
-    meant.max_by_key(|member| (answers(member), member.matched)).map(|member| member.node.id)
+    let candidates = others.filter(|member| to.is_none_or(|to| to == member.node.id));
+    let responsive = |member: &Member| member.heard.is_some_and(|ago| ago < silence);
+    candidates.max_by_key(|member| (responsive(member), member.matched)).map(|member| member.node.id)
 }

@@ -1,4 +1,4 @@
-//! What one node can do by itself, without asking another. Must not forward.
+//! Proposals and reads on the local node. Must not forward them to another node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::snapshot::Snapshots;
 use crate::state_machine::Check;
-use crate::succession::Heard;
+use crate::succession::LastContact;
 use crate::types::{LogId, NodeId, Payload, Proposal, Types};
 
 /// Largest proposal, bytes.
@@ -35,7 +35,7 @@ pub struct Applied {
 
 #[derive(Debug)]
 pub(crate) enum ProposeRefusal {
-    /// With the leader, if one is known.
+    /// Contains the leader, if one is known.
     NotLeader(Option<NodeId>),
     Unknown,
     DiskFull,
@@ -62,23 +62,23 @@ pub(crate) struct Core {
     pub clock: Clock,
     pub check: Check,
     pub check_snapshot: Check,
-    pub heard: Heard,
+    pub heard: LastContact,
 }
 
 impl Core {
-    /// Whether this node leads and has applied an entry of its own leadership. Then it has applied all that
-    /// was acknowledged so far, unless another one leads by now: then nothing is agreed on here any more.
-    pub fn leads_knowingly(&self) -> bool {
+    /// Whether this node is the leader and has applied an entry of its own term. If so, it has applied everything
+    /// acknowledged so far, unless it was deposed, in which case it can no longer commit.
+    pub fn is_ready_leader(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let own = |id: &LogId| (id.leader_id.term, id.leader_id.node_id) == (metrics.current_term, self.id);
         metrics.state == ServerState::Leader && metrics.last_applied.as_ref().is_some_and(own)
     }
 
-    /// Waits until it is so, or Raft has ended.
+    /// Waits until [`Self::is_ready_leader`] is true or Raft has stopped.
     pub async fn wait_to_lead(&self) {
         let mut metrics = self.raft.metrics();
-        while !self.leads_knowingly() && metrics.changed().await.is_ok() {}
+        while !self.is_ready_leader() && metrics.changed().await.is_ok() {}
     }
 
     /// Proposes if this node is the leader.
@@ -92,7 +92,7 @@ impl Core {
         if !(self.check)(&payload) {
             return Err(ProposeRefusal::Unreadable);
         }
-        // An entry that is in the log cannot be refused any more, so space is asked for before.
+        // Check for space first: an entry cannot be rejected once it is in the log.
         if !self.log.admits(payload.len() as u64 + 64) {
             return Err(ProposeRefusal::DiskFull);
         }
@@ -114,8 +114,8 @@ impl Core {
 
     /// Confirms leadership with a quorum; everything acknowledged before is at or below the index.
     pub async fn read_index_here(&self, wait: Duration) -> Result<u64, ReadRefusal> {
-        let ask = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match timeout(wait, ask).await {
+        let request = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
+        match timeout(wait, request).await {
             Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                 let known = forward.reason == ForwardReason::NotLeader;

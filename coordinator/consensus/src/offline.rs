@@ -1,5 +1,5 @@
-//! A node's directory while no node runs on it: what it has, and the founding of a group of one from it. Only for
-//! recovery after a majority was lost: it takes a vote from everybody else.
+//! Reads a stopped node's directory and bootstraps a single-node group from it. Only for recovery from permanent quorum
+//! loss, because it removes all other voters.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::snapshot::{SnapshotFile, Snapshots};
 use crate::state_machine::StateMachine;
 use crate::types::{EntryBody, Node, NodeId};
 
-/// How far a log is. The greater one has everything that the lesser one has.
+/// The end of a log. The greater position belongs to the more up-to-date log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// Term of its last entry.
@@ -22,7 +22,7 @@ pub struct Position {
     pub index: u64,
 }
 
-/// The directory of a node that does not run.
+/// The directory of a stopped node.
 pub struct Stopped {
     identity: Identity,
     memory: Memory,
@@ -33,7 +33,7 @@ impl Stopped {
     /// Reads and checks everything; writes nothing.
     ///
     /// # Errors
-    /// It is damaged, or no node's.
+    /// The directory is corrupt or contains no log.
     pub fn open(disk: &Arc<dyn Disk>) -> Result<Self, StartError> {
         let missing = || {
             let text = format!("{} contains no coordinator log", disk.describe(""));
@@ -45,7 +45,7 @@ impl Stopped {
         Ok(Self { identity, memory, snapshot })
     }
 
-    /// Number of the node.
+    /// The node's ID.
     #[must_use]
     pub const fn node(&self) -> NodeId {
         self.identity.node
@@ -57,7 +57,7 @@ impl Stopped {
         &self.identity.platform
     }
 
-    /// Its last entry, agreed on or not: what was acknowledged anywhere and survives is at most here.
+    /// The position of the last entry, committed or not. It bounds the acknowledged entries that survive on this node.
     #[must_use]
     pub fn position(&self) -> Position {
         let last = self.last();
@@ -77,7 +77,7 @@ impl Stopped {
         self.memory.vote.map_or(0, |vote| vote.term).max(self.last().term)
     }
 
-    /// Who voted in the group, as far as this node knows.
+    /// The voters in the latest membership that this node has.
     #[must_use]
     pub fn voters(&self) -> Vec<Node> {
         let mut membership = self.snapshot.as_ref().map(|file| file.head.membership.clone());
@@ -92,10 +92,10 @@ impl Stopped {
         voters.map(|n| Node { id: n.id, endpoint: n.endpoint.clone(), key: n.key.clone() }).collect()
     }
 
-    /// Applies everything to an empty state; the greatest time that was applied.
+    /// Applies the snapshot and all entries to an empty state, and returns the latest timestamp applied.
     ///
     /// # Errors
-    /// The snapshot cannot be read or does not meet the log, or a newer program wrote some of it.
+    /// The snapshot is unreadable, entries are missing after it, or the data needs a newer binary.
     pub fn replay(&self, state: &mut dyn StateMachine) -> Result<u64, StartError> {
         let (mut at_ms, mut next) = (0, None);
         if let Some(file) = &self.snapshot {
@@ -121,24 +121,24 @@ impl Stopped {
     }
 }
 
-/// Where a new group begins.
+/// The initial state of a new group.
 #[derive(Debug)]
 pub struct Beginning<'a> {
-    /// Name of the new group: nobody of the old one is let in.
+    /// The name of the new group, which keeps out the nodes of the old one.
     pub platform: &'a str,
     /// Its one member.
     pub node: Node,
-    /// The position that its log begins behind.
+    /// The position after which the new log starts.
     pub from: Position,
-    /// Greatest term that anything here voted in.
+    /// The highest term that the recovered node voted in.
     pub term: u64,
-    /// The greatest time that was applied.
+    /// The latest timestamp applied.
     pub at_ms: u64,
     /// The state, encoded.
     pub body: &'a [u8],
 }
 
-/// Writes an empty directory full: a snapshot, an empty log behind it, a membership of one.
+/// Initializes an empty directory with a snapshot, an empty log and a single-node membership.
 ///
 /// # Errors
 /// The directory is not empty, or cannot be written.
@@ -159,7 +159,7 @@ pub fn found(disk: &Arc<dyn Disk>, beginning: &Beginning<'_>) -> Result<(), Star
     Snapshots::open(Arc::clone(disk))?.write(&head, beginning.body)?;
     let identity = Identity::new(beginning.platform, node.id, crate::consensus::random()?);
     let term = beginning.term.max(beginning.from.term) + 1;
-    let memory = Memory::behind(last, WireVote { term, node: node.id, committed: false });
+    let memory = Memory::after_snapshot(last, WireVote { term, node: node.id, committed: false });
     log::create(&**disk, identity.log_id().unwrap_or_default(), Sizes::default(), &memory)?;
     identity.store(&**disk)
 }

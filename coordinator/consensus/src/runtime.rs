@@ -1,4 +1,4 @@
-//! Tokio as openraft uses it, with random numbers that a simulation can repeat. Everything else is handed on.
+//! The async runtime for openraft: delegates to Tokio, but uses seeded random numbers in a simulation.
 
 use std::future::Future;
 use std::time::Duration;
@@ -27,7 +27,7 @@ impl AsyncRuntime for Runtime {
     type Oneshot = <Inner as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <Inner as AsyncRuntime>::Mutex<T>;
 
-    /// Asked for a few times an election: how long a candidate waits.
+    /// Called only a few times per election, to randomize the timeout.
     fn thread_rng() -> SmallRng {
         match simulated::world() {
             Some(world) => SmallRng::seed_from_u64(world.random()),

@@ -1,4 +1,4 @@
-//! Snapshot files: written aside, fsynced, renamed, the newest two kept. Must not know the state.
+//! Snapshot files: written to a temporary file, fsynced and renamed. The newest two are kept. The state is opaque here.
 //!
 //! Layout: magic `MUSTSNP\n`, format u32, length of the head u32, length of the body u64, head
 //! ([`SnapshotHead`]), body, CRC-32 of all before. Little endian. The same bytes travel to a peer.
@@ -15,10 +15,10 @@ const MAGIC: &[u8; 8] = b"MUSTSNP\n";
 const PREFIX: usize = 24;
 const KEEP: usize = 2;
 const UNFINISHED: &str = ".tmp";
-/// Largest snapshot that is taken from a peer.
+/// The largest snapshot accepted from a peer.
 pub(crate) const MAX_BYTES: u64 = 256 << 20;
 
-/// A whole snapshot on disk. The open file stays readable when its name is gone.
+/// A complete snapshot on disk. The open file remains readable after it is unlinked.
 #[derive(Clone)]
 pub(crate) struct SnapshotFile {
     pub head: SnapshotHead,
@@ -27,7 +27,7 @@ pub(crate) struct SnapshotFile {
     unfinished: Option<Arc<Unfinished>>,
 }
 
-/// A snapshot that arrives or is being written; its file goes away with it unless it was finished.
+/// The temporary file of a snapshot being received or written. Deleted on drop unless it was renamed.
 pub(crate) struct Unfinished {
     disk: Arc<dyn Disk>,
     name: String,
@@ -61,7 +61,7 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Removes what was left unfinished.
+    /// Opens the store and deletes leftover temporary files.
     pub fn open(disk: Arc<dyn Disk>) -> io::Result<Self> {
         for name in disk.list()? {
             if name.starts_with("snap-") && name.ends_with(UNFINISHED) {
@@ -71,7 +71,7 @@ impl Snapshots {
         Ok(Self { disk, unfinished: AtomicU64::new(0) })
     }
 
-    /// Of a node that does not run; nothing is removed.
+    /// Opens the store of a stopped node without deleting anything.
     pub fn reading(disk: Arc<dyn Disk>) -> Self {
         Self { disk, unfinished: AtomicU64::new(0) }
     }
@@ -87,7 +87,7 @@ impl Snapshots {
         }
     }
 
-    /// A file for a snapshot that arrives or is to be written.
+    /// Creates a temporary file for a snapshot.
     pub fn begin(&self) -> io::Result<Unfinished> {
         let number = self.unfinished.fetch_add(1, Ordering::Relaxed);
         let name = format!("snap-{number}{UNFINISHED}");
@@ -122,7 +122,7 @@ impl Snapshots {
         }
         for old in self.finished()?.iter().rev().skip(KEEP) {
             match self.disk.remove(old) {
-                // One that was finished at the same time was quicker.
+                // A concurrent `finish` already removed it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed?,
             }
@@ -155,7 +155,7 @@ fn write_to(file: &dyn DiskFile, head: &SnapshotHead, body: &[u8]) -> io::Result
     file.sync()
 }
 
-/// Head and the place of the body; the whole file is checked.
+/// Validates a snapshot file, and returns its header and the byte range of its body.
 fn parse(bytes: &[u8]) -> Result<(SnapshotHead, std::ops::Range<usize>), String> {
     let short = || "shorter than its recorded length".to_owned();
     let content = bytes.len().checked_sub(4).ok_or_else(short)?;

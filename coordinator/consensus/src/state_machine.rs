@@ -1,26 +1,26 @@
-//! What the owner of the replicated state implements; must not know about Raft.
+//! The trait that the owner of the replicated state implements. Independent of Raft.
 
 /// Turns a copy of the state, taken cheaply, into bytes; runs off the apply path.
 pub type Encode = Box<dyn FnOnce() -> Vec<u8> + Send>;
 
-/// Whether this program can read some bytes.
+/// Returns whether this binary can decode the given bytes.
 pub type Check = fn(&[u8]) -> bool;
 
 /// The replicated state. Every node applies the same entries in the same order.
 pub trait StateMachine: Send + 'static {
-    /// Applies one committed payload and returns the reply for its proposer. Must be deterministic: a payload that makes
-    /// no sense is answered, not refused. `at_ms` is the proposing leader's clock in milliseconds since the epoch, made
-    /// non-decreasing over `index`.
+    /// Applies one committed payload and returns the reply for its proposer. Must be deterministic; an invalid command
+    /// yields a reply, not an error. `at_ms` is the proposing leader's clock in milliseconds since the epoch, adjusted
+    /// so that it never decreases.
     ///
     /// # Errors
-    /// A newer program wrote it. The node then applies nothing more, so that no entry is left out: it goes on to keep the log
-    /// and to vote, and the newer program applies the rest after its start.
+    /// The payload needs a newer binary. To avoid skipping an entry, the node stops applying, but continues to store
+    /// the log and to vote. It applies the remaining entries after an upgrade.
     fn apply(&mut self, index: u64, at_ms: u64, payload: &[u8]) -> Result<Vec<u8>, String>;
 
-    /// What a leader asks before a payload gets into the log: it may come from a node with a newer program.
+    /// The check that a leader runs before appending a payload, which may come from a node with a newer binary.
     fn check(&self) -> Check;
 
-    /// What is asked before a snapshot of another node takes the place of the log: that may have a newer program.
+    /// The check that runs before installing a snapshot, which may come from a node with a newer binary.
     fn check_snapshot(&self) -> Check {
         |_| true
     }
@@ -31,6 +31,6 @@ pub trait StateMachine: Send + 'static {
     /// Replaces the state by an encoded snapshot.
     ///
     /// # Errors
-    /// Says why the bytes are no snapshot; the node then stops.
+    /// The bytes are not a valid snapshot. The node then stops.
     fn restore(&mut self, bytes: &[u8]) -> Result<(), String>;
 }

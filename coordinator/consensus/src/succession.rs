@@ -1,6 +1,6 @@
-//! Finds a leader whose process is gone, so that its successor need not wait for the end of its lease. Must not guess:
-//! only a host that answers "nobody listens here" counts, and a pre-vote of a majority decides. Also ends a leadership that was
-//! handed over, whatever came of it.
+//! Detects that the leader's process has exited, so that an election need not wait for its lease to expire. Only a
+//! refused connection counts as evidence, and a majority must agree in a pre-vote. Also makes a leader step down after
+//! a leadership transfer, whether or not the transfer succeeded.
 
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,12 +18,11 @@ use crate::history::{VoteMessage, WireVote};
 use crate::node::Raft;
 use crate::types::{NodeId, Vote};
 
-/// When something of a leader last arrived here.
+/// The time of the last append or heartbeat from a leader.
 #[derive(Clone)]
-pub(crate) struct Heard(Arc<Mutex<Instant>>);
+pub(crate) struct LastContact(Arc<Mutex<Instant>>);
 
-impl Heard {
-    /// At this moment.
+impl LastContact {
     pub fn now() -> Self {
         Self(Arc::new(Mutex::new(Instant::now())))
     }
@@ -38,44 +37,48 @@ impl Heard {
 }
 
 /// The leader that this node follows.
-struct Followed {
+struct FollowedLeader {
     leader: NodeId,
     endpoint: String,
     vote: Vote,
-    /// How many voters with a smaller number could follow it, too.
-    before: u32,
+    /// The number of voters with a lower ID, excluding the leader. They stand for election first.
+    rank: u32,
 }
 
-/// What a node is just now.
-enum Standing {
-    /// Raft has ended here.
-    Over,
-    /// A leader, a candidate, a learner.
+/// This node's current Raft role.
+enum Role {
+    /// Raft has stopped.
+    Stopped,
+    /// A leader, candidate or learner, or a follower without a known leader.
     Other,
-    Follower(Followed),
+    Follower(FollowedLeader),
 }
 
-/// Looks until Raft ends. After two heartbeats that did not come it asks the leader's host whether anybody listens.
-pub(crate) async fn watch(raft: Raft, heard: Heard, heartbeat: Duration, outdated: watch::Receiver<bool>) {
+/// Monitors the leader until Raft stops or this node is outdated. Probes its port after two missed heartbeats.
+pub(crate) async fn watch(
+    raft: Raft,
+    heard: LastContact,
+    heartbeat: Duration,
+    outdated: watch::Receiver<bool>,
+) {
     let silence = heartbeat * 9 / 4;
     while !*outdated.borrow() {
         sleep(heartbeat / 2).await;
-        let followed = match standing(&raft) {
-            Standing::Over => return,
-            Standing::Other => continue,
-            Standing::Follower(followed) => followed,
+        let followed = match current_role(&raft) {
+            Role::Stopped => return,
+            Role::Other => continue,
+            Role::Follower(followed) => followed,
         };
         if heard.age() < silence || !refused(&followed.endpoint, heartbeat).await {
             continue;
         }
-        if succeed(&raft, followed, heartbeat).await.is_none() {
+        if start_election(&raft, followed, heartbeat).await.is_none() {
             return;
         }
     }
 }
 
-/// A node that cannot apply what was agreed on asks nobody for a vote, and if it leads falls silent, so that another one is
-/// elected.
+/// Disables elections and heartbeats once this node cannot apply a committed entry, so that another node is elected.
 pub(crate) async fn abstain(raft: Raft, mut outdated: watch::Receiver<bool>) {
     if outdated.wait_for(|outdated| *outdated).await.is_ok() {
         raft.runtime_config().elect(false);
@@ -83,71 +86,72 @@ pub(crate) async fn abstain(raft: Raft, mut outdated: watch::Receiver<bool>) {
     }
 }
 
-/// Ends a leadership that was handed over to `to`. Raft's own leader neither proposes nor asks for votes from then on, until
-/// it hears of another one. It may never: nobody could be elected, or whoever was cannot connect to it. So after a while it
-/// gives its vote as if it had been asked for it, and is a follower like the others.
-pub(crate) async fn resign(raft: Raft, to: NodeId, patience: Duration) {
-    let Some(term) = leads_in(&raft) else { return };
-    sleep(patience).await;
-    if leads_in(&raft) != Some(term) {
+/// Steps down if this node is still the leader `grace` after a transfer to `to`. After a transfer, an openraft leader
+/// neither proposes nor stands for election until it learns of a new leader. That never happens if the election fails
+/// or the winner cannot connect to it. This function therefore submits a vote request on behalf of `to`, which turns
+/// this node into a follower.
+pub(crate) async fn resign(raft: Raft, to: NodeId, grace: Duration) {
+    let Some(term) = leader_term(&raft) else { return };
+    sleep(grace).await;
+    if leader_term(&raft) != Some(term) {
         return;
     }
     let last = raft.data_metrics().borrow_watched().last_log.as_ref().map(convert::log_id);
     let vote = WireVote { term: term + 1, node: to, committed: false };
-    let asked = VoteMessage { pre: false, vote, last, transfer: true };
-    if let Err(error) = raft.vote(convert::to_vote_request(&asked)).await {
+    let request = VoteMessage { pre: false, vote, last, transfer: true };
+    if let Err(error) = raft.vote(convert::to_vote_request(&request)).await {
         tracing::debug!(%error, "Raft stopped while this node was the leader");
     }
 }
 
-/// The term in which this node leads, if it does.
-fn leads_in(raft: &Raft) -> Option<u64> {
+/// The current term, if this node is the leader.
+fn leader_term(raft: &Raft) -> Option<u64> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     (metrics.state == ServerState::Leader).then_some(metrics.current_term)
 }
 
-/// Gives up the dead leader's lease here, and asks for votes; `None` when Raft has ended. The others find the same by
-/// themselves: until they have, they refuse, and no term is used up.
-async fn succeed(raft: &Raft, followed: Followed, heartbeat: Duration) -> Option<()> {
-    let Followed { leader, vote, before, .. } = followed;
+/// Discards the dead leader's lease and starts a pre-vote; `None` if Raft has stopped. Each other follower rejects the
+/// pre-vote until it has detected the failure itself, and a rejected pre-vote does not increase the term.
+async fn start_election(raft: &Raft, followed: FollowedLeader, heartbeat: Duration) -> Option<()> {
+    let FollowedLeader { leader, vote, rank, .. } = followed;
     tracing::info!(leader, "the leader's process is down: nothing is listening at its address");
-    // A hand-over to the leader itself: this node only forgets the lease.
+    // A transfer from the leader to itself has only one effect here: it clears the lease.
     let forget = TransferLeaderRequest::new(vote, leader, None);
     drop(raft.handle_transfer_leader(forget).await.ok()?);
-    // One after the other, so that they do not share the votes.
-    sleep(heartbeat / 4 + heartbeat / 2 * before).await;
-    match standing(raft) {
-        Standing::Over => None,
-        Standing::Follower(now) if now.vote == vote => raft.trigger().elect(true).await.ok(),
-        Standing::Other | Standing::Follower(_) => Some(()),
+    // Stagger the candidates to avoid a split vote.
+    sleep(heartbeat / 4 + heartbeat / 2 * rank).await;
+    match current_role(raft) {
+        Role::Stopped => None,
+        Role::Follower(now) if now.vote == vote => raft.trigger().elect(true).await.ok(),
+        Role::Other | Role::Follower(_) => Some(()),
     }
 }
 
-fn standing(raft: &Raft) -> Standing {
+fn current_role(raft: &Raft) -> Role {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     if metrics.running_state.is_err() {
-        return Standing::Over;
+        return Role::Stopped;
     }
     let Some(leader) = metrics.current_leader.filter(|leader| *leader != metrics.id) else {
-        return Standing::Other;
+        return Role::Other;
     };
     if metrics.state != ServerState::Follower {
-        return Standing::Other;
+        return Role::Other;
     }
     let membership = metrics.membership_config.membership();
-    let Some(address) = membership.get_node(&leader) else { return Standing::Other };
-    let before = membership.voter_ids().filter(|id| *id != leader && *id < metrics.id).count();
-    Standing::Follower(Followed {
+    let Some(address) = membership.get_node(&leader) else { return Role::Other };
+    let rank = membership.voter_ids().filter(|id| *id != leader && *id < metrics.id).count();
+    Role::Follower(FollowedLeader {
         leader,
         endpoint: address.node(leader).endpoint,
         vote: metrics.vote,
-        before: u32::try_from(before).unwrap_or(u32::MAX),
+        rank: u32::try_from(rank).unwrap_or(u32::MAX),
     })
 }
 
-/// Whether the host answers that nobody listens. A host without power, behind a filter or far away does not answer that.
+/// Whether the host refuses the connection. A timeout, as with a powered-off, filtered or slow host, does not count.
 async fn refused(endpoint: &str, within: Duration) -> bool {
     let tried = timeout(within, net::connect(endpoint, within)).await;
     matches!(tried, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)

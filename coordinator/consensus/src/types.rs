@@ -15,7 +15,7 @@ pub type NodeId = u64;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     pub id: NodeId,
-    /// What the [`Dialer`](crate::Dialer) understands, usually `host:port`.
+    /// The address for the [`Dialer`](crate::Dialer), usually `host:port`.
     pub endpoint: String,
     /// Digest of the node's public key, pinned by the others.
     pub key: String,

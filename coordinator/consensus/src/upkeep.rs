@@ -1,4 +1,4 @@
-//! Decides when a snapshot is taken and how much log is kept behind it. Must not build it.
+//! Decides when to take a snapshot and how much of the log to retain. Must not build snapshots.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(crate) async fn snapshots(raft: Raft, log: LogStore, policy: SnapshotPolicy)
         let due = new >= policy.entries && age >= policy.min_interval
             || new > 0 && age >= policy.interval
             || log.bytes_after(snapshot) >= policy.bytes / 2;
-        // One that is under way is not asked for again before something changes.
+        // Do not trigger the same snapshot again while it is in progress.
         if due && triggered != Some((snapshot, applied)) {
             triggered = Some((snapshot, applied));
             if raft.trigger().snapshot().await.is_err() {

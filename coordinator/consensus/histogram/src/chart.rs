@@ -11,13 +11,13 @@ pub struct AsciiChart {
 }
 
 impl AsciiChart {
-    /// No histogram yet.
+    /// Creates an empty chart.
     #[must_use]
     pub const fn new() -> Self {
         Self { lines: Vec::new() }
     }
 
-    /// With one more.
+    /// Adds a named histogram.
     #[must_use]
     pub fn add(mut self, name: &'static str, histogram: Histogram) -> Self {
         self.lines.push((name, histogram));

@@ -1,4 +1,4 @@
-//! Counts of values in buckets that grow by powers of two, four to each power. Takes no memory before its first value.
+//! A histogram with four buckets per power of two. Allocates nothing until the first value is recorded.
 
 use std::marker::PhantomData;
 
@@ -25,7 +25,7 @@ impl<T> Default for Histogram<T> {
 }
 
 impl<T> Histogram<T> {
-    /// An empty one.
+    /// Creates an empty histogram.
     #[must_use]
     pub const fn new() -> Self {
         Self { counts: Vec::new(), kept: PhantomData }
@@ -36,7 +36,7 @@ impl<T> Histogram<T> {
         self.record_n(value, 1);
     }
 
-    /// Counts a value so many times.
+    /// Records `times` occurrences of a value.
     pub fn record_n(&mut self, value: u64, times: u64) {
         if self.counts.is_empty() {
             self.counts = vec![0; BUCKETS];
@@ -69,7 +69,7 @@ impl<T> Histogram<T> {
         }
     }
 
-    /// Lower bound of the bucket below whose end so many thousandths of the values are.
+    /// The lower bound of the bucket that contains the given quantile.
     fn percentile(&self, permille: u128) -> u64 {
         let total = u128::from(self.total());
         let wanted = (total * permille).div_ceil(1_000).max(1);
@@ -84,7 +84,7 @@ impl<T> Histogram<T> {
     }
 }
 
-/// Small values have a bucket each; above, the highest bits say which.
+/// The bucket of a value. Small values have one each; larger ones are grouped by their highest bits.
 fn bucket(value: u64) -> usize {
     if value < PARTS {
         return value as usize;

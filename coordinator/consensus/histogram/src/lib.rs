@@ -1,5 +1,5 @@
-//! The part of `base2histogram` that openraft's statistics use, without that crate's 26 MB of tables. Measures nothing
-//! of ours: a coordinator's own figures come from elsewhere.
+//! The part of `base2histogram` that openraft's statistics use, without that crate's 26 MB of tables. The coordinator's
+//! own metrics do not use it.
 
 mod chart;
 mod histogram;

@@ -24,7 +24,7 @@ pub(super) fn number(name: &str) -> Option<u64> {
     digits.parse().ok()
 }
 
-/// Bytes that a frame with this body takes.
+/// The size of a frame with a body of this length, including padding.
 pub(super) fn frame_size(body: usize) -> u64 {
     (FRAME_HEAD + body as u64).next_multiple_of(ALIGN)
 }
@@ -69,7 +69,7 @@ impl Header {
     }
 }
 
-/// One frame and its checksum, which the next frame repeats.
+/// Encodes a frame. Also returns its checksum, to which the next frame is chained.
 pub(super) fn encode(segment: u64, chain: u32, body: &[u8]) -> (Vec<u8>, u32) {
     let size = usize::try_from(frame_size(body.len())).unwrap_or(usize::MAX);
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
@@ -93,7 +93,7 @@ pub(super) struct Frame<'a> {
     pub next: usize,
 }
 
-/// The frame at this offset, if one is whole there, whatever comes before it.
+/// Decodes the frame at this offset if it is intact. Does not verify the checksum chain.
 pub(super) fn decode(segment: u64, bytes: &[u8], at: usize) -> Option<Frame<'_>> {
     let rest = bytes.get(at..)?;
     let head = rest.get(..FRAME_HEAD as usize)?;
@@ -107,7 +107,7 @@ pub(super) fn decode(segment: u64, bytes: &[u8], at: usize) -> Option<Frame<'_>>
     (checksum(segment, &head[..12], body) == sum).then(|| Frame { body, chain: word(head, 8), sum, next })
 }
 
-/// Offset of the first whole frame that begins after `at` and before `end`.
+/// The offset of the first intact frame that starts after `at` and before `end`.
 pub(super) fn find_between(segment: u64, bytes: &[u8], at: usize, end: usize) -> Option<usize> {
     let step = ALIGN as usize;
     (at + step..end).step_by(step).find(|&offset| decode(segment, bytes, offset).is_some())

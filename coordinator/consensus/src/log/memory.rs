@@ -1,4 +1,4 @@
-//! What the log says, in memory: every entry that is not purged. Must not touch files.
+//! The in-memory copy of the log, with every entry that is not purged. Must not access files.
 
 use std::collections::VecDeque;
 
@@ -19,8 +19,8 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Without entries: everything up to `last` is in a snapshot.
-    pub fn behind(last: WireLogId, vote: WireVote) -> Self {
+    /// Creates an empty log that follows a snapshot ending at `last`.
+    pub fn after_snapshot(last: WireLogId, vote: WireVote) -> Self {
         Self { vote: Some(vote), committed: Some(last), purged: Some(last), ..Self::default() }
     }
 
@@ -43,15 +43,15 @@ impl Memory {
         self.entries.iter().rev().take_while(|entry| entry.index() > index).map(size).sum()
     }
 
-    /// Last of the entries that have to go so that at most `limit` bytes are held.
+    /// The index up to which entries must be purged so that at most `limit` bytes remain.
     pub fn excess(&self, limit: u64) -> Option<u64> {
         let mut left = self.bytes;
-        let goes = |entry: &&Entry| {
-            let goes = left > limit;
+        let must_purge = |entry: &&Entry| {
+            let must_purge = left > limit;
             left -= size(entry);
-            goes
+            must_purge
         };
-        self.entries.iter().take_while(goes).last().map(|entry| entry.index())
+        self.entries.iter().take_while(must_purge).last().map(|entry| entry.index())
     }
 
     pub fn checkpoint(&self) -> Record {
@@ -78,7 +78,7 @@ impl Memory {
         }
     }
 
-    /// Entries of `start..end` that are there, up to `limit` payload bytes but at least one.
+    /// Returns the available entries in `start..end`, up to `limit` bytes, but at least one.
     pub fn read(&self, start: u64, end: u64, limit: u64) -> Vec<Entry> {
         let Some(first) = self.first() else { return Vec::new() };
         let skip = usize::try_from(start.saturating_sub(first)).unwrap_or(usize::MAX);
@@ -94,7 +94,7 @@ impl Memory {
         out
     }
 
-    /// Repeats a stored record; an error is a log that contradicts itself.
+    /// Replays a stored record. An error means that the log is inconsistent.
     pub fn replay(&mut self, record: Record) -> Result<(), String> {
         match record {
             Record::Checkpoint { vote, committed, purged } => {
@@ -110,7 +110,7 @@ impl Memory {
             Record::Purge(id) => self.purge(id),
             Record::Entry(entry) => {
                 let index = entry.id.index;
-                // Without entries any start is fine: those before it may be in a deleted segment.
+                // The first entry may have any index, because its predecessors may have been in a deleted segment.
                 if let Some(last) = self.entries.back()
                     && last.index().checked_add(1) != Some(index)
                 {
@@ -122,7 +122,8 @@ impl Memory {
         Ok(())
     }
 
-    /// What is agreed on is at most what is there: checkpoints of earlier versions count entries that were not saved.
+    /// Caps the commit index at the last entry. Checkpoints of earlier versions can refer to entries that were never
+    /// saved.
     pub fn limit_committed(&mut self) {
         let last = self.last();
         if self.committed.map(|id| id.index) > last.map(|id| id.index) {
@@ -130,7 +131,7 @@ impl Memory {
         }
     }
 
-    /// After everything was replayed: the entries must follow what was purged.
+    /// Checks, after replay, that the first entry directly follows the last purged one.
     pub fn check(&self) -> Result<(), String> {
         let expected = self.purged.map_or(0, |purged| purged.index.saturating_add(1));
         match self.first() {

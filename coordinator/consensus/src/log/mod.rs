@@ -1,9 +1,8 @@
 //! The durable log: append-only segments written by one thread. Must not decide anything about Raft.
 //!
-//! A segment is a preallocated file `log-<number>.seg`: a header, then frames, then zeros. A frame
-//! is one group commit: it is written and fsynced as a whole before the next one is written. So a
-//! damaged frame with a valid frame anywhere after it was durable once and is corruption; without
-//! one it is a torn write that nobody was told about, and is cut.
+//! A segment is a preallocated file `log-<number>.seg`: a header, then frames, then zeros. A frame is one group commit,
+//! and is fsynced before the next is written. A damaged frame followed by a valid one was therefore once durable, and
+//! is reported as corruption. Otherwise it is treated as an unacknowledged torn write, and is truncated.
 
 mod frame;
 mod memory;
@@ -24,7 +23,7 @@ pub(crate) fn segment(number: u64, log: [u8; 16], frames: &[Vec<u8>]) -> Vec<u8>
     segment_after(number, log, 0, frames).0
 }
 
-/// A segment behind one whose last frame has this checksum, and its own last checksum.
+/// Encodes a segment that continues the checksum `chain`. Also returns the checksum of its last frame.
 #[cfg(test)]
 pub(crate) fn segment_after(
     number: u64,

@@ -1,5 +1,5 @@
-//! Reads the segments back at start: cuts a torn tail, refuses anything else. Must not change what is before the end of the
-//! last whole frame.
+//! Log recovery at startup: truncates a torn tail and rejects any other damage. Must not change any byte before the end
+//! of the last intact frame.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use crate::log::Memory;
 use crate::log::frame::{self, HEADER, Header};
 use crate::log::writer::{Sealed, Tail, Writer};
 
-/// Sizes of the log's files; only tests use others than the default.
+/// The sizes of the log's files. Only tests override the defaults.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sizes {
     pub segment: u64,
-    /// Kept free of proposals, for votes and what else a node without space must still write.
+    /// Space that proposals may not use, so that a node with a full disk can still write votes and other metadata.
     pub reserve: u64,
 }
 
@@ -25,7 +25,7 @@ impl Default for Sizes {
     }
 }
 
-/// Makes the log of a new node: one segment without entries, behind what `memory` says.
+/// Creates the log of a new node: one segment that contains only the checkpoint of `memory`.
 pub(crate) fn create(
     disk: &dyn Disk,
     log: [u8; 16],
@@ -36,8 +36,8 @@ pub(crate) fn create(
     Ok(())
 }
 
-/// Removes segments of a first start that did not get as far as `node.json`. Refuses when there is
-/// more: entries, a vote, a snapshot.
+/// Removes segments left by a first start that was interrupted before writing `node.json`. Fails if the directory
+/// contains entries, a vote or a snapshot.
 pub(crate) fn wipe_unfinished(disk: &dyn Disk) -> Result<(), StartError> {
     if let Some(name) = disk.list()?.iter().find(|name| name.ends_with(".snap")) {
         let what = "a snapshot without node.json".into();
@@ -68,7 +68,7 @@ pub(crate) fn open(
     Ok(Some((memory, writer)))
 }
 
-/// Reads the log of a node that does not run, and leaves it as it is; `None` when there is no segment at all.
+/// Reads the log of a stopped node without modifying it; `None` if there are no segments.
 pub(crate) fn read(disk: &Arc<dyn Disk>, log: [u8; 16]) -> Result<Option<Memory>, StartError> {
     Ok(scan(disk, log, false)?.map(|(memory, ..)| memory))
 }
@@ -106,14 +106,14 @@ fn scan(disk: &Arc<dyn Disk>, log: [u8; 16], repair: bool) -> Result<Option<Scan
         }
         let walk = walk(&bytes, &header, &mut memory).map_err(|(offset, what)| corrupt(offset, what))?;
         if repair && position + 1 == count {
-            save_again(&*file, &bytes, walk.last)?;
+            rewrite_frame(&*file, &bytes, walk.last)?;
         }
         if let Some(torn) = walk.torn {
             if position + 1 < count {
                 return Err(corrupt(walk.end, "a corrupt frame before the last segment".into()));
             }
             if repair {
-                cut(&*file, walk.end as u64, torn as u64)?;
+                zero_torn_write(&*file, walk.end as u64, torn as u64)?;
                 let file = disk.describe(&name);
                 tracing::warn!(
                     file,
@@ -143,11 +143,11 @@ fn scan(disk: &Arc<dyn Disk>, log: [u8; 16], repair: bool) -> Result<Option<Scan
 
 struct Walk {
     end: usize,
-    /// Where the last frame is.
+    /// The byte range of the last intact frame.
     last: Range<usize>,
     chain: u32,
     newest: Option<u64>,
-    /// End of the damaged bytes behind `end`, if there are any.
+    /// The end of the damaged bytes after `end`, if any.
     torn: Option<usize>,
 }
 
@@ -196,9 +196,9 @@ fn used(bytes: &[u8]) -> usize {
     bytes[..end].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// If the sync of the last frame failed, the node ended, and the frame was read from memory now: a sync alone would not
-/// write it any more.
-fn save_again(file: &dyn DiskFile, bytes: &[u8], frame: Range<usize>) -> Result<(), StartError> {
+/// Rewrites and syncs the last frame. If the node exited because that frame's fsync failed, the frame may exist only in
+/// the page cache, marked clean, so another fsync alone would not write it.
+fn rewrite_frame(file: &dyn DiskFile, bytes: &[u8], frame: Range<usize>) -> Result<(), StartError> {
     // The padding at the very end of a file may be missing.
     let end = frame.end.min(bytes.len());
     file.write_at(&bytes[frame.start..end], frame.start as u64)?;
@@ -206,8 +206,8 @@ fn save_again(file: &dyn DiskFile, bytes: &[u8], frame: Range<usize>) -> Result<
     Ok(())
 }
 
-/// Zeroes what is left of an unfinished write, so that it can never be taken for a later one.
-fn cut(file: &dyn DiskFile, from: u64, to: u64) -> Result<(), StartError> {
+/// Zeroes the remains of a torn write, so that they cannot be mistaken for part of a later one.
+fn zero_torn_write(file: &dyn DiskFile, from: u64, to: u64) -> Result<(), StartError> {
     let length = usize::try_from(to - from).map_err(std::io::Error::other)?;
     file.write_at(&vec![0; length], from)?;
     file.sync()?;

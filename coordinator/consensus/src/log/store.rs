@@ -1,4 +1,4 @@
-//! The log as openraft sees it: readable at once, durable when the writer says so. Must not block.
+//! The log storage for openraft. Entries are readable immediately and durable once the writer confirms. Must not block.
 
 use std::fmt::Debug;
 use std::io;
@@ -22,8 +22,8 @@ use crate::log::recover::Sizes;
 use crate::log::writer::{Command, Done, Gauge, Writer};
 use crate::types::{Entry, LogId, Types, Vote};
 
-/// One command to the writer has about this many bytes, so that a group commit has a bound.
-const PART: usize = 1 << 20;
+/// The approximate size limit of one writer command, which bounds the size of a group commit.
+const COMMAND_BYTES: usize = 1 << 20;
 /// Payload bytes of one append to a follower, unless a single entry is larger.
 const APPEND_BYTES: u64 = 1 << 20;
 
@@ -38,8 +38,8 @@ pub(crate) struct LogReader {
     shared: Arc<Shared>,
 }
 
-/// What runs the writer.
-enum Writing {
+/// The thread or task that runs the writer.
+enum WriterHandle {
     Thread(JoinHandle<()>),
     Task(JoinSet<()>),
 }
@@ -48,7 +48,7 @@ struct Shared {
     memory: Mutex<Memory>,
     /// `None` after [`LogStore::close`].
     commands: Mutex<Option<Sender<Command>>>,
-    writing: Mutex<Option<Writing>>,
+    writing: Mutex<Option<WriterHandle>>,
     gauge: Arc<Gauge>,
     reserve: u64,
 }
@@ -71,11 +71,11 @@ impl LogStore {
             Some(world) => {
                 let mut task = JoinSet::new();
                 task.spawn(writer.run_simulated(world, receiver, failure));
-                Writing::Task(task)
+                WriterHandle::Task(task)
             }
             None => {
                 let thread = std::thread::Builder::new().name("raft-log".into());
-                Writing::Thread(thread.spawn(move || writer.run(&receiver, &failure))?)
+                WriterHandle::Thread(thread.spawn(move || writer.run(&receiver, &failure))?)
             }
         };
         let shared = Shared {
@@ -92,7 +92,7 @@ impl LogStore {
     pub fn admits(&self, bytes: u64) -> bool {
         let queued = self.shared.gauge.queued.load(Ordering::Relaxed);
         let wanted = bytes.saturating_add(queued).saturating_add(self.shared.reserve);
-        self.shared.gauge.room.load(Ordering::Relaxed) >= wanted
+        self.shared.gauge.free_bytes.load(Ordering::Relaxed) >= wanted
     }
 
     /// Whether the disk has no space for the log's next segment.
@@ -110,21 +110,21 @@ impl LogStore {
         lock(&self.shared.memory).excess(limit)
     }
 
-    /// From now on a lack of space is an error; nobody will wait for it any more.
+    /// Makes the writer fail on a full disk instead of waiting for space.
     pub fn stop_waiting(&self) {
         self.shared.gauge.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Writes what is queued and ends the writer.
+    /// Flushes the queue and stops the writer.
     pub async fn close(&self) {
         self.stop_waiting();
         lock(&self.shared.commands).take();
         let writing = lock(&self.shared.writing).take();
         let ended = match writing {
-            Some(Writing::Thread(thread)) => {
+            Some(WriterHandle::Thread(thread)) => {
                 tokio::task::spawn_blocking(move || thread.join()).await.map(drop)
             }
-            Some(Writing::Task(mut task)) => task.join_next().await.unwrap_or(Ok(())),
+            Some(WriterHandle::Task(mut task)) => task.join_next().await.unwrap_or(Ok(())),
             None => Ok(()),
         };
         if let Err(error) = ended {
@@ -196,7 +196,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let Some(committed) = committed.as_ref().map(convert::log_id) else { return Ok(()) };
         lock(&self.shared.memory).committed = Some(committed);
-        // The writer is not woken for it: that would hold up the answer to whoever proposed the entry.
+        // Do not wake the writer for this: it would delay the response to the proposer.
         *lock(&self.shared.gauge.committed) = Some(committed);
         Ok(())
     }
@@ -217,7 +217,7 @@ impl RaftLogStorage<Types> for LogStore {
             newest = entry.index();
             bytes = history::put(&Record::Entry(convert::entry(&entry)), bytes).map_err(io::Error::other)?;
             added.push(entry);
-            if bytes.len() >= PART {
+            if bytes.len() >= COMMAND_BYTES {
                 self.queue(&mut added, std::mem::take(&mut bytes), newest, Done::Nobody)?;
             }
         }

@@ -1,6 +1,5 @@
-//! The thread that owns the segments: group commit, rotation, deletion. Every frame is durable
-//! before anybody hears of it. An fsync that fails ends the writer for good; a lack of space is
-//! waited out. Must not know what entries mean.
+//! The thread that owns the segments: group commit, rotation and deletion. A frame is acknowledged only once it is
+//! durable. A failed fsync stops the writer permanently; on a full disk it waits. Must not interpret entries.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,14 +20,14 @@ use crate::log::recover::Sizes;
 use crate::types::Types;
 
 const SPARE: &str = "spare.seg";
-/// A group commit is written when it has this many bytes, or when nothing waits.
+/// A group commit is written when it reaches this size or the queue is empty.
 const GROUP: usize = 1 << 20;
-/// Between two looks at a full disk, and the longest delay of the committed index.
+/// The retry interval on a full disk, and the longest delay before the commit index is persisted.
 const IDLE: Duration = Duration::from_millis(250);
-/// So much of a segment is written with zeros at once, ahead of the frames.
-const AHEAD: u64 = 256 << 10;
+/// The size of the blocks that are zeroed ahead of the frames.
+const ZERO_BLOCK: u64 = 256 << 10;
 
-/// What the store asks for, in order.
+/// A request from the store. Requests are processed in order.
 pub(crate) enum Command {
     Entries { bytes: Vec<u8>, newest: u64, done: Done },
     Vote(WireVote, Done),
@@ -36,7 +35,7 @@ pub(crate) enum Command {
     Purge(WireLogId),
 }
 
-/// Who hears that a command is durable.
+/// The recipient of the notification that a command is durable.
 pub(crate) enum Done {
     Nobody,
     Raft(IOFlushed<Types>),
@@ -44,23 +43,23 @@ pub(crate) enum Done {
 }
 
 impl Done {
-    fn tell(self, result: io::Result<()>) {
+    fn notify(self, result: io::Result<()>) {
         match self {
             Self::Nobody => {}
             Self::Raft(flushed) => flushed.io_completed(result),
-            // The waiter may be gone, which is its own decision.
+            // The waiter may have been cancelled.
             Self::Waiter(waiter) => drop(waiter.send(result)),
         }
     }
 }
 
-/// What the store and the writer tell each other at any time.
+/// State shared by the store and the writer, outside the command queue.
 #[derive(Debug, Default)]
 pub(crate) struct Gauge {
-    /// What is agreed on. Its entries were queued before. Nobody waits for it: it rides along with the next frame.
+    /// The last committed entry, which has already been queued. Persisted lazily with the next frame.
     pub committed: Mutex<Option<WireLogId>>,
-    /// Bytes that can be written without asking the file system for space.
-    pub room: AtomicU64,
+    /// Bytes that can be written without allocating more space.
+    pub free_bytes: AtomicU64,
     /// Bytes of entries that wait to be written.
     pub queued: AtomicU64,
     /// The next segment could not be allocated.
@@ -100,19 +99,19 @@ pub(crate) struct Writer {
     spare: Option<Arc<dyn DiskFile>>,
     gauge: Arc<Gauge>,
     vote: Option<WireVote>,
-    /// As the last frame says, so that its entry is on the disk, too.
+    /// The persisted commit index. The entry that it refers to is also on disk.
     committed: Option<WireLogId>,
     purged: Option<WireLogId>,
 }
 
-/// One group commit in the making.
+/// A group commit being assembled.
 #[derive(Default)]
 struct Group {
     body: Vec<u8>,
     done: Vec<Done>,
     newest: Option<u64>,
     queued: u64,
-    /// What is agreed on, if the disk does not say so yet.
+    /// The commit index, if it has not been persisted yet.
     committed: Option<WireLogId>,
     purge: bool,
 }
@@ -152,11 +151,11 @@ impl Writer {
 
     /// Runs until the last sender is gone. `failure` gets the reason when the disk fails.
     pub fn run(mut self, commands: &Receiver<Command>, failure: &watch::Sender<Option<String>>) {
-        while self.turn(commands.recv_timeout(IDLE), commands, failure) {}
+        while self.process_batch(commands.recv_timeout(IDLE), commands, failure) {}
     }
 
-    /// The same as a task of a simulated host, where each commit takes its time: what it has not written when the host
-    /// loses its power is lost.
+    /// Like [`Self::run`], but as a task on a simulated host. Each commit takes simulated time, and a power failure
+    /// loses the commands not yet written.
     pub async fn run_simulated(
         mut self,
         world: &'static dyn World,
@@ -173,14 +172,14 @@ impl Writer {
                 Err(TryRecvError::Empty) => Err(RecvTimeoutError::Timeout),
             };
             last = Instant::now();
-            if !self.turn(first, &commands, &failure) {
+            if !self.process_batch(first, &commands, &failure) {
                 return;
             }
         }
     }
 
-    /// Writes what has come; false when nothing more will be written.
-    fn turn(
+    /// Writes one batch of queued commands. Returns false when the writer must stop.
+    fn process_batch(
         &mut self,
         first: Result<Command, RecvTimeoutError>,
         commands: &Receiver<Command>,
@@ -203,9 +202,9 @@ impl Writer {
         first: Result<Command, RecvTimeoutError>,
         commands: &Receiver<Command>,
     ) -> io::Result<bool> {
-        // Looked at before the rest is taken, so that its entries are on the disk or in this group.
+        // Read the commit index before draining the queue, so that its entries are on disk or in this group.
         let committed = *self.gauge.committed.lock().unwrap_or_else(PoisonError::into_inner);
-        let over = matches!(first, Err(RecvTimeoutError::Disconnected));
+        let disconnected = matches!(first, Err(RecvTimeoutError::Disconnected));
         let mut group = Group::default();
         match first {
             Ok(command) => self.collect(command, &mut group)?,
@@ -217,12 +216,12 @@ impl Writer {
         {
             self.collect(command, &mut group)?;
         }
-        // Behind a full group some of them may still wait.
+        // If the group is full, some committed entries may still be queued.
         if group.body.len() < GROUP && committed != self.committed {
             group.committed = committed;
         }
         if group.done.is_empty() && group.committed.is_none() {
-            return Ok(!over);
+            return Ok(!disconnected);
         }
         self.commit(group)?;
         Ok(true)
@@ -258,26 +257,26 @@ impl Writer {
             group.body = history::put(&Record::Committed(id), group.body).map_err(io::Error::other)?;
         }
         let result = if group.body.is_empty() { Ok(()) } else { self.write(&group) };
-        let result = result.map_err(|error| self.located(&error));
+        let result = result.map_err(|error| self.with_location(&error));
         self.gauge.queued.fetch_sub(group.queued, Ordering::Relaxed);
-        self.publish_room();
-        // The newest first: it speaks for all before it, so Raft is woken once.
+        self.publish_free_bytes();
+        // Notify the newest first: it covers all earlier ones, so Raft is woken only once.
         for done in group.done.into_iter().rev() {
-            done.tell(match &result {
+            done.notify(match &result {
                 Ok(()) => Ok(()),
                 Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
             });
         }
         result?;
         if group.purge {
-            self.delete_purged().map_err(|error| self.located(&error))?;
+            self.delete_purged().map_err(|error| self.with_location(&error))?;
         }
         self.prepare_spare();
         Ok(())
     }
 
-    /// The error with the place an operator has to look at.
-    fn located(&self, error: &io::Error) -> io::Error {
+    /// Adds the file name and offset to an error.
+    fn with_location(&self, error: &io::Error) -> io::Error {
         let file = self.disk.describe(&frame::name(self.tail.segment));
         io::Error::new(error.kind(), format!("log {file} at offset {}: {error}", self.tail.offset))
     }
@@ -293,7 +292,7 @@ impl Writer {
         let (file, offset) = (Arc::clone(&self.tail.file), self.tail.offset);
         // The space is allocated, but a copy-on-write file system may still run out of it.
         self.wait_for_space(|_| file.write_at(&bytes, offset))?;
-        self.write_ahead(offset, offset + bytes.len() as u64)?;
+        self.zero_ahead(offset, offset + bytes.len() as u64)?;
         file.sync()?;
         self.committed = group.committed.or(self.committed);
         self.tail.offset += bytes.len() as u64;
@@ -302,17 +301,16 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes zeros behind a frame that reaches the next part of the segment. A file system notes in its
-    /// journal which allocated blocks were written, and a sync waits for that: so it does once in many
-    /// frames, not in few.
-    fn write_ahead(&self, from: u64, end: u64) -> io::Result<()> {
-        if end / AHEAD == from / AHEAD {
+    /// Zeroes the rest of a block when a frame first reaches it. The file system journals the first write to
+    /// preallocated space, and fsync waits for the journal. Zeroing ahead incurs that cost only once per block.
+    fn zero_ahead(&self, from: u64, end: u64) -> io::Result<()> {
+        if end / ZERO_BLOCK == from / ZERO_BLOCK {
             return Ok(());
         }
-        let until = self.tail.length.min((end / AHEAD + 1) * AHEAD);
+        let until = self.tail.length.min((end / ZERO_BLOCK + 1) * ZERO_BLOCK);
         let zeros = vec![0; usize::try_from(until.saturating_sub(end)).map_err(io::Error::other)?];
         match self.tail.file.write_at(&zeros, end) {
-            // The frame itself has its space, and must not wait for them.
+            // The frame is already written, and must not wait for space for the zeros.
             Err(error) if is_full(&error) => Ok(()),
             other => other,
         }
@@ -325,7 +323,7 @@ impl Writer {
             None => writer.allocate_spare(),
         })?;
         let header = Header { segment: self.tail.segment + 1, log: self.log, chain: self.tail.chain };
-        // Not what the group says that needs the new segment: it is not written yet, and may never be.
+        // Use the persisted commit index: the pending group is not written yet, and may never be.
         let checkpoint =
             Record::Checkpoint { vote: self.vote, committed: self.committed, purged: self.purged };
         let (head, chain) = first_bytes(&header, &checkpoint)?;
@@ -349,31 +347,31 @@ impl Writer {
             self.sealed.pop_front_if(|oldest| oldest.newest.is_none_or(|newest| newest <= purged.index))
         {
             self.disk.remove(&frame::name(oldest.segment))?;
-            // One by one: a later deletion that survives a crash alone would look like a lost segment.
+            // Sync each deletion: if only a later one survived a crash, the gap would look like a lost segment.
             self.disk.sync_dir()?;
         }
         Ok(())
     }
 
-    /// Keeps one allocated segment ahead; without space it is tried again later.
+    /// Preallocates the next segment. On a full disk, a later call retries.
     fn prepare_spare(&mut self) {
         if self.spare.is_none()
             && let Err(error) = self.allocate_spare()
-            // Once: it is tried several times a second.
+            // Warn only once, because this is retried several times a second.
             && !self.gauge.short.load(Ordering::Relaxed)
         {
             tracing::warn!(%error, "no space for the log's next segment");
         }
-        // Not whenever there is no spare: after each change of segments there is none for a moment.
+        // Update the flag only after trying to allocate: every rotation briefly leaves no spare.
         self.gauge.short.store(self.spare.is_none(), Ordering::Relaxed);
-        self.publish_room();
+        self.publish_free_bytes();
     }
 
     fn allocate_spare(&mut self) -> io::Result<()> {
         let file = self.disk.create(SPARE)?;
         if let Err(error) = file.allocate(self.sizes.segment) {
             drop(file);
-            // What was allocated of it must not take space from others.
+            // Release the partial allocation.
             self.disk.remove(SPARE)?;
             return Err(error);
         }
@@ -381,20 +379,20 @@ impl Writer {
         Ok(())
     }
 
-    fn publish_room(&self) {
-        let room = match &self.spare {
+    fn publish_free_bytes(&self) {
+        let free_bytes = match &self.spare {
             Some(_) => self.sizes.segment.saturating_sub(HEADER + frame::frame_size(256)),
             None => self.tail.length.saturating_sub(self.tail.offset),
         };
-        self.gauge.room.store(room, Ordering::Relaxed);
+        self.gauge.free_bytes.store(free_bytes, Ordering::Relaxed);
     }
 
-    /// Repeats until it is not for a lack of space; gives up only when the node stops.
+    /// Retries `step` while the disk is full, unless the node is stopping.
     fn wait_for_space(&mut self, mut step: impl FnMut(&mut Self) -> io::Result<()>) -> io::Result<()> {
         loop {
             match step(self) {
                 Err(error) if is_full(&error) && !self.gauge.stopping.load(Ordering::Relaxed) => {
-                    self.gauge.room.store(0, Ordering::Relaxed);
+                    self.gauge.free_bytes.store(0, Ordering::Relaxed);
                     std::thread::sleep(IDLE);
                 }
                 other => return other,
@@ -402,7 +400,7 @@ impl Writer {
         }
     }
 
-    /// Makes a segment from nothing, durably.
+    /// Creates a segment durably, without an existing spare.
     pub(super) fn new_segment(
         disk: &dyn Disk,
         sizes: Sizes,

@@ -1,4 +1,4 @@
-//! Sends what openraft asks for to one peer. Must put a deadline on everything.
+//! Sends openraft's requests to a peer. Every call must have a deadline.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::types::{Address, Node, NodeId, Types, Vote};
 /// Bytes of a snapshot per message.
 const CHUNK: u64 = 1 << 20;
 
-/// Hands out clients; all of one peer share its connections.
+/// The client factory. All clients of one peer share its connections.
 pub(crate) struct Network {
     peers: Arc<Peers>,
     timings: Timings,
@@ -60,7 +60,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &Address) -> Client {
-        self.client(target, node, Lane::Beat, self.timings.heartbeat)
+        self.client(target, node, Lane::Heartbeat, self.timings.heartbeat)
     }
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct Client {
 }
 
 type Failed = RPCError<Types>;
-type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, Failed>>;
+type Responses<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, Failed>>;
 
 impl Client {
     /// One unary call with our own encoding on both sides.
@@ -82,7 +82,7 @@ impl Client {
         &self,
         lane: Lane,
         limit: Duration,
-        question: &Q,
+        request_body: &Q,
         send: impl Fn(Link, Message) -> F,
     ) -> Result<A, Failed>
     where
@@ -90,16 +90,16 @@ impl Client {
         A: DeserializeOwned,
         F: Future<Output = Result<Response<Message>, Status>> + Send,
     {
-        let payload = bytes::Bytes::from(history::encode(question).map_err(|error| network(&error))?);
+        let payload = bytes::Bytes::from(history::encode(request_body).map_err(|error| network(&error))?);
         let peer = self.peers.get(&self.node, lane);
-        let answer = peer
+        let response = peer
             .call(limit, |link| {
                 let message = Message { session: link.session, payload: payload.clone() };
                 send(link, message)
             })
             .await
             .map_err(failed)?;
-        history::decode(&answer.into_inner().payload).map_err(|error| network(&error))
+        history::decode(&response.into_inner().payload).map_err(|error| network(&error))
     }
 }
 
@@ -107,7 +107,7 @@ fn network(error: &(impl std::error::Error + 'static)) -> Failed {
     RPCError::Network(NetworkError::new(error))
 }
 
-/// A peer that is away or full is left alone for a moment, anything else is repeated at once.
+/// Maps a call error so that openraft backs off from an unreachable or failing peer, but retries a timeout immediately.
 fn failed(error: CallError) -> Failed {
     match error {
         CallError::Unreachable(_) | CallError::Failed(_) => RPCError::Unreachable(Unreachable::new(&error)),
@@ -124,19 +124,19 @@ impl RaftNetworkV2<Types> for Client {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, Failed> {
         let message = convert::append(&request);
-        let answer: AppendAnswer = self
+        let response: AppendAnswer = self
             .exchange(self.append, self.limit, &message, |mut link, message| async move {
                 link.client.append(message).await
             })
             .await?;
-        Ok(convert::to_append_answer(answer))
+        Ok(convert::to_append_answer(response))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<Answers<'s>, Failed>>
+    ) -> BoxFuture<'s, Result<Responses<'s>, Failed>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -148,7 +148,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, Failed> {
-        self.ask_vote(&request, false, option.hard_ttl()).await
+        self.request_vote(&request, false, option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -156,7 +156,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, Failed> {
-        self.ask_vote(&request, true, option.hard_ttl()).await
+        self.request_vote(&request, true, option.hard_ttl()).await
     }
 
     async fn full_snapshot(
@@ -183,12 +183,12 @@ impl RaftNetworkV2<Types> for Client {
             to: *request.to_node_id(),
             last: request.last_log_id().map(convert::log_id),
         };
-        let answer: TransferAnswer = self
-            .exchange(Lane::Beat, option.hard_ttl(), &message, |mut link, message| async move {
+        let response: TransferAnswer = self
+            .exchange(Lane::Heartbeat, option.hard_ttl(), &message, |mut link, message| async move {
                 link.client.transfer_leader(message).await
             })
             .await?;
-        if !answer.accepted {
+        if !response.accepted {
             tracing::info!(node = self.node.id, "the leadership transfer was declined");
         }
         Ok(Ok(()))
@@ -196,19 +196,19 @@ impl RaftNetworkV2<Types> for Client {
 }
 
 impl Client {
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         request: &VoteRequest<Types>,
         pre: bool,
         limit: Duration,
     ) -> Result<VoteResponse<Types>, Failed> {
         let message = convert::vote_message(request, pre);
-        let answer: VoteAnswer = self
-            .exchange(Lane::Beat, limit, &message, |mut link, message| async move {
+        let response: VoteAnswer = self
+            .exchange(Lane::Heartbeat, limit, &message, |mut link, message| async move {
                 link.client.vote(message).await
             })
             .await?;
-        Ok(convert::to_vote_answer(&answer))
+        Ok(convert::to_vote_answer(&response))
     }
 
     async fn send_snapshot(
@@ -220,7 +220,7 @@ impl Client {
         let header = bytes::Bytes::from(header.map_err(|error| network(&error))?);
         let size = snapshot.file.size().map_err(|error| network(&error))?;
         let peer = self.peers.get(&self.node, Lane::Bulk);
-        let answer = peer
+        let response = peer
             .call(self.timings.snapshot, |mut link| {
                 let first = SnapshotChunk {
                     session: link.session,
@@ -235,13 +235,13 @@ impl Client {
             })
             .await
             .map_err(failed)?;
-        let answer: SnapshotVote =
-            history::decode(&answer.into_inner().payload).map_err(|error| network(&error))?;
-        Ok(SnapshotResponse::new(convert::to_vote(answer.vote)))
+        let response: SnapshotVote =
+            history::decode(&response.into_inner().payload).map_err(|error| network(&error))?;
+        Ok(SnapshotResponse::new(convert::to_vote(response.vote)))
     }
 }
 
-/// The file in pieces. A read that fails ends the stream early, which the receiver's checksum finds.
+/// Streams the file in chunks. A read error ends the stream early, which the receiver detects by the checksum.
 fn chunks(snapshot: SnapshotFile, size: u64) -> impl futures::Stream<Item = SnapshotChunk> + Send {
     futures::stream::unfold(0, move |at| {
         let file = Arc::clone(&snapshot.file);

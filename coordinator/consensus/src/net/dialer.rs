@@ -7,12 +7,12 @@ use tonic::transport::Channel;
 
 use crate::types::Node;
 
-/// Why no connection was made, in words.
+/// The reason why a connection failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
 pub struct DialError(pub String);
 
-/// Makes connections to peers.
+/// Opens connections to peers.
 pub trait Dialer: Send + Sync + 'static {
     /// A connected channel to the node, whose key must be `node.key`. The caller puts a deadline
     /// on it. The socket needs TCP_NODELAY, on the accepting side too: small appends would wait for

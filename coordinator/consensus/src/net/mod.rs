@@ -1,4 +1,4 @@
-//! Talking to the other coordinators. Must not do TLS: the [`Dialer`] does.
+//! The transport between coordinators. TLS is left to the [`Dialer`].
 
 mod client;
 mod dialer;

@@ -1,5 +1,5 @@
-//! One connection per peer and purpose: dialled in the background, greeted with Hello, replaced when
-//! it fails. Must not know what is said on it.
+//! One connection per peer and purpose: dialled in the background, opened with Hello, and replaced on failure. Must not
+//! interpret messages.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -26,11 +26,11 @@ pub(crate) const MESSAGE_LIMIT: usize = 4 << 20;
 /// After a failed dial the next one waits this long.
 const REDIAL: Duration = Duration::from_millis(100);
 
-/// What a connection is for; bulk never delays beats.
+/// The purpose of a connection. Separate connections keep bulk transfers from delaying heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// Heartbeats, votes, transfers.
-    Beat,
+    Heartbeat,
     /// Appends.
     Log,
     /// Snapshots.
@@ -39,7 +39,7 @@ pub(crate) enum Lane {
     Forward,
 }
 
-/// Why a call has no answer.
+/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
     /// Nothing was sent.
@@ -97,16 +97,16 @@ impl Peers {
         if !(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&reply.protocol) {
             return Err(format!("node {} chose protocol {}", node.id, reply.protocol));
         }
-        Ok(Link { client, session: reply.session, born: Instant::now() })
+        Ok(Link { client, session: reply.session, connected_at: Instant::now() })
     }
 }
 
-/// A greeted connection.
+/// A connection that has completed the Hello handshake.
 #[derive(Clone)]
 pub(crate) struct Link {
     pub client: RaftClient<Channel>,
     pub session: u64,
-    born: Instant,
+    connected_at: Instant,
 }
 
 type Dialling = Shared<oneshot::Receiver<Result<Link, String>>>;
@@ -115,8 +115,8 @@ pub(crate) struct Peer {
     peers: std::sync::Weak<Peers>,
     node: Node,
     dial: Duration,
-    /// A link without any answer for this long is replaced.
-    patience: Duration,
+    /// A link is replaced after this long without a response.
+    silence_limit: Duration,
     state: Mutex<State>,
 }
 
@@ -124,8 +124,8 @@ pub(crate) struct Peer {
 struct State {
     dialling: Option<Dialling>,
     dialled_at: Option<Instant>,
-    last_answer: Option<Instant>,
-    /// Calls since the last answer.
+    last_response: Option<Instant>,
+    /// Calls since the last response.
     unanswered: u32,
     tasks: JoinSet<()>,
 }
@@ -140,13 +140,13 @@ impl Peer {
             peers: Arc::downgrade(peers),
             node: node.clone(),
             dial: peers.timings.dial(),
-            patience: peers.timings.election_max * 3,
+            silence_limit: peers.timings.election_max * 3,
             state: Mutex::default(),
         }
     }
 
-    /// Runs one call within `limit`, dialling included. A link that the callee does not know any
-    /// more is greeted again and the call repeated once, which is safe: it was refused unread.
+    /// Runs one call within `limit`, including connection setup. If the callee no longer knows the session, reconnects
+    /// and retries once. That is safe because the request was rejected before it was processed.
     pub async fn call<T, F>(&self, limit: Duration, op: impl Fn(Link) -> F) -> Result<T, CallError>
     where
         F: Future<Output = Result<T, Status>> + Send,
@@ -160,9 +160,9 @@ impl Peer {
             };
             match timeout_at(deadline, op(link)).await {
                 Err(_) => return Err(CallError::Timeout),
-                Ok(Ok(answer)) => {
-                    self.answered();
-                    return Ok(answer);
+                Ok(Ok(response)) => {
+                    self.record_response();
+                    return Ok(response);
                 }
                 Ok(Err(status)) if status.code() == Code::Unauthenticated && !repeated => {
                     self.reset();
@@ -174,9 +174,9 @@ impl Peer {
                 }
                 Ok(Err(status)) => {
                     match status.code() {
-                        // The callee itself said no: the connection is fine.
+                        // The callee rejected the request, so the connection works.
                         Code::ResourceExhausted | Code::InvalidArgument | Code::FailedPrecondition => {
-                            self.answered();
+                            self.record_response();
                         }
                         _ => self.reset(),
                     }
@@ -186,9 +186,9 @@ impl Peer {
         }
     }
 
-    fn answered(&self) {
+    fn record_response(&self) {
         let mut state = lock(&self.state);
-        state.last_answer = Some(Instant::now());
+        state.last_response = Some(Instant::now());
         state.unanswered = 0;
     }
 
@@ -196,8 +196,8 @@ impl Peer {
         lock(&self.state).dialling = None;
     }
 
-    /// The greeted connection. Dialling goes on when the caller gives up, so that a deadline shorter
-    /// than a handshake cannot keep two nodes apart for ever.
+    /// Returns the established connection. Dialling continues if the caller is cancelled, so that two nodes can connect
+    /// even if the call's timeout is shorter than a handshake.
     async fn link(&self) -> Result<Link, String> {
         let dialling = self.dialling()?;
         let gone = |_| "the connection attempt was abandoned".to_owned();
@@ -214,8 +214,10 @@ impl Peer {
         if let Some(dialling) = &state.dialling {
             let silent = match dialling.peek() {
                 Some(Ok(Ok(link))) => {
-                    let since = state.last_answer.map_or(link.born, |answer| answer.max(link.born));
-                    state.unanswered > 3 && since.elapsed() > self.patience
+                    let since = state
+                        .last_response
+                        .map_or(link.connected_at, |response| response.max(link.connected_at));
+                    state.unanswered > 3 && since.elapsed() > self.silence_limit
                 }
                 _ => false,
             };
@@ -229,12 +231,12 @@ impl Peer {
         let peers = self.peers.upgrade().ok_or("this node has stopped")?;
         let (sender, receiver) = oneshot::channel();
         let (node, limit) = (self.node.clone(), self.dial);
-        // At most one dial at a time: the one before has ended or is of no use any more.
+        // Abort any previous attempt, so that at most one is in progress.
         state.tasks = JoinSet::new();
         state.tasks.spawn(async move {
             let late = |_| Err("connection timed out".to_owned());
             let result = timeout(limit, peers.connect(node)).await.unwrap_or_else(late);
-            // Nobody may be waiting any more; the next call finds the result in the shared future.
+            // If no caller is waiting, the next call finds the result in the shared future.
             drop(sender.send(result));
         });
         let dialling = receiver.shared();

@@ -1,5 +1,5 @@
-//! Answers the other coordinators. Must check everything before openraft sees it: who asks is the
-//! authorisation layer's business, what is asked is ours.
+//! Serves Raft requests from other coordinators. The authorization layer checks the caller; this module must validate
+//! each message before openraft sees it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,14 +26,14 @@ use crate::node::{Core, ProposeRefusal, ReadRefusal};
 use crate::snapshot::{MAX_BYTES, SnapshotFile, Snapshots};
 use crate::{convert, machine};
 
-/// Sessions remembered; more than any cluster has connections. Forgotten ones say Hello again.
+/// The session limit, above any cluster's connection count. A peer whose session was evicted repeats Hello.
 const SESSIONS: usize = 256;
 /// The longest that a forwarded request may wait.
 const FORWARD_LIMIT: Duration = Duration::from_secs(60);
 /// A snapshot chunk must arrive within this time.
 const CHUNK_LIMIT: Duration = Duration::from_secs(10);
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The tonic service of one node, from [`Consensus::raft_service`](crate::Consensus::raft_service).
 #[derive(Clone)]
@@ -56,7 +56,7 @@ impl Sessions {
     }
 
     fn open(&self) -> u64 {
-        // Numbers start at a random point, so that one from before a restart is not known by chance.
+        // IDs start at a random value, so that a session from before a restart does not match by accident.
         let session = self.next.fetch_add(1, Ordering::Relaxed);
         let mut known = self.lock();
         known.push_back(session);
@@ -80,7 +80,8 @@ impl RaftService {
         Self { core, sessions: Arc::new(sessions), receiving: Arc::default() }
     }
 
-    /// Refused like an unknown session, which tells the caller that nothing was read.
+    /// Returns the node. If it has stopped, fails as for an unknown session, which tells the caller that a retry is
+    /// safe.
     fn core(&self) -> Result<Arc<Core>, Status> {
         self.core.upgrade().ok_or_else(|| Status::unauthenticated("this node has stopped"))
     }
@@ -90,7 +91,7 @@ impl RaftService {
         history::decode(&message.payload).map_err(|error| Status::invalid_argument(error.to_string()))
     }
 
-    /// Writes a stream of chunks to a file of its own and installs it.
+    /// Writes a snapshot stream to a temporary file and installs it.
     async fn receive(&self, mut chunks: Streaming<SnapshotChunk>) -> Result<SnapshotVote, Status> {
         let first = next(&mut chunks).await?.ok_or_else(|| Status::invalid_argument("no chunk"))?;
         self.sessions.check(first.session)?;
@@ -116,7 +117,8 @@ impl RaftService {
         Self::install(&core, header, snapshot).await
     }
 
-    /// Openraft asserts what is checked here; a forged or foreign snapshot must not stop the node.
+    /// Validates and installs a snapshot. Openraft asserts these conditions, and a bad snapshot must not crash the
+    /// node.
     async fn install(core: &Core, header: SnapshotVote, file: SnapshotFile) -> Result<SnapshotVote, Status> {
         let refuse = |why: &str| Status::invalid_argument(format!("snapshot refused: {why}"));
         let (head, vote) = (&file.head, header.vote);
@@ -143,18 +145,18 @@ impl RaftService {
             return Err(refuse("this node's version is too old to read it: upgrade it"));
         }
         let snapshot = openraft::Snapshot { meta, snapshot: file };
-        let answer = core
+        let response = core
             .raft
             .install_full_snapshot(convert::to_vote(vote), snapshot)
             .await
             .map_err(|error| stopped(&error))?;
-        Ok(SnapshotVote { vote: convert::vote(&answer.vote) })
+        Ok(SnapshotVote { vote: convert::vote(&response.vote) })
     }
 }
 
 #[tonic::async_trait]
 impl RaftRpc for RaftService {
-    async fn hello(&self, request: Request<HelloRequest>) -> Answer<HelloReply> {
+    async fn hello(&self, request: Request<HelloRequest>) -> RpcResult<HelloReply> {
         let core = self.core()?;
         let hello = request.into_inner();
         if hello.platform != core.platform {
@@ -171,7 +173,7 @@ impl RaftRpc for RaftService {
         Ok(Response::new(HelloReply { protocol, features: Vec::new(), session: self.sessions.open() }))
     }
 
-    async fn append(&self, request: Request<Message>) -> Answer<Message> {
+    async fn append(&self, request: Request<Message>) -> RpcResult<Message> {
         let core = self.core()?;
         let message: AppendMessage = self.open(request.get_ref())?;
         core.heard.note();
@@ -181,32 +183,32 @@ impl RaftRpc for RaftService {
         }
         let append =
             convert::to_append(message).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let answer = within(core.timings.append(), core.raft.append_entries(append)).await?;
-        reply(&convert::append_answer(&answer))
+        let response = within(core.timings.append(), core.raft.append_entries(append)).await?;
+        reply(&convert::append_answer(&response))
     }
 
-    async fn vote(&self, request: Request<Message>) -> Answer<Message> {
+    async fn vote(&self, request: Request<Message>) -> RpcResult<Message> {
         let core = self.core()?;
         let message: VoteMessage = self.open(request.get_ref())?;
         let (vote, limit) = (convert::to_vote_request(&message), core.timings.append());
-        let answer = if message.pre {
+        let response = if message.pre {
             within(limit, core.raft.pre_vote(vote)).await?
         } else {
             within(limit, core.raft.vote(vote)).await?
         };
-        reply(&convert::vote_answer(&answer))
+        reply(&convert::vote_answer(&response))
     }
 
-    async fn snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Answer<Message> {
+    async fn snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> RpcResult<Message> {
         let core = self.core()?;
         let receive = self.receive(request.into_inner());
-        let answer = timeout(core.timings.snapshot, receive)
+        let response = timeout(core.timings.snapshot, receive)
             .await
             .map_err(|_| Status::deadline_exceeded("the snapshot transfer timed out"))??;
-        reply(&answer)
+        reply(&response)
     }
 
-    async fn transfer_leader(&self, request: Request<Message>) -> Answer<Message> {
+    async fn transfer_leader(&self, request: Request<Message>) -> RpcResult<Message> {
         let core = self.core()?;
         let message: TransferMessage = self.open(request.get_ref())?;
         let transfer = TransferLeaderRequest::new(
@@ -214,11 +216,11 @@ impl RaftRpc for RaftService {
             message.to,
             message.last.map(convert::to_log_id),
         );
-        let answer = within(core.timings.append(), core.raft.handle_transfer_leader(transfer)).await?;
-        reply(&TransferAnswer { accepted: answer.is_ok() })
+        let response = within(core.timings.append(), core.raft.handle_transfer_leader(transfer)).await?;
+        reply(&TransferAnswer { accepted: response.is_ok() })
     }
 
-    async fn propose(&self, request: Request<ProposeRequest>) -> Answer<ProposeReply> {
+    async fn propose(&self, request: Request<ProposeRequest>) -> RpcResult<ProposeReply> {
         let core = self.core()?;
         let request = request.into_inner();
         self.sessions.check(request.session)?;
@@ -239,7 +241,7 @@ impl RaftRpc for RaftService {
         Ok(Response::new(ProposeReply { outcome: Some(outcome) }))
     }
 
-    async fn read_index(&self, request: Request<ReadIndexRequest>) -> Answer<ReadIndexReply> {
+    async fn read_index(&self, request: Request<ReadIndexRequest>) -> RpcResult<ReadIndexReply> {
         let core = self.core()?;
         let request = request.into_inner();
         self.sessions.check(request.session)?;
@@ -292,7 +294,7 @@ fn full(error: std::io::Error) -> Status {
     Status::resource_exhausted(format!("snapshot: {error}"))
 }
 
-fn reply<T: Serialize>(answer: &T) -> Answer<Message> {
-    let payload = history::encode(answer).map_err(|error| Status::internal(error.to_string()))?;
+fn reply<T: Serialize>(response: &T) -> RpcResult<Message> {
+    let payload = history::encode(response).map_err(|error| Status::internal(error.to_string()))?;
     Ok(Response::new(Message { session: 0, payload: payload.into() }))
 }

@@ -1,4 +1,4 @@
-//! What a group of nodes promises. Must not look into files.
+//! The guarantees of a group of nodes. These tests must not inspect files.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ async fn followers_forward_and_read_their_own_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_leader_follows_a_killed_one_and_nothing_acknowledged_is_lost() {
+async fn killing_the_leader_loses_no_acknowledged_entry() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let mut expected = Vec::new();
@@ -68,7 +68,7 @@ async fn a_stopped_node_refuses_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_stopped_at_once_come_back_from_disk() {
+async fn a_fully_stopped_group_recovers_from_disk() {
     let mut cluster = Cluster::of(3).await;
     let expected: Vec<String> = (0..70).map(|number| format!("line {number}")).collect();
     for line in &expected {
@@ -93,7 +93,7 @@ async fn a_late_learner_gets_a_snapshot_and_becomes_a_voter() {
     for number in 0..100 {
         cluster.propose(1, &number.to_string()).await;
     }
-    // The log before it must be gone, or the snapshot would not be needed.
+    // Wait until the start of the log is purged, so that the learner needs the snapshot.
     let deadline = Instant::now() + WAIT;
     while cluster.nodes[&1].consensus.status().snapshot < 50 {
         assert!(Instant::now() < deadline, "{:?}", cluster.nodes[&1].consensus.status());
@@ -122,7 +122,7 @@ async fn leadership_is_handed_over_on_request_and_on_shutdown() {
     let started = Instant::now();
     let new = cluster.nodes[&leader].consensus.transfer_leader(Some(target), WAIT).await.unwrap();
     assert_eq!(new, target);
-    // Not by waiting for the lease to end and an election.
+    // The transfer must not wait for the lease to expire.
     assert!(started.elapsed() < FAST.election_max, "{:?}", started.elapsed());
     cluster.propose(leader, "after transfer").await;
 
@@ -145,7 +145,7 @@ async fn a_removed_node_has_no_vote_any_more() {
     let gone = cluster.nodes[&leader].consensus.remove(removed, WAIT).await.unwrap_err();
     assert!(matches!(gone, ChangeError::Refused(_)), "{gone}");
 
-    // The leader goes after it has handed over.
+    // The leader can be removed only after it has transferred leadership.
     let itself = cluster.nodes[&leader].consensus.remove(leader, WAIT).await.unwrap_err();
     assert!(matches!(itself, ChangeError::Refused(_)), "{itself}");
     let last = cluster.nodes[&leader].consensus.transfer_leader(None, WAIT).await.unwrap();
@@ -158,13 +158,13 @@ async fn a_removed_node_has_no_vote_any_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forwarded_proposal_does_not_wait_for_a_leader_that_went_dark() {
+async fn a_forwarded_proposal_does_not_wait_for_a_partitioned_leader() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
     cluster.propose(follower, "warm").await;
-    let dark = cluster.nodes.remove(&leader).unwrap();
-    dark.set_dark(true);
+    let isolated = cluster.nodes.remove(&leader).unwrap();
+    isolated.set_partitioned(true);
     let started = Instant::now();
     let node = &cluster.nodes[&follower].consensus;
     let long = Duration::from_secs(30);
@@ -175,39 +175,39 @@ async fn a_forwarded_proposal_does_not_wait_for_a_leader_that_went_dark() {
     node.linearizable(WAIT).await.unwrap();
     assert_eq!(cluster.nodes[&follower].lines().last().unwrap(), "repeated");
 
-    // The old leader could not have anything acknowledged, and follows when it is back.
-    assert!(dark.consensus.linearizable(Duration::from_millis(100)).await.is_err());
-    let early = dark.consensus.propose("in the dark", Duration::from_millis(100)).await.unwrap_err();
+    // The old leader cannot commit anything, and becomes a follower when the partition heals.
+    assert!(isolated.consensus.linearizable(Duration::from_millis(100)).await.is_err());
+    let early = isolated.consensus.propose("in the dark", Duration::from_millis(100)).await.unwrap_err();
     assert!(matches!(early, ProposeError::NoLeader | ProposeError::Unknown), "{early}");
-    dark.set_dark(false);
+    isolated.set_partitioned(false);
     let back = Instant::now();
-    cluster.nodes.insert(leader, dark);
+    cluster.nodes.insert(leader, isolated);
     let lines = cluster.same_lines().await;
     assert!(lines.contains(&"repeated".into()) && !lines.contains(&"in the dark".into()), "{lines:?}");
     assert!(back.elapsed() < Duration::from_secs(10), "{:?}", back.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_only_a_leader_may_decide_is_neither_forwarded_nor_decided_by_a_former_one() {
+async fn a_leader_only_proposal_fails_on_a_follower_and_on_a_deposed_leader() {
     let mut cluster = Cluster::of(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let forwarded = cluster.nodes[&follower].consensus.propose_as_leader("forwarded", WAIT).await;
     assert_eq!(forwarded, None);
     cluster.nodes[&leader].consensus.propose_as_leader("decided", WAIT).await.unwrap().unwrap();
 
-    let dark = cluster.nodes.remove(&leader).unwrap();
-    dark.set_dark(true);
+    let isolated = cluster.nodes.remove(&leader).unwrap();
+    isolated.set_partitioned(true);
     let next = cluster.leader().await;
     cluster.propose(next, "by the next one").await;
-    let late = dark.consensus.propose_as_leader("in the dark", Duration::from_millis(100)).await;
+    let late = isolated.consensus.propose_as_leader("in the dark", Duration::from_millis(100)).await;
     assert!(!matches!(late, Some(Ok(_))), "{late:?}");
-    dark.set_dark(false);
-    cluster.nodes.insert(leader, dark);
+    isolated.set_partitioned(false);
+    cluster.nodes.insert(leader, isolated);
     assert_eq!(cluster.same_lines().await, ["decided", "by the next one"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_decides_as_soon_as_it_has_waited_to_lead() {
+async fn a_new_leader_accepts_proposals_after_wait_to_lead() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     cluster.nodes.remove(&leader).unwrap().kill().await;
@@ -225,17 +225,17 @@ async fn the_next_leader_decides_as_soon_as_it_has_waited_to_lead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn time_never_goes_back() {
+async fn applied_timestamps_never_decrease() {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
     let dir = tempfile::tempdir().unwrap();
     let now = Arc::new(AtomicU64::new(500));
     let clock = Arc::clone(&now);
-    let notebook = super::harness::Notebook::default();
-    let seen = Arc::clone(&notebook.seen);
+    let recorder = super::harness::Recorder::default();
+    let seen = Arc::clone(&recorder.seen);
     let node = crate::Consensus::start(
         super::harness::config(1, super::harness::disk(dir.path()), false),
-        Box::new(notebook),
+        Box::new(recorder),
         super::harness::dialer(tokio::sync::watch::channel(false).1),
         Arc::new(move || clock.load(Ordering::Relaxed)),
     )

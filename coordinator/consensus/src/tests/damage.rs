@@ -1,5 +1,5 @@
-//! Every single byte of a small log and of a small snapshot changed, and every cut: refused by name, or cut as it is
-//! documented, never read as something else.
+//! Changes every byte of a small log and snapshot, and truncates them at every length. Damage must be reported with the
+//! file name or handled as a torn write, and never be read as different data.
 
 use std::sync::Arc;
 
@@ -38,8 +38,8 @@ fn commits() -> Vec<Vec<Record>> {
     ]
 }
 
-/// What a log of these commits says.
-fn says(commits: &[Vec<Record>]) -> Memory {
+/// The log that results from replaying these commits.
+fn replayed(commits: &[Vec<Record>]) -> Memory {
     let mut memory = Memory::default();
     commits.iter().flatten().for_each(|record| memory.replay(record.clone()).unwrap());
     memory
@@ -66,20 +66,20 @@ fn disk_of(files: &[(&str, &[u8])]) -> Arc<dyn Disk> {
     Arc::new(disk)
 }
 
-/// What is read, by a repair and by reading alone; both must agree.
+/// Reads the log with and without repair, and asserts that the results agree.
 fn read(files: &[(&str, &[u8])]) -> Result<Memory, StartError> {
     let disk = disk_of(files);
-    let alone = log::read(&disk, LOG);
+    let read_only = log::read(&disk, LOG);
     let opened = log::open(&disk, LOG, Sizes { segment: LENGTH as u64, reserve: 64 });
-    match (alone, opened) {
-        (Ok(Some(alone)), Ok(Some((opened, writer)))) => {
-            assert!(alike(&alone, &opened));
+    match (read_only, opened) {
+        (Ok(Some(read_only)), Ok(Some((opened, writer)))) => {
+            assert!(alike(&read_only, &opened));
             drop(writer);
             assert!(alike(&log::read(&disk, LOG).unwrap().unwrap(), &opened), "repaired once and for all");
             Ok(opened)
         }
         (Err(_), Err(error)) => Err(error),
-        (alone, opened) => panic!("read {:?}, opened {:?}", alone.is_ok(), opened.is_ok()),
+        (read_only, opened) => panic!("read {:?}, opened {:?}", read_only.is_ok(), opened.is_ok()),
     }
 }
 
@@ -96,14 +96,14 @@ fn others(byte: u8) -> impl Iterator<Item = u8> {
 #[test]
 fn every_changed_byte_of_the_last_segment_is_refused_or_cuts_the_last_commit() {
     let all = commits();
-    let whole = padded(log::segment(1, LOG, &encode(&all)));
+    let intact = padded(log::segment(1, LOG, &encode(&all)));
     let last = log::segment(1, LOG, &encode(&all[..all.len() - 1])).len();
     let end = log::segment(1, LOG, &encode(&all)).len();
-    let (full, shorter) = (says(&all), says(&all[..all.len() - 1]));
+    let (full, shorter) = (replayed(&all), replayed(&all[..all.len() - 1]));
     let (mut refused, mut cut, mut same) = (0, 0, 0);
-    for at in 0..whole.len() {
-        for byte in others(whole[at]) {
-            let mut changed = whole.clone();
+    for at in 0..intact.len() {
+        for byte in others(intact[at]) {
+            let mut changed = intact.clone();
             changed[at] = byte;
             match read(&[(FIRST, &changed)]) {
                 Err(error) => {
@@ -127,20 +127,20 @@ fn every_changed_byte_of_the_last_segment_is_refused_or_cuts_the_last_commit() {
 #[test]
 fn every_cut_of_the_last_segment_loses_whole_commits_or_is_refused() {
     let all = commits();
-    let whole = log::segment(1, LOG, &encode(&all));
+    let intact = log::segment(1, LOG, &encode(&all));
     let ends: Vec<usize> = (1..=all.len()).map(|n| log::segment(1, LOG, &encode(&all[..n])).len()).collect();
-    for length in 0..=whole.len() {
+    for length in 0..=intact.len() {
         let left = ends.iter().filter(|end| **end <= length).count();
-        match read(&[(FIRST, &whole[..length])]) {
+        match read(&[(FIRST, &intact[..length])]) {
             Err(error) => {
                 names_file(&error, FIRST);
                 assert!(left == 0, "cut at {length}: {error}");
             }
-            // The padding behind a frame is no part of it.
+            // A frame is valid without its trailing padding.
             Ok(memory) => {
-                let next = says(&all[..(left + 1).min(all.len())]);
-                let whole = left > 0 && alike(&memory, &says(&all[..left]));
-                assert!(whole || alike(&memory, &next), "at {length}");
+                let next = replayed(&all[..(left + 1).min(all.len())]);
+                let intact = left > 0 && alike(&memory, &replayed(&all[..left]));
+                assert!(intact || alike(&memory, &next), "at {length}");
             }
         }
     }
@@ -153,7 +153,7 @@ fn every_changed_byte_and_every_cut_of_an_older_segment_is_refused() {
     let checkpoint = vec![Record::Checkpoint { vote: Some(vote(2)), committed: None, purged: None }];
     let newer = vec![checkpoint, vec![entry(4)]];
     let (second, _) = log::segment_after(2, LOG, chain, &encode(&newer));
-    let full = says(&[all, newer].concat());
+    let full = replayed(&[all, newer].concat());
     assert!(alike(&read(&[(FIRST, &first), (SECOND, &second)]).unwrap(), &full));
     for at in 0..first.len() {
         for byte in others(first[at]) {
@@ -170,7 +170,7 @@ fn every_changed_byte_and_every_cut_of_an_older_segment_is_refused() {
 }
 
 #[test]
-fn what_a_checkpoint_counts_beyond_the_last_entry_does_not_count() {
+fn a_commit_index_beyond_the_last_entry_is_capped() {
     let (first, chain) = log::segment_after(1, LOG, 0, &encode(&commits()));
     let committed = Some(WireLogId { term: 2, node: 1, index: 9 });
     let ahead = vec![Record::Checkpoint { vote: Some(vote(2)), committed, purged: None }];
@@ -181,7 +181,7 @@ fn what_a_checkpoint_counts_beyond_the_last_entry_does_not_count() {
 
 #[test]
 fn every_changed_byte_and_every_cut_of_a_snapshot_is_refused() {
-    let whole = fixture("snapshot-1.snap");
+    let intact = fixture("snapshot-1.snap");
     let name = "snap-00000000000000000013-3-1.snap";
     let refused = |bytes: &[u8]| {
         let disk = disk_of(&[(name, bytes)]);
@@ -192,13 +192,13 @@ fn every_changed_byte_and_every_cut_of_a_snapshot_is_refused() {
         arriving.file.write_at(bytes, 0).unwrap();
         assert!(Snapshots::verify(arriving).is_err(), "taken from a peer");
     };
-    for at in 0..whole.len() {
-        for byte in others(whole[at]) {
-            let mut changed = whole.clone();
+    for at in 0..intact.len() {
+        for byte in others(intact[at]) {
+            let mut changed = intact.clone();
             changed[at] = byte;
             refused(&changed);
         }
-        refused(&whole[..at]);
+        refused(&intact[..at]);
     }
-    refused(&[&whole[..], &[0]].concat());
+    refused(&[&intact[..], &[0]].concat());
 }

@@ -12,31 +12,31 @@ use tonic::transport::server::Connected;
 
 pub struct Stream {
     inner: TcpStream,
-    dark: watch::Receiver<bool>,
-    /// Resolves when there is light again.
+    stalled: watch::Receiver<bool>,
+    /// Resolves when the stall ends.
     waiting: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 impl Stream {
-    pub fn new(inner: TcpStream, dark: watch::Receiver<bool>) -> Self {
+    pub fn new(inner: TcpStream, stalled: watch::Receiver<bool>) -> Self {
         // Without it a small append may wait 40 ms for a delayed acknowledgement.
         inner.set_nodelay(true).unwrap();
-        Self { inner, dark, waiting: None }
+        Self { inner, stalled, waiting: None }
     }
 
-    fn light(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_resumed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             if let Some(waiting) = &mut self.waiting {
                 std::task::ready!(waiting.as_mut().poll(cx));
                 self.waiting = None;
             }
-            if !*self.dark.borrow() {
+            if !*self.stalled.borrow() {
                 return Poll::Ready(());
             }
-            let mut dark = self.dark.clone();
+            let mut stalled = self.stalled.clone();
             self.waiting = Some(Box::pin(async move {
-                // The node is gone when its switch is: then nothing is held back any more.
-                drop(dark.wait_for(|dark| !dark).await);
+                // An error means that the node was dropped, which also ends this wait.
+                drop(stalled.wait_for(|stalled| !stalled).await);
             }));
         }
     }
@@ -48,14 +48,14 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        std::task::ready!(self.light(cx));
+        std::task::ready!(self.poll_resumed(cx));
         Pin::new(&mut self.inner).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        std::task::ready!(self.light(cx));
+        std::task::ready!(self.poll_resumed(cx));
         Pin::new(&mut self.inner).poll_write(cx, buf)
     }
 

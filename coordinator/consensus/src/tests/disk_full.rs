@@ -7,7 +7,7 @@ use super::harness::{Cluster, Running, WAIT, config, listen, node_at, start, sta
 use super::sim_disk::SimDisk;
 use crate::{ProposeError, SnapshotPolicy};
 
-/// A node alone on a simulated disk, its snapshots far away.
+/// Starts a single-node group on a simulated disk, without size-triggered snapshots.
 pub async fn alone(disk: &SimDisk) -> Running {
     let listener = listen().await;
     let node = node_at(1, listener.local_addr().unwrap());
@@ -36,7 +36,7 @@ async fn a_full_disk_refuses_keeps_leading_and_resumes() {
     let status = running.consensus.status();
     assert!(status.disk_full && status.am_leader, "{status:?}");
     running.consensus.linearizable(WAIT).await.unwrap();
-    // Long enough for several elections, had the leader stopped beating itself.
+    // Long enough for several elections if the leader had stalled.
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert_eq!(running.consensus.status().term, status.term);
 
@@ -108,14 +108,14 @@ async fn proposals_that_wait_together_share_a_sync() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn that_an_entry_is_agreed_on_takes_no_sync_of_its_own() {
+async fn saving_the_commit_index_needs_no_extra_sync() {
     let disk = SimDisk::default();
     let running = alone(&disk).await;
     running.consensus.propose("warm", WAIT).await.unwrap();
     let before = disk.syncs();
     for number in 0..20 {
         running.consensus.propose(number.to_string(), WAIT).await.unwrap();
-        // Time enough for a sync that nobody waits for.
+        // Leave time for a background sync, if there is one.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let used = disk.syncs() - before;
@@ -135,7 +135,7 @@ async fn a_follower_without_space_waits_and_catches_up() {
     cluster.nodes[&leader].consensus.promote([3], WAIT).await.unwrap();
     cluster.nodes.insert(3, third);
     disk.set_full(true);
-    // Of the leader: the new member may not have heard of it yet.
+    // Use the leader's term: the new member may not know it yet.
     let term = cluster.nodes[&leader].consensus.status().term;
     for _ in 0..20 {
         let line = vec![b'x'; 500 << 10];
@@ -145,7 +145,7 @@ async fn a_follower_without_space_waits_and_catches_up() {
     let status = cluster.nodes[&3].consensus.status();
     let ahead = cluster.nodes[&leader].consensus.status().last_log;
     assert!(status.disk_full && status.term == term && status.leader == Some(leader), "{status:?}");
-    // Refused before they are in the log, so that its memory does not grow either.
+    // The follower rejects entries before appending them, so its memory does not grow either.
     assert!(status.last_log + 2 < ahead, "{status:?} while the leader has {ahead}");
     disk.set_full(false);
     assert_eq!(cluster.same_lines().await.len(), 20);

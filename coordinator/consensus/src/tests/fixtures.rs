@@ -63,7 +63,7 @@ fn append() -> AppendMessage {
     AppendMessage { vote: vote(), prev: Some(id(2, 2, 10)), commit: Some(id(2, 2, 9)), entries: entries() }
 }
 
-fn ask() -> VoteMessage {
+fn vote_request() -> VoteMessage {
     VoteMessage { pre: true, vote: vote(), last: Some(id(2, 2, 10)), transfer: false }
 }
 
@@ -71,7 +71,7 @@ fn transfer() -> TransferMessage {
     TransferMessage { from: vote(), to: 2, last: Some(id(3, 1, 13)) }
 }
 
-fn answers() -> Vec<AppendAnswer> {
+fn append_responses() -> Vec<AppendAnswer> {
     vec![
         AppendAnswer::Success,
         AppendAnswer::Partial(Some(id(3, 1, 12))),
@@ -93,7 +93,7 @@ fn records() -> Vec<Record> {
     records
 }
 
-fn holds<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, value: &T) {
+fn assert_fixture<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, value: &T) {
     let bytes = fixture(name);
     assert_eq!(&history::decode::<T>(&bytes).unwrap(), value, "{name}");
     assert_eq!(history::encode(value).unwrap(), bytes, "{name}");
@@ -101,15 +101,15 @@ fn holds<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, value:
 
 #[test]
 fn payload_format_1() {
-    holds("payload-1-append.bin", &append());
-    holds("payload-1-append-answers.bin", &answers());
-    holds("payload-1-vote.bin", &ask());
+    assert_fixture("payload-1-append.bin", &append());
+    assert_fixture("payload-1-append-answers.bin", &append_responses());
+    assert_fixture("payload-1-vote.bin", &vote_request());
     let granted = VoteAnswer { vote: vote(), granted: true, last: None };
-    holds("payload-1-vote-answer.bin", &granted);
-    holds("payload-1-snapshot-vote.bin", &SnapshotVote { vote: vote() });
-    holds("payload-1-transfer.bin", &transfer());
-    holds("payload-1-transfer-answer.bin", &TransferAnswer { accepted: true });
-    holds("records-1.bin", &records());
+    assert_fixture("payload-1-vote-answer.bin", &granted);
+    assert_fixture("payload-1-snapshot-vote.bin", &SnapshotVote { vote: vote() });
+    assert_fixture("payload-1-transfer.bin", &transfer());
+    assert_fixture("payload-1-transfer-answer.bin", &TransferAnswer { accepted: true });
+    assert_fixture("records-1.bin", &records());
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn snapshot_format_1() {
     assert_eq!(crate::disk::read_all(&*written.file).unwrap(), fixture("snapshot-1.snap"));
 }
 
-/// Writes what is missing; run by hand for a new format only.
+/// Writes missing fixtures. Run it manually, and only for a new format.
 #[test]
 #[ignore = "writes into the source tree"]
 fn write_missing_fixtures() {
@@ -175,8 +175,8 @@ fn write_missing_fixtures() {
         }
     };
     keep("payload-1-append.bin", history::encode(&append()).unwrap());
-    keep("payload-1-append-answers.bin", history::encode(&answers()).unwrap());
-    keep("payload-1-vote.bin", history::encode(&ask()).unwrap());
+    keep("payload-1-append-answers.bin", history::encode(&append_responses()).unwrap());
+    keep("payload-1-vote.bin", history::encode(&vote_request()).unwrap());
     let granted = VoteAnswer { vote: vote(), granted: true, last: None };
     keep("payload-1-vote-answer.bin", history::encode(&granted).unwrap());
     keep("payload-1-snapshot-vote.bin", history::encode(&SnapshotVote { vote: vote() }).unwrap());
@@ -185,8 +185,8 @@ fn write_missing_fixtures() {
     keep("records-1.bin", history::encode(&records()).unwrap());
     let disk = SimDisk::default();
     Identity::new("platform-1", 2, LOG).store(&disk).unwrap();
-    let whole = |name: &str| crate::disk::read_all(&*disk.open(name).unwrap()).unwrap();
-    keep("node-1.json", whole("node.json"));
+    let contents = |name: &str| crate::disk::read_all(&*disk.open(name).unwrap()).unwrap();
+    keep("node-1.json", contents("node.json"));
     let frames = [&records()[..1], &records()[1..3], &records()[6..], &records()[5..6]];
     let frames =
         frames.map(|group| group.iter().fold(Vec::new(), |body, record| history::put(record, body).unwrap()));

@@ -38,20 +38,20 @@ pub const FAST: Timings = Timings {
 /// Every payload in order with its time.
 pub type Seen = Arc<Mutex<Vec<(u64, Vec<u8>)>>>;
 
-/// How a payload begins that an old program cannot read.
+/// The prefix of payloads that an old binary cannot decode.
 pub const NEWER: &str = "newer: ";
-/// A payload that no program here can read.
-pub const NOBODY: &str = "nobody reads this";
+/// A payload that no node can decode.
+pub const UNREADABLE: &str = "nobody reads this";
 
-/// Replies with how many payloads it has seen.
+/// A state machine that records payloads and replies with their count.
 #[derive(Default)]
-pub struct Notebook {
+pub struct Recorder {
     pub seen: Seen,
-    /// An old program.
+    /// Whether to behave like an old binary.
     pub old: Arc<AtomicBool>,
 }
 
-impl StateMachine for Notebook {
+impl StateMachine for Recorder {
     fn apply(&mut self, _index: u64, at_ms: u64, payload: &[u8]) -> Result<Vec<u8>, String> {
         if payload.starts_with(NEWER.as_bytes()) && self.old.load(Ordering::Relaxed) {
             return Err("written by a newer program".to_owned());
@@ -62,7 +62,7 @@ impl StateMachine for Notebook {
     }
 
     fn check(&self) -> Check {
-        |payload| payload != NOBODY.as_bytes()
+        |payload| payload != UNREADABLE.as_bytes()
     }
 
     fn check_snapshot(&self) -> Check {
@@ -81,19 +81,19 @@ impl StateMachine for Notebook {
 }
 
 struct Plain {
-    dark: watch::Receiver<bool>,
+    stalled: watch::Receiver<bool>,
 }
 
 impl Dialer for Plain {
     fn dial(&self, node: &Node) -> Pin<Box<dyn Future<Output = Result<Channel, DialError>> + Send>> {
         let address = node.endpoint.clone();
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let dark = self.dark.clone();
+        let stalled = self.stalled.clone();
         let connector = tower::service_fn(move |_| {
-            let (address, dark) = (address.clone(), dark.clone());
+            let (address, stalled) = (address.clone(), stalled.clone());
             async move {
                 let stream = TcpStream::connect(address).await?;
-                Ok::<_, std::io::Error>(TokioIo::new(dark::Stream::new(stream, dark)))
+                Ok::<_, std::io::Error>(TokioIo::new(dark::Stream::new(stream, stalled)))
             }
         });
         Box::pin(async move {
@@ -103,8 +103,8 @@ impl Dialer for Plain {
     }
 }
 
-pub fn dialer(dark: watch::Receiver<bool>) -> Arc<dyn Dialer> {
-    Arc::new(Plain { dark })
+pub fn dialer(stalled: watch::Receiver<bool>) -> Arc<dyn Dialer> {
+    Arc::new(Plain { stalled })
 }
 
 /// A node and its server.
@@ -112,11 +112,11 @@ pub struct Running {
     pub node: Node,
     pub consensus: Consensus,
     pub seen: Seen,
-    /// Its program is an old one.
+    /// Whether the node behaves like an old binary.
     pub old: Arc<AtomicBool>,
     server: AbortHandle,
-    /// Whether connections from others stall, and its own.
-    dark: (watch::Sender<bool>, watch::Sender<bool>),
+    /// Switches that stall inbound and outbound connections, respectively.
+    stalled: (watch::Sender<bool>, watch::Sender<bool>),
 }
 
 impl Running {
@@ -125,18 +125,18 @@ impl Running {
         seen.iter().map(|(_, line)| String::from_utf8(line.clone()).unwrap()).collect()
     }
 
-    /// Stalls every connection from and to the node; the node itself runs on.
-    pub fn set_dark(&self, dark: bool) {
-        self.dark.0.send_replace(dark);
-        self.set_mute(dark);
+    /// Stalls all connections to and from the node, which keeps running.
+    pub fn set_partitioned(&self, stalled: bool) {
+        self.stalled.0.send_replace(stalled);
+        self.set_outbound_stalled(stalled);
     }
 
-    /// Stalls only the connections that the node makes: it answers the others, but reaches nobody.
-    pub fn set_mute(&self, mute: bool) {
-        self.dark.1.send_replace(mute);
+    /// Stalls only outbound connections: the node still responds to requests, but cannot send any.
+    pub fn set_outbound_stalled(&self, stall_outbound: bool) {
+        self.stalled.1.send_replace(stall_outbound);
     }
 
-    /// Cuts the node off and stops it without handing anything over.
+    /// Stops the node and its server without transferring leadership.
     pub async fn kill(self) {
         self.server.abort();
         self.consensus.halt().await;
@@ -159,35 +159,36 @@ pub async fn start_on(node: Node, disk: Arc<dyn Disk>, listener: TcpListener) ->
 }
 
 pub async fn start(config: Config, node: Node, listener: TcpListener) -> Result<Running, StartError> {
-    start_with(Notebook::default(), config, node, listener).await
+    start_with(Recorder::default(), config, node, listener).await
 }
 
-/// The same with a state of one's own.
+/// Like [`start`], with the given state machine.
 pub async fn start_with(
-    notebook: Notebook,
+    recorder: Recorder,
     config: Config,
     node: Node,
     listener: TcpListener,
 ) -> Result<Running, StartError> {
-    let (seen, old) = (Arc::clone(&notebook.seen), Arc::clone(&notebook.old));
+    let (seen, old) = (Arc::clone(&recorder.seen), Arc::clone(&recorder.old));
     let clock = Arc::new(|| 1_000);
-    let ((deaf, theirs), (mute, own)) = (watch::channel(false), watch::channel(false));
-    let consensus = Consensus::start_with(config, Box::new(notebook), dialer(own), clock, SIZES).await?;
+    let ((stall_inbound, inbound), (stall_outbound, outbound)) =
+        (watch::channel(false), watch::channel(false));
+    let consensus = Consensus::start_with(config, Box::new(recorder), dialer(outbound), clock, SIZES).await?;
     let service = consensus.raft_service();
-    let incoming = TcpListenerStream::new(listener).map_ok(move |s| dark::Stream::new(s, theirs.clone()));
+    let incoming = TcpListenerStream::new(listener).map_ok(move |s| dark::Stream::new(s, inbound.clone()));
     let serve = Server::builder().add_service(service).serve_with_incoming(incoming);
     let mut tasks = tokio::task::JoinSet::new();
     let server = tasks.spawn(async move { serve.await.unwrap() });
     tasks.detach_all();
-    Ok(Running { node, consensus, seen, old, server, dark: (deaf, mute) })
+    Ok(Running { node, consensus, seen, old, server, stalled: (stall_inbound, stall_outbound) })
 }
 
 pub async fn listen() -> TcpListener {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap()
 }
 
-/// An address of the loopback network that no other cluster of this process has. The port of a killed node is free
-/// for anybody: a node of another test, with the same name and number and no certificates here, would answer for it.
+/// A loopback address that is unique to one cluster in this process. Otherwise a node of another test could reuse a
+/// killed node's port and, as there are no certificates here, be mistaken for it.
 fn own_address() -> Ipv4Addr {
     static CLUSTERS: AtomicU16 = AtomicU16::new(0);
     let [high, low] = CLUSTERS.fetch_add(1, Ordering::Relaxed).to_be_bytes();
@@ -212,7 +213,7 @@ impl Cluster {
         Self::timed(count, FAST).await
     }
 
-    /// The same with other times.
+    /// Like [`Self::of`], with the given timings.
     pub async fn timed(count: u64, timings: Timings) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster = Self { dir, address: own_address(), timings, nodes: BTreeMap::new() };
@@ -248,7 +249,7 @@ impl Cluster {
         leader.promote([id], WAIT).await.unwrap();
     }
 
-    /// Starts a stopped node where it was.
+    /// Restarts a stopped node with its previous address and directory.
     pub async fn restart(&mut self, node: Node) {
         let listener = TcpListener::bind(&node.endpoint).await.unwrap();
         let config = Config { timings: self.timings, ..config(node.id, disk(&self.path(node.id)), true) };
@@ -282,7 +283,7 @@ impl Cluster {
         self.nodes[&on].consensus.propose(line.as_bytes().to_vec(), WAIT).await.unwrap().index
     }
 
-    /// Every node has the same lines, after each of them has read linearizably.
+    /// Asserts that all nodes have the same lines after a linearizable read, and returns them.
     pub async fn same_lines(&self) -> Vec<String> {
         for node in self.nodes.values() {
             node.consensus.linearizable(WAIT).await.unwrap();
@@ -293,7 +294,7 @@ impl Cluster {
     }
 }
 
-/// Waits for a stopped node in this process, whose last snapshot may still be on its way to the disk.
+/// Opens a directory, waiting for its lock: a stopped node may still be writing its last snapshot.
 pub fn disk(path: &Path) -> Arc<dyn Disk> {
     let deadline = Instant::now() + WAIT;
     loop {

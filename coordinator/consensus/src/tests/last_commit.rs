@@ -1,4 +1,4 @@
-//! What is left of the last group commit when the power or a sync fails in the middle of it.
+//! Recovery from a power failure or a failed sync during the last group commit.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -47,14 +47,14 @@ fn after_power_cut(disk: &SimDisk) -> Memory {
     log::read(&cut, LOG).unwrap().unwrap()
 }
 
-/// A writer that is told that this entry is agreed on.
-fn agreed(disk: &SimDisk, on: u64) -> Writer {
+/// Opens a writer with the given commit index.
+fn writer_committed_at(disk: &SimDisk, on: u64) -> Writer {
     let (_, writer) = open(disk);
     *writer.gauge().committed.lock().unwrap() = Some(id(on));
     writer
 }
 
-/// Carries out all commands as one commit; why it failed.
+/// Runs the writer until it has processed all commands, and returns its error, if any.
 fn commit(writer: Writer, commands: Vec<Command>) -> Option<String> {
     let (sender, receiver) = mpsc::channel();
     commands.into_iter().for_each(|command| sender.send(command).unwrap());
@@ -67,24 +67,24 @@ fn commit(writer: Writer, commands: Vec<Command>) -> Option<String> {
 #[test]
 fn a_new_segment_does_not_count_entries_that_are_not_written_yet() {
     let disk = empty();
-    assert_eq!(commit(agreed(&disk, 1), vec![entries(0..3, 10)]), None);
-    // No segment is large enough: the next one is begun, and then nothing is written, as if the power had failed there.
-    let failed = commit(agreed(&disk, 4), vec![entries(3..5, 4096)]);
+    assert_eq!(commit(writer_committed_at(&disk, 1), vec![entries(0..3, 10)]), None);
+    // The entries fit in no segment, so the writer rotates and then fails, as if it had lost power at that point.
+    let failed = commit(writer_committed_at(&disk, 4), vec![entries(3..5, 4096)]);
     assert!(failed.unwrap().contains("larger than a segment"));
     let memory = after_power_cut(&disk);
     assert_eq!((memory.committed, memory.last()), (Some(id(1)), Some(id(2))));
 }
 
 #[test]
-fn what_is_agreed_on_is_saved_not_before_its_entry_and_at_the_latest_when_the_log_is_closed() {
+fn the_commit_index_is_saved_on_close_but_never_before_its_entry() {
     let disk = SimDisk::default();
     log::create(&disk, LOG, Sizes { segment: 2 << 20, ..SIZES }, &Memory::default()).unwrap();
     // The first entry fills a commit, and the second one fits in no segment.
     let large = vec![entries(0..1, 1 << 20), entries(1..2, 3 << 20)];
-    assert!(commit(agreed(&disk, 1), large).unwrap().contains("larger than a segment"));
+    assert!(commit(writer_committed_at(&disk, 1), large).unwrap().contains("larger than a segment"));
     let memory = after_power_cut(&disk);
     assert_eq!((memory.committed, memory.last()), (None, Some(id(0))));
-    assert_eq!(commit(agreed(&disk, 0), Vec::new()), None);
+    assert_eq!(commit(writer_committed_at(&disk, 0), Vec::new()), None);
     assert_eq!(after_power_cut(&disk).committed, Some(id(0)));
 }
 
@@ -94,21 +94,21 @@ fn a_commit_does_not_wait_for_space_that_it_does_not_need() {
     let sizes = Sizes { segment: 1 << 20, ..SIZES };
     log::create(&disk, LOG, sizes, &Memory::default()).unwrap();
     let (_, writer) = open(&disk);
-    // Or a writer that waits would do so for ever.
+    // Make the writer fail instead of hanging if it does wait.
     writer.gauge().stopping.store(true, Ordering::Relaxed);
     disk.fill_after(1);
-    // Long enough to reach the part of the segment that is written ahead.
+    // Large enough to trigger zeroing of the next block.
     assert_eq!(commit(writer, vec![entries(0..1, 300 << 10)]), None);
     assert_eq!(after_power_cut(&disk).last(), Some(id(0)));
 }
 
 #[test]
-fn what_a_failed_sync_left_in_memory_is_saved_before_it_is_believed() {
+fn recovery_rewrites_a_frame_whose_sync_failed() {
     let disk = empty();
     let (_, writer) = open(&disk);
     disk.fail_syncs();
     assert!(commit(writer, vec![entries(0..1, 10)]).unwrap().contains("simulated sync failure"));
-    disk.mend_syncs();
+    disk.restore_syncs();
     assert_eq!(after_power_cut(&disk).last(), None);
     assert_eq!(open(&disk).0.last(), Some(id(0)), "a restart reads it from memory");
     assert_eq!(after_power_cut(&disk).last(), Some(id(0)));

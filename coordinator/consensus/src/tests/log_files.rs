@@ -1,4 +1,4 @@
-//! What is found in the files at start: torn tails are cut, everything else is refused by name.
+//! Recovery from real files: a torn tail is truncated, and other damage is reported with the file name.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ fn segment(path: &Path) -> PathBuf {
     path.join("log-000000000001.seg")
 }
 
-/// Where a text stands in the segment.
+/// The offset of `text` in the segment.
 fn find(path: &Path, text: &str) -> u64 {
     let bytes = std::fs::read(segment(path)).unwrap();
     bytes.windows(text.len()).position(|window| window == text.as_bytes()).unwrap() as u64
@@ -124,7 +124,7 @@ async fn a_first_start_that_was_interrupted_is_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn old_segments_go_away_and_a_missing_one_is_noticed() {
+async fn old_segments_are_deleted_and_a_missing_one_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let mut settings = config(1, disk(dir.path()), false);
     settings.snapshots.bytes = u64::MAX;
@@ -152,7 +152,7 @@ async fn old_segments_go_away_and_a_missing_one_is_noticed() {
         assert!(std::time::Instant::now() < deadline, "{:?}", again.consensus.status());
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
-    // The one that holds this start's vote goes, too.
+    // Write until the segment with the current vote is also deleted.
     let newest = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
     let newest = newest.filter(|path| path.display().to_string().contains("/log-")).max().unwrap();
     let mut written = 13;
@@ -166,7 +166,7 @@ async fn old_segments_go_away_and_a_missing_one_is_noticed() {
     again.kill().await;
     let again = reopen(config(1, disk(dir.path()), true)).await.unwrap();
     again.consensus.linearizable(WAIT).await.unwrap();
-    // A vote that is forgotten with its segment could be given twice.
+    // If the vote were lost with its segment, the node could vote twice in one term.
     assert!(again.consensus.status().term > term);
     assert_eq!(again.seen.lock().unwrap().len(), written);
     again.kill().await;

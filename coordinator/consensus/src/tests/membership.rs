@@ -1,4 +1,4 @@
-//! Changes of the membership that meet a node which does not run, or that lost their leader.
+//! Membership changes that involve a stopped node or are interrupted by the loss of the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::{Member, Status};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_does_not_run_yet_is_added_at_once_however_long_the_log_is() {
     let running = alone(&SimDisk::default()).await;
-    // More than openraft lets a node be behind that it is told to wait for.
+    // Exceed the replication lag above which a blocking `add_learner` would wait.
     let entries = (0..5_100).map(|number| running.consensus.propose(number.to_string(), WAIT));
     futures::future::try_join_all(entries).await.unwrap();
     let absent = node_at(2, ([127, 0, 0, 1], 1).into());

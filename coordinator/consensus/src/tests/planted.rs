@@ -1,5 +1,5 @@
-//! Bugs of a log store, planted: a sync that is left out, a vote that is lost, a tail that was there and is taken for
-//! unwritten. What the other tests look at must notice each.
+//! Injects storage faults to show that the other tests' checks detect them: a skipped sync, a lost vote, and durable
+//! frames that appear unwritten.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::{Disk, log};
 
 const SEGMENT: &str = "log-000000000001.seg";
 
-/// Whether a node that starts from this disk has these lines at first.
+/// Checks that a node started from this disk recovers exactly these lines.
 async fn has_lines(disk: SimDisk, expected: &[&str]) -> Result<(), String> {
     let listener = listen().await;
     let node = node_at(1, listener.local_addr().unwrap());
@@ -31,7 +31,7 @@ fn term_on(disk: &SimDisk) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sync_that_is_left_out_is_noticed() {
+async fn a_skipped_sync_is_detected() {
     for skipped in [false, true] {
         let disk = SimDisk::default();
         let running = alone(&disk).await;
@@ -48,7 +48,7 @@ async fn a_sync_that_is_left_out_is_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_vote_that_is_lost_is_noticed() {
+async fn a_lost_vote_is_detected() {
     for skipped in [false, true] {
         let disk = SimDisk::default();
         let first = alone(&disk).await;
@@ -71,7 +71,7 @@ async fn a_vote_that_is_lost_is_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tail_that_was_there_is_not_taken_for_unwritten() {
+async fn zeroed_frames_are_not_mistaken_for_a_torn_tail() {
     let disk = SimDisk::default();
     let running = alone(&disk).await;
     for line in ["first", "second", "third"] {
@@ -81,7 +81,7 @@ async fn a_tail_that_was_there_is_not_taken_for_unwritten() {
     let file = disk.open(SEGMENT).unwrap();
     let bytes = crate::disk::read_all(&*file).unwrap();
     let place = |text: &str| bytes.windows(text.len()).position(|part| part == text.as_bytes()).unwrap();
-    // All but the last commit: a whole one behind the hole tells that it was there.
+    // Leave the last commit intact: a valid frame after the gap proves that the zeroed data was durable.
     let (from, to) = (place("second") - 8, place("third") - 40);
     file.write_at(&vec![0; to.saturating_sub(from).max(16)], from as u64).unwrap();
     file.sync().unwrap();

@@ -1,5 +1,4 @@
-//! What arrives from peers and what lies on the disk: any bytes are an error or a value, never a panic, and every value
-//! survives the way out and back.
+//! Property tests of the wire and disk formats: decoding arbitrary bytes never panics, and every value round-trips.
 
 use std::sync::Arc;
 
@@ -36,7 +35,7 @@ fn vote() -> impl Strategy<Value = WireVote> {
     (number(), number(), any::<bool>()).prop_map(|(term, node, committed)| WireVote { term, node, committed })
 }
 
-/// As a coordinator makes them: sorted, each number once, every voter known.
+/// A valid membership: IDs are sorted and unique, and every voter has a node record.
 fn membership() -> impl Strategy<Value = WireMembership> {
     let node = ("[a-z0-9.:]{0,20}", "[a-f0-9:]{0,12}");
     proptest::collection::btree_map(number(), node, 1..5).prop_map(|nodes| {
@@ -66,7 +65,7 @@ fn record() -> impl Strategy<Value = Record> {
     ]
 }
 
-/// An append that follows all rules.
+/// A valid append message.
 fn append() -> impl Strategy<Value = AppendMessage> {
     let small = 0..1_000_u64;
     (small.clone(), small, 1..9_u64, vec(body(), 0..5), option::of(id())).prop_map(
@@ -86,22 +85,22 @@ fn same<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value: &T
 }
 
 #[test]
-fn messages_survive_the_way_to_a_peer_and_through_openraft() {
+fn messages_round_trip_through_the_wire_format_and_openraft() {
     target("raft-round-trip").holds((append(), record(), vote(), option::of(id())), |all| {
         let (append, record, vote, last) = all;
         same(&record);
         same(&append);
         let there = convert::to_append(append.clone()).unwrap();
         assert_eq!(convert::append(&there), append);
-        let ask = VoteMessage { pre: true, vote, last, transfer: last.is_some() };
-        assert_eq!(convert::vote_message(&convert::to_vote_request(&ask), true), ask);
+        let vote_request = VoteMessage { pre: true, vote, last, transfer: last.is_some() };
+        assert_eq!(convert::vote_message(&convert::to_vote_request(&vote_request), true), vote_request);
         let answer = VoteAnswer { vote, granted: vote.committed, last };
         same(&answer);
         assert_eq!(convert::vote_answer(&convert::to_vote_answer(&answer)), answer);
     });
 }
 
-/// As the node reads what a peer sends.
+/// Decodes bytes as a node decodes a peer's message.
 fn read_message(bytes: &[u8]) {
     if let Ok(append) = history::decode::<AppendMessage>(bytes)
         && let Ok(request) = convert::to_append(append.clone())
@@ -118,8 +117,11 @@ fn read_message(bytes: &[u8]) {
             assert_eq!(convert::append_answer(&convert::to_append_answer(answer.clone())), answer);
         }
     }
-    if let Ok(ask) = history::decode::<VoteMessage>(bytes) {
-        assert_eq!(convert::vote_message(&convert::to_vote_request(&ask), ask.pre), ask);
+    if let Ok(vote_request) = history::decode::<VoteMessage>(bytes) {
+        assert_eq!(
+            convert::vote_message(&convert::to_vote_request(&vote_request), vote_request.pre),
+            vote_request
+        );
     }
     if let Ok(answer) = history::decode::<VoteAnswer>(bytes) {
         assert_eq!(convert::vote_answer(&convert::to_vote_answer(&answer)), answer);
@@ -152,7 +154,7 @@ fn disk_with(name: &str, bytes: &[u8]) -> (SimDisk, Arc<dyn Disk>) {
     (disk, shared)
 }
 
-/// As the node reads it at start: reading alone, reading with repair and reading again agree.
+/// Recovers a segment as at startup, and asserts that reads before, during and after the repair agree.
 fn read_segment(bytes: &[u8]) {
     let (_, disk) = disk_with("log-000000000001.seg", bytes);
     let before = log::read(&disk, LOG);
@@ -173,7 +175,7 @@ pub fn alike(a: &Memory, b: &Memory) -> bool {
     (a.vote, a.committed, a.purged) == (b.vote, b.committed, b.purged) && a.all().eq(b.all())
 }
 
-/// A segment of these records, a frame for each group; checksums and chain are right.
+/// A segment with one frame per group, and valid checksums.
 fn segment_of(groups: &[Vec<Record>]) -> Vec<u8> {
     let frame = |group: &Vec<Record>| {
         group.iter().fold(Vec::new(), |body, record| history::put(record, body).unwrap())
@@ -204,7 +206,7 @@ fn read_snapshot(bytes: &[u8]) {
     drop(Snapshots::verify(arriving));
 }
 
-/// With a checksum that fits, so that what is behind it is reached.
+/// Corrects the checksum, so that parsing continues past it.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let content = bytes.len().saturating_sub(4);
     bytes.truncate(content);

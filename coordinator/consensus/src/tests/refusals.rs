@@ -1,5 +1,4 @@
-//! What peers may say: nothing without Hello, nothing from another platform, nothing forged. A node
-//! must survive all of it.
+//! A node rejects, and survives, messages that are forged, come from another platform, or are sent without Hello.
 
 use muster_proto::raft::raft_client::RaftClient;
 use muster_proto::raft::{HelloRequest, Message, ProposeRequest, SnapshotChunk};
@@ -121,12 +120,12 @@ async fn forged_snapshots_are_refused_and_leave_no_file() {
     };
     let empty = postcard::to_allocvec(&Vec::<(u64, Vec<u8>)>::new()).unwrap();
     let foreign = SnapshotHead { platform: "other".into(), ..head(50, 50) };
-    let nobody = SnapshotHead { membership_at: None, ..head(50, 50) };
+    let no_membership = SnapshotHead { membership_at: None, ..head(50, 50) };
     for (head, why) in [
         (foreign, "another platform"),
         (head(100, 50), "newer than its leader"),
         (head(50, 2), "conflicts with"),
-        (nobody, "no membership"),
+        (no_membership, "no membership"),
     ] {
         expect(stranger.snapshot(vote, file(&head, &empty)).await, why);
     }

@@ -29,7 +29,7 @@ struct Faults {
     sync_fails: AtomicBool,
     sync_lies: AtomicBool,
     syncs: AtomicU64,
-    /// Writes that still find space; absent = all do where it was allocated.
+    /// The number of writes that still succeed; `None` = every write to allocated space does.
     writes: Mutex<Option<u64>>,
 }
 
@@ -37,7 +37,7 @@ struct Faults {
 struct SimFile {
     now: Mutex<Vec<u8>>,
     durable: Mutex<Vec<u8>>,
-    /// What was written since the last sync: a segment is large, a commit is not.
+    /// The ranges written since the last sync, so that a sync need not copy the entire segment.
     unsynced: Mutex<Vec<Range<usize>>>,
     allocated: AtomicU64,
     faults: Arc<Faults>,
@@ -49,7 +49,7 @@ impl SimDisk {
         self.inner.faults.full.store(full, Ordering::Relaxed);
     }
 
-    /// Only so many writes more find space, also where it was allocated: as on a copy-on-write file system.
+    /// Reports a full disk after this many writes, even in allocated space, as a copy-on-write file system can.
     pub fn fill_after(&self, writes: u64) {
         *lock(&self.inner.faults.writes) = Some(writes);
     }
@@ -60,11 +60,11 @@ impl SimDisk {
     }
 
     /// Syncs succeed again, but do not save what a failed one left out.
-    pub fn mend_syncs(&self) {
+    pub fn restore_syncs(&self) {
         self.inner.faults.sync_fails.store(false, Ordering::Relaxed);
     }
 
-    /// From now on nothing that is synced is durable, as if nobody had asked for it.
+    /// Makes later syncs report success without persisting anything.
     pub fn skip_syncs(&self) {
         self.inner.faults.sync_lies.store(true, Ordering::Relaxed);
     }
@@ -74,7 +74,7 @@ impl SimDisk {
         self.inner.faults.syncs.load(Ordering::Relaxed)
     }
 
-    /// What another start finds after the power was cut: only what was synced.
+    /// Returns the disk as it would be after a power failure, with only the synced data.
     pub fn after_power_cut(&self) -> Self {
         let cut = Self::default();
         for (name, file) in &*lock(&self.inner.durable) {
@@ -189,7 +189,7 @@ impl DiskFile for SimFile {
 
     fn sync(&self) -> io::Result<()> {
         if self.faults.sync_fails.load(Ordering::Relaxed) {
-            // As Linux does: what could not be written counts as clean from then on.
+            // As on Linux, pages that could not be written are marked clean.
             lock(&self.unsynced).clear();
             return Err(io::Error::other("simulated sync failure"));
         }

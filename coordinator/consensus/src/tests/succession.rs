@@ -1,11 +1,11 @@
-//! A leader whose process is gone is followed at once; one that is only silent keeps its lease.
+//! A leader whose process has exited is replaced immediately; one that is merely unreachable keeps its lease.
 
 use std::time::{Duration, Instant};
 
 use super::harness::{Cluster, FAST, WAIT};
 use crate::Timings;
 
-/// A lease of six seconds and an election three to six later: what happens before that did not wait for it.
+/// A 6 s lease and a 3 to 6 s election timeout, so that a quick election cannot be due to either expiring.
 const SLOW: Timings = Timings {
     heartbeat: Duration::from_millis(100),
     election_min: Duration::from_secs(3),
@@ -14,7 +14,7 @@ const SLOW: Timings = Timings {
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_process_is_gone_is_followed_before_its_lease_is_over() {
+async fn a_killed_leader_is_replaced_before_its_lease_expires() {
     let mut cluster = Cluster::timed(3, SLOW).await;
     let leader = cluster.leader().await;
     cluster.propose(leader, "before").await;
@@ -33,46 +33,46 @@ async fn a_leader_that_is_only_silent_keeps_its_lease() {
     let leader = cluster.leader().await;
     let follower = &cluster.nodes[&cluster.follower().await].consensus;
     let term = follower.status().term;
-    cluster.nodes[&leader].set_dark(true);
+    cluster.nodes[&leader].set_partitioned(true);
     tokio::time::sleep(Duration::from_millis(1500)).await;
     assert_eq!((follower.leader(), follower.status().term), (Some(leader), term));
-    cluster.nodes[&leader].set_dark(false);
+    cluster.nodes[&leader].set_partitioned(false);
     let read = follower.linearizable(WAIT).await;
     assert!(read.is_ok(), "{read:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_hears_nobody_gives_up_what_only_a_leader_does() {
+async fn a_partitioned_leader_stops_reporting_leadership() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let alone = &cluster.nodes[&leader];
-    alone.set_dark(true);
+    alone.set_partitioned(true);
     let mut leadership = alone.consensus.watch_leadership();
-    let given_up = leadership.wait_for(|now| !now.am_leader && now.leader.is_none());
-    assert!(tokio::time::timeout(WAIT, given_up).await.is_ok(), "{:?}", alone.consensus.status());
-    alone.set_dark(false);
+    let stepped_down = leadership.wait_for(|now| !now.am_leader && now.leader.is_none());
+    assert!(tokio::time::timeout(WAIT, stepped_down).await.is_ok(), "{:?}", alone.consensus.status());
+    alone.set_partitioned(false);
     cluster.leader().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leadership_that_nobody_can_take_over_is_taken_back() {
+async fn the_leader_is_reelected_after_a_failed_transfer() {
     let cluster = Cluster::of(3).await;
     let (leader, other) = (cluster.leader().await, cluster.follower().await);
     let set_others_mute = |mute| {
         let others = cluster.nodes.iter().filter(|(id, _)| **id != leader);
-        others.for_each(|(_, node)| node.set_mute(mute));
+        others.for_each(|(_, node)| node.set_outbound_stalled(mute));
     };
-    // They cannot ask anybody for a vote, so only the leader can be elected.
+    // The others cannot request votes, so only the current leader can be elected.
     set_others_mute(true);
-    let given = cluster.nodes[&leader].consensus.transfer_leader(Some(other), FAST.election_max).await;
-    assert!(given.is_err(), "{given:?}");
+    let transfer = cluster.nodes[&leader].consensus.transfer_leader(Some(other), FAST.election_max).await;
+    assert!(transfer.is_err(), "{transfer:?}");
     cluster.propose(leader, "after").await;
     set_others_mute(false);
     assert_eq!(cluster.same_lines().await, ["after"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_panic_inside_raft_is_told_as_a_failure() {
+async fn a_panic_inside_raft_is_reported_as_a_failure() {
     let cluster = Cluster::of(1).await;
     let node = &cluster.nodes[&1].consensus;
     node.core.raft.external_request(|_| panic!("planted")).await.unwrap();

@@ -1,5 +1,5 @@
-//! The log and the snapshots as a coordinator leaves them, with everything in them that is audited. Each of their bytes is
-//! changed once: that is refused by name, or nothing is read from there.
+//! Changes each byte of a log and its snapshots, which hold the audited actions. Every change must be reported with the
+//! file name or leave the recovered data unchanged.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::harness::{Notebook, WAIT, config, dialer, node_at};
+use super::harness::{Recorder, WAIT, config, dialer, node_at};
 use super::sim_disk::SimDisk;
 use crate::disk::read_all;
 use crate::log::Sizes;
@@ -21,15 +21,15 @@ const SIZES: Sizes = Sizes { segment: 4096, reserve: 64 };
 /// Entries after which a snapshot is taken.
 const DUE: u64 = 40;
 
-/// The disk of a coordinator that wrote down a hundred actions, and took snapshots meanwhile.
+/// The disk of a node that has logged 100 actions and taken snapshots.
 async fn written() -> SimDisk {
     let disk = SimDisk::default();
     let mut config = config(1, Arc::new(disk.clone()), false);
-    // So much is kept behind a snapshot that no segment goes.
+    // Retain enough entries that no segment is deleted.
     (config.snapshots.entries, config.snapshots.keep) = (DUE, 1_000);
-    let (_awake, dark) = watch::channel(false);
-    let (book, clock) = (Box::new(Notebook::default()), Arc::new(|| 1_000));
-    let node = Consensus::start_with(config, book, dialer(dark), clock, SIZES).await.unwrap();
+    let (_awake, stalled) = watch::channel(false);
+    let (machine, clock) = (Box::new(Recorder::default()), Arc::new(|| 1_000));
+    let node = Consensus::start_with(config, machine, dialer(stalled), clock, SIZES).await.unwrap();
     node.initialize(node_at(1, (Ipv4Addr::LOCALHOST, 1).into())).await.unwrap();
     let behind = || {
         let now = node.status();
@@ -41,7 +41,7 @@ async fn written() -> SimDisk {
             let what = format!(r#"{{"set_scheduling":{{"host":"h{host}","scheduling":"{to}"}}}}"#);
             node.propose(format!(r#"{{"actor":"ada","what":{what}}}"#), WAIT).await.unwrap();
         }
-        // From then on no snapshot is under way.
+        // Wait until no snapshot is due or in progress.
         while behind() >= DUE {
             assert!(Instant::now() < deadline, "no snapshot in time: {:?}", node.status());
             sleep(Duration::from_millis(20)).await;
@@ -51,7 +51,7 @@ async fn written() -> SimDisk {
     disk.after_power_cut()
 }
 
-/// The files that hold entries, or what came of them.
+/// The contents of all segments and snapshots.
 fn files(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
     let mut names = disk.list().unwrap();
     names.retain(|name| name.starts_with("log-") || name.ends_with(".snap"));
@@ -62,15 +62,15 @@ fn files(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
     names.into_iter().map(read).collect()
 }
 
-/// Everything that was written down, as far as the disk tells.
+/// Replays the disk and returns all recorded payloads.
 fn known(disk: &Arc<dyn Disk>) -> Result<Vec<(u64, Vec<u8>)>, StartError> {
-    let mut book = Notebook::default();
-    Stopped::open(disk)?.replay(&mut book)?;
-    let seen = std::mem::take(&mut *book.seen.lock().unwrap());
+    let mut machine = Recorder::default();
+    Stopped::open(disk)?.replay(&mut machine)?;
+    let seen = std::mem::take(&mut *machine.seen.lock().unwrap());
     Ok(seen)
 }
 
-/// The group commits of a segment, without what pads them to eight bytes: `log/frame.rs`.
+/// The byte ranges of a segment's frames, without padding. See `log/frame.rs`.
 fn commits(segment: &[u8]) -> Vec<Range<usize>> {
     let (mut found, mut at) = (Vec::new(), 64);
     while segment[at..].starts_with(b"1rFM") {
@@ -91,7 +91,7 @@ fn harmless(name: &str, bytes: &[u8], newest: bool) -> Vec<(Range<usize>, &'stat
     let padding = |commit: &Range<usize>| (commit.end..commit.end.next_multiple_of(8), "padding");
     let mut places: Vec<_> = commits.iter().map(padding).collect();
     if let Some(last) = commits.last().filter(|_| newest) {
-        // Whatever is damaged there is cut off as a write that did not end.
+        // Damage here is truncated as a torn write.
         places.push((last.clone(), "the last commit, which holds no entry"));
         places.push((last.end..bytes.len(), "behind the last commit"));
     }
@@ -103,8 +103,8 @@ async fn every_changed_byte_that_a_coordinator_wrote_is_noticed_or_does_no_harm(
     let disk = written().await;
     let files = files(&disk);
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let whole = known(&shared).unwrap();
-    assert_eq!(whole.len(), 100);
+    let intact = known(&shared).unwrap();
+    assert_eq!(intact.len(), 100);
     let newest = [".seg", ".snap"].map(|kind| files.keys().rfind(|name| name.ends_with(kind)).unwrap());
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for (name, bytes) in &files {
@@ -118,7 +118,7 @@ async fn every_changed_byte_that_a_coordinator_wrote_is_noticed_or_does_no_harm(
                 (Err(StartError::Corrupt { file, .. }), None) => {
                     assert!(file.ends_with(name.as_str()), "{file} is named, and {name} was changed");
                 }
-                (Ok(read), Some(_)) => assert!(read == whole, "{name}: byte {at} = {changed}: another log"),
+                (Ok(read), Some(_)) => assert!(read == intact, "{name}: byte {at} = {changed}: another log"),
                 (read, why) => {
                     panic!("{name}: byte {at} = {changed}: {:?}, {why:?}", read.map(|all| all.len()));
                 }
