@@ -1,7 +1,7 @@
-//! Keeps the leader of etcd off the host of the database's leader. Moves only etcd's role, never the database's.
+//! Keeps the etcd leader off the primary's host. Transfers only etcd leadership, never the primary role.
 //!
-//! When a host with both is lost, the next leader of etcd gives every lease its full time again, so that the lock of the
-//! dead database leader lives for up to twice as long (measured: 28 s instead of 20 s until a client can write).
+//! If a host with both is lost, the new etcd leader resets every lease to its full TTL, so the lost primary's leader
+//! lock lasts up to twice as long (measured: 28 s instead of 20 s until a client can write).
 
 use muster_model::observed::TaskOutcome;
 
@@ -10,9 +10,9 @@ use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::kinds::etcd;
 use crate::model::procedure::Procedure;
 
-/// Both leaders are on one host, everything is well, and another member of etcd can lead.
+/// Due if the primary and the etcd leader share a host, all members are ready, and another etcd member can take over.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
-    let (_, to) = move_of(service)?;
+    let (_, to) = transfer(service)?;
     Some(Procedure {
         name: "leaders-apart".to_owned(),
         why: format!(
@@ -26,7 +26,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
 
 pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     match answers.last() {
-        None => match move_of(service) {
+        None => match transfer(service) {
             Some((from, to)) => ProcedureStep::Task {
                 label: "moves the leader of etcd".to_owned(),
                 status: reason::moving_etcd_leader(&to.host_name),
@@ -42,16 +42,17 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
     }
 }
 
-/// The member of etcd that leads on the host of the database's leader, and the one that shall.
-fn move_of<'a>(service: &'a ServiceFacts<'_>) -> Option<(&'a MemberFacts, &'a MemberFacts)> {
+/// The etcd leader, if it is on the primary's host, and the member to transfer leadership to.
+fn transfer<'a>(service: &'a ServiceFacts<'_>) -> Option<(&'a MemberFacts, &'a MemberFacts)> {
     let etcd = service.children.get(&parts::known_name("etcd"))?;
-    // A second leader is the last report of one whose host has just failed. etcd accepts no writes during a transfer to it.
+    // A second leader is the stale report of a member whose host just failed. etcd accepts no writes during a transfer
+    // to it.
     let leaders = etcd.members.iter().filter(|m| parts::has_role(m, etcd::LEADER)).count();
-    let all_well = service.formed
+    let is_healthy = service.formed
         && leaders == 1
         && service.members.iter().chain(&etcd.members).all(parts::is_ready)
         && etcd.members.len() == etcd.slots as usize;
-    let leader = decide::leader(service).filter(|_| all_well)?;
+    let leader = decide::leader(service).filter(|_| is_healthy)?;
     let from = etcd.members.iter().find(|m| parts::has_role(m, etcd::LEADER) && m.host == leader.host)?;
     let to = etcd.members.iter().find(|m| m.host != leader.host && id(m).is_some())?;
     Some((from, to))

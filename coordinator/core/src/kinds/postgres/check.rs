@@ -91,7 +91,7 @@ impl SharedSettings for Check {
 
     fn awaiting_restart(&self, service: &ServiceFacts<'_>) -> Vec<u32> {
         let was_lowered = || lower::leader_first(service).is_some() && lower::due(service).is_none();
-        if decide::is_whole(service) && was_lowered() {
+        if decide::is_stable(service) && was_lowered() {
             return Vec::new();
         }
         service

@@ -104,8 +104,8 @@ pub fn missing_locale(locale: &str, target: &Target<'_>) -> Option<String> {
     (!is_generated).then(|| format!("use C, C.UTF-8, or one of these with `.utf8`: {}", GENERATED.join(", ")))
 }
 
-/// Refuses to replace a locale that the database is certain to have. Other differences are left to the server, because the
-/// database may not exist: its creation fails with a locale that only the server can judge.
+/// Refuses to change a locale that the database is certain to have. Other changes are left to the server: the database
+/// may not exist, because its creation can fail with a locale that only the server can validate.
 pub fn may_become(present: &Settings, written: &Settings) -> Result<(), Problem> {
     for (index, database) in written.databases.iter().enumerate() {
         let locale = |settings: &Settings| {

@@ -1,4 +1,4 @@
-//! Health, gates and order of a `postgres` service, from roles and streaming. Pure; renders nothing.
+//! Derives the health, safety checks and update order of a `postgres` service from its roles and replication state.
 
 use std::collections::BTreeSet;
 
@@ -7,23 +7,23 @@ use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::observe::{ASKS_FOR_RESTART, FULL, LEADER, REPLAY_PAUSED, REPLICA, SYNC_STANDBY, takes_a_copy};
+use super::observe::{ASKS_FOR_RESTART, FULL, LEADER, REPLAY_PAUSED, REPLICA, SYNC_STANDBY, is_cloning};
 use super::settings::Settings;
 use super::{confirm, logical_state, lower, pool, reason};
 use crate::kind::parts::slots;
 use crate::kind::reason::slots_unfilled;
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
 
-/// The member that leads, as far as is known.
+/// The primary, according to the latest reports.
 pub fn leader<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
     let leads = |member: &&MemberFacts| parts::has_role(member, LEADER);
     let mut leaders = service.members.iter().filter(leads);
-    // Just after a failover the old leader may still say that it leads; one that takes writes goes first.
+    // Just after a failover, the old primary may still report that role. Prefer the one that accepts writes.
     leaders.clone().find(|member| parts::is_ready(member)).or_else(|| leaders.next())
 }
 
-/// The leader, if it takes writes, or would as soon as a replica confirms them: then replicas can copy it.
-pub fn standing<'a>(service: &'a ServiceFacts<'_>, settings: &Settings) -> Option<&'a MemberFacts> {
+/// The primary, if replicas can clone it: it accepts writes, or is only waiting for a synchronous standby.
+pub fn clone_source<'a>(service: &'a ServiceFacts<'_>, settings: &Settings) -> Option<&'a MemberFacts> {
     let waits =
         |m: &MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.running && seen.writes == Some(false));
     leader(service).filter(|leader| parts::is_ready(leader) || (settings.strict && waits(leader)))
@@ -37,7 +37,7 @@ fn ready_of(service: &ServiceFacts<'_>) -> usize {
     service.members.iter().filter(|member| parts::is_ready(member)).count()
 }
 
-/// First etcd, then the member of the lowest slot alone, then the others.
+/// Enforces the bootstrap order: etcd, then the member in the lowest slot, then the others.
 pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
     if service.formed {
         return Ok(());
@@ -56,11 +56,11 @@ pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
 }
 
 pub fn is_formed(service: &ServiceFacts<'_>, settings: &Settings) -> bool {
-    standing(service, settings)
+    clone_source(service, settings)
         .is_some_and(|leader| leader.seen.as_ref().is_some_and(|seen| seen.system_id.is_some()))
 }
 
-/// While an operator has paused it, Patroni starts no server: whoever is stopped stays away.
+/// Checks that Patroni is not paused. While paused, it would not start a stopped server again.
 fn not_paused(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     match service.members.iter().find(|member| parts::has_flag(member, MemberFlag::FailoverPaused)) {
         Some(member) => Err(reason::resume_required(service.name, member.slot)),
@@ -68,29 +68,30 @@ fn not_paused(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     }
 }
 
-/// The cluster is there, Patroni looks after it, and every member serves as its newest revision.
-pub fn is_whole(service: &ServiceFacts<'_>) -> bool {
+/// Whether the cluster is bootstrapped, Patroni is not paused, and every member is ready at the newest revision.
+pub fn is_stable(service: &ServiceFacts<'_>) -> bool {
     service.formed
         && not_paused(service).is_ok()
         && service.members.iter().all(|m| m.current && parts::is_ready(m))
 }
 
-/// Every Patroni has read a change after this: `loop_wait` is at most 10 s. A leader that says earlier than its replicas that it
-/// waits for a restart would get it first, and its role would move twice.
-const SAID_BY_ALL: Millis = Millis::seconds(15);
+/// Time for every Patroni to read a change (`loop_wait` is at most 10 s). Without it, a primary that reports a pending
+/// restart before its replicas would be restarted first, causing two switchovers.
+const PROPAGATION_DELAY: Millis = Millis::seconds(15);
 
-/// Replicas first, the leader last; only while everything is well otherwise, and not what another order is for.
+/// The slots with a pending restart, replicas first. Empty unless the cluster is stable, or if a lowered parameter
+/// requires the primary to restart first.
 pub fn asks_for_restart(service: &ServiceFacts<'_>) -> Vec<u32> {
-    if !is_whole(service) || lower::leader_first(service).is_some() {
+    if !is_stable(service) || lower::leader_first(service).is_some() {
         return Vec::new();
     }
-    let asks =
+    let needs_restart =
         |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(ASKS_FOR_RESTART));
     let leads = |m: &MemberFacts| leader(service).is_some_and(|leader| leader.member == m.member);
     let mut found: Vec<(bool, u32)> =
-        service.members.iter().filter(asks).map(|m| (leads(m), m.slot)).collect();
+        service.members.iter().filter(needs_restart).map(|m| (leads(m), m.slot)).collect();
     found.sort_unstable();
-    let early = |m: &MemberFacts| service.now.since(m.seen_since) < SAID_BY_ALL;
+    let early = |m: &MemberFacts| service.now.since(m.seen_since) < PROPAGATION_DELAY;
     if service.slots > 1
         && found.first().is_some_and(|(leads, _)| *leads)
         && leader(service).is_some_and(early)
@@ -100,7 +101,7 @@ pub fn asks_for_restart(service: &ServiceFacts<'_>) -> Vec<u32> {
     found.into_iter().map(|(_, slot)| slot).collect()
 }
 
-/// Who has every acknowledged row, how far the others are, what waits for a restart.
+/// Status lines for the replication mode, lagging members, pending restarts and logical slots.
 pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     let of = |fits: &dyn Fn(&MemberFacts) -> bool| slots(service.members.iter().filter(|m| fits(m)));
     let mut lines = Vec::new();
@@ -140,7 +141,7 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     }
     let seen = service.members.iter().filter(|member| member.seen.is_some()).count();
     let word = match leader(service) {
-        // They do not vote: of two, the one that is left tells how it stands.
+        // Members need no quorum, so one report out of two is enough.
         _ if seen * 2 < slots => HealthWord::Unknown,
         None => {
             reasons.insert(0, reason::no_primary());
@@ -157,7 +158,7 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     parts::health(word, reasons)
 }
 
-/// The word while the leader takes writes: the worst that any of its conditions asks for.
+/// The health while the primary accepts writes: the worst result of all checks.
 fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Reason>) -> HealthWord {
     let slots = service.slots as usize;
     let members = &service.members;
@@ -228,16 +229,16 @@ fn warning(service: &ServiceFacts<'_>, member: &MemberFacts) -> Option<Reason> {
     }
 }
 
-/// A step that takes `member` away for a moment is safe: everything else stands, and it does not lead.
+/// Checks that `member` can be stopped temporarily: all others are ready, and it is not a primary with replicas.
 pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     not_paused(service)?;
-    let etcd_stands = match child(service, "etcd") {
+    let etcd_problem = match child(service, "etcd") {
         Some(etcd) => {
             etcd.members.iter().find(|m| !parts::is_ready(m)).map(|m| parts::why_not_ready(etcd, m))
         }
         None => None,
     };
-    if let Some(why) = etcd_stands {
+    if let Some(why) = etcd_problem {
         return Err(why);
     }
     if service.slots > 1 && leader(service).is_some_and(|leader| leader.member == member) {
@@ -255,15 +256,17 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
     Ok(())
 }
 
-/// A new member copies a leader that takes writes; its name is new, so the old one can never be taken for it.
+/// Checks that there is a primary to clone. The replacement has a new name, so it cannot be confused with the old
+/// member.
 pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
-    match standing(service, settings) {
+    match clone_source(service, settings) {
         Some(leader) if leader.member != member => Ok(()),
         _ => Err(reason::no_clone_source(service.name)),
     }
 }
 
-/// Members that do not serve, replicas, the synchronous standby, then the leader after it gave its role away.
+/// The next update step. The order is failed members, replicas, the synchronous standby, and the primary after a
+/// switchover.
 pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateStep {
     let outdated = || service.members.iter().filter(|member| !member.current);
     let leads = |member: &MemberFacts| leader(service).is_some_and(|leader| leader.member == member.member);
@@ -272,13 +275,13 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     {
         return UpdateStep::Wait(why);
     }
-    // Whoever takes a copy runs and does not serve either.
-    let is_broken = |m: &&MemberFacts| parts::is_broken(service, m) && !leads(m) && !takes_a_copy(m);
+    // A member that is cloning is also running and not ready, but has not failed.
+    let is_broken = |m: &&MemberFacts| parts::is_broken(service, m) && !leads(m) && !is_cloning(m);
     if let Some(broken) = outdated().find(is_broken) {
         return UpdateStep::Recreate(broken.member);
     }
     if let Some(waiting) = service.members.iter().find(|m| !parts::is_ready(m)) {
-        // Nothing else leads, so nothing is taken away by it.
+        // The only member is already unavailable, so re-creating it costs nothing.
         if service.slots == 1 && !waiting.current && waiting.host_up {
             return UpdateStep::Recreate(waiting.member);
         }
@@ -300,7 +303,7 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     }
 }
 
-/// The member that can take the leading role: the one in slot `to`, or the best.
+/// The switchover candidate: the member in slot `to`, or else the best one.
 pub fn candidate<'a>(
     service: &'a ServiceFacts<'_>,
     settings: &Settings,
@@ -314,8 +317,8 @@ pub fn candidate<'a>(
         };
         has_role && confirm::streams(service, m) && m.seen.as_ref().is_some_and(|s| s.caught_up)
     };
-    let asked = |m: &&MemberFacts| to.is_none_or(|slot| m.slot == slot);
-    let mut good: Vec<&MemberFacts> = service.members.iter().filter(asked).filter(fits).collect();
+    let is_requested = |m: &&MemberFacts| to.is_none_or(|slot| m.slot == slot);
+    let mut good: Vec<&MemberFacts> = service.members.iter().filter(is_requested).filter(fits).collect();
     let has_slots = |m: &MemberFacts| logical_state::may_promote(service, settings, m);
     good.sort_by_key(|m| (has_slots(m).is_err(), !m.current, m.slot));
     let role = if settings.synchronous { "synchronous standby" } else { "replica" };
@@ -326,8 +329,9 @@ pub fn candidate<'a>(
     has_slots(best).map(|()| best)
 }
 
-/// The host with the leader and all who confirm its writes: only one that stands for several, which are lost together.
-fn keeps_every_row<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a HostId> {
+/// The host that has both the primary and all synchronous standbys. This occurs only when one host ID represents
+/// several hosts that fail together.
+fn sole_synchronous_host<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a HostId> {
     let leader = &leader(service)?.host;
     let confirms = |m: &&MemberFacts| parts::is_ready(m) && parts::has_role(m, SYNC_STANDBY);
     let hosts: BTreeSet<&HostId> = service.members.iter().filter(confirms).map(|m| &m.host).collect();
@@ -350,7 +354,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
             stop(&host, false, format!("only one member of {} is left, and {why}", service.name));
         }
     }
-    // Without the lock nobody leads; whoever is left answers reads, since Patroni 4.1 does not look at `replication_state`.
+    // Without etcd there is no primary, but replicas still serve reads: Patroni 4.1 ignores `replication_state`.
     for (role, keeps, reads) in
         [("etcd", "quorum", false), ("proxy", "last member", true), (pool::ROLE, "last member", false)]
     {
@@ -366,7 +370,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
             }
         }
     }
-    if let Some(host) = keeps_every_row(service).filter(|_| settings.synchronous) {
+    if let Some(host) = sole_synchronous_host(service).filter(|_| settings.synchronous) {
         let both = format!("the primary of {} and its synchronous standby", service.name);
         stop(
             host,

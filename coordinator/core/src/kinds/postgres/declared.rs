@@ -29,7 +29,7 @@ const REFUSED: &str = "declared-refused";
 const REVISION: &str = "declare-revision";
 /// PostgreSQL's SQLSTATE `undefined_table`: the script has never run.
 const UNDEFINED_TABLE: &str = "42P01";
-const ASK: &str = "SELECT coalesce(max(id), ''), coalesce(max(problems), '') FROM muster.declared";
+const QUERY: &str = "SELECT coalesce(max(id), ''), coalesce(max(problems), '') FROM muster.declared";
 
 muster_model::reasons! {
     "postgres-declare-pending" fn pending() => "creating the users, databases and extensions of the spec";
@@ -38,10 +38,10 @@ muster_model::reasons! {
     "postgres-declare-superseded" fn superseded() => "the spec has changed";
 }
 
-/// The probe, from the second generation on.
+/// The probe, for `defaults: 2` and later.
 pub fn probe(service: &Name, settings: &Settings) -> Option<ProbeSpec> {
     (settings.defaults >= Defaults::V2)
-        .then(|| parts::probe(DECLARED, 2_000, 2_000, Ask::Sql(render::sql(service, ASK))))
+        .then(|| parts::probe(DECLARED, 2_000, 2_000, Ask::Sql(render::sql(service, QUERY))))
 }
 
 /// Records the probe's answer. A server that is too busy to answer changes nothing.
@@ -88,7 +88,7 @@ pub fn is_refused(service: &ServiceFacts<'_>) -> bool {
     matches!(report(service), Some(Report::Refused(..)))
 }
 
-/// A service is at most degraded until its primary has everything.
+/// Lowers the health to degraded until the primary has everything that the spec declares.
 pub fn health(service: &ServiceFacts<'_>, mut health: Health) -> Health {
     health.reasons.push(match report(service) {
         Some(Report::Pending) => pending(),
@@ -99,11 +99,11 @@ pub fn health(service: &ServiceFacts<'_>, mut health: Health) -> Health {
     health
 }
 
-/// Once for each revision, and after the restarts that it needs.
+/// Due once per revision that the server refused, after any pending restarts.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let revision = service.revision.to_string();
     let is_new = service.records.get(REVISION) != Some(&revision);
-    let is_due = is_refused(service) && is_new && decide::is_whole(service);
+    let is_due = is_refused(service) && is_new && decide::is_stable(service);
     (is_due && decide::asks_for_restart(service).is_empty()).then(|| Procedure {
         name: DECLARE.to_owned(),
         can_wait: true,

@@ -10,7 +10,7 @@ use crate::kind::defaults::Defaults;
 use crate::kind::settings::Fields;
 
 const EXTENSIONS_MAX: usize = 100;
-/// What Debian's server brings along, without what reads the server's files or looks into its pages and its log.
+/// The extensions in Debian's server package, except those that read server files or inspect pages or WAL.
 const CONTRIB: [&str; 37] = [
     "amcheck",
     "bloom",
@@ -50,7 +50,7 @@ const CONTRIB: [&str; 37] = [
     "uuid-ossp",
     "xml2",
 ];
-/// What Muster's images add from PostgreSQL 17 on.
+/// The extensions that Muster's images add from PostgreSQL 17 on.
 const ADDED: [&str; 6] = [
     "address_standardizer",
     "address_standardizer_data_us",
@@ -87,7 +87,7 @@ pub fn read(fields: &mut Fields<'_>, databases: &[Database], target: &Target<'_>
         let trusted = extension.get("trusted", "use true or false");
         target.needs_newer_defaults(extension, &["trusted"]);
         let database = database.or_else(|| Some(databases.first()?.name.clone()))?;
-        if let Some((message, help)) = judge(&name, target) {
+        if let Some((message, help)) = validate(&name, target) {
             extension.problem("name", message, help);
         } else if !databases.iter().any(|known| known.name == database) {
             let help = "add it to `databases:`, or use a database listed there";
@@ -102,7 +102,7 @@ pub fn read(fields: &mut Fields<'_>, databases: &[Database], target: &Target<'_>
     })
 }
 
-fn judge(name: &str, target: &Target<'_>) -> Option<(String, String)> {
+fn validate(name: &str, target: &Target<'_>) -> Option<(String, String)> {
     if CONTRIB.contains(&name) {
         return None;
     }
@@ -126,7 +126,7 @@ fn judge(name: &str, target: &Target<'_>) -> Option<(String, String)> {
             };
             ("unsupported extension", help)
         }
-        // The first generation would not report that the server lacks it.
+        // With `defaults: 1`, a missing extension would not be reported.
         _ if target.defaults < Defaults::V2 => {
             ("this extension needs `defaults: 2`", "set `defaults: 2`".to_owned())
         }

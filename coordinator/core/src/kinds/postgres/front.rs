@@ -53,7 +53,7 @@ pub fn front(name: &Name, _spec: &ServiceSpec, settings: &Settings, members: &[P
         options: vec!["balance leastconn".to_owned()],
         check: Check::Http { method: "OPTIONS", uri: "/replica?lag=16MB&replication_state=streaming" },
         role: Role::Replica,
-        // With one member left, reads go on as long as writes do.
+        // With only the primary left, it serves the reads too.
         fallbacks: &["write"],
         ..write.clone()
     };

@@ -62,13 +62,13 @@ impl Logical {
             fields.problem(at, "logical replication requires `defaults: 2`", "set `defaults: 2`");
         }
         if !slots.is_empty() {
-            judge_parameters(fields, parameters, u64::from(members) + slots.len() as u64);
+            validate_parameters(fields, parameters, u64::from(members) + slots.len() as u64);
         }
         Self { enabled: level == Some("logical") || !slots.is_empty(), slots }
     }
 }
 
-fn judge_parameters(fields: &mut Fields<'_>, parameters: &BTreeMap<String, Value>, readers: u64) {
+fn validate_parameters(fields: &mut Fields<'_>, parameters: &BTreeMap<String, Value>, readers: u64) {
     let is_on = |value: &Value| *value == true || *value == "on";
     for name in MANAGED {
         if parameters.get(name).is_some_and(|value| name != MANAGED[0] || !is_on(value)) {

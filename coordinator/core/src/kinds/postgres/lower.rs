@@ -1,8 +1,8 @@
-//! Lowers `max_connections` and the like, which no replica may have lower than its leader.
+//! Lowers parameters such as `max_connections`, which must not be lower on a replica than on the primary.
 //!
-//! A server that starts as a replica keeps the leader's higher value, so the usual restart, which moves the leading role
-//! away first, would lower nothing. Here the leader restarts where it leads, then each replica. To raise them takes the
-//! usual one: replicas first.
+//! A server that starts as a replica keeps the primary's higher value, so a rolling restart with a switchover would
+//! lower nothing. This procedure restarts the primary in place, then each replica. Raising a value uses the normal
+//! rolling restart, replicas first.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 pub const LOWER: &str = "lower-parameters";
-/// Parameters of this sort, and what they are unless written.
+/// The parameters with this constraint, and their defaults.
 pub const BOUND: [(&str, u64); 5] = [
     ("max_connections", 100),
     ("max_locks_per_transaction", 64),
@@ -28,16 +28,16 @@ pub const BOUND: [(&str, u64); 5] = [
     ("max_wal_senders", 10),
     ("max_worker_processes", 8),
 ];
-/// Record: the revision for which the leader had this restart. One that asks again gets nothing by it.
+/// Record key: the revision for which the primary was restarted. A second restart would not help.
 const DONE_FOR: &str = "lowered-for";
-/// Argument: the revision that asks for it.
+/// Procedure argument: the revision that needs the restart.
 const REVISION: &str = "revision";
-/// A leader that takes longer to start is given up for a replica.
+/// Patroni fails over if the primary takes longer than this to start.
 const START_SECONDS: u64 = 30;
-/// With the time to write everything to the disk before.
+/// Timeout of a restart, including the checkpoint before it.
 const TIMEOUT_MS: u64 = 90_000;
 
-/// Those that a change of the spec lowers.
+/// The constrained parameters that a spec change lowers.
 pub fn lowered(present: &Settings, written: &Settings) -> Vec<&'static str> {
     let value = |settings: &Settings, name: &str, default: u64| {
         settings.parameters.get(name).and_then(parts::count).unwrap_or(default)
@@ -47,24 +47,25 @@ pub fn lowered(present: &Settings, written: &Settings) -> Vec<&'static str> {
     BOUND.iter().filter(|one| falls(one)).map(|(name, _)| *name).collect()
 }
 
-fn asks(member: &MemberFacts) -> Option<&str> {
+fn pending_restart(member: &MemberFacts) -> Option<&str> {
     member.seen.as_ref()?.facts.get(ASKS_FOR_RESTART).map(String::as_str)
 }
 
-/// The leader, if it is the next one to restart, and must lead when it starts.
+/// The primary, if it must be restarted next and in place.
 pub fn leader_first<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
-    let leader = decide::leader(service).filter(|leader| service.slots > 1 && asks(leader).is_some())?;
-    // What is raised as well must be on every replica before.
-    let raised = |m: &MemberFacts| m.member != leader.member && asks(m) == Some(RAISED);
-    let lowers = service.members.iter().any(|m| asks(m) == Some(LOWERED));
+    let leader =
+        decide::leader(service).filter(|leader| service.slots > 1 && pending_restart(leader).is_some())?;
+    // Parameters that are raised in the same change must take effect on every replica first.
+    let raised = |m: &MemberFacts| m.member != leader.member && pending_restart(m) == Some(RAISED);
+    let lowers = service.members.iter().any(|m| pending_restart(m) == Some(LOWERED));
     (lowers && !service.members.iter().any(raised)).then_some(leader)
 }
 
-/// The leader waits for a lower value, and all is well.
+/// Due if the primary needs a restart for a lowered value and the cluster is stable.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let revision = service.revision.to_string();
     let leader =
-        leader_first(service).filter(|_| decide::is_whole(service) && !is_done(service, &revision))?;
+        leader_first(service).filter(|_| decide::is_stable(service) && !is_done(service, &revision))?;
     Some(Procedure {
         name: LOWER.to_owned(),
         can_wait: true,
@@ -81,7 +82,7 @@ fn is_done(service: &ServiceFacts<'_>, revision: &str) -> bool {
     service.records.get(DONE_FOR).is_some_and(|done| done == revision)
 }
 
-/// Each member that asks for it, once, the leader first; the next one when all serve again.
+/// Restarts each member with a pending restart once, the primary first. All members must be ready before each restart.
 pub fn proceed(
     service: &ServiceFacts<'_>,
     procedure: &Procedure,
@@ -109,12 +110,12 @@ pub fn proceed(
         }
         Some((_, TaskOutcome::Done { .. })) | None => {}
     }
-    if let Some(away) = service.members.iter().find(|member| !parts::is_ready(member)) {
-        return ProcedureStep::Wait(parts::why_not_ready(service, away));
+    if let Some(unready) = service.members.iter().find(|member| !parts::is_ready(member)) {
+        return ProcedureStep::Wait(parts::why_not_ready(service, unready));
     }
-    let had_it = |member: &MemberFacts| answers.iter().any(|(had, _)| *had == label(member));
+    let was_restarted = |member: &MemberFacts| answers.iter().any(|(had, _)| *had == label(member));
     let leads = |member: &MemberFacts| decide::leader(service).is_some_and(|l| l.member == member.member);
-    let waiting = service.members.iter().filter(|m| asks(m).is_some() && !had_it(m));
+    let waiting = service.members.iter().filter(|m| pending_restart(m).is_some() && !was_restarted(m));
     match waiting.min_by_key(|m| (!leads(m), m.slot)) {
         Some(next) => ProcedureStep::Task {
             label: label(next),
@@ -125,11 +126,11 @@ pub fn proceed(
     }
 }
 
-/// By Patroni, which keeps the lock meanwhile.
+/// A restart through Patroni, which keeps the leader lock meanwhile.
 fn restart(service: &Name, member: &MemberFacts, leads: bool) -> TaskDraft {
     let (role, path, name) = match leads {
         true => ("primary", "/cluster", "it leads, and a replica streams"),
-        // The leader's new value comes with the log: a replica that restarts before it has that keeps the old one.
+        // The primary's new value arrives in the WAL. A replica that restarts before receiving it keeps the old one.
         false => ("replica", "/patroni", "it is a replica that streams"),
     };
     let one = |of: Vec<Predicate>| Predicate::Count {

@@ -9,7 +9,7 @@ use crate::kind::parts::{self, MIB};
 use crate::kind::settings::Fields;
 
 const SHM_MAX: u64 = 64 << 30;
-/// Patroni and the server's own processes, at least.
+/// The minimum memory for Patroni and the server's background processes.
 const OWN: u64 = 96 * MIB;
 /// The private memory of an idle session.
 const SESSION: u64 = MIB;
@@ -39,12 +39,12 @@ impl<'a> Budget<'a> {
         parameters::amount(name, self.settings.parameters.get(name)?)
     }
 
-    fn whole(&self, name: &str, default: u64) -> u64 {
+    fn integer(&self, name: &str, default: u64) -> u64 {
         self.number(name).map_or(default, |number| number as u64)
     }
 
     fn shared_buffers(&self) -> u64 {
-        self.whole("shared_buffers", self.limit / 4)
+        self.integer("shared_buffers", self.limit / 4)
     }
 
     /// What is left for sessions beside these buffers.
@@ -54,8 +54,9 @@ impl<'a> Budget<'a> {
 
     /// The most that one hash join takes, with its parallel workers.
     fn one_join(&self) -> u64 {
-        let processes = self.whole("max_parallel_workers_per_gather", 2).saturating_add(1);
-        let each = self.whole("work_mem", 4 * MIB) as f64 * self.number("hash_mem_multiplier").unwrap_or(2.0);
+        let processes = self.integer("max_parallel_workers_per_gather", 2).saturating_add(1);
+        let each =
+            self.integer("work_mem", 4 * MIB) as f64 * self.number("hash_mem_multiplier").unwrap_or(2.0);
         (each as u64).saturating_mul(processes)
     }
 }
@@ -87,9 +88,10 @@ pub fn warnings(spec: &ServiceSpec, settings: &Settings) -> Vec<String> {
     let budget = Budget::of(spec, settings);
     let left = budget.left(budget.shared_buffers());
     let is_written = |names: &[&str]| names.iter().any(|name| settings.parameters.contains_key(*name));
-    let connections = budget.whole("max_connections", 100);
-    let sessions = connections.saturating_mul(SESSION.saturating_add(budget.whole("work_mem", 4 * MIB) / 10));
-    let maintenance = budget.whole("maintenance_work_mem", 0);
+    let connections = budget.integer("max_connections", 100);
+    let sessions =
+        connections.saturating_mul(SESSION.saturating_add(budget.integer("work_mem", 4 * MIB) / 10));
+    let maintenance = budget.integer("maintenance_work_mem", 0);
     let needs = [
         (
             budget.one_join(),

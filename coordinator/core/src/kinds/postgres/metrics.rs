@@ -1,4 +1,4 @@
-//! How a PostgreSQL member is asked for its metrics: by postgres_exporter, with a login that reads statistics only.
+//! Metrics of PostgreSQL members, collected by postgres_exporter with a user that can only read statistics.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,8 @@ pub fn children(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Vec<Chi
     ]
 }
 
-/// Plain: it is beside the member, and between hosts the mesh encrypts. The server lets this login in without TLS always.
+/// The exporter's configuration. It connects without TLS, which the server always allows for this user: the exporter
+/// runs beside the member, and the mesh encrypts traffic between hosts.
 pub fn source(service: &Name, settings: &Settings, member: &Peer) -> Source {
     let address = parts::address(member, &settings.network);
     let env = [

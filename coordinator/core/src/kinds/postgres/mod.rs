@@ -73,13 +73,13 @@ use crate::model::procedure::Procedure;
 use crate::state::ChildOrder;
 use crate::state::command::TaskDraft;
 
-/// Clients and replication.
+/// PostgreSQL's port, for clients and replication.
 pub const PORT: u16 = 5432;
 /// Patroni's REST API.
 pub const REST_PORT: u16 = 8008;
-/// Port of the proxies that leads to the leader.
+/// The proxy port that routes to the primary.
 const WRITE_PORT: u16 = 5000;
-/// Port of the proxies that leads to replicas that stream.
+/// The proxy port that routes to streaming replicas.
 const READ_PORT: u16 = 5001;
 const PROXIES: u32 = 2;
 /// The data of one major version cannot be read by another one.
@@ -102,7 +102,7 @@ impl Kind for Postgres {
         let (settings, mut problems) = Settings::read(spec, Some(platform));
         problems.extend(backup::problems(spec, &settings));
         problems.extend(parts::judge_resources(spec, 256 * parts::MIB));
-        problems.extend(settings::judge_name(name));
+        problems.extend(settings::validate_name(name));
         problems
     }
 
@@ -136,14 +136,14 @@ impl Kind for Postgres {
             };
             Child { role: parts::known_name(role), spec, order }
         };
-        // What is lost with its host is replaced on another one, at the same time as its owner's member.
+        // After a host is lost, its etcd member is replaced at the same time as its database member.
         let replaced = |child: Child| Child {
             spec: ServiceSpec { replace_after: spec.replace_after, ..child.spec },
             ..child
         };
-        let locks = if settings.mode == Mode::Single { 1 } else { 3 };
+        let etcd_members = if settings.mode == Mode::Single { 1 } else { 3 };
         let mut etcd = Map::new();
-        etcd.insert("members".to_owned(), json!(locks));
+        etcd.insert("members".to_owned(), json!(etcd_members));
         etcd.insert("image".to_owned(), json!(settings.etcd_image));
         settings.defaults.pass_to(&mut etcd);
         let mut children = vec![replaced(child("etcd", "etcd", ChildOrder::BeforeOwner, etcd.into()))];
@@ -172,8 +172,8 @@ impl Kind for Postgres {
             never_with: Vec::new(),
             host_ports: publish::host_ports(settings.own_publish()),
             has_data: true,
-            // Patroni's lock decides who writes, and a replacement has a name of its own: a lost replica may be
-            // replaced while the old one is only silent. A single member is the only copy.
+            // Patroni's leader lock selects the writer, and a replacement has a new name, so a replica may be replaced
+            // while it is merely unreachable. A single member has the only copy.
             exclusive: settings.mode == Mode::Single,
         }
     }
@@ -415,7 +415,7 @@ impl Procedures for Postgres {
         }
     }
 
-    /// The member that has every row is back, or the spec was corrected.
+    /// These resume when a member with every acknowledged write returns, or when the spec is corrected.
     fn resumes_automatically(&self, _service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
         [takeover::TAKEOVER, declared::DECLARE].contains(&procedure.name.as_str())
     }
@@ -445,12 +445,12 @@ impl Drillable for Postgres {
         settings.members > 1 && !settings.synchronous
     }
 
-    /// It makes a table: only who owns a database surely may.
+    /// The writer creates a table, which only the database's owner is certain to be allowed.
     fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
         Ok(Settings::of(spec).databases.first().map(|database| database.owner.clone()))
     }
 
-    /// A Patroni that stood still can go on taking writes until its next look at the lock.
+    /// After a freeze, a former primary can accept writes until Patroni next checks the leader lock.
     fn may_freeze(&self, _service: &ServiceFacts<'_>) -> Result<(), Reason> {
         Err(reason::freeze_unsafe())
     }
@@ -484,7 +484,7 @@ impl Provider for Postgres {
                 .iter()
                 .map(|peer| format!("{}:{port}", parts::address(peer, &settings.network)))
                 .collect();
-            // A host that is dark must cost seconds, not the system's minutes.
+            // The timeouts detect an unreachable host in seconds; the system defaults take minutes.
             format!(
                 "postgresql://{user}:{password}@{}/{}?target_session_attrs={session}&connect_timeout=3\
                  &tcp_user_timeout=5000&keepalives_idle=5{secured}",

@@ -1,4 +1,5 @@
-//! What a Patroni member's probes mean: role, readiness, lag class. Quantised: the same condition gives the same value.
+//! Derives a Patroni member's role, readiness and lag from its probes. Values are quantized, so an unchanged condition
+//! yields an unchanged observation.
 
 use muster_model::observed::MemberStatus;
 use muster_model::reason::MemberFlag;
@@ -13,33 +14,33 @@ use crate::kind::versions::VERSION;
 use crate::kind::{MemberFacts, parts, progress};
 use crate::model::observed::Observed;
 
-/// Holds the lock and takes writes.
+/// The role of the primary, which holds the leader lock.
 pub const LEADER: &str = "leader";
-/// Has every acknowledged row.
+/// The role of a replica that has every acknowledged write.
 pub const SYNC_STANDBY: &str = "sync_standby";
-/// Follows.
+/// The role of any other replica.
 pub const REPLICA: &str = "replica";
 /// PostgreSQL's SQLSTATE `too_many_connections`.
 const TOO_MANY_CONNECTIONS: &str = "53300";
 /// In PostgreSQL's message with that SQLSTATE when only one role has reached its limit.
 const ROLE_LIMIT: &str = "connections for role";
-/// The fact that a parameter takes effect only after a restart, as the server itself says: `yes`, or one of the next two.
+/// The fact that the server reports a pending restart. Its value is `yes`, [`RAISED`] or [`LOWERED`].
 pub const ASKS_FOR_RESTART: &str = "asks-for-restart";
-/// Among the parameters is one of [`BOUND`] that is raised: replicas have it first.
+/// A parameter in [`BOUND`] was raised, so replicas must restart first.
 pub const RAISED: &str = "raised";
-/// None of these is raised, and one is lowered: a server takes that only where it starts as the leader, or after it has.
+/// A parameter in [`BOUND`] was lowered and none was raised, so the primary must restart first, in place.
 pub const LOWERED: &str = "lowered";
 /// The fact that the server refuses new connections because all are in use.
 pub const FULL: &str = "connections-full";
 /// The fact that a replica receives WAL and does not replay it.
 pub const REPLAY_PAUSED: &str = "replay-paused";
-/// The fact that a member copies its leader's data.
-const TAKES: &str = "takes-a-copy";
-/// What a log segment is long, in bytes.
+/// The fact that a member is cloning the primary.
+const CLONING: &str = "takes-a-copy";
+/// The size of a WAL segment, in bytes.
 const SEGMENT: u64 = 16 * parts::MIB;
-/// Steps in which the progress of a replica is told, in bytes.
+/// The granularity of reported replay progress, in bytes.
 const REPLAYED: u64 = 64 * parts::MIB;
-/// A replica that is behind by more is not caught up, in bytes.
+/// The maximum receive lag of a replica that counts as caught up, in bytes.
 const LAG_MAX: u64 = 16 * parts::MIB;
 /// The same for replay, which a burst of writes delays more.
 const REPLAY_LAG_MAX: u64 = 64 * parts::MIB;
@@ -49,7 +50,7 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
     if !seen.running {
         return seen;
     }
-    // Patroni answers 503 on some members that are there; the body counts.
+    // Patroni returns 503 for some live members, so only the body is used.
     let body: Option<Value> =
         parts::answer(status, "patroni").and_then(|answer| serde_json::from_str(&answer.body).ok());
     let Some(body) = body else {
@@ -78,8 +79,9 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         detail.push("too many connections: increase max_connections".to_owned());
     }
     if role == LEADER {
-        // It serves whoever has one. Otherwise a higher `max_connections`, which needs a restart, would wait for ever.
-        seen.writes = parts::answer(status, "write").map(|answer| beats(answer) || full);
+        // A full server still serves its sessions. If it did not count as ready, the restart that raises
+        // `max_connections` would wait forever.
+        seen.writes = parts::answer(status, "write").map(|answer| heartbeat_committed(answer) || full);
         seen.ready = state == "running" && seen.writes == Some(true);
         seen.caught_up = seen.ready;
         if state == "running" && seen.writes == Some(false) {
@@ -104,7 +106,7 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
     }
     if body["pending_restart"] == true {
         detail.push("pending restart".to_owned());
-        seen.facts.insert(ASKS_FOR_RESTART.to_owned(), restart_for(&body).to_owned());
+        seen.facts.insert(ASKS_FOR_RESTART.to_owned(), restart_cause(&body).to_owned());
     }
     if body["pause"] == true {
         seen.flag(MemberFlag::FailoverPaused);
@@ -127,12 +129,12 @@ fn replica(
     seen.ready = state == "running" && streaming;
     seen.caught_up = seen.ready && !paused && is_close(status, body) == Some(true);
     if state == "running" && !streaming {
-        // Whoever still reads what it has is on its way, however long that takes.
+        // A replica that is still replaying local WAL is making progress, however long that takes.
         let at = body["xlog"]["replayed_location"].as_u64().unwrap_or_default() / REPLAYED;
         seen.facts.insert("replayed".to_owned(), at.to_string());
     }
     if state == "creating replica" {
-        seen.facts.insert(TAKES.to_owned(), "yes".to_owned());
+        seen.facts.insert(CLONING.to_owned(), "yes".to_owned());
     }
     if paused {
         seen.facts.insert(REPLAY_PAUSED.to_owned(), "yes".to_owned());
@@ -140,7 +142,7 @@ fn replica(
     if !streaming && !has_streamed(body) && Settings::of(spec).holds_newcomers() {
         seen.system_id = None;
     }
-    // A server that was rewound, or copied, and cannot read on to where that ended, never gets as far as running.
+    // A rewound or cloned server that lacks the WAL to reach consistency never leaves `starting`.
     let waits = state == "starting" && parts::answer(status, "recovery").is_some_and(|answer| answer.ok);
     if waits || (state == "running" && !streaming) {
         seen.flag(MemberFlag::NotStreaming);
@@ -150,13 +152,14 @@ fn replica(
     (state == "running" && !seen.caught_up).then_some(lags)
 }
 
-/// Ended now, it would need another copy from the beginning. One whose copies fail says `stopped` between two attempts.
-pub fn takes_a_copy(member: &MemberFacts) -> bool {
-    member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(TAKES))
+/// Whether a member is cloning the primary, which it would have to repeat if stopped. A member whose clones fail
+/// reports `stopped` between attempts.
+pub fn is_cloning(member: &MemberFacts) -> bool {
+    member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(CLONING))
 }
 
-/// What a restart is asked for, from the values that the server has and those that it is to have.
-fn restart_for(body: &Value) -> &'static str {
+/// Classifies a pending restart by comparing the old and new parameter values.
+fn restart_cause(body: &Value) -> &'static str {
     let number = |value: &Value| value.as_str().and_then(|text| text.parse::<u64>().ok());
     let changes: Vec<(u64, u64)> = BOUND
         .iter()
@@ -172,19 +175,18 @@ fn restart_for(body: &Value) -> &'static str {
     }
 }
 
-/// Whether a replica has received log from its leader since it started. One that only asked for some names the beginning
-/// of a segment.
+/// Whether a replica has received WAL since it started. One that has only requested WAL reports the start of a segment.
 fn has_streamed(body: &Value) -> bool {
     body["xlog"]["received_location"].as_u64().is_some_and(|at| !at.is_multiple_of(SEGMENT))
 }
 
-/// The write-path probe's row is a number where a heartbeat was committed.
-fn beats(answer: &muster_model::observed::Answer) -> bool {
+/// Whether the write probe committed a heartbeat, in which case it returns a number.
+fn heartbeat_committed(answer: &muster_model::observed::Answer) -> bool {
     let row: Option<Vec<String>> = serde_json::from_str(&answer.body).ok();
     answer.ok && row.is_some_and(|row| row.first().is_some_and(|beats| beats.parse::<u64>().is_ok()))
 }
 
-/// The server refuses anybody new, not just this user.
+/// Whether the server refuses all new connections, not just this user's.
 fn has_no_connection_left(answer: &muster_model::observed::Answer) -> bool {
     !answer.ok && answer.body.contains(TOO_MANY_CONNECTIONS) && !answer.body.contains(ROLE_LIMIT)
 }

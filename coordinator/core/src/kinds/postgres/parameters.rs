@@ -1,13 +1,14 @@
-//! What PostgreSQL takes as its parameters: names, types, ranges. A wrong one would keep the server from starting,
-//! or be dropped by Patroni with no more than a line in a log.
+//! Validates the names, types and ranges of PostgreSQL parameters. An invalid one would prevent the server from
+//! starting, or be dropped by Patroni with only a log message.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use serde_json::Value;
 
-/// One parameter a line: name, type, least, most, unit, words of an enum; `-` = none, `+` = a blank in a word. From `pg_settings`,
-/// with Patroni's least where that is higher: it takes its own default instead of a smaller value.
+/// One parameter per line: name, type, minimum, maximum, unit and enum values. `-` means none, and `+` is a space in a
+/// value. Taken from `pg_settings`, but with Patroni's minimum where that is higher, because Patroni replaces a smaller
+/// value with its default.
 const KNOWN: &str = include_str!("parameters.txt");
 /// What later versions add or change, in the same form, newest first. The type `removed` marks a parameter that is gone.
 const CHANGES: [(u32, &str); 2] =
@@ -15,7 +16,7 @@ const CHANGES: [(u32, &str); 2] =
 /// The version of [`KNOWN`].
 const OLDEST: u32 = 15;
 /// Patroni replaces an invalid value of these by its own default, so no server ever sees it.
-const PATRONIS: [&str; 8] = [
+const PATRONI_MANAGED: [&str; 8] = [
     "max_connections",
     "max_locks_per_transaction",
     "max_prepared_transactions",
@@ -25,16 +26,16 @@ const PATRONIS: [&str; 8] = [
     "track_commit_timestamp",
     "wal_keep_size",
 ];
-/// One time zone a line, links too, as in the image. From `tzdata.zi`.
+/// The image's time zones and their aliases, one per line. Taken from `tzdata.zi`.
 const TIME_ZONES: &str = include_str!("timezones.txt");
 /// Words of `datestyle` for the order of day, month and year.
 const DATE_ORDERS: [&str; 8] = ["dmy", "euro", "european", "mdy", "us", "noneuro", "noneuropean", "ymd"];
 const TEXT_LEN_MAX: usize = 1000;
 
 struct Parameter {
-    sort: &'static str,
-    least: f64,
-    most: f64,
+    value_type: &'static str,
+    min: f64,
+    max: f64,
     unit: &'static str,
     words: &'static str,
 }
@@ -64,14 +65,14 @@ fn find(name: &str, major: u32) -> Option<Parameter> {
     let rest: &'static str = known(major).get(name)?;
     let mut rest = rest.split(' ');
     let mut next = || rest.next().unwrap_or("-");
-    let (sort, least, most, unit, words) = (next(), next(), next(), next(), next());
+    let (value_type, min, max, unit, words) = (next(), next(), next(), next(), next());
     let bound = |text: &str, none: f64| text.parse().unwrap_or(none);
-    Some(Parameter { sort, least: bound(least, f64::MIN), most: bound(most, f64::MAX), unit, words })
+    Some(Parameter { value_type, min: bound(min, f64::MIN), max: bound(max, f64::MAX), unit, words })
 }
 
-/// What is wrong with a parameter, and what to write instead. A name with a dot belongs to an extension. `major` is the version
-/// of Muster's image; the server of another image judges names and values itself.
-pub fn judge(name: &str, value: &Value, major: Option<u32>) -> Option<(String, String)> {
+/// The error and hint for an invalid parameter. A name with a dot belongs to an extension. `major` is the version of
+/// Muster's image; with a custom image, the server validates most names and values.
+pub fn validate(name: &str, value: &Value, major: Option<u32>) -> Option<(String, String)> {
     let text = match value {
         Value::String(text) => text.clone(),
         Value::Number(_) | Value::Bool(_) => value.to_string(),
@@ -87,11 +88,13 @@ pub fn judge(name: &str, value: &Value, major: Option<u32>) -> Option<(String, S
     let invalid = |help: &str| Some(("invalid parameter name".to_owned(), help.to_owned()));
     let wrong = match major {
         _ if name.contains('.') => return invalid("use the form extension.name").filter(|_| !is_name),
-        Some(major) => find(name, major).map_or_else(|| Some(unknown(name, major)), |it| it.judge(&text)),
+        Some(major) => find(name, major).map_or_else(|| Some(unknown(name, major)), |it| it.validate(&text)),
         None if !is_name => invalid("use a-z, 0-9, `_` and `.`"),
-        None => find(name, OLDEST).filter(|_| PATRONIS.contains(&name)).and_then(|it| it.judge(&text)),
+        None => {
+            find(name, OLDEST).filter(|_| PATRONI_MANAGED.contains(&name)).and_then(|it| it.validate(&text))
+        }
     };
-    wrong.or_else(|| stops(name, &text, major.is_some()))
+    wrong.or_else(|| fatal_value(name, &text, major.is_some()))
 }
 
 fn unknown(name: &str, major: u32) -> (String, String) {
@@ -117,9 +120,8 @@ pub fn amount(name: &str, value: &Value) -> Option<f64> {
     })
 }
 
-/// What is of the right type and would stop the service all the same: no server starts with it, or Patroni, which asks for times
-/// and texts, gets no answer that it can read.
-fn stops(name: &str, text: &str, is_ours: bool) -> Option<(String, String)> {
+/// Rejects well-typed values that would break the service: the server would not start, or Patroni could not query it.
+fn fatal_value(name: &str, text: &str, is_ours: bool) -> Option<(String, String)> {
     let text = text.to_ascii_lowercase();
     let foreign = |word: &str| word == "sql" || word.starts_with("postgres") || word.starts_with("german");
     let (message, help) = match name {
@@ -127,7 +129,7 @@ fn stops(name: &str, text: &str, is_ours: bool) -> Option<(String, String)> {
             "Patroni cannot parse dates in this style, so every member would fail its proxy health check",
             "use ISO with DMY, MDY or YMD, or set it per database: ALTER DATABASE ... SET datestyle",
         ),
-        "datestyle" if !is_order_of_dates(&text) => {
+        "datestyle" if !is_date_style(&text) => {
             ("invalid date style; PostgreSQL would not start", "use ISO with DMY, MDY or YMD")
         }
         "timezone" | "log_timezone"
@@ -153,28 +155,28 @@ fn stops(name: &str, text: &str, is_ours: bool) -> Option<(String, String)> {
     Some((message.to_owned(), help.to_owned()))
 }
 
-/// `ISO`, an order, or both: two orders are as wrong as any other word.
-fn is_order_of_dates(text: &str) -> bool {
+/// Whether the text is `ISO`, one field order, or both.
+fn is_date_style(text: &str) -> bool {
     let mut orders = text.split(',').map(str::trim).filter(|word| *word != "iso");
     orders.next().is_none_or(|order| DATE_ORDERS.contains(&order)) && orders.next().is_none()
 }
 
 impl Parameter {
-    fn judge(&self, text: &str) -> Option<(String, String)> {
+    fn validate(&self, text: &str) -> Option<(String, String)> {
         let found = |message: &str, help: String| Some((message.to_owned(), help));
-        match self.sort {
-            "bool" if !is_truth(text) => found("not a boolean", "use true or false".to_owned()),
-            // Where `on` is a word, whatever says the same is one, too.
-            "enum" if !(self.has_word(text) || is_truth(text) && self.has_word("on")) => found(
+        match self.value_type {
+            "bool" if !is_boolean(text) => found("not a boolean", "use true or false".to_owned()),
+            // An enum that accepts `on` also accepts every other boolean spelling.
+            "enum" if !(self.has_word(text) || is_boolean(text) && self.has_word("on")) => found(
                 "invalid value for this parameter",
                 format!("use one of {}", self.words.replace('+', " ")),
             ),
             "integer" | "real" => {
                 let number =
-                    self.number(text).filter(|n| self.sort == "real" || n.fract().abs() < f64::EPSILON);
+                    self.number(text).filter(|n| self.value_type == "real" || n.fract().abs() < f64::EPSILON);
                 match number {
                     None => found("invalid value for this parameter", self.example()),
-                    Some(number) if number < self.least || number > self.most => {
+                    Some(number) if number < self.min || number > self.max => {
                         found("out of range", self.example())
                     }
                     Some(_) => None,
@@ -195,12 +197,12 @@ impl Parameter {
             _ => ", or with a unit, for example 30s".to_owned(),
         };
         let of = if self.unit == "-" { String::new() } else { format!(" (in units of {})", self.unit) };
-        format!("use a number from {} to {}{of}{unit}", self.least, self.most)
+        format!("use a number from {} to {}{of}{unit}", self.min, self.max)
     }
 
     /// The number in the parameter's own unit.
     fn number(&self, text: &str) -> Option<f64> {
-        // A small one may come as 5e-5.
+        // Small numbers may be in scientific notation, such as 5e-5.
         if let Some(number) = text.trim().parse().ok().filter(|number: &f64| number.is_finite()) {
             return Some(number);
         }
@@ -217,7 +219,7 @@ impl Parameter {
     }
 }
 
-/// A unit in bytes or microseconds, whichever the other one is counted in.
+/// The size of `unit` in bytes or microseconds; `None` unless it measures the same quantity as `like`.
 fn size_of(unit: &str, like: &str) -> Option<f64> {
     let bytes =
         [("B", 1.0), ("kB", 1024.0), ("MB", 1048576.0), ("GB", 1073741824.0), ("TB", 1099511627776.0)];
@@ -228,7 +230,7 @@ fn size_of(unit: &str, like: &str) -> Option<f64> {
     known(unit)
 }
 
-fn is_truth(text: &str) -> bool {
+fn is_boolean(text: &str) -> bool {
     ["true", "false", "on", "off", "yes", "no", "1", "0"].iter().any(|word| word.eq_ignore_ascii_case(text))
 }
 
@@ -236,10 +238,10 @@ fn is_truth(text: &str) -> bool {
 mod tests {
     use serde_json::json;
 
-    use super::judge;
+    use super::validate;
 
     #[test]
-    fn values_are_judged_by_type_range_and_unit() {
+    fn values_are_validated_by_type_range_and_unit() {
         for (name, value) in [
             ("work_mem", json!("8MB")),
             ("work_mem", json!(4096)),
@@ -264,7 +266,7 @@ mod tests {
             ("pg_stat_statements.max", json!(1000)),
             ("shared_preload_libraries", json!("pg_stat_statements")),
         ] {
-            assert_eq!(judge(name, &value, Some(15)), None, "{name} {value}");
+            assert_eq!(validate(name, &value, Some(15)), None, "{name} {value}");
         }
         for (name, value, remedy) in [
             ("work_mem", json!("5GIB"), "64MB"),
@@ -292,7 +294,7 @@ mod tests {
             ("zzz", json!(1), "PostgreSQL 15"),
             ("a..b", json!(1), "extension.name"),
         ] {
-            let (_, help) = judge(name, &value, Some(15)).unwrap_or_default();
+            let (_, help) = validate(name, &value, Some(15)).unwrap_or_default();
             assert!(help.contains(remedy), "{name} {value}: {help}");
         }
     }

@@ -1,9 +1,9 @@
 //! Re-clones a replica that can no longer stream: the WAL that it needs is gone from the primary, or its rewind failed.
 //! Never touches a primary, and does nothing while another member is unavailable for a different reason.
 //!
-//! Also where replication is asynchronous. A leader that comes back may then have writes that nobody else has; but they are
-//! lost with the failover, not here: Patroni rewinds such a member before it follows, without asking anybody. To keep its
-//! data only where that fails, or where log is missing, would save nothing and leave a replica too few for good.
+//! This also applies with asynchronous replication. A former primary may then return with writes that no other member
+//! has, but the failover has already lost them: Patroni rewinds such a member automatically. Keeping its data only when
+//! the rewind fails or WAL is missing would save nothing, and would leave the service permanently short of a replica.
 
 use std::collections::BTreeMap;
 
@@ -24,12 +24,12 @@ use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 pub const RECLONE: &str = "reclone";
-/// How long a replica's server may be without its leader before it is copied anew.
+/// How long a replica may fail to stream before it is re-cloned.
 const PATIENCE: Millis = Millis::seconds(180);
 const _: () = assert!(PATIENCE.0 <= GETS_TO_KNOW.0, "a new leader's clock would decide that it was so long");
 const TIMEOUT_MS: u64 = 30_000;
 
-/// A replica runs, but has not streamed for too long although everything else is well.
+/// Due if a running replica has not streamed for too long and the other members are healthy.
 pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure> {
     let stuck = stuck(service, settings)?;
     Some(Procedure {
@@ -44,21 +44,21 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
 }
 
 fn stuck<'a>(service: &'a ServiceFacts<'_>, settings: &Settings) -> Option<&'a MemberFacts> {
-    let leader = decide::standing(service, settings).filter(|_| service.formed)?;
+    let leader = decide::clone_source(service, settings).filter(|_| service.formed)?;
     let others = service.members.iter().filter(|m| m.member != leader.member);
-    let away: Vec<&MemberFacts> = others.filter(|m| !parts::is_ready(m)).collect();
+    let unready: Vec<&MemberFacts> = others.filter(|m| !parts::is_ready(m)).collect();
     let is_stuck = |m: &MemberFacts| {
         let seen = m.seen.as_ref().filter(|seen| seen.running && seen.role.as_deref() != Some(LEADER));
         let long = service.now.since(m.seen_since) >= PATIENCE;
         long && seen.is_some_and(|seen| seen.has(MemberFlag::NotStreaming))
     };
-    // One that is away for another reason may come back with what it has. Of several, the longest lost one goes first:
-    // the others keep what they have until it streams.
-    let all = away.iter().all(|m| is_stuck(m));
-    away.into_iter().filter(|_| all).min_by_key(|m| (m.seen_since, m.slot))
+    // A member that is unavailable for another reason may return with its data. Of several stuck replicas, the one
+    // stuck longest is re-cloned first; the others keep their data until it streams.
+    let all = unready.iter().all(|m| is_stuck(m));
+    unready.into_iter().filter(|_| all).min_by_key(|m| (m.seen_since, m.slot))
 }
 
-/// One call; Patroni refuses it to a leader, and the guard while the member streams after all.
+/// Sends one request. Patroni refuses it on a primary, and the guard refuses it if the replica is streaming again.
 pub fn proceed(
     service: &ServiceFacts<'_>,
     procedure: &Procedure,
@@ -69,7 +69,7 @@ pub fn proceed(
     let Some(member) = member else { return ProcedureStep::Done(reason::reclone_member_removed()) };
     let title = format!("{}/{}", service.name, member.slot);
     match answers.last() {
-        None => ask(service.name, member, &title),
+        None => reinitialize(service.name, member, &title),
         Some((_, TaskOutcome::Done { .. })) => ProcedureStep::Done(reason::reclone_started(&title)),
         Some((_, TaskOutcome::Refused { why } | TaskOutcome::Failed { why })) => {
             ProcedureStep::Failed(reason::reclone_failed(&title, why))
@@ -78,7 +78,7 @@ pub fn proceed(
     }
 }
 
-fn ask(service: &Name, member: &MemberFacts, title: &str) -> ProcedureStep {
+fn reinitialize(service: &Name, member: &MemberFacts, title: &str) -> ProcedureStep {
     let ask = Ask::Http(parts::http("GET", REST_PORT, "/patroni"));
     let accept = Predicate::All(vec![
         Predicate::Not(Box::new(parts::equals("/replication_state", "streaming"))),

@@ -1,4 +1,4 @@
-//! How the leading role moves: the release of a stopped leader's lock, and a switchover. Both are data with guards.
+//! The guarded actions that move the primary role: releasing a stopped primary's leader lock, and a switchover.
 
 use std::net::SocketAddr;
 
@@ -16,13 +16,13 @@ use crate::kinds::etcd;
 const LAG_MAX: f64 = 1_073_741_824.0;
 /// Restarts in place that must fail before the lock is released without a synchronous standby.
 const HOPELESS_AFTER: u32 = 3;
-/// Patroni answers when it is over; it gives up after its ttl.
+/// Patroni responds only when the switchover has ended, or after its `ttl`.
 const SWITCHOVER_TIMEOUT_MS: u64 = 45_000;
 
 /// Deletes the lock of this member, if it has it, once its container is confirmed to have stopped.
 ///
-/// The guard holds while the record of synchronous standbys names this member as leader and one that streams: then that
-/// one has every acknowledged row. Without synchronous mode the record is not there, and the member is restarted in
+/// The guard passes if `/sync` names this member as the primary, and a standby that is streaming. That standby has
+/// every acknowledged write. With asynchronous replication the key does not exist, and the member is restarted in
 /// place.
 pub fn release(context: &RenderContext<'_>, settings: &Settings) -> ReleaseSpec {
     let (endpoints, prefix) = lock_store(context, settings);
@@ -59,20 +59,20 @@ pub fn release(context: &RenderContext<'_>, settings: &Settings) -> ReleaseSpec 
     }
 }
 
-/// Where the lock is: members of etcd to try in turn, and the prefix of its keys.
+/// The etcd endpoints to try in order, and the service's key prefix.
 fn lock_store(context: &RenderContext<'_>, settings: &Settings) -> (Vec<SocketAddr>, String) {
-    // The one on this host first: another host may be dark, and each try of it costs time.
-    let mut locks: Vec<_> = render::etcd_peers(context).collect();
-    locks.sort_by_key(|peer| (peer.host != context.me.host, peer.slot));
-    let endpoints = locks
+    // Try the local member first: each attempt on an unreachable host costs time.
+    let mut etcd_members: Vec<_> = render::etcd_peers(context).collect();
+    etcd_members.sort_by_key(|peer| (peer.host != context.me.host, peer.slot));
+    let endpoints = etcd_members
         .into_iter()
         .map(|peer| SocketAddr::from((parts::address(peer, &settings.network), etcd::CLIENT_PORT)))
         .collect();
     (endpoints, format!("/muster/{}/{}/", context.platform_id, context.service))
 }
 
-/// Holds while this member does not have the lock, somebody else has it, and, among three or more, another replica
-/// streams. Absent for a member that is alone.
+/// A guard that passes if another member holds the leader lock and, with three or more members, another replica is
+/// streaming. `None` for a single member.
 pub fn stop_guard(context: &RenderContext<'_>, settings: &Settings) -> Option<Guard> {
     let names = |peer: &crate::kind::Peer| parts::member_name(context.service, peer.slot, peer.member);
     let others: Vec<String> =
@@ -94,7 +94,7 @@ pub fn stop_guard(context: &RenderContext<'_>, settings: &Settings) -> Option<Gu
     })
 }
 
-/// The task that moves the lock from one member to another, if the candidate is good at that moment.
+/// The switchover task. Its guard checks the candidate again immediately before the request.
 pub fn switchover(service: &Name, settings: &Settings, from: (u32, MemberId), to: (u32, MemberId)) -> Task {
     let leader = parts::member_name(service, from.0, from.1);
     let candidate = parts::member_name(service, to.0, to.1);

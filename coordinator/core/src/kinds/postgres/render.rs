@@ -24,28 +24,28 @@ pub const USER: UserIds = UserIds { uid: 5432, gid: 5432 };
 pub const LIMITS: Limits =
     Limits { memory_bytes: 512 * parts::MIB, cpu_millis: 0, pids: 1_000, shm_bytes: 128 * parts::MIB };
 
-/// Processes beside those of clients.
+/// The allowance for processes other than client backends.
 const OWN_PROCESSES: u32 = 200;
 
-/// Shared memory for parallel work, and processes for all connections, grow with the settings.
+/// The container's limits. Shared memory and the process limit grow with the settings.
 pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
     let own = parts::limits(spec, &LIMITS);
     let pids = parts::pids(spec, &own, parameters(spec, settings).get("max_connections"), OWN_PROCESSES);
     Limits { shm_bytes: memory::shm_bytes(spec, settings), pids, ..own }
 }
 
-/// Longest time of the actions.
+/// Timeouts of the actions.
 pub const CONVERGE_MS: u64 = 30_000;
 pub const RELOAD_MS: u64 = 10_000;
 
 /// The user of the probes.
 pub const PROBE_USER: &str = "muster_probe";
 
-/// Beats on a leader; on a replica only says that it is one.
-const BEAT: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN 'replica' ELSE muster.beat()::text END";
+/// Commits a heartbeat on the primary, and returns `replica` on a replica.
+const HEARTBEAT: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN 'replica' ELSE muster.beat()::text END";
 const SYSTEM_ID: &str = "SELECT system_identifier::text FROM pg_control_system()";
-/// Succeeds while a server that starts waits for log that nobody has: its process says so in its title, and no connection is
-/// accepted that could tell more. The brackets keep it from finding itself.
+/// Succeeds while a starting server is waiting for unavailable WAL. Only the process title shows this, since the server
+/// accepts no connections yet. The brackets prevent `grep` from matching itself.
 const RECOVERY: [&str; 3] = ["/bin/sh", "-c", "grep -aqs 'startup waitin[g] for' /proc/[0-9]*/cmdline"];
 
 /// Name of one of the service's secrets.
@@ -53,7 +53,7 @@ pub fn secret(service: &Name, what: &str) -> String {
     format!("{service}/{what}")
 }
 
-/// A request to Patroni that changes something.
+/// An authenticated POST request to Patroni.
 pub fn patroni_post(service: &Name, path: &str, body: Option<String>) -> HttpAsk {
     HttpAsk {
         body,
@@ -62,7 +62,7 @@ pub fn patroni_post(service: &Name, path: &str, body: Option<String>) -> HttpAsk
     }
 }
 
-/// A statement as the user of the probes.
+/// A statement that runs as the probe user.
 pub fn sql(service: &Name, statement: &str) -> SqlAsk {
     SqlAsk {
         engine: SqlEngine::Postgres,
@@ -113,7 +113,7 @@ fn member(context: &RenderContext<'_>) -> Rendered {
         probes: [
             parts::probe("patroni", 1_000, 2_000, get("/patroni")),
             parts::probe("cluster", 2_000, 2_000, get("/cluster")),
-            parts::probe("write", 1_000, 2_000, sql(BEAT)),
+            parts::probe("write", 1_000, 2_000, sql(HEARTBEAT)),
             parts::probe(slots::FILLING, 10_000, 2_000, sql(slots::ASK)),
             parts::probe("recovery", 30_000, 5_000, Ask::Exec { argv: RECOVERY.map(str::to_owned).to_vec() }),
         ]
@@ -145,7 +145,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     files.extend(scripts::files(settings));
     files.push(parts::file("/muster/converge.json", format!("{wanted:#}\n"), 0o444, converge.clone()));
     if settings.tls != Tls::None {
-        // Patroni has the server read it anew even if nothing else changed.
+        // Patroni's reload makes the server reread the certificate even if nothing else changed.
         files.push(tls::file(context.service, "reload"));
         files.push(tls::own_ca_file());
     }
@@ -159,7 +159,8 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     files
 }
 
-/// Patroni's dynamic settings: at bootstrap from `patroni.yml`, afterwards kept so by `converge.py`.
+/// Patroni's dynamic configuration. It comes from `patroni.yml` at bootstrap, and `converge.py` maintains it
+/// afterwards.
 fn dynamic(context: &RenderContext<'_>, settings: &Settings) -> Value {
     // ttl >= loop_wait + 2 * retry_timeout, and Patroni accepts no ttl below 20.
     let (ttl, loop_wait, retry_timeout) = match context.platform.detection {
@@ -180,7 +181,8 @@ fn dynamic(context: &RenderContext<'_>, settings: &Settings) -> Value {
         "failsafe_mode": true,
         "check_timeline": true,
         "member_slots_ttl": "30min",
-        // The history lies beside the lock; unbounded it would outgrow the answer that the release is decided on.
+        // The history shares the leader lock's prefix. Without a limit, it would outgrow the response that the release
+        // guard reads.
         "max_timelines_history": 5,
         "postgresql": {
             "use_pg_rewind": true,
@@ -198,13 +200,13 @@ pub fn parameters(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, V
         ("max_wal_senders", json!(10)),
         ("max_replication_slots", json!(10)),
         ("wal_log_hints", json!("on")),
-        // A member that is away must not fill the leader's disk.
+        // WAL retained for an unavailable member must not fill the primary's disk.
         ("max_slot_wal_keep_size", json!("2GB")),
         ("wal_keep_size", json!("128MB")),
         ("shared_buffers", json!(format!("{}MB", memory_mib / 4))),
         ("effective_cache_size", json!(format!("{}MB", memory_mib / 2))),
         ("password_encryption", json!("scram-sha-256")),
-        // A dark standby holds up every commit until the server sees it.
+        // An unreachable standby blocks every commit until the server detects it.
         ("wal_sender_timeout", json!("5s")),
         ("wal_receiver_timeout", json!("5s")),
         ("wal_retrieve_retry_interval", json!("1s")),
@@ -233,17 +235,17 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .replace("@PLATFORM@", context.platform_id)
         .replace("@ADDRESS@", &parts::address(me, &settings.network).to_string())
         .replace("@ETCD@", &etcd.join("\n"))
-        // A single member has the only copy there is.
+        // A single member has the only copy of the data.
         .replace("@RECLONE@", if settings.mode == Mode::Ha { "true" } else { "false" })
         .replace("@TAGS@", if context.newcomer { "\ntags:\n  nofailover: true" } else { "" })
         .replace("@ARCHIVE@", &backup::local_parameters(context.spec))
         .replace("@TLS@", &(server_tls(settings) + &memory::local_parameters(context.spec, settings)))
         .replace("@HBA@", &hba(context, settings))
-        // It has the operator's texts: last, so that what looks like a place of the template in them stays a text.
+        // Substituted last, because it contains user-supplied text that may look like a placeholder.
         .replace("@BOOTSTRAP@", &bootstrap(context, settings))
 }
 
-/// Parameters of this member alone, as lines after others.
+/// The TLS lines to append to the member's local parameters.
 fn server_tls(settings: &Settings) -> String {
     match settings.tls {
         Tls::None => String::new(),
@@ -270,7 +272,7 @@ pub fn etcd_peers<'a>(context: &RenderContext<'a>) -> impl Iterator<Item = &'a P
     context.children.get(&parts::known_name("etcd")).into_iter().flatten()
 }
 
-/// Who may log in from where. The first line that fits decides.
+/// The rules of `pg_hba.conf`. The first matching line applies.
 fn hba(context: &RenderContext<'_>, settings: &Settings) -> String {
     let anywhere = context
         .platform

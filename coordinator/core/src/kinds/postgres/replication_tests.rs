@@ -67,13 +67,13 @@ fn slot_is(state: &str) -> Value {
 
 const BOTH: [(u32, &str, &str); 2] = [(2, "streaming", "sync"), (3, "streaming", "async")];
 
-fn whole() -> Vec<MemberFacts> {
+fn healthy() -> Vec<MemberFacts> {
     let replica = |slot| replica(slot, at(150, 150), slot_is("ready"));
     vec![primary(&BOTH, slot_is("ready")), replica(2), replica(3)]
 }
 
 /// The health and its codes, whether slot 2 may be stopped, and whether a switchover may start.
-fn judged(members: Vec<MemberFacts>) -> (HealthWord, Vec<String>, bool, bool) {
+fn evaluate(members: Vec<MemberFacts>) -> (HealthWord, Vec<String>, bool, bool) {
     let (service, spec) = (name("it"), spec(SLOTS));
     let it = facts(&service, &spec, members);
     let health = Postgres.health(&it);
@@ -82,7 +82,7 @@ fn judged(members: Vec<MemberFacts>) -> (HealthWord, Vec<String>, bool, bool) {
 }
 
 fn replaced(index: usize, member: MemberFacts) -> Vec<MemberFacts> {
-    let mut members = whole();
+    let mut members = healthy();
     members[index] = member;
     members
 }
@@ -93,8 +93,8 @@ fn degraded(code: &str, may_stop: bool, may_switch: bool) -> (HealthWord, Vec<St
 
 #[test]
 fn a_replica_counts_only_as_far_as_the_primary_confirms_it() {
-    assert_eq!(judged(whole()), (HealthWord::Healthy, Vec::new(), true, true));
-    let listing = |senders: &[_]| judged(replaced(0, primary(senders, slot_is("ready"))));
+    assert_eq!(evaluate(healthy()), (HealthWord::Healthy, Vec::new(), true, true));
+    let listing = |senders: &[_]| evaluate(replaced(0, primary(senders, slot_is("ready"))));
     assert_eq!(listing(&BOTH[..1]), degraded("replica-unconfirmed", false, true));
     assert_eq!(listing(&[BOTH[0], (3, "catchup", "async")]), degraded("replica-catching-up", false, true));
     assert_eq!(listing(&[(2, "streaming", "async"), BOTH[1]]), degraded("no-sync-standby", false, false));
@@ -103,7 +103,7 @@ fn a_replica_counts_only_as_far_as_the_primary_confirms_it() {
 
 #[test]
 fn lag_is_measured_from_the_replicas_present_position() {
-    let standby = |xlog| judged(replaced(1, replica(2, xlog, slot_is("ready"))));
+    let standby = |xlog| evaluate(replaced(1, replica(2, xlog, slot_is("ready"))));
     assert_eq!(standby(at(130, 100)).0, HealthWord::Healthy, "`/cluster` says 40 MiB");
     assert_eq!(standby(at(110, 110)), degraded("replica-lagging", true, false));
     assert_eq!(standby(at(150, 50)), degraded("replica-lagging", true, false));
@@ -120,19 +120,19 @@ fn a_server_without_a_free_connection_is_degraded() {
         1,
         &[("patroni", true, body), ("write", false, refusal), ("replication", true, slot_is("ready"))],
     );
-    assert_eq!(judged(replaced(0, full)), degraded("connections-full", true, true));
+    assert_eq!(evaluate(replaced(0, full)), degraded("connections-full", true, true));
 }
 
 #[test]
 fn no_switchover_loses_a_declared_slot() {
     for report in [slot_is("pending"), json!({})] {
         let lacking = replaced(1, replica(2, at(150, 150), report));
-        assert_eq!(judged(lacking), degraded("slot-not-copied", true, false));
+        assert_eq!(evaluate(lacking), degraded("slot-not-copied", true, false));
     }
     for state in ["invalidated", "missing", "failed", "pending"] {
         let mut members = replaced(0, primary(&BOTH, slot_is(state)));
         members[1] = replica(2, at(150, 150), slot_is("pending"));
-        assert_eq!(judged(members), degraded(&format!("slot-{state}"), true, true));
+        assert_eq!(evaluate(members), degraded(&format!("slot-{state}"), true, true));
     }
 }
 

@@ -76,7 +76,7 @@ fn read_roles(user: &mut Fields<'_>, target: &Target<'_>) -> Vec<String> {
         } else if is_itself {
             Some(("a user cannot be a member of itself".to_owned(), "remove it".to_owned()))
         } else {
-            judge(role, target)
+            validate(role, target)
         };
         if let Some((message, help)) = found {
             user.problem(&format!("roles.{index}"), message, help);
@@ -85,7 +85,7 @@ fn read_roles(user: &mut Fields<'_>, target: &Target<'_>) -> Vec<String> {
     roles
 }
 
-fn judge(role: &str, target: &Target<'_>) -> Option<(String, String)> {
+fn validate(role: &str, target: &Target<'_>) -> Option<(String, String)> {
     if !is_identifier(role) {
         let help = "use at most 63 of a-z, 0-9 and `_`, and do not start with a digit";
         return Some(("invalid role name".to_owned(), help.to_owned()));

@@ -12,10 +12,10 @@ use crate::kind::tls::Tls;
 use crate::kind::{ServiceFacts, metrics};
 use crate::state::command::TaskDraft;
 
-/// Begins the name of a user's secret.
+/// The name prefix of a user's secret.
 const USER: &str = "user-";
-/// What Patroni itself logs in with, or is asked with.
-const PATRONIS: [&str; 4] = ["superuser", "replication", "rewind", "restapi"];
+/// The secrets of Patroni's own logins and of its REST API.
+const PATRONI_SECRETS: [&str; 4] = ["superuser", "replication", "rewind", "restapi"];
 
 pub fn rotation(what: &str) -> Result<Rotation, Reason> {
     Ok(Rotation::smooth(if what.starts_with(USER) {
@@ -30,8 +30,8 @@ pub fn enforce(service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, T
         let label = format!("{}/{} is given the new passwords", service.name, leader.slot);
         (label, action(leader.member, "converge", CONVERGE_MS))
     });
-    let patronis = secrets.iter().any(|name| PATRONIS.contains(&what(name)));
-    let reloads = service.members.iter().filter(|_| patronis).map(|member| {
+    let affects_patroni = secrets.iter().any(|name| PATRONI_SECRETS.contains(&what(name)));
+    let reloads = service.members.iter().filter(|_| affects_patroni).map(|member| {
         let label = format!("Patroni of {}/{} reads its passwords", service.name, member.slot);
         (label, action(member.member, "reload", RELOAD_MS))
     });

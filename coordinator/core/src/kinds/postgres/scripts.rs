@@ -14,7 +14,7 @@ use crate::kind::parts;
 /// The command that runs the script.
 pub const COMMAND: [&str; 2] = ["/opt/patroni/bin/python", "/muster/converge.py"];
 
-/// The whole script of the first generation. The second imports it as a module.
+/// The complete script of `defaults: 1`. The script of `defaults: 2` imports it as a module.
 const FIRST: &str = include_str!("converge.py");
 const MODULES: [(&str, &str); 5] = [
     ("converge_common", include_str!("converge/converge_common.py")),

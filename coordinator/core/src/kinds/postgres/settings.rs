@@ -1,4 +1,4 @@
-//! The settings of a `postgres` service: reading, judging, defaults. Renders nothing.
+//! Parses and validates the settings of a `postgres` service, and applies their defaults.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub static VERSIONS: Versions = Versions {
     ],
     default: "17",
 };
-/// Names of members are cut by the server at 63 bytes and must stay different.
+/// The server truncates member names to 63 bytes, and they must remain distinct.
 const SERVICE_NAME_MAX: usize = 40;
 /// Names that belong to the server or the platform.
 pub const RESERVED: Reserved = Reserved {
@@ -44,7 +44,7 @@ pub const RESERVED: Reserved = Reserved {
 };
 const PARAMETERS_MAX: usize = 200;
 
-/// What the service, Patroni or the safety of acknowledged rows depends on.
+/// Parameters that a spec cannot set, because Muster, Patroni or the durability of acknowledged writes depends on them.
 const FORBIDDEN: [&str; 29] = [
     "archive_cleanup_command",
     "cluster_name",
@@ -88,12 +88,12 @@ pub enum Mode {
     Single,
 }
 
-/// The settings.
+/// The parsed settings of a `postgres` service.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// How many members, and what for.
+    /// High availability or a single member.
     pub mode: Mode,
-    /// Members.
+    /// The number of members.
     pub members: u32,
     /// The network that clients and members are in.
     pub network: Name,
@@ -105,13 +105,13 @@ pub struct Settings {
     pub etcd_image: String,
     /// Image of the proxy child.
     pub proxy_image: String,
-    /// An acknowledged row is on two hosts.
+    /// Every acknowledged write is on two hosts.
     pub synchronous: bool,
-    /// Writes stop while no second member has them.
+    /// Writes block while there is no synchronous standby.
     pub strict: bool,
-    /// Parameters of the server, beside ours.
+    /// The spec's server parameters, which override Muster's defaults.
     pub parameters: BTreeMap<String, Value>,
-    /// TLS of clients.
+    /// The TLS mode for clients.
     pub tls: Tls,
     /// The port for clients outside the platform.
     pub publish: Option<Publish>,
@@ -119,15 +119,15 @@ pub struct Settings {
     pub metrics: Option<Metrics>,
     /// Users, at least one.
     pub users: Vec<String>,
-    /// The further fields of the users that are written, by name.
+    /// The attributes of the spec's users, by name.
     pub roles: BTreeMap<String, Role>,
     /// Databases, at least one.
     pub databases: Vec<Database>,
-    /// The further fields of the databases that are written, by name.
+    /// The options of the spec's databases, by name.
     pub database_options: BTreeMap<String, Options>,
-    /// The size of `/dev/shm` in bytes, if it is written.
+    /// The size of `/dev/shm` in bytes, if the spec sets it.
     pub shm_size: Option<u64>,
-    /// Extensions that are made where they are missing; never removed.
+    /// Extensions to create if they are missing. They are never dropped.
     pub extensions: Vec<Extension>,
     /// Logical replication.
     pub logical: Logical,
@@ -135,7 +135,7 @@ pub struct Settings {
     pub pool: Option<Pool>,
 }
 
-/// What the other settings are judged against.
+/// The defaults and engine that the other settings are validated against.
 pub struct Target<'a> {
     /// The generation of Muster's configuration.
     pub defaults: Defaults,
@@ -148,7 +148,8 @@ impl Target<'_> {
         self.engine.version?.name.parse().ok()
     }
 
-    /// The major version, if the image is Muster's. Another image's server judges extensions, locales and parameters.
+    /// The major version, if the image is Muster's. With a custom image, the server validates extensions, locales and
+    /// parameters.
     pub fn known_major(&self) -> Option<u32> {
         self.major().filter(|_| self.engine.is_ours)
     }
@@ -158,7 +159,7 @@ impl Target<'_> {
         self.major().is_some_and(|own| own < major)
     }
 
-    /// Refuses those of these fields that are written, in the first generation.
+    /// Refuses these fields under `defaults: 1`.
     pub fn needs_newer_defaults(&self, fields: &mut Fields<'_>, keys: &[&str]) {
         for key in keys {
             if self.defaults < Defaults::V2 && fields.has(key) {
@@ -178,25 +179,25 @@ impl Settings {
         spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
-    /// Reads and judges.
+    /// Parses and validates the settings.
     pub fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let settings = Self::from_fields(&mut fields, platform);
         (settings, fields.finish())
     }
 
-    /// A replica that never streamed may not lead: what was written since its copy began would be lost. Where replication is
-    /// synchronous Patroni itself lets nobody lead but the standby that has every acknowledged row.
+    /// Whether a new replica is excluded from failover until it has streamed. Promoting it would lose the writes since
+    /// its clone started. In synchronous mode, Patroni already promotes only the synchronous standby.
     pub fn holds_newcomers(&self) -> bool {
         self.mode == Mode::Ha && !self.synchronous
     }
 
-    /// The port that the members themselves publish: with proxies, those do.
+    /// The port that the members publish directly. With `mode: ha`, the proxies publish it instead.
     pub fn own_publish(&self) -> Option<&Publish> {
         self.publish.as_ref().filter(|_| self.mode == Mode::Single)
     }
 
-    /// Asks for every setting that there is.
+    /// Reads every setting. The schema is derived from these reads.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let mode: Mode = fields.get("mode", "use `ha` or `single`").unwrap_or_default();
         let members = match mode {
@@ -256,8 +257,8 @@ impl Settings {
     }
 }
 
-/// Judges the name of the service.
-pub fn judge_name(name: &Name) -> Option<Problem> {
+/// Checks the length of the service's name.
+pub fn validate_name(name: &Name) -> Option<Problem> {
     (name.as_str().len() > SERVICE_NAME_MAX).then(|| Problem {
         path: String::new(),
         message: format!("the name of a postgres service can have at most {SERVICE_NAME_MAX} characters"),
@@ -292,7 +293,7 @@ fn read_parameters(fields: &mut Fields<'_>, target: &Target<'_>) -> BTreeMap<Str
             fields.problem(&path, "this parameter is managed by Muster", "remove it");
         } else if let Some(help) = missing_locale(name, value, target) {
             fields.problem(&path, "the image has no such locale, so PostgreSQL would not start", help);
-        } else if let Some((message, help)) = parameters::judge(name, value, target.known_major()) {
+        } else if let Some((message, help)) = parameters::validate(name, value, target.known_major()) {
             fields.problem(&path, message, help);
         }
     }

@@ -10,7 +10,7 @@ use crate::kind::{ServiceFacts, parts};
 /// Name of the probe, and of the fact: the slots that are over three quarters, separated by blanks.
 pub const FILLING: &str = "slots-filling";
 
-/// A replica has slots for others, too, that nobody reads.
+/// Lists the slots near the limit. Replicas are excluded, because their slots for other members have no consumer.
 pub const ASK: &str = "SELECT coalesce(string_agg(slot_name, ' ' ORDER BY slot_name), '') FROM pg_replication_slots \
                        WHERE NOT pg_is_in_recovery() AND safe_wal_size * 4 < greatest(\
                        pg_size_bytes(current_setting('max_slot_wal_keep_size')), \
@@ -31,7 +31,7 @@ pub fn warnings(service: &ServiceFacts<'_>) -> Vec<Reason> {
 }
 
 fn warning(service: &ServiceFacts<'_>, slot: &str) -> Reason {
-    // Patroni names slots by members, with what a slot's name may have.
+    // Patroni names a slot after its member, replacing characters that slot names do not allow.
     let own = |name: String| name.replace('-', "_") == slot;
     let member = service.members.iter().find(|m| own(parts::member_name(service.name, m.slot, m.member)));
     match member {

@@ -16,34 +16,35 @@ use crate::state::command::TaskDraft;
 
 /// The procedure's name.
 pub const TAKEOVER: &str = "takeover";
-/// By then Patroni has elected somebody, if it can.
-const PATIENCE: Millis = Millis::seconds(60);
-/// Begins the label of a question to one member, and that of the one change; the member's number follows.
+/// Time for Patroni to elect a primary, if it can.
+const ELECTION_GRACE: Millis = Millis::seconds(60);
+/// Prefixes of the stored task labels for the WAL position query and the promotion. The member ID follows.
 const POSITION: &str = "tells how far it is @";
-const LEAD: &str = "is told to lead @";
+const PROMOTE: &str = "is told to lead @";
 const TRIES_MAX: usize = 3;
-const ASK_MS: u64 = 5_000;
-/// Patroni answers when it is over.
-const LEAD_MS: u64 = 45_000;
+const QUERY_MS: u64 = 5_000;
+/// Patroni responds only when the failover has ended.
+const PROMOTE_MS: u64 = 45_000;
 
-/// Absent while somebody leads, or might: whoever is left follows, and none of them is known to have every acknowledged row.
-fn rest<'a>(service: &'a ServiceFacts<'_>) -> Option<Rest<'a>> {
+/// The remaining members, if Patroni cannot promote any: all are replicas, and none is known to have every acknowledged
+/// write.
+fn survivors<'a>(service: &'a ServiceFacts<'_>) -> Option<Rest<'a>> {
     let rest = Rest::of(service.members.iter())?;
-    // One that streams has a leader, whoever can reach that.
+    // A streaming replica has a primary, even if the coordinators cannot reach it.
     let orphaned = |m: &MemberFacts| {
         let runs = m.seen.as_ref().is_some_and(|seen| seen.running && seen.role.is_some() && !seen.ready);
         runs && !parts::has_role(m, SYNC_STANDBY)
     };
-    let stands = !rest.left.is_empty() && rest.left.iter().all(|m| orphaned(m));
-    (service.formed && stands && decide::leader(service).is_none()).then_some(rest)
+    let all_orphaned = !rest.left.is_empty() && rest.left.iter().all(|m| orphaned(m));
+    (service.formed && all_orphaned && decide::leader(service).is_none()).then_some(rest)
 }
 
-/// The lock can be had, and nobody has taken it for a while.
+/// Due if etcd is available and no member has taken the leader lock within the grace period.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
-    let rest = rest(service)?;
+    let rest = survivors(service)?;
     let locks = service.children.get(&parts::known_name("etcd"))?;
     let locks = locks.members.iter().filter(|member| parts::is_ready(member)).map(|m| m.seen_since).min()?;
-    (service.now.since(rest.since()?.max(locks)) >= PATIENCE).then(|| Procedure {
+    (service.now.since(rest.since()?.max(locks)) >= ELECTION_GRACE).then(|| Procedure {
         name: TAKEOVER.to_owned(),
         why: format!("{} has no primary", service.name),
         can_wait: false,
@@ -51,46 +52,47 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     })
 }
 
-/// Asks who is left how far it is, then the operator, and tells the one that has the most to lead.
+/// Reads each remaining replica's WAL position, requests confirmation, and promotes the most advanced one.
 pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     if let Some(leader) = decide::leader(service) {
         return ProcedureStep::Done(reason::has_primary(service.name, leader.slot));
     }
-    let tried = answers.iter().rev().find(|(label, _)| label.starts_with(LEAD));
+    let tried = answers.iter().rev().find(|(label, _)| label.starts_with(PROMOTE));
     if let Some((_, TaskOutcome::Done { .. })) = tried {
         return ProcedureStep::Wait(reason::awaiting_promotion());
     }
-    let Some(rest) = rest(service) else {
+    let Some(rest) = survivors(service) else {
         return ProcedureStep::Done(reason::member_returned());
     };
-    if let Some(unasked) = rest.left.iter().find(|member| told(member, answers).is_none()) {
+    if let Some(unasked) = rest.left.iter().find(|member| wal_position(member, answers).is_none()) {
         let what = TaskKind::Act { act: Act::Http(parts::http("GET", REST_PORT, "/patroni")) };
         let status = reason::reading_wal_position(service.name, unasked.slot);
         return match count(answers, POSITION) < TRIES_MAX * rest.left.len() {
-            true => task(POSITION, status, unasked, None, what, ASK_MS),
+            true => task(POSITION, status, unasked, None, what, QUERY_MS),
             false => ProcedureStep::Failed(reason::wal_position_unknown(service.name, unasked.slot)),
         };
     }
-    let best = rest.left.iter().max_by_key(|member| (told(member, answers), std::cmp::Reverse(member.slot)));
+    let best =
+        rest.left.iter().max_by_key(|member| (wal_position(member, answers), std::cmp::Reverse(member.slot)));
     let Some(best) = best else { return ProcedureStep::Done(reason::no_replica_left()) };
     let question = question(service, best, &rest);
     if !question.is_answered(answers) {
         return question;
     }
-    if count(answers, LEAD) >= TRIES_MAX {
+    if count(answers, PROMOTE) >= TRIES_MAX {
         let last = tried.map(|(_, outcome)| outcome.to_string()).unwrap_or_default();
         let reason = reason::promotion_failed(&format!("{}/{}", service.name, best.slot), &last);
         return ProcedureStep::stuck(service.name.as_str(), best.slot, reason);
     }
-    lead(service, best)
+    promote(service, best)
 }
 
 fn count(answers: &[(String, TaskOutcome)], label: &str) -> usize {
     answers.iter().filter(|(own, _)| own.starts_with(label)).count()
 }
 
-/// How much log a member has, in bytes since the beginning.
-fn told(member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Option<u64> {
+/// The WAL position that a member reported, in bytes.
+fn wal_position(member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Option<u64> {
     let label = format!("{POSITION}{}", member.member);
     let body = answers.iter().rev().find_map(|(own, outcome)| match outcome {
         TaskOutcome::Done { answer } if *own == label => serde_json::from_str::<Value>(answer).ok(),
@@ -115,8 +117,8 @@ fn question(service: &ServiceFacts<'_>, best: &MemberFacts, rest: &Rest<'_>) -> 
     }
 }
 
-/// Patroni promotes who is named here, also one that is not in step.
-fn lead(service: &ServiceFacts<'_>, member: &MemberFacts) -> ProcedureStep {
+/// Requests a manual failover. Patroni promotes the named candidate even if it is not synchronous.
+fn promote(service: &ServiceFacts<'_>, member: &MemberFacts) -> ProcedureStep {
     let leads = Predicate::Count {
         pointer: "/members".to_owned(),
         accept: Box::new(parts::equals("/role", "leader")),
@@ -125,13 +127,13 @@ fn lead(service: &ServiceFacts<'_>, member: &MemberFacts) -> ProcedureStep {
     let ask = Ask::Http(parts::http("GET", REST_PORT, "/cluster"));
     let guard = Guard {
         name: "nobody leads".to_owned(),
-        probe: Probe { timeout_ms: ASK_MS, ask },
+        probe: Probe { timeout_ms: QUERY_MS, ask },
         accept: Predicate::All(vec![Predicate::Ok, Predicate::Not(Box::new(leads))]),
     };
     let candidate = parts::member_name(service.name, member.slot, member.member);
     let body = json!({ "candidate": candidate }).to_string();
     let what = TaskKind::Act { act: Act::Http(render::patroni_post(service.name, "/failover", Some(body))) };
-    task(LEAD, reason::promoting(service.name, member.slot), member, Some(guard), what, LEAD_MS)
+    task(PROMOTE, reason::promoting(service.name, member.slot), member, Some(guard), what, PROMOTE_MS)
 }
 
 fn task(
@@ -157,7 +159,7 @@ mod tests {
     use crate::kinds::golden::member;
     use crate::model::procedure::OPERATORS_WORD;
 
-    /// The leader and the one that has every row are gone, a replica that follows nobody is left.
+    /// The primary and the synchronous standby are lost. One replica remains, and is not streaming.
     fn orphaned() -> Vec<MemberFacts> {
         let mut members = trio();
         members.iter_mut().take(2).for_each(|m| (m.host_up, m.seen) = (false, None));
@@ -166,29 +168,29 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_asked_while_somebody_may_lead_by_himself() {
+    fn no_takeover_is_due_while_automatic_failover_is_possible() {
         let names = names();
-        let asked = |members: Vec<MemberFacts>, now: u64, locks: bool| {
+        let is_due = |members: Vec<MemberFacts>, now: u64, locks: bool| {
             let mut it = ServiceFacts { now: Timestamp(now), ..service(&names, members) };
             let etcd = it.children.get_mut(&parts::known_name("etcd")).unwrap();
             etcd.members.iter_mut().filter(|_| !locks).for_each(|m| m.seen.as_mut().unwrap().ready = false);
             Postgres.due(&it).is_some_and(|procedure| procedure.name == TAKEOVER)
         };
-        assert!(asked(orphaned(), 60_000, true));
-        assert!(!asked(orphaned(), 59_999, true), "Patroni is still electing");
-        assert!(!asked(orphaned(), 60_000, false), "without etcd nobody can lead");
+        assert!(is_due(orphaned(), 60_000, true));
+        assert!(!is_due(orphaned(), 59_999, true), "Patroni is still electing");
+        assert!(!is_due(orphaned(), 60_000, false), "a promotion needs etcd");
         let mut protected = orphaned();
         protected[2] = member(3, "sync_standby", false);
-        assert!(!asked(protected, 60_000, true), "it has every acknowledged row");
+        assert!(!is_due(protected, 60_000, true), "it has every acknowledged row");
         let mut back = orphaned();
         back[0] = member(1, "", false);
         back[0].seen = None;
-        assert!(!asked(back, 60_000, true), "the old leader is starting");
-        assert!(!asked(trio(), 60_000, true));
+        assert!(!is_due(back, 60_000, true), "the old leader is starting");
+        assert!(!is_due(trio(), 60_000, true));
     }
 
     #[test]
-    fn on_an_operators_word_the_replica_with_most_rows_leads() {
+    fn the_most_advanced_replica_is_promoted_after_confirmation() {
         let names = names();
         let mut members = orphaned();
         members.push(MemberFacts { slot: 4, member: muster_model::ids::MemberId(4), ..members[2].clone() });

@@ -38,15 +38,27 @@ fn members_are_rendered_as_the_golden_files_say() {
     compare("postgres/asynchronous", &postgres_ha(WRITTEN).render(0));
     let (held, free) = (postgres_ha(WRITTEN).render_newcomer(1), postgres_ha(WRITTEN).render(1));
     compare("postgres/newcomer", &held);
-    assert_eq!(held.container_hash(), free.container_hash(), "it is let go without a restart");
+    assert_eq!(held.container_hash(), free.container_hash(), "removing `nofailover` needs no restart");
     let mut single = postgres_ha(r#"{"kind":"postgres","mode":"single"}"#);
     single.peers.truncate(1);
     single.children = BTreeMap::from([(name("etcd"), vec![peer(1, 1, 17)])]);
     compare("postgres/single", &single.render(0));
 }
 
+/// Covers what a new service gets. When a default changes, add cases: existing services keep these renderings.
 #[test]
-fn there_are_processes_for_all_connections_however_their_number_is_written() {
+fn version_17_with_defaults_2_matches_the_golden_files() {
+    assert_eq!(super::settings::VERSIONS.default, "17", "add golden cases for the new default version");
+    let ha = postgres_ha(r#"{"kind":"postgres","version":"17","defaults":2}"#);
+    compare("postgres/17-defaults-2-ha", &ha.render(0));
+    let mut single = postgres_ha(r#"{"kind":"postgres","version":"17","defaults":2,"mode":"single"}"#);
+    single.peers.truncate(1);
+    single.children = BTreeMap::from([(name("etcd"), vec![peer(1, 1, 17)])]);
+    compare("postgres/17-defaults-2-single", &single.render(0));
+}
+
+#[test]
+fn the_process_limit_follows_max_connections_as_number_or_string() {
     let pids = |connections: &str| {
         let json = format!(r#"{{"kind":"postgres","parameters":{{"max_connections":{connections}}}}}"#);
         postgres_ha(&json).render(0).limits.pids
@@ -78,7 +90,7 @@ fn children_come_with_the_mode() {
     let row = |role: &str, kind: &str, slots| (role.to_owned(), kind.to_owned(), slots);
     assert_eq!(kinds(HA), [row("etcd", "etcd", 3), row("proxy", "haproxy", 2)]);
     assert_eq!(kinds(r#"{"kind":"postgres","mode":"single"}"#), [row("etcd", "etcd", 1)]);
-    // Children are judged like services, and must be accepted.
+    // Child specs must pass the same validation as other services.
     let platform = platform(&[("it", HA)]);
     for child in Postgres.children(&name("it"), &spec(HA)) {
         let kind = crate::kinds::kind(child.spec.kind.as_str()).unwrap();
@@ -105,7 +117,7 @@ fn exporters_come_with_the_setting_and_touch_no_member() {
 }
 
 #[test]
-fn wrong_settings_are_refused_with_path_and_remedy() {
+fn invalid_settings_are_refused_with_path_and_hint() {
     assert_eq!(problems(WRITTEN, &[]), []);
     let with = |field: &str| format!(r#"{{"kind":"postgres",{field}}}"#);
     for (field, path) in [
@@ -233,7 +245,7 @@ pub(super) fn parts() -> Parts {
 }
 
 #[test]
-fn the_first_member_makes_the_database_alone() {
+fn the_first_member_bootstraps_alone() {
     let parts = parts();
     let mut it = service(&parts, vec![member(1, "", false), member(2, "", false), member(3, "", false)]);
     it.formed = false;
@@ -251,7 +263,7 @@ fn the_first_member_makes_the_database_alone() {
 }
 
 #[test]
-fn health_has_five_words() {
+fn health_covers_all_five_states() {
     let parts = parts();
     let word = |change: &dyn Fn(&mut ServiceFacts<'_>)| {
         let mut it = service(&parts, trio());
@@ -289,7 +301,7 @@ fn health_has_five_words() {
     assert_eq!(word(&paused), HealthWord::Critical);
 }
 
-/// The steps of an update from here, each done at once; a switchover swaps the roles.
+/// Simulates an update and lists its steps. Each completes immediately, and a switchover swaps the roles.
 fn steps(parts: &Parts, mut members: Vec<MemberFacts>) -> Vec<String> {
     let mut steps = Vec::new();
     for _ in 0..20 {
@@ -320,7 +332,7 @@ fn steps(parts: &Parts, mut members: Vec<MemberFacts>) -> Vec<String> {
 fn an_update_takes_replicas_first_and_the_leader_after_a_switchover() {
     let outdated = || trio().into_iter().map(|m| MemberFacts { current: false, ..m }).collect::<Vec<_>>();
     assert_eq!(steps(&parts(), outdated()), ["recreate 3", "recreate 2", "switch 1 2", "recreate 1", "done"]);
-    // A member that never came up with the new revision is in the way of every other step, but not of going back.
+    // A member that failed at the new revision blocks the update, but not a rollback.
     let mut failed = outdated();
     failed[2] = member(3, "replica", false);
     assert!(steps(&parts(), failed.clone())[0].starts_with("wait: it/3"));
@@ -340,13 +352,13 @@ fn nothing_is_stopped_while_something_else_is_missing() {
     let parts = parts();
     let it = service(&parts, trio());
     assert!(Postgres.may_stop(&it, MemberId(3)).is_ok());
-    assert!(Postgres.may_stop(&it, MemberId(1)).is_err(), "it leads");
+    assert!(Postgres.may_stop(&it, MemberId(1)).is_err(), "it is the primary");
     let mut it = service(&parts, trio());
     it.members[1] = member(2, "sync_standby", false);
     assert!(Postgres.may_stop(&it, MemberId(3)).is_err());
     let mut it = service(&parts, trio());
     it.members[1] = member(2, "replica", true);
-    assert!(Postgres.may_stop(&it, MemberId(3)).is_err(), "nobody is synchronous yet");
+    assert!(Postgres.may_stop(&it, MemberId(3)).is_err(), "no synchronous standby yet");
     let mut it = service(&parts, trio());
     it.children.get_mut(&name("etcd")).unwrap().members[0].seen = None;
     assert!(Postgres.may_stop(&it, MemberId(3)).is_err());
@@ -410,7 +422,7 @@ fn the_lock_is_released_only_with_a_synchronous_standby_that_streams() {
 }
 
 #[test]
-fn a_member_is_stopped_only_while_another_leads_and_another_streams() {
+fn the_stop_guard_needs_another_primary_and_a_streaming_replica() {
     let guard = postgres_ha(HA).stop_guard(0).unwrap();
     let holds = |leader: &str, states: [&str; 2]| {
         guard.accept.holds(&answer(json!({
@@ -420,9 +432,9 @@ fn a_member_is_stopped_only_while_another_leads_and_another_streams() {
         })))
     };
     assert!(holds("orders-2-5", ["", "streaming"]));
-    assert!(!holds("orders-1-4", ["streaming", "streaming"]), "it leads");
-    assert!(!holds("orders-2-5", ["", "in archive recovery"]), "nobody else streams");
-    assert!(!guard.accept.holds(&answer(json!({}))), "nobody leads");
+    assert!(!holds("orders-1-4", ["streaming", "streaming"]), "it is the primary");
+    assert!(!holds("orders-2-5", ["", "in archive recovery"]), "no other replica streams");
+    assert!(!guard.accept.holds(&answer(json!({}))), "no primary");
 }
 
 #[test]
@@ -437,13 +449,13 @@ fn losses_are_computed_from_where_members_are() {
     let shared = etcd.members[0].host.clone();
     let found = Postgres.survivability(&it);
     assert_eq!(found.stops_writes.keys().collect::<Vec<_>>(), [&shared]);
-    assert!(found.stops_reads.is_empty(), "a replica that hears of nobody answers reads");
+    assert!(found.stops_reads.is_empty(), "a replica without a primary serves reads");
 }
 
 #[test]
-fn nobody_else_leads_once_the_leader_and_its_standby_are_lost_together() {
+fn losing_the_primary_and_its_standby_together_stops_writes() {
     let parts = parts();
-    // Several hosts that are lost at once are judged as if they were one.
+    // Hosts that fail together are modeled as one host.
     let stops = |lost: [usize; 2]| {
         let mut it = service(&parts, trio());
         it.members[lost[1]].host = it.members[lost[0]].host.clone();
@@ -453,11 +465,11 @@ fn nobody_else_leads_once_the_leader_and_its_standby_are_lost_together() {
     };
     assert!(stops([0, 1]));
     assert!(!stops([0, 2]), "the standby takes over");
-    assert!(!stops([1, 2]), "the leader goes on alone");
+    assert!(!stops([1, 2]), "the primary continues alone");
 }
 
 #[test]
-fn clients_are_told_both_proxies_and_a_user() {
+fn endpoints_name_both_proxies_and_a_user() {
     let endpoints = |json: &str, user: Option<&str>| {
         let scene = postgres_ha(json);
         Postgres.endpoints(&scene.service, &scene.spec, &scene.peers, &scene.children, user)
@@ -474,7 +486,7 @@ fn clients_are_told_both_proxies_and_a_user() {
 }
 
 #[test]
-fn etcds_leader_leaves_the_host_of_the_databases_leader() {
+fn etcd_leadership_moves_off_the_primarys_host() {
     let parts = parts();
     let mut it = service(&parts, trio());
     let led = |it: &mut ServiceFacts<'_>, slot: u32| {
@@ -499,7 +511,7 @@ fn etcds_leader_leaves_the_host_of_the_databases_leader() {
         Some("leader".to_owned());
     assert_eq!(Postgres.due(&it), None, "the former leader has stopped reporting");
     led(&mut it, leader);
-    // Nothing is moved while anything is not well, or when they are apart.
+    // No transfer is due while a member is not ready, or if the two are on different hosts.
     it.children.get_mut(&name("etcd")).unwrap().members[1].seen.as_mut().unwrap().ready = false;
     assert_eq!(Postgres.due(&it), None);
     it.children.get_mut(&name("etcd")).unwrap().members[1].seen.as_mut().unwrap().ready = true;
@@ -508,7 +520,7 @@ fn etcds_leader_leaves_the_host_of_the_databases_leader() {
 }
 
 #[test]
-fn a_parameter_that_asks_for_a_restart_gets_it_replicas_first_the_leader_last() {
+fn pending_restarts_take_replicas_first_and_the_primary_last() {
     let (service, spec) = (name("orders"), spec(r#"{"kind":"postgres"}"#));
     let mut members =
         vec![member(1, "leader", true), member(2, "sync_standby", true), member(3, "replica", true)];
@@ -531,11 +543,11 @@ fn a_parameter_that_asks_for_a_restart_gets_it_replicas_first_the_leader_last() 
         let facts = ServiceFacts { now: Timestamp(now), ..facts(&service, &spec, members.clone()) };
         Postgres.asks_for_restart(&facts)
     };
-    assert_eq!((late(14_999), late(15_000)), (Vec::new(), vec![1]), "replicas may have yet to say it");
+    assert_eq!((late(14_999), late(15_000)), (Vec::new(), vec![1]), "replicas may report it later");
 }
 
 #[test]
-fn a_replica_that_cannot_follow_is_copied_anew_only_after_a_while_and_only_when_it_alone_is_away() {
+fn a_stuck_replica_is_recloned_after_a_delay_unless_another_member_is_unavailable() {
     let (service, spec) = (name("orders"), spec(r#"{"kind":"postgres"}"#));
     let alone = self::spec(r#"{"kind":"postgres","synchronous":false}"#);
     let mut members =
@@ -556,7 +568,7 @@ fn a_replica_that_cannot_follow_is_copied_anew_only_after_a_while_and_only_when_
     assert_eq!(
         due(&alone, &members, 181_000),
         Some(procedure),
-        "whatever is worth keeping went with the failover"
+        "the failover has already lost any unreplicated writes"
     );
     members[1].seen.as_mut().unwrap().ready = false;
     assert_eq!(due(&spec, &members, 181_000), None, "two are away, one for another reason");
@@ -567,11 +579,11 @@ fn a_replica_that_cannot_follow_is_copied_anew_only_after_a_while_and_only_when_
     assert_eq!(due(&spec, &members, 180_500), None, "the second is not lost for long enough");
     members[1].seen.as_mut().unwrap().ready = true;
     members[2].seen.as_mut().unwrap().flags = Some(Default::default());
-    assert_eq!(due(&spec, &members, 181_000), None, "it is on its way");
+    assert_eq!(due(&spec, &members, 181_000), None, "it is making progress");
 }
 
 #[test]
-fn extensions_are_of_the_image_and_for_a_database_of_the_service() {
+fn an_extension_must_be_in_the_image_and_name_a_known_database() {
     let fine =
         r#"{"kind":"postgres","extensions":[{"name":"pg_trgm"},{"name":"uuid-ossp","database":"app"}]}"#;
     assert_eq!(crate::kinds::golden::problems(fine, &[]), Vec::new());
@@ -592,7 +604,7 @@ fn another_major_version_is_refused_and_a_minor_one_is_not() {
 }
 
 #[test]
-fn the_locks_are_replaced_as_soon_as_the_databases_members_are() {
+fn etcd_inherits_replace_after() {
     let spec = spec(r#"{"kind":"postgres","replace_after":"5m"}"#);
     let children = Postgres.children(&name("it"), &spec);
     let locks = children.iter().find(|child| child.role.as_str() == "etcd").expect("it keeps the lock");
@@ -600,13 +612,13 @@ fn the_locks_are_replaced_as_soon_as_the_databases_members_are() {
 }
 
 #[test]
-fn a_single_member_has_nobody_to_take_its_role() {
+fn a_single_member_supports_no_switchover() {
     let moves = |json: &str| Postgres.role_moves(&spec(json)).is_ok();
     assert!(moves(HA) && !moves(r#"{"kind":"postgres","mode":"single"}"#));
 }
 
 #[test]
-fn of_two_members_one_is_stopped_while_the_other_one_leads() {
+fn with_two_members_the_stop_guard_only_needs_the_other_to_be_primary() {
     let mut scene = postgres_ha(HA);
     scene.peers.truncate(2);
     let guard = scene.stop_guard(0).expect("it is not alone");
@@ -624,7 +636,7 @@ fn the_role_does_not_move_to_a_standby_that_is_far_behind() {
 }
 
 #[test]
-fn names_of_the_service_and_of_parameters_have_their_longest() {
+fn service_and_parameter_names_have_length_limits() {
     let fits = |length| Postgres.validate(&name(&"x".repeat(length)), &spec(HA), &platform(&[])).is_empty();
     assert!(fits(40) && !fits(41));
     let parameter = |length: usize| format!("my.{}", "p".repeat(length - 3));

@@ -1,4 +1,4 @@
-//! What is done for members that run: restarts in an order, copies anew, writes that wait, slots that fill.
+//! Tests of running clusters: restart order, re-cloning, blocked writes and WAL retention.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ fn seen(spec: &str, answers: &[(&str, bool, Value)]) -> Observed {
 }
 
 #[test]
-fn the_engine_says_which_way_a_parameter_goes() {
+fn a_pending_restart_is_classified_as_raised_or_lowered() {
     let asks = |reason: Value| {
         let body = json!({"state":"running","role":"primary","pending_restart":true,"pending_restart_reason":reason});
         seen(STRICT, &[("patroni", true, body)]).facts.remove(ASKS_FOR_RESTART).unwrap()
@@ -43,7 +43,7 @@ fn the_engine_says_which_way_a_parameter_goes() {
     assert_eq!(asks(one), LOWERED);
 }
 
-fn asking(answers: [&str; 3]) -> Vec<MemberFacts> {
+fn with_pending_restarts(answers: [&str; 3]) -> Vec<MemberFacts> {
     let mut members = trio();
     for (member, says) in members.iter_mut().zip(answers).filter(|(_, says)| !says.is_empty()) {
         let facts = &mut member.seen.as_mut().unwrap().facts;
@@ -56,28 +56,28 @@ fn asking(answers: [&str; 3]) -> Vec<MemberFacts> {
 fn a_lower_value_begins_at_the_leader_and_a_higher_one_at_the_replicas() {
     let parts = parts();
     let both = |it: &ServiceFacts<'_>| (lower::due(it).is_some(), Postgres.asks_for_restart(it));
-    let next = |answers: [&str; 3]| both(&service(&parts, asking(answers)));
+    let next = |answers: [&str; 3]| both(&service(&parts, with_pending_restarts(answers)));
     assert_eq!(next([LOWERED, LOWERED, LOWERED]), (true, vec![]));
     assert_eq!(next([RAISED, RAISED, RAISED]), (false, vec![2, 3, 1]));
     assert_eq!(next(["yes", "yes", "yes"]), (false, vec![2, 3, 1]));
     // One raised and one lowered: replicas, the leader, the replicas again.
     assert_eq!(next([RAISED, LOWERED, RAISED]), (false, vec![2, 3, 1]));
     assert_eq!(next([RAISED, LOWERED, LOWERED]), (true, vec![]));
-    // The leader has it, by a crash for example.
+    // The primary already has the lower value, for example after a crash.
     assert_eq!(next(["", LOWERED, LOWERED]), (false, vec![2, 3]));
-    let mut alone = service(&parts, asking([LOWERED, "", ""]));
+    let mut alone = service(&parts, with_pending_restarts([LOWERED, "", ""]));
     alone.members.truncate(1);
     alone.slots = 1;
     assert_eq!(both(&alone), (false, vec![1]));
-    let mut away = service(&parts, asking([LOWERED, LOWERED, LOWERED]));
+    let mut away = service(&parts, with_pending_restarts([LOWERED, LOWERED, LOWERED]));
     away.members[2].seen.as_mut().unwrap().ready = false;
     assert_eq!(both(&away), (false, vec![]));
 }
 
 #[test]
-fn the_leader_restarts_where_it_leads_once_for_a_revision_and_then_each_replica() {
+fn the_primary_restarts_in_place_once_per_revision_before_the_replicas() {
     let parts = parts();
-    let mut it = service(&parts, asking([LOWERED, LOWERED, LOWERED]));
+    let mut it = service(&parts, with_pending_restarts([LOWERED, LOWERED, LOWERED]));
     let due = Postgres.due(&it).unwrap();
     let mut records = BTreeMap::new();
     let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
@@ -103,7 +103,7 @@ fn the_leader_restarts_where_it_leads_once_for_a_revision_and_then_each_replica(
     }
     assert_eq!(restarted, [1, 2, 3].map(MemberId));
     let again = ServiceFacts { records: &records, ..it.clone() };
-    assert_eq!(lower::due(&again), None, "whoever still asks gets nothing by it");
+    assert_eq!(lower::due(&again), None, "a second restart would not help");
     it.members[0].seen.as_mut().unwrap().ready = false;
     let again = ServiceFacts { records: &records, ..it.clone() };
     assert!(matches!(Postgres.proceed(&again, &due, &answers[..1]), ProcedureStep::Wait(_)));
@@ -113,9 +113,9 @@ fn the_leader_restarts_where_it_leads_once_for_a_revision_and_then_each_replica(
 }
 
 #[test]
-fn a_restart_in_place_is_guarded_by_what_the_members_say_at_that_moment() {
+fn a_restart_in_place_is_guarded_by_the_live_cluster_state() {
     let parts = parts();
-    let it = service(&parts, asking([LOWERED, LOWERED, LOWERED]));
+    let it = service(&parts, with_pending_restarts([LOWERED, LOWERED, LOWERED]));
     let due = Postgres.due(&it).unwrap();
     let ProcedureStep::Task { task, .. } = Postgres.proceed(&it, &due, &[]) else { panic!("no task") };
     let holds = |role: &str, state: &str, paused: bool| {
@@ -125,14 +125,14 @@ fn a_restart_in_place_is_guarded_by_what_the_members_say_at_that_moment() {
     };
     assert!(holds("leader", "streaming", false));
     assert!(!holds("replica", "streaming", false), "it gave its role away");
-    assert!(!holds("leader", "running", false), "nobody could take over");
+    assert!(!holds("leader", "running", false), "no failover candidate");
     assert!(!holds("leader", "streaming", true));
 }
 
 #[test]
 fn nothing_is_stopped_that_a_paused_patroni_would_not_start_again() {
     let parts = parts();
-    let mut it = service(&parts, asking(["", "", "yes"]));
+    let mut it = service(&parts, with_pending_restarts(["", "", "yes"]));
     assert_eq!(Postgres.asks_for_restart(&it), [3]);
     assert!(Postgres.may_stop(&it, MemberId(3)).is_ok());
     it.members[0].seen.as_mut().unwrap().flag(MemberFlag::FailoverPaused);
@@ -163,13 +163,13 @@ fn an_update_waits_for_a_copy_and_not_for_one_that_fails_again_and_again() {
         members[2].current = false;
         Postgres.next_update(&service(&parts, members))
     };
-    let UpdateStep::Wait(why) = next("creating replica") else { panic!("the copy begins anew") };
+    let UpdateStep::Wait(why) = next("creating replica") else { panic!("the clone would restart") };
     assert!(why.text().contains("it/3 on host-3: creating replica"), "{why}");
     assert_eq!(next("stopped"), UpdateStep::Recreate(MemberId(3)), "between two attempts");
 }
 
 #[test]
-fn a_plan_tells_that_a_lower_value_stops_writes() {
+fn plan_warns_that_a_lower_value_stops_writes() {
     let costs = |from: &str, to: &str| {
         let of = |parameters: &str| spec(&format!(r#"{{"kind":"postgres","parameters":{{{parameters}}}}}"#));
         Postgres.costs(&name("it"), &of(from), &of(to)).join("\n")
@@ -180,7 +180,7 @@ fn a_plan_tells_that_a_lower_value_stops_writes() {
 }
 
 #[test]
-fn a_server_that_starts_and_waits_for_log_that_is_gone_is_copied_anew() {
+fn a_server_that_waits_for_missing_wal_is_recloned() {
     let starting = json!({"state":"starting","role":"replica"});
     let lost = |waits| seen(STRICT, &[("patroni", true, starting.clone()), ("recovery", waits, json!(""))]);
     assert_eq!(lost(false).detail, "starting", "it may still read what it has");
@@ -193,7 +193,7 @@ fn a_server_that_starts_and_waits_for_log_that_is_gone_is_copied_anew() {
     assert_eq!(Postgres.due(&it).map(|due| due.name).as_deref(), Some("reclone"));
 }
 
-/// A strict service whose leader waits for somebody to confirm its writes.
+/// A service whose primary is waiting for a synchronous standby.
 fn waiting<'a>(
     parts: &'a super::tests::Parts,
     spec: &'a muster_model::spec::ServiceSpec,
@@ -211,7 +211,7 @@ fn waiting<'a>(
 }
 
 #[test]
-fn strict_writes_that_wait_for_a_replica_do_not_keep_one_from_being_made() {
+fn blocked_writes_do_not_prevent_creating_a_replica() {
     let (parts, strict, usual) = (parts(), spec(STRICT), spec(r#"{"kind":"postgres"}"#));
     let it = waiting(&parts, &strict);
     assert!(Postgres.is_formed(&it), "the first member waits for the second one, which waits for this");
@@ -250,7 +250,7 @@ fn an_asynchronous_replica_has_its_data_once_it_has_streamed() {
             "database_system_identifier":"77","xlog":{"received_location":received}});
         seen(spec, &[("patroni", true, body)]).system_id.is_some()
     };
-    // It asked for the log from the beginning of a segment on, and got nothing.
+    // The replica requested WAL from the start of a segment and received none.
     assert!(!has_data(ASYNCHRONOUS, Value::Null, 5 << 24));
     assert!(has_data(ASYNCHRONOUS, json!("streaming"), 5 << 24));
     assert!(has_data(ASYNCHRONOUS, Value::Null, (5 << 24) + 272), "its leader was lost since");
@@ -258,7 +258,7 @@ fn an_asynchronous_replica_has_its_data_once_it_has_streamed() {
 }
 
 #[test]
-fn a_slot_that_fills_is_told_before_its_log_is_gone() {
+fn a_slot_near_the_wal_limit_degrades_the_service() {
     let leads = json!({"state":"running","role":"primary"});
     let filling = |names: &str| {
         let answers = [
@@ -279,7 +279,7 @@ fn a_slot_that_fills_is_told_before_its_log_is_gone() {
 }
 
 #[test]
-fn a_member_that_runs_and_lacks_rows_is_told_to_be_behind() {
+fn a_running_member_that_lags_is_listed_as_not_caught_up() {
     let parts = parts();
     let behind = |running: bool, caught_up: bool| {
         let mut members = trio();
@@ -293,7 +293,7 @@ fn a_member_that_runs_and_lacks_rows_is_told_to_be_behind() {
 }
 
 #[test]
-fn how_far_a_replica_has_read_is_told_in_steps_of_four_segments() {
+fn replay_progress_is_reported_in_steps_of_four_segments() {
     let replayed = |segments: u64| {
         let xlog = json!({"replayed_location": segments << 24});
         let body = json!({"state":"running","role":"replica","xlog":xlog});
@@ -303,7 +303,7 @@ fn how_far_a_replica_has_read_is_told_in_steps_of_four_segments() {
 }
 
 #[test]
-fn a_member_that_says_that_it_leads_is_not_copied_anew() {
+fn a_member_that_reports_the_primary_role_is_not_recloned() {
     let parts = parts();
     let due = |role: &str| {
         let mut members = trio();
@@ -317,23 +317,23 @@ fn a_member_that_says_that_it_leads_is_not_copied_anew() {
 }
 
 #[test]
-fn where_nobody_may_lead_whoever_is_left_is_asked_how_far_it_is() {
+fn a_takeover_first_reads_the_wal_position_of_the_survivors() {
     let parts = parts();
     let mut members = trio();
     members[..2].iter_mut().for_each(|member| (member.host_up, member.seen) = (false, None));
     members[2].seen.as_mut().expect("it runs").ready = false;
     let it = ServiceFacts { now: Timestamp(60_000), ..service(&parts, members) };
-    let due = Postgres.due(&it).expect("nobody leads");
+    let due = Postgres.due(&it).expect("a takeover is due");
     let ProcedureStep::Task { task, .. } = Postgres.proceed(&it, &due, &[]) else { panic!("no task") };
     assert_eq!(task.member, MemberId(3));
 }
 
 #[test]
-fn each_new_password_is_tried_by_the_user_whose_it_is() {
+fn each_new_password_is_verified_with_its_own_user() {
     let parts = parts();
     let secrets = ["it/probe", "it/metrics", "it/user-shop"].map(str::to_owned);
     let tasks = Postgres.confirm(&service(&parts, trio()), &secrets).into_iter();
-    let logins = tasks.map(|(_, task)| match task.guard.expect("it only looks").probe.ask {
+    let logins = tasks.map(|(_, task)| match task.guard.expect("the task has a guard").probe.ask {
         Ask::Sql(ask) => format!("{} with {}", ask.user, ask.secret),
         other => panic!("{other:?}"),
     });
@@ -342,19 +342,19 @@ fn each_new_password_is_tried_by_the_user_whose_it_is() {
 }
 
 #[test]
-fn without_a_standby_in_step_it_is_told_whether_writes_wait() {
+fn without_a_synchronous_standby_the_status_shows_whether_writes_block() {
     let (parts, strict) = (parts(), spec(STRICT));
     let mut it = service(&parts, trio());
     it.members[1] = member(2, "sync_standby", false);
-    let told = |it: &ServiceFacts<'_>| Postgres.detail(it).remove(0);
-    assert_eq!(told(&it), "no synchronous standby: only the primary has the latest writes");
+    let first_line = |it: &ServiceFacts<'_>| Postgres.detail(it).remove(0);
+    assert_eq!(first_line(&it), "no synchronous standby: only the primary has the latest writes");
     it.spec = &strict;
-    assert_eq!(told(&it), "no synchronous standby: writes are blocked");
+    assert_eq!(first_line(&it), "no synchronous standby: writes are blocked");
 }
 
-/// As PostgreSQL 15 and 16 say it.
+/// The messages are those of PostgreSQL 15 and 16.
 #[test]
-fn a_leader_without_a_free_connection_serves_whoever_has_one() {
+fn a_primary_without_a_free_connection_is_still_ready() {
     let serves = |refusal: &str| {
         let leads = json!({"state":"running","role":"primary"});
         let write = json!(format!("53300 {refusal}"));

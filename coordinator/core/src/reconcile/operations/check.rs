@@ -16,12 +16,12 @@ use crate::plan::draft::Source;
 use crate::state::command::{Act, Advance, TaskDraft};
 use crate::state::{ATTEMPTS_MAX, Host, Member, Outcome, Rendering, Service, Step};
 
-/// An agent waits for the image for half of this.
+/// Timeout of the check. The agent waits up to half of it for the image.
 const TIMEOUT_MS: u64 = 360_000;
-/// With the way to the agent and back.
+/// Timeout of the step, including the round trip to the agent.
 const SPAN: Millis = Millis(2 * TIMEOUT_MS);
-/// A check that could not be run is tried again after this: its image may have arrived.
-const AGAIN_AFTER: Millis = Millis::seconds(60);
+/// Delay before retrying a check that could not run. Its image may have arrived by then.
+const RETRY_AFTER: Millis = Millis::seconds(60);
 
 /// The next step while the newest revision is [held](settings::are_held).
 pub fn begin(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
@@ -38,7 +38,7 @@ pub fn begin(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Opti
     let Some(newest) = newest_rendering(turn, facts, member.member) else {
         return turn.show(&update::awaiting_configuration());
     };
-    turn.rested().then(|| {
+    turn.backoff_elapsed().then(|| {
         let (image, command) =
             (Some(newest.rendered.image.clone()), check.command(facts.spec, &newest.rendered));
         let what = TaskKind::OneShot { image, command, apart: true };
@@ -49,7 +49,7 @@ pub fn begin(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Opti
     })
 }
 
-/// What the member is to become, once its host plan has the image of that.
+/// The member's rendering at the newest revision, once its host plan includes that image.
 fn newest_rendering(turn: &Turn<'_>, facts: &ServiceFacts<'_>, id: MemberId) -> Option<Rendering> {
     let member = turn.state.members.get(&id)?;
     let source = Source::new(turn.state, facts.name, facts.revision)?;
@@ -74,7 +74,12 @@ pub fn await_verdict(turn: &Turn<'_>, revision: Revision) -> Option<Advance> {
         None => "no answer from its agent".to_owned(),
         Some(TaskOutcome::Done { answer }) => match Verdict::read(answer) {
             Some(verdict) => {
-                return Some(judge(turn, service, turn.state.members.get(&task.task.member), verdict));
+                return Some(apply_verdict(
+                    turn,
+                    service,
+                    turn.state.members.get(&task.task.member),
+                    verdict,
+                ));
             }
             None => quote(answer),
         },
@@ -88,7 +93,7 @@ pub fn await_verdict(turn: &Turn<'_>, revision: Revision) -> Option<Advance> {
     Some(next)
 }
 
-fn judge(turn: &Turn<'_>, service: &Service, member: Option<&Member>, verdict: Verdict) -> Advance {
+fn apply_verdict(turn: &Turn<'_>, service: &Service, member: Option<&Member>, verdict: Verdict) -> Advance {
     let why = match verdict {
         Verdict::Accepted => return release(turn, service, reason::accepted(service.revision)),
         // The check ran with the member's present limit.
@@ -115,7 +120,7 @@ fn gets_more_memory(member: &Member) -> bool {
     memory(&member.pending) > memory(&member.rendering)
 }
 
-/// Lets the members get the newest revision.
+/// Releases the newest revision to the members.
 fn release(turn: &Turn<'_>, service: &Service, status: Reason) -> Advance {
     let name = &turn.operation.service;
     let mut acts = vec![Act::Clear { revision: service.revision }];
@@ -126,7 +131,7 @@ fn release(turn: &Turn<'_>, service: &Service, status: Reason) -> Advance {
         let value = if service.formed { CHANGED } else { CREATED };
         acts.push(Act::Record { key: UNCONFIRMED.to_owned(), value: value.to_owned() });
     }
-    // A first start is no rolling update.
+    // A first start needs no rolling update.
     let next = match prerequisites::block_start(turn.state, name) {
         true => turn.end(Outcome::Done, status),
         false => turn.to(Step::Choose, None, status),
@@ -134,8 +139,8 @@ fn release(turn: &Turn<'_>, service: &Service, status: Reason) -> Advance {
     next.with_acts(name, acts)
 }
 
-/// Has the members that need a new container publish the shared settings at once. Otherwise the primary would do so last, and
-/// the others would have to start with the settings that are being taken back.
+/// Makes the members that need a new container publish the shared settings immediately. Otherwise the primary would
+/// publish them last, and the others would have to start with the settings that are being reverted.
 fn publish_first(turn: &Turn<'_>, service: &Service) -> Option<Vec<Act>> {
     let (name, shared) = (&turn.operation.service, settings::check_of(service)?.shared()?);
     let source = Source::new(turn.state, name, service.revision)?;
@@ -156,7 +161,7 @@ pub fn again(turn: &Turn<'_>) -> Option<Advance> {
     let paused_at = turn.operation.log.last().map_or(turn.operation.step_since, |(at, _)| *at);
     let facts = service_facts(turn.state, &turn.operation.service, turn.now)?;
     let is_due =
-        turn.now.since(paused_at) >= AGAIN_AFTER && facts.members.iter().any(|member| member.host_up);
+        turn.now.since(paused_at) >= RETRY_AFTER && facts.members.iter().any(|member| member.host_up);
     let next = || turn.to(Step::Choose, None, super::reason::step::resumed());
     is_due.then(|| Advance { attempts: ATTEMPTS_MAX - 1, ..next() })
 }

@@ -1,4 +1,4 @@
-//! The last part of a database's update: confirms that the servers have loaded the new settings, or takes them back.
+//! The last part of a database's update: confirms that the servers loaded the new settings, or rolls them back.
 
 use muster_model::ids::Revision;
 use muster_model::observed::TaskOutcome;
@@ -15,10 +15,10 @@ use crate::kind::{Kind, MemberFacts, ServiceFacts, parts, rotate};
 use crate::state::command::{Act, Advance, TaskDraft};
 use crate::state::{OperationKind, Outcome, Step, TaskRow, restarted_key};
 
-/// With the way to the agents and back.
+/// Timeout of the step, including the round trip to the agents.
 const SPAN: Millis = Millis::seconds(180);
 /// A step lasts this long before a failed start is blamed on the settings. The agent has read the log by then.
-const PATIENCE: Millis = Millis::seconds(15);
+const FAILURE_GRACE: Millis = Millis::seconds(15);
 
 /// The next step once all members are at the newest revision.
 pub fn finish(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
@@ -32,7 +32,7 @@ pub fn finish(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Opt
     }
     let mut tasks = tasks(turn, facts, kind).into_iter();
     let Some(first) = tasks.next() else { return Some(confirmed(turn)) };
-    turn.rested().then(|| {
+    turn.backoff_elapsed().then(|| {
         let next = turn.to(Step::Confirm { revision: facts.revision }, Some(SPAN), reason::confirming());
         Advance { attempts: turn.operation.attempts, more_tasks: tasks.collect(), ..next.with_task(first) }
     })
@@ -54,7 +54,7 @@ fn tasks(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Vec<Task
     tasks
 }
 
-/// Waits for the actions, and until every member can have asked for a restart.
+/// Waits for the actions, and then long enough for every member to report a pending restart.
 pub fn await_actions(turn: &Turn<'_>, facts: &ServiceFacts<'_>, revision: Revision) -> Option<Advance> {
     let service = turn.state.services.get(facts.name)?;
     let tasks: Vec<&TaskRow> =
@@ -92,13 +92,13 @@ fn confirmed(turn: &Turn<'_>) -> Advance {
 
 /// Rolls back shared settings with which a server does not start, whatever `update.on_failure` says: every other member has
 /// them too, and would fail at its next restart.
-pub fn take_back(turn: &Turn<'_>) -> Option<Advance> {
+pub fn roll_back_failed_settings(turn: &Turn<'_>) -> Option<Advance> {
     let (name, operation) = (&turn.operation.service, turn.operation);
     let service = turn.state.services.get(name).filter(|row| settings::unconfirmed(row).is_some())?;
     let applies = matches!(operation.kind, OperationKind::Update | OperationKind::Restart { .. })
         || operation.is_housekeeping();
     let is_newest = service.rolled_back != Some(service.revision) && !settings::are_held(turn.state, name);
-    if !applies || !is_newest || turn.now.since(operation.step_since) < PATIENCE {
+    if !applies || !is_newest || turn.now.since(operation.step_since) < FAILURE_GRACE {
         return None;
     }
     let facts = service_facts(turn.state, name, turn.now)?;

@@ -32,13 +32,14 @@ const OTHERS_SPAN: Millis = Millis::seconds(30);
 const GROUP_SPAN: Millis = Millis::seconds(30);
 /// Time for the writer to be placed and to write steadily.
 const WRITER_SPAN: Millis = Millis::seconds(180);
-/// Time for an agent to do the fault.
+/// Time for an agent to inject the fault.
 const FAULT_SPAN: Millis = Millis::seconds(30);
-/// Time for somebody outside to do the fault.
+/// Time for the fault to be injected externally.
 const OUTSIDE_SPAN: Millis = Millis::seconds(600);
-/// Time for the writer to compare: a started server of S3 may deny for long what it has, and is asked again.
+/// Time to verify the writes. A restarted S3 server can deny for a long time that an object exists, so reads are
+/// retried.
 const VERIFY_SPAN: Millis = Millis::seconds(540);
-/// Time for the writer to go.
+/// Time for the writers to be removed.
 const CLEAN_UP_SPAN: Millis = Millis::seconds(60);
 
 /// The next step of a drill.
@@ -128,7 +129,7 @@ impl Drill<'_> {
         self.turn.state.tasks.values().filter(|row| row.operation == Some(self.turn.id))
     }
 
-    /// Waits in this step; a passed deadline ends the drill instead of asking an operator: it is always undone.
+    /// Waits in this step. A timeout fails the drill instead of pausing it, so that cleanup always runs.
     fn wait(&self, why: &Reason) -> Option<Advance> {
         if self.is_late() {
             return Some(self.fail(reason::timed_out(why)));
@@ -212,8 +213,8 @@ impl Drill<'_> {
         Ok(created.into_iter().fold(next, create))
     }
 
-    /// Any host but the target's, unless the fault hits every member. For a coordinator it is just that host: a task is
-    /// addressed to a member, and the host may have no other.
+    /// The hosts that may run a writer: all but the target's, unless the fault hits every member. A coordinator drill
+    /// uses only the target host, because a task is addressed to a member and that host may have no other.
     fn writer_hosts(&self, target: &HostId) -> Vec<Name> {
         let fits = |id: &HostId, host: &Host| match self.spec.fault {
             _ if !host.is_up() => false,
@@ -258,7 +259,7 @@ impl Drill<'_> {
         Some(self.to(DrillStep::WarmUp, span, reason::warming_up(), self.progress.clone()))
     }
 
-    /// Immediately before the fault everything is checked again.
+    /// Waits for the warm-up, repeats the safety checks, and injects the fault.
     fn warm_up(&self) -> Option<Advance> {
         if self.step_took() < self.spec.warmup.0 {
             return None;
@@ -338,7 +339,7 @@ impl Drill<'_> {
             Fault::KillCoordinator => reason::killing_coordinator(host),
         };
         let (what, span) = match hosts::agent_fault(state, &target.host, fault)? {
-            // If the fault overtakes the task's result, that arrives after the fault.
+            // If the fault takes effect before the task's result is sent, the result arrives only after the fault ends.
             Some(fault) => (TaskKind::HostFault { fault, for_ms }, Millis(FAULT_SPAN.0 + for_ms)),
             None if fault.kills_host() => (TaskKind::KillHost { for_ms }, FAULT_SPAN),
             None if fault == Fault::Freeze => (TaskKind::Freeze { for_ms }, FAULT_SPAN),
@@ -351,7 +352,7 @@ impl Drill<'_> {
         Ok(Advance { more_tasks: others.map(task).collect(), ..next })
     }
 
-    /// The fault is done when the last of its tasks is.
+    /// Waits for all tasks that inject the fault.
     fn await_fault(&self) -> Option<Advance> {
         let mut done_at = Some(self.turn.operation.step_since);
         for row in self.tasks() {
@@ -391,7 +392,7 @@ impl Drill<'_> {
     /// Why the platform has not recovered from the fault yet.
     fn unrecovered(&self) -> Option<Reason> {
         let state = self.turn.state;
-        let ailment = |kind: &dyn Kind, facts: &ServiceFacts<'_>| {
+        let problem = |kind: &dyn Kind, facts: &ServiceFacts<'_>| {
             let health = kind.health(facts);
             let unhealthy = health.word != HealthWord::Healthy;
             let why = unhealthy.then(|| reason::unhealthy(health.word, &join(&health.reasons)));
@@ -400,12 +401,12 @@ impl Drill<'_> {
         let other = |(name, other): (&Name, &OtherService)| {
             let (kind, facts) =
                 (kind_of(state.services.get(name)?)?, service_facts(state, name, self.turn.now)?);
-            let why = ailment(kind, &facts).or_else(|| self.unsteady(&other.writer))?;
+            let why = problem(kind, &facts).or_else(|| self.unsteady(&other.writer))?;
             Some(reason::about_other(name, &why))
         };
         let host = self.progress.target_host.as_ref().filter(|_| self.spec.fault.needs_format_3());
         let away = host.filter(|host| !hosts::is_back(state, host));
-        ailment(self.kind, self.facts)
+        problem(self.kind, self.facts)
             .or_else(|| away.map(|host| reason::awaiting_host(&state.host_name(host))))
             .or_else(|| self.progress.others.iter().find_map(other))
             .or_else(|| (!self.is_steady()).then(reason::too_early))
@@ -450,7 +451,8 @@ impl Drill<'_> {
         summary(self.tasks().find(|row| is_its(&row.task.member))?)
     }
 
-    /// Only the drill's own writer can fail it here. Another service without a result misses the thresholds.
+    /// Collects the writers' results. Only the main writer can fail this step; another service without a result misses
+    /// the thresholds.
     fn verify(&self) -> Option<Advance> {
         let summary = match self.progress.writer.as_ref().and_then(|writer| self.summary_of(writer)) {
             Some(Ok(summary)) => summary,

@@ -151,27 +151,27 @@ fn rto(summary: &Value) -> Option<u64> {
 #[derive(Debug, Clone, Copy)]
 struct Measurements {
     fault: Fault,
-    /// Whom it was meant for.
+    /// The role that the drill targeted.
     target: Target,
     /// The members of this service have no roles.
     alike: bool,
-    /// The target leads; absent = nobody does, or it is not known.
+    /// Whether the target is the primary; `None` if there is no primary or the target is unknown.
     leads: Option<bool>,
-    /// Its agent released it since the fault.
+    /// The target's agent has released its leader lock since the fault.
     released: bool,
     /// Its host was fenced, and the promotion was not left to the engine.
     fenced: bool,
 }
 
 impl Measurements {
-    /// What brought writes back.
+    /// The mechanism that restored writes.
     const fn acted(self) -> &'static str {
         match (self.fault, self.target, self.leads) {
             (Fault::FullOutage, ..) => "cold start",
             (Fault::KillGatewayHost, ..) => "the other members",
             (Fault::KillCoordinator, ..) | (Fault::StopAgent, _, Some(true)) => "nothing needed",
             (Fault::StopAgent, ..) if self.alike => "nothing needed",
-            // Its loss does not stop writes.
+            // Losing a replica does not stop writes.
             (_, Target::Replica | Target::SyncStandby, _) => "nothing needed",
             (_, Target::Leader, None | Some(false)) if self.fenced => "fenced failover",
             (..) if self.alike => "the other members",
@@ -184,7 +184,7 @@ impl Measurements {
     }
 }
 
-/// What brought writes back: from the target's role, what its agent reported, and who leads now.
+/// Infers the mechanism that restored writes from the target's role, its agent's report and the current primary.
 fn acted(
     state: &State,
     operation: &Operation,

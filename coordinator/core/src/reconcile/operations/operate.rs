@@ -1,4 +1,4 @@
-//! Advances operations: update and rollback here, the other kinds in files of their own.
+//! Advances operations. Updates and rollbacks are implemented here; other operations have their own modules.
 
 use std::ops::ControlFlow;
 
@@ -29,7 +29,7 @@ use crate::state::{Host, Member, Operation, OperationKind, Outcome, Rendering, S
 
 /// At most one command per running operation.
 ///
-/// Safety of this order: each step is tried on a copy, so that the next operation sees what the ones before it take away.
+/// Each step is applied to a copy of the state, so that later operations see which members earlier ones stop.
 pub fn operate(state: &State, now: Timestamp) -> Vec<Command> {
     let running = state.operations.iter().filter(|(_, op)| op.outcome.is_none());
     let mut running = running.peekable();
@@ -40,7 +40,7 @@ pub fn operate(state: &State, now: Timestamp) -> Vec<Command> {
         let Some(command) = next(&turn).map(Advance::command) else { continue };
         if running.peek().is_some() {
             let mut after = turn.state.clone();
-            // Its fence is that of the real state: other families' steps do not move it.
+            // Fences stay valid for the real state, because steps of other service groups do not change them.
             if apply(&mut after, &command, LogMeta { index: state.index, at: now }).is_ok() {
                 copy = Some(after);
             }
@@ -50,7 +50,7 @@ pub fn operate(state: &State, now: Timestamp) -> Vec<Command> {
     commands
 }
 
-/// One that waits for an operator still lets its service be helped up.
+/// The next advance of an operation. A paused operation still runs the recovery procedures of its service.
 fn next(turn: &Turn<'_>) -> Option<Advance> {
     if let Some(end) = procedure::yield_to_replacement(turn) {
         return Some(end);
@@ -59,57 +59,59 @@ fn next(turn: &Turn<'_>) -> Option<Advance> {
         return super::swap::next(turn, step);
     }
     if turn.operation.cancel {
-        return turn_of(turn);
+        return dispatch(turn);
     }
     if let Some(end) = confirm::superseded_restart(turn) {
         return Some(end);
     }
-    let helped = procedure::interlude(turn);
+    let nested = procedure::start_nested(turn);
     match turn.operation.needs_operator {
-        Some(_) => helped.or_else(|| procedure::changed(turn)).or_else(|| resumed(turn)),
-        None => helped.or_else(|| confirm::take_back(turn)).or_else(|| turn_of(turn)),
+        Some(_) => nested.or_else(|| procedure::changed(turn)).or_else(|| resumed(turn)),
+        None => nested.or_else(|| confirm::roll_back_failed_settings(turn)).or_else(|| dispatch(turn)),
     }
 }
 
-/// Updates that wait for an operator, and whose service has another spec now: that is the answer. Never to a question of their
-/// kind, which is about what nobody but an operator can know.
+/// Resumes paused rollouts whose spec has changed. A pause inside a procedure is excluded: it may need a confirmation
+/// that only an operator can give.
 #[must_use]
 pub fn woken(before: &State, state: &State, now: Timestamp) -> Vec<Command> {
     let revision = |state: &State, operation: &Operation| {
         state.services.get(&operation.service).map(|service| service.revision)
     };
     let waits = |op: &Operation| {
-        let asks = op.outcome.is_none() && op.needs_operator.is_some();
-        asks && op.kind.is_rollout() && !matches!(op.step, Step::Procedure { .. })
+        let is_paused = op.outcome.is_none() && op.needs_operator.is_some();
+        is_paused && op.kind.is_rollout() && !matches!(op.step, Step::Procedure { .. })
     };
     let changed = |op: &Operation| revision(before, op) != revision(state, op);
     let found = state.operations.iter().filter(|(_, op)| waits(op) && changed(op));
-    let go_on = |(id, operation): (&OperationId, &Operation)| {
+    let resume = |(id, operation): (&OperationId, &Operation)| {
         let turn = Turn { state, id: *id, operation, now };
-        // Nobody is asked to move a role any more: the step would wait for that in vain.
+        // The pause cleared the switchover task, so that step would never complete.
         let step = match &operation.step {
             Step::Switching { .. } => Step::Choose,
             step => step.clone(),
         };
         turn.to(step, None, reason::resumed_spec_changed()).command()
     };
-    found.map(go_on).collect()
+    found.map(resume).collect()
 }
 
 /// Resumes a paused operation once its cause is gone: a slow copy finished, a host returned, a guard passed, a switchover
 /// completed late, or a newer revision can fix the member. The signals of the pause say what the cause was.
 fn resumed(turn: &Turn<'_>) -> Option<Advance> {
     let operation = turn.operation;
-    let asked = operation.needs_operator.as_ref()?;
+    let pause = operation.needs_operator.as_ref()?;
     if let ControlFlow::Break(paused) = host_loss::stay_paused(turn) {
         return paused;
     }
     let facts = facts_of(turn)?;
     let kind = kind_of(turn.state.services.get(&operation.service)?)?;
-    let missed_host = asked.reason.has(Signal::HostUnavailable);
-    // The order stands: an agent carries it out as soon as the guard holds. How that went is judged then.
-    let not_held = asked.reason.has(Signal::StopGuardFailed);
-    let carried_out = |id: &MemberId| not_held && turn.state.members.get(id).is_some_and(is_as_ordered);
+    let missed_host = pause.reason.has(Signal::HostUnavailable);
+    // The stop is still in the host plan, and the agent performs it once the guard passes. The resumed step checks the
+    // result.
+    let guard_failed = pause.reason.has(Signal::StopGuardFailed);
+    let carried_out =
+        |id: &MemberId| guard_failed && turn.state.members.get(id).is_some_and(has_applied_plan);
     let is_there = |id: &MemberId| facts.members.iter().any(|member| member.member == *id);
     match &operation.step {
         _ if is_overtaken(turn, &facts) => Some(turn.to(Step::Choose, None, reason::resumed_spec_changed())),
@@ -119,9 +121,9 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
         Step::Check { revision } | Step::Confirm { revision } if *revision != facts.revision => {
             Some(turn.to(Step::Choose, None, reason::resumed_spec_changed()))
         }
-        Step::Check { .. } if asked.reason.has(Signal::UpdateRejected) => check::again(turn),
+        Step::Check { .. } if pause.reason.has(Signal::UpdateRejected) => check::again(turn),
         Step::Choose
-            if asked.reason.has(Signal::UpdateRejected)
+            if pause.reason.has(Signal::UpdateRejected)
                 && prerequisites::are_pending(turn.state, facts.name) =>
         {
             let is_met = unmet(turn.state, facts.name, turn.now).is_none();
@@ -132,29 +134,30 @@ fn resumed(turn: &Turn<'_>) -> Option<Advance> {
         }
         Step::Settle { member, .. } => {
             let replaces = matches!(operation.kind, OperationKind::Replace { .. });
-            let came = (replaces || missed_host) && kind.settled(&facts, *member) || carried_out(member);
-            let goes_on = came || operation.kind.is_rollout() && is_mended(turn, &facts, kind, *member);
-            goes_on.then(|| {
+            let recovered = (replaces || missed_host) && kind.settled(&facts, *member) || carried_out(member);
+            let resumes = recovered
+                || operation.kind.is_rollout() && needs_newer_rendering(turn, &facts, kind, *member);
+            resumes.then(|| {
                 let step = Step::Settle { member: *member, good_since: None };
                 turn.to(step, Some(turn.policy().deadline.0), reason::resumed())
             })
         }
-        Step::Choose if asked.reason.has(Signal::UpdateRejected) => {
+        Step::Choose if pause.reason.has(Signal::UpdateRejected) => {
             let waits = matches!(kind.next_update(&facts), UpdateStep::Fail(_) | UpdateStep::Wait(_));
             (!waits).then(|| turn.to(Step::Choose, None, reason::resumed_update_accepted()))
         }
-        Step::Choose if not_held && others_are_as_ordered(turn) => {
+        Step::Choose if guard_failed && others_have_applied_plan(turn) => {
             Some(turn.to(Step::Choose, None, reason::resumed_stops_completed()))
         }
-        Step::Choose if missed_host && (family_serves(turn) || can_repair(turn, &facts, kind)) => {
+        Step::Choose if missed_host && (group_is_ready(turn) || can_repair(turn, &facts, kind)) => {
             Some(turn.to(Step::Choose, None, reason::resumed_hosts_up()))
         }
         Step::Choose => {
             let OperationKind::Replace { slot, .. } = &operation.kind else { return None };
-            let came =
+            let recovered =
                 !operation.todo.iter().any(is_there) && replace::is_refilled(turn.state, &facts, kind, *slot);
-            let goes_on = || turn.to(Step::Choose, None, reason::resumed_replacement_ready());
-            came.then(goes_on).or_else(|| replace::resumed(turn, &facts, kind))
+            let resumes = || turn.to(Step::Choose, None, reason::resumed_replacement_ready());
+            recovered.then(resumes).or_else(|| replace::resumed(turn, &facts, kind))
         }
         Step::Switching { from, to } => {
             let leader = switchover::moved(&facts, kind, *from, *to)?;
@@ -174,23 +177,24 @@ fn is_overtaken(turn: &Turn<'_>, facts: &ServiceFacts<'_>) -> bool {
         && (settings::are_held(turn.state, facts.name) || rendered(turn.state, facts))
 }
 
-/// It runs as it was ordered to, or not at all. That nothing is refused is not enough: an agent that has just
-/// begun anew has not looked yet, and the operation would ask its operator again and again.
-fn is_as_ordered(member: &Member) -> bool {
+/// Whether a member runs as planned or is stopped. The absence of a refusal is not enough: a restarted agent has not
+/// checked the guard yet, so the operation would resume and pause repeatedly.
+fn has_applied_plan(member: &Member) -> bool {
     let seen = member.observed.as_ref().filter(|_| member.refused().is_none());
     seen.is_some_and(|seen| !seen.running || member.seen().is_some())
 }
 
-/// Nobody of the service is still to go by an earlier order. Whoever is being replaced may be gone for good.
-fn others_are_as_ordered(turn: &Turn<'_>) -> bool {
+/// Whether no member has an outstanding stop. A member that is being replaced is ignored, since it may be permanently
+/// lost.
+fn others_have_applied_plan(turn: &Turn<'_>) -> bool {
     let replaces = matches!(turn.operation.kind, OperationKind::Replace { .. });
     let leaves = |id: &MemberId| replaces && turn.operation.todo.contains(id);
     let mut members = turn.state.members_of(&turn.operation.service).into_values();
-    members.all(|(id, row)| leaves(&id) || is_as_ordered(row))
+    members.all(|(id, row)| leaves(&id) || has_applied_plan(row))
 }
 
-/// Every member of the family, those of what belongs to the service too.
-fn family_serves(turn: &Turn<'_>) -> bool {
+/// Whether all members of the service and its serving children are ready.
+fn group_is_ready(turn: &Turn<'_>) -> bool {
     let family =
         crate::facts::serving_family(turn.state, turn.root()).filter(|(_, row)| jobs::policy(row).is_none());
     let mut members = family.flat_map(|(name, _)| turn.state.members_of(name).into_values());
@@ -198,7 +202,7 @@ fn family_serves(turn: &Turn<'_>) -> bool {
     members.all(|(_, row)| host_works(row) && row.seen().is_some_and(|seen| seen.ready))
 }
 
-/// Whether a rollout can re-create a failed member. The family does not serve until it has.
+/// Whether a rollout can re-create a failed member. The service group cannot become ready before that.
 fn can_repair(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> bool {
     let has_failed = |member| serves_not(turn.state, facts, member);
     turn.operation.kind.is_rollout()
@@ -215,7 +219,7 @@ fn facts_of<'a>(turn: &Turn<'a>) -> Option<ServiceFacts<'a>> {
     }
 }
 
-fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
+fn dispatch(turn: &Turn<'_>) -> Option<Advance> {
     let service = turn.state.services.get(&turn.operation.service);
     if turn.operation.kind == OperationKind::Remove {
         return removal(turn);
@@ -239,8 +243,8 @@ fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
     if turn.operation.cancel {
         return Some(cancelled(turn));
     }
-    let gives = || gives_its_role(turn, &facts, kind);
-    if let Some(next) = (turn.operation.step == Step::Choose).then(gives).flatten() {
+    let demote = || demote_blocked_primary(turn, &facts, kind);
+    if let Some(next) = (turn.operation.step == Step::Choose).then(demote).flatten() {
         return Some(next);
     }
     match (&turn.operation.step, &turn.operation.kind) {
@@ -264,7 +268,8 @@ fn turn_of(turn: &Turn<'_>) -> Option<Advance> {
     }
 }
 
-/// An operator ended it: what is done stays done, and an update does not begin again by itself.
+/// Ends a cancelled operation without undoing its steps. A rollout is put on hold so that it does not restart
+/// automatically.
 fn cancelled(turn: &Turn<'_>) -> Advance {
     let end = turn.end(Outcome::Cancelled, reason::cancelled());
     let revision = turn.state.services.get(&turn.operation.service).map(|service| service.revision);
@@ -274,14 +279,14 @@ fn cancelled(turn: &Turn<'_>) -> Advance {
     end
 }
 
-/// A leader that is to go by an earlier order, which its agent refuses because it leads: its role moves first, since until it
-/// is gone no other one may be taken. Not to one that is to go as well: they would pass it to and fro.
-fn gives_its_role(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
-    if matches!(turn.operation.kind, OperationKind::Switchover { .. }) || !turn.rested() {
+/// Starts a switchover if the primary has an outstanding stop that its guard blocks, because no other member may be
+/// stopped until then. Does nothing if several members are blocked: they would pass the role back and forth.
+fn demote_blocked_primary(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
+    if matches!(turn.operation.kind, OperationKind::Switchover { .. }) || !turn.backoff_elapsed() {
         return None;
     }
-    let ordered: Vec<_> = refused_ones(turn.state, facts).collect();
-    let [leader] = ordered[..] else { return None };
+    let blocked: Vec<_> = blocked_members(turn.state, facts).collect();
+    let [leader] = blocked[..] else { return None };
     let heir = kind.heir(facts, leader.slot);
     if !kind.leads(facts, leader.slot) || kind.switchover(facts, heir).is_err() {
         return None;
@@ -289,24 +294,24 @@ fn gives_its_role(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) ->
     switchover::begin(turn, facts, kind, heir)
 }
 
-/// Members that are to go by an earlier order, and that their agents leave alone.
-fn refused_ones<'a>(state: &State, facts: &'a ServiceFacts<'_>) -> impl Iterator<Item = &'a MemberFacts> {
+/// Members with an outstanding stop that their agent refuses because the stop guard fails.
+fn blocked_members<'a>(state: &State, facts: &'a ServiceFacts<'_>) -> impl Iterator<Item = &'a MemberFacts> {
     let is_refused = |id: &MemberId| state.members.get(id).and_then(Member::refused).is_some();
     facts.members.iter().filter(move |row| is_refused(&row.member))
 }
 
-/// Who is re-created next where the kind would take `chosen`: one that serves has to wait for those that are to go already, and
-/// they may wait for what only this update brings.
-fn in_turn(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, chosen: MemberId) -> MemberId {
+/// The member to re-create next. A blocked member takes precedence over the kind's choice, if that one is serving: it
+/// would have to wait for the blocked members, which may in turn need this update.
+fn next_to_recreate(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, chosen: MemberId) -> MemberId {
     if serves_not(state, facts, chosen) {
         return chosen;
     }
-    let mut ordered = refused_ones(state, facts)
+    let mut blocked = blocked_members(state, facts)
         .filter(|row| !kind.leads(facts, row.slot) && kind.may_stop(facts, row.member).is_ok());
-    ordered.next().map_or(chosen, |row| row.member)
+    blocked.next().map_or(chosen, |row| row.member)
 }
 
-/// Update and rollback: one member at a time, in the order of the kind.
+/// Runs an update or rollback, one member at a time, in the order that the kind chooses.
 fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
     let policy = turn.policy();
     if turn.state.services.get(facts.name).is_some_and(|service| service.stopped) {
@@ -329,31 +334,33 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
         return Some(turn.fail(&update::version_refused(why)));
     }
     let next = match kind.next_update(facts) {
-        UpdateStep::Recreate(chosen) => UpdateStep::Recreate(in_turn(turn.state, facts, kind, chosen)),
+        UpdateStep::Recreate(chosen) => {
+            UpdateStep::Recreate(next_to_recreate(turn.state, facts, kind, chosen))
+        }
         other => other,
     };
     match next {
         UpdateStep::Done => confirm::finish(turn, facts, kind),
         UpdateStep::Wait(why) => match host_loss::failed_member(turn.state, facts) {
             Some(member) => recreate(turn, facts, kind, member, policy.deadline.0),
-            None => held_up(turn, facts, &why),
+            None => wait_or_defer(turn, facts, &why),
         },
         UpdateStep::Recreate(member) if host_loss::is_starting(turn, member) => {
             turn.show(&why_not_ready(facts, facts.members.iter().find(|it| it.member == member)?))
         }
         UpdateStep::Fail(why) => {
             let mut next = turn.fail(&why);
-            if let Some(asked) = &mut next.needs_operator {
-                asked.reason = update::rejected(&why);
+            if let Some(pause) = &mut next.needs_operator {
+                pause.reason = update::rejected(&why);
             }
             Some(next)
         }
         UpdateStep::Recreate(member) => match kind.may_stop(facts, member) {
-            Err(why) if !serves_not(turn.state, facts, member) => held_up(turn, facts, &why),
+            Err(why) if !serves_not(turn.state, facts, member) => wait_or_defer(turn, facts, &why),
             Ok(()) => renew(turn, facts, kind, member),
             Err(_) => recreate(turn, facts, kind, member, policy.deadline.0),
         },
-        UpdateStep::Switch { to, .. } if turn.rested() => {
+        UpdateStep::Switch { to, .. } if turn.backoff_elapsed() => {
             let slot = facts.members.iter().find(|m| m.member == to).map(|m| m.slot);
             switchover::begin(turn, facts, kind, slot)
         }
@@ -364,7 +371,7 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
 /// Updates a member that may be stopped: by starting its successor first where possible, otherwise in place after a drain.
 fn renew(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: MemberId) -> Option<Advance> {
     let span = turn.policy().deadline.0;
-    // One that runs and is not ready may only await the first health check of a restarted agent.
+    // A running member that is not ready may only be waiting for the first health check of a restarted agent.
     let may_serve =
         |row: &Member| row.pending.is_some() && row.observed.as_ref().is_none_or(|seen| seen.running);
     let starts_first =
@@ -374,7 +381,7 @@ fn renew(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: Mem
         Some(Err(why)) => Some(why),
         None => None,
     };
-    if let Err(why) = may_take(turn, facts, kind, member) {
+    if let Err(why) = may_disrupt(turn, facts, kind, member) {
         return turn.wait(span, &why);
     }
     if let ControlFlow::Break(wait) = surge::drain(turn, member) {
@@ -387,23 +394,23 @@ fn renew(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: Mem
     })
 }
 
-/// Of several that are to go by earlier orders each would wait for the others, and their guards for a server that only this one
-/// brings back: its kind stops it on purpose.
-fn may_take(
+/// The redundancy check for an update. It ignores other blocked members if the kind stops this blocked member
+/// deliberately. Otherwise they would deadlock: each waits for the others, and their guards need this member's update.
+fn may_disrupt(
     turn: &Turn<'_>,
     facts: &ServiceFacts<'_>,
     kind: &dyn Kind,
     member: MemberId,
 ) -> Result<(), Reason> {
-    let ordered = refused_ones(turn.state, facts).any(|row| row.member == member);
-    if ordered && kind.stops_on_purpose(facts, member) {
-        return redundancy::may_take_last(turn, facts.name, member);
+    let blocked = blocked_members(turn.state, facts).any(|row| row.member == member);
+    if blocked && kind.stops_on_purpose(facts, member) {
+        return redundancy::check_other_services(turn, facts.name, member);
     }
-    redundancy::may_take(turn, facts.name, member)
+    redundancy::may_disrupt(turn, facts.name, member)
 }
 
-/// Why an update may not go on: what is new is a version that another member may not become. Whoever returns from an image that
-/// did not work to the one that served is not asked: its files are of that one.
+/// Why the update must not continue: the new version is not a permitted change for another member. Members that return
+/// from a failed image to the last one that served are ignored, because their data files are still of that version.
 pub fn crossed(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<String> {
     let line = kind.policy(facts.spec).release_line?;
     let newest = |member: &MemberFacts| {
@@ -426,8 +433,9 @@ pub fn crossed(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Opti
     line.crossed(&others)
 }
 
-/// Waits, unless a newer spec gave something to one of the family that comes first: that may be what this one waits for.
-fn held_up(turn: &Turn<'_>, facts: &ServiceFacts<'_>, why: &Reason) -> Option<Advance> {
+/// Waits, or ends the update if a service that comes earlier in the group has pending changes. This update may depend
+/// on them.
+fn wait_or_defer(turn: &Turn<'_>, facts: &ServiceFacts<'_>, why: &Reason) -> Option<Advance> {
     let place = |name: &Name| turn.state.services.get(name).map(rollout::turn_of);
     let first =
         rollout::next_in_family(turn.state, turn.root()).filter(|first| place(first) < place(facts.name));
@@ -437,8 +445,8 @@ fn held_up(turn: &Turn<'_>, facts: &ServiceFacts<'_>, why: &Reason) -> Option<Ad
     }
 }
 
-/// Evidence that a member does not serve, of whatever container, and that it waits for nobody: then nothing is taken away
-/// by stopping it. Not to be known is no evidence.
+/// Whether a member is known not to serve, at any revision, and is not merely waiting for its peers. Stopping it then
+/// costs no availability. An unknown status does not count.
 pub(crate) fn serves_not(state: &State, facts: &ServiceFacts<'_>, member: MemberId) -> bool {
     let row = state.members.get(&member);
     let seen = row.and_then(|row| row.observed.as_ref());
@@ -456,7 +464,7 @@ fn recreate(
     let row = turn.state.members.get(&member)?;
     let step = Step::Settle { member, good_since: None };
     let next = turn.to(step, Some(span), update::recreating(facts.name, slot));
-    // Refused so far by its guard: its agent is to do it already.
+    // The change is already in the host plan, and only the stop guard has delayed it.
     let under_way =
         row.pending.is_none() && row.observed.as_ref().is_some_and(|seen| !seen.refused.is_empty());
     let act = match row.pending {
@@ -464,12 +472,12 @@ fn recreate(
         Some(_) => Some(Act::Adopt { member }),
         None => Some(Act::Restart { member }),
     };
-    // Remembered for as long as the update lasts: it may fail because of that.
+    // Records that this update deployed a new revision, which makes a later failure eligible for a rollback.
     let todo = (turn.operation.kind.is_rollout() && gets_revision(row)).then(|| vec![member]);
     Some(Advance { todo, ..next.with_acts(facts.name, order(turn, facts, kind, member, act)) })
 }
 
-/// Whether every member's newest rendering is stored: before that nobody knows what is new.
+/// Whether every member's newest rendering is stored. Until then, it is unknown which members are outdated.
 fn rendered(state: &State, facts: &ServiceFacts<'_>) -> bool {
     let Some(newest) = Source::new(state, facts.name, facts.revision) else { return false };
     let members = state.members_of(facts.name);
@@ -482,7 +490,7 @@ fn rendered(state: &State, facts: &ServiceFacts<'_>) -> bool {
     )
 }
 
-/// Waits until a member serves again and stays so.
+/// Waits until a member is ready and has stayed ready for the soak time.
 fn settle(
     turn: &Turn<'_>,
     facts: &ServiceFacts<'_>,
@@ -506,7 +514,7 @@ fn settle(
         (true, Some(_)) => None,
         (true, None) => Some(mark(turn, member, Some(turn.now), reason::member_soaking(&title))),
         (false, Some(_)) => Some(mark(turn, member, None, waits_for(&title, row))),
-        (false, None) if is_mended(turn, facts, kind, member) => {
+        (false, None) if needs_newer_rendering(turn, facts, kind, member) => {
             let copies = matches!(turn.operation.kind, OperationKind::Replace { .. });
             recreate(turn, facts, kind, member, if copies { COPY_SPAN } else { policy.deadline.0 })
         }
@@ -520,36 +528,48 @@ fn settle(
     }
 }
 
-/// A new member, or one that was updated, that does not serve as such, and is not what it is to become: the update to that, whose
-/// turn would only come after this operation, may be what it needs.
-fn is_mended(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: MemberId) -> bool {
-    let made =
+/// Whether a new or updated member has failed and should get its pending rendering now. That rendering may fix it, and
+/// would otherwise be deployed only after this operation.
+fn needs_newer_rendering(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    member: MemberId,
+) -> bool {
+    let creates_members =
         matches!(turn.operation.kind, OperationKind::Replace { .. }) || turn.operation.kind.is_rollout();
     let pending = turn.state.members.get(&member).is_some_and(|row| row.pending.is_some());
     let crosses = || crossed(turn.state, facts, kind).is_some();
     let first = || matches!(kind.next_update(facts), UpdateStep::Recreate(next) if next == member);
-    let free = || serves_not(turn.state, facts, member) || is_kept_in_vain(turn, facts, kind, member);
+    let free = || serves_not(turn.state, facts, member) || may_stop_kept_container(turn, facts, kind, member);
     let is_next = || free() && first() || host_loss::failed_member(turn.state, facts) == Some(member);
-    made && pending
+    creates_members
+        && pending
         && !prerequisites::are_pending(turn.state, facts.name)
         && !host_loss::is_starting(turn, member)
         && is_next()
         && !crosses()
 }
 
-/// It serves on as it was, because no container can be made of what it was updated to, and may be stopped for something else.
-fn is_kept_in_vain(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: MemberId) -> bool {
+/// Whether a member still runs its old container because the new one cannot be created, and may safely be stopped.
+fn may_stop_kept_container(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    member: MemberId,
+) -> bool {
     let mut facts = facts.clone();
     let Some(row) = facts.members.iter_mut().find(|row| row.member == member && row.kept) else {
         return false;
     };
-    // Its kind judges what runs, of whatever revision that is.
+    // Let the kind evaluate the running container, whatever its revision.
     row.seen = turn.state.members.get(&member).and_then(|row| row.observed.clone());
-    kind.may_stop(&facts, member).is_ok() && redundancy::may_take(turn, facts.name, member).is_ok()
+    kind.may_stop(&facts, member).is_ok() && redundancy::may_disrupt(turn, facts.name, member).is_ok()
 }
 
-/// Its agent did not stop it, because its guard did not hold, and asks again by itself. Only a leading role that it got
-/// meanwhile must be moved away first, and a member that serves nothing may be what the guard misses.
+/// Handles a stop that the member's guard has blocked. The agent retries automatically, so this waits, with two
+/// exceptions: a member that has become the primary needs a switchover, and a failed peer that the guard may need is
+/// updated first.
 fn refused(
     turn: &Turn<'_>,
     facts: &ServiceFacts<'_>,
@@ -593,7 +613,7 @@ fn because(what: Reason, detail: &str) -> Reason {
     if detail.is_empty() { what } else { reason::with_detail(&what, detail) }
 }
 
-/// A removal only watches: `retire` takes the members away.
+/// Tracks the progress of a removal. The `retire` reconciler removes the members.
 fn removal(turn: &Turn<'_>) -> Option<Advance> {
     if !turn.state.services.contains_key(&turn.operation.service) {
         return Some(turn.end(Outcome::Done, reason::removed()));

@@ -14,7 +14,7 @@ use crate::reconcile::members::dependencies::{ACCOUNTS_MS, account_tasks, due_jo
 use crate::state::command::{Act, Advance};
 use crate::state::{JobChange, Outcome, Step, Trigger};
 
-/// Time for the account tasks and their way to the agents and back.
+/// Time for the account tasks, including the round trip to the agents.
 const ACCOUNTS_SPAN: Millis = Millis(2 * ACCOUNTS_MS);
 
 /// The next step while the newest revision has not met its prerequisites.
@@ -25,14 +25,14 @@ pub fn prepare(turn: &Turn<'_>, revision: Revision) -> Option<Advance> {
     }
     let mut tasks = account_tasks(turn.state, name, turn.now).into_iter();
     let Some(first) = tasks.next() else { return proceed(turn, revision) };
-    turn.rested().then(|| {
+    turn.backoff_elapsed().then(|| {
         let next = turn.to(Step::Accounts { revision }, Some(ACCOUNTS_SPAN), reason::checking_accounts());
         Advance { attempts: turn.operation.attempts, more_tasks: tasks.collect(), ..next.with_task(first) }
     })
 }
 
-/// The deadline does not run while the dependency has an operation in progress. A late dependency says nothing against
-/// the revision, so it never causes a rollback, and the pause ends automatically.
+/// Waits for a dependency. The deadline is suspended while that has an operation in progress. A late dependency is not
+/// the revision's fault, so it never causes a rollback, and the pause ends automatically.
 fn await_dependency(turn: &Turn<'_>, dependency: &Name, why: &Reason) -> Option<Advance> {
     if turn.state.holder(dependency).is_some_and(|(_, operation)| operation.needs_operator.is_none()) {
         return turn.show(why);
@@ -69,7 +69,7 @@ pub fn await_accounts(turn: &Turn<'_>, revision: Revision, newest: Revision) -> 
 fn proceed(turn: &Turn<'_>, revision: Revision) -> Option<Advance> {
     let name = &turn.operation.service;
     let Some(job) = due_jobs(turn.state, name).into_iter().next() else {
-        // A first start is no rolling update: all members start together.
+        // A first start needs no rolling update: all members start together.
         let next = match prerequisites::block_start(turn.state, name) {
             true => turn.end(Outcome::Done, reason::prerequisites_met(revision)),
             false => turn.to(Step::Choose, None, reason::prerequisites_met(revision)),

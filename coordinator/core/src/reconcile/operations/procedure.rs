@@ -17,23 +17,23 @@ use crate::reconcile::members::retire::lost_with_data;
 use crate::state::command::{Act, Advance, Command, CommandKind};
 use crate::state::{FenceStage, Member, NeedsOperator, Operation, OperationKind, Outcome, State, Step};
 
-/// Longest wait of a procedure for something that its kind waits for.
+/// Timeout of a procedure's wait step.
 const WAIT_SPAN: Millis = Millis::seconds(900);
-/// Time on top of a task's own for its way to the agent and back.
+/// Time added to a task's timeout for the round trip to the agent.
 const ANSWER_SPAN: Millis = Millis::seconds(30);
-/// What was seen may be older than what was just done: the same procedure is not due again before this.
-const PAUSE: Millis = Millis::seconds(5);
-/// The same after one that failed or was cancelled.
-const PAUSE_FAILED: Millis = Millis::seconds(60);
-/// Answers kept of one procedure.
+/// Minimum delay before a procedure runs again, because observations may not yet reflect its last run.
+const COOLDOWN: Millis = Millis::seconds(5);
+/// The delay after a failed or cancelled run.
+const FAILURE_COOLDOWN: Millis = Millis::seconds(60);
+/// Maximum number of task results stored per procedure.
 const ANSWERS_KEPT: usize = 64;
 
-/// At most one command per family that no operation holds.
+/// Starts at most one procedure per service group that has no running operation.
 pub fn due(state: &State, now: Timestamp) -> Vec<Command> {
     let roots = state.services.iter().filter(|(_, row)| row.parent.is_none() && row.internal.is_none());
     let free = roots.filter(|(name, row)| row.removing.is_none() && state.holder(name).is_none());
     free.filter_map(|(root, _)| {
-        let (service, procedure) = due_in_family(state, root, now, |_| true)?;
+        let (service, procedure) = due_in_group(state, root, now, |_| true)?;
         let kind = OperationKind::Procedure(procedure);
         let seen = Some(state.fence(service));
         Some(Command::internal(CommandKind::StartOperation { service: service.clone(), kind, seen }))
@@ -41,8 +41,8 @@ pub fn due(state: &State, now: Timestamp) -> Vec<Command> {
     .collect()
 }
 
-/// The first procedure that fits, that a service of the family asks for, and that did not end a moment ago.
-fn due_in_family<'a>(
+/// The first due procedure in the service group that passes `fits` and is not in its cooldown.
+fn due_in_group<'a>(
     state: &'a State,
     root: &'a Name,
     now: Timestamp,
@@ -57,7 +57,7 @@ fn due_in_family<'a>(
     })
 }
 
-/// When a fence last allowed a failover of this service. That failover does not wait for the pause after earlier steps.
+/// When a fence last allowed a failover of this service. That failover skips the cooldown after earlier steps.
 fn fenced_at(state: &State, service: &Name) -> Option<Timestamp> {
     let fences = state.services.get(service)?.fences.values();
     fences.filter(|fence| fence.stage == FenceStage::Holding).map(|fence| fence.since).max()
@@ -71,16 +71,16 @@ fn just_ended(state: &State, service: &Name, procedure: &Procedure, now: Timesta
     };
     state.operations.values().filter(same).filter_map(|operation| operation.outcome).any(|(at, outcome)| {
         let pause = match outcome {
-            Outcome::Done => PAUSE,
-            Outcome::Cancelled if procedure.can_wait => PAUSE,
-            _ => PAUSE_FAILED,
+            Outcome::Done => COOLDOWN,
+            Outcome::Cancelled if procedure.can_wait => COOLDOWN,
+            _ => FAILURE_COOLDOWN,
         };
         now.since(at) < pause && fenced_at(state, service).is_none_or(|fenced| at >= fenced)
     })
 }
 
-/// The procedure without which the operation of this turn would wait for good, as its next step.
-pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
+/// Interrupts the current step to run a procedure without which the operation could wait forever.
+pub fn start_nested(turn: &Turn<'_>) -> Option<Advance> {
     let operation = turn.operation;
     let fits = match (&operation.kind, &operation.step) {
         (OperationKind::Remove | OperationKind::Procedure(_), _) | (_, Step::Procedure { .. }) => false,
@@ -88,23 +88,23 @@ pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
         (_, Step::Swap(step)) => super::swap::allows_procedures(turn, step),
         (_, Step::Choose | Step::Settle { .. } | Step::Check { .. } | Step::Confirm { .. }) => true,
         (_, Step::Upgrade(step)) => step.is_serving(),
-        // The role did not move in time, and whoever was to get it may be lost.
+        // The switchover timed out, and its candidate may be lost.
         (_, Step::Switching { .. }) => operation.needs_operator.is_some(),
         (_, Step::Removing | Step::Surge { .. } | Step::Accounts { .. } | Step::Job { .. }) => false,
     };
     // Only once for each fence, so that a procedure that fails at once is not repeated without a pause.
     let is_urgent = fenced_at(turn.state, turn.root()).is_some_and(|fenced| {
-        operation.step_since < fenced || operation.procedure.is_none() && turn.now.since(fenced) < PAUSE
+        operation.step_since < fenced || operation.procedure.is_none() && turn.now.since(fenced) < COOLDOWN
     });
-    if !fits || turn.now.since(operation.step_since) < PAUSE && !is_urgent {
+    if !fits || turn.now.since(operation.step_since) < COOLDOWN && !is_urgent {
         return None;
     }
-    // One whose member is shut out already waits for nothing but that.
+    // Once its member is fenced off, a replacement depends on procedures that could otherwise wait.
     let member = |id| turn.state.members.get(id);
     let halfway = operation.todo.iter().filter_map(member).any(|member| member.shut_out.is_some());
     let takes_any = halfway || super::swap::awaits_housekeeping(turn);
     let (service, procedure) =
-        due_in_family(turn.state, turn.root(), turn.now, |procedure| !procedure.can_wait || takes_any)?;
+        due_in_group(turn.state, turn.root(), turn.now, |procedure| !procedure.can_wait || takes_any)?;
     let status = reason::started(operation_name(&procedure.name), &procedure.why);
     let then = Box::new(operation.step.clone());
     let (until, paused) = (operation.deadline, operation.needs_operator.clone());
@@ -113,38 +113,40 @@ pub fn interlude(turn: &Turn<'_>) -> Option<Advance> {
     Some(Advance { procedure: Some(Box::default()), ..next })
 }
 
-/// The next step of the procedure that runs.
+/// The next step of the running procedure.
 pub fn procedure(turn: &Turn<'_>) -> Option<Advance> {
     let Step::Procedure { service, procedure, .. } = &turn.operation.step else { return None };
     let row = turn.state.services.get(service);
     let known = service_facts(turn.state, service, turn.now).zip(row.and_then(kind_of));
-    let Some((facts, kind)) = known else { return Some(over(turn, Outcome::Failed, service_gone())) };
+    let Some((facts, kind)) = known else { return Some(finish(turn, Outcome::Failed, service_gone())) };
     let mut progress = turn.operation.procedure.as_deref().cloned().unwrap_or_default();
     if let Some(label) = progress.asked.take() {
         let Some(outcome) = answer(turn) else {
             return waits(turn, &turn.operation.status);
         };
         progress.answers.push((label, outcome));
-        keep_telling(&mut progress.answers);
+        trim_answers(&mut progress.answers);
     }
     let step = next(kind, &facts, procedure, &progress);
-    let gives_way = matches!(step, ProcedureStep::Wait(_)).then(|| gives_way(turn, procedure));
-    gives_way.flatten().or_else(|| step_of(turn, step, progress))
+    let preempt = matches!(step, ProcedureStep::Wait(_)).then(|| preempt(turn, procedure));
+    preempt.flatten().or_else(|| step_of(turn, step, progress))
 }
 
-/// Of a long row of looks at the same thing only the last one tells something: those go first, never an operator's word.
-fn keep_telling(answers: &mut Vec<(String, TaskOutcome)>) {
+/// Limits the stored results. Repeated polls are dropped first, since only the latest matters; operator confirmations
+/// never count as repeats. Without repeats, the oldest result is dropped.
+fn trim_answers(answers: &mut Vec<(String, TaskOutcome)>) {
     while answers.len() > ANSWERS_KEPT {
-        let same =
-            |two: &[(String, TaskOutcome)]| two[0].0 != OPERATORS_WORD && told(&two[0].0) == told(&two[1].0);
+        let same = |two: &[(String, TaskOutcome)]| {
+            two[0].0 != OPERATORS_WORD && label_name(&two[0].0) == label_name(&two[1].0)
+        };
         let again = answers.windows(2).position(same);
         answers.remove(again.unwrap_or(0));
     }
 }
 
-/// New passwords can wait; a failover that they hold up cannot, and neither can what mends the member that they wait for. Nor does
-/// that wait until an operator has answered housekeeping.
-fn gives_way(turn: &Turn<'_>, procedure: &Procedure) -> Option<Advance> {
+/// Ends a secret rotation or paused housekeeping if an urgent procedure is due, such as a failover or the repair of the
+/// member that the rotation is waiting for.
+fn preempt(turn: &Turn<'_>, procedure: &Procedure) -> Option<Advance> {
     let (outcome, status): (_, fn(&str, &str) -> Reason) = match procedure.name == rotate::NAME {
         true => (Outcome::Failed, reason::rotation_preempted),
         false if procedure.can_wait && turn.operation.needs_operator.is_some() => {
@@ -152,8 +154,8 @@ fn gives_way(turn: &Turn<'_>, procedure: &Procedure) -> Option<Advance> {
         }
         false => return None,
     };
-    let (_, urgent) = due_in_family(turn.state, turn.root(), turn.now, |other| !other.can_wait)?;
-    Some(over(turn, outcome, status(operation_name(&urgent.name), &urgent.why)))
+    let (_, urgent) = due_in_group(turn.state, turn.root(), turn.now, |other| !other.can_wait)?;
+    Some(finish(turn, outcome, status(operation_name(&urgent.name), &urgent.why)))
 }
 
 /// Ends a procedure that is paused or can wait, so that a lost member with data is replaced. One that is still due starts again.
@@ -169,13 +171,13 @@ pub fn yield_to_replacement(turn: &Turn<'_>) -> Option<Advance> {
     let (service, act) = lost_with_data(turn.state, turn.operation, turn.now)?;
     let why = format!("{service} lost a member with its host");
     let end = match is_rotation {
-        true => over(turn, Outcome::Failed, reason::rotation_preempted("replace", &why)),
-        false => over(turn, Outcome::Cancelled, reason::preempted("replace", &why)),
+        true => finish(turn, Outcome::Failed, reason::rotation_preempted("replace", &why)),
+        false => finish(turn, Outcome::Cancelled, reason::preempted("replace", &why)),
     };
     Some(end.with_acts(service, vec![act]))
 }
 
-/// What comes next, as the kind says, or as all kinds have in common.
+/// The next step, from the shared rotation logic or from the kind.
 fn next(
     kind: &dyn Kind,
     facts: &ServiceFacts<'_>,
@@ -190,40 +192,40 @@ fn next(
     step.unwrap_or_else(|| ProcedureStep::Done(reason::unsupported(&procedure.name)))
 }
 
-/// One that waits for an operator goes on, if its kind says that what it waited for has changed.
+/// Resumes a paused procedure if its kind reports that the cause has changed.
 ///
-/// Whoever is woken at night is to find the question still there, once for one thing, with how that is now.
-/// So too for a copy that takes hours: few kinds tell how far one is, and without that one that goes on looks
-/// like one that hangs. The question ends by itself with the copy.
+/// While the cause is the same, the pause stays and only its text is updated, so an operator is alerted once. This
+/// includes copies that take hours: few kinds report progress, so a slow copy looks like a stalled one. The pause ends
+/// automatically when the copy completes.
 pub fn changed(turn: &Turn<'_>) -> Option<Advance> {
     let Step::Procedure { service, procedure, .. } = &turn.operation.step else { return None };
     let asked = turn.operation.needs_operator.as_ref()?;
     let facts = service_facts(turn.state, service, turn.now)?;
-    if let Some(over) = gives_way(turn, procedure) {
-        return Some(over);
+    if let Some(finish) = preempt(turn, procedure) {
+        return Some(finish);
     }
     let kind = kind_of(turn.state.services.get(service)?)?;
     let progress = turn.operation.procedure.as_deref().cloned().unwrap_or_default();
-    // Time was up, as in any other step. Otherwise it was its kind that asked, for what only an operator knows.
+    // Distinguishes a timeout from a pause that the kind requested for an operator's decision.
     let late = asked.signal(turn.id) == Some(Signal::StepFailed);
-    // Otherwise it would only wait on for what it has ordered.
-    let goes_on =
+    // Do not resume merely to keep waiting for the same thing.
+    let proceeds =
         |next: &Advance| next.step.is_some() || next.outcome.is_some() || !asked.reason.is_same(&next.status);
     // Format 2 may append a phrase to the stored text, which hides the subject of a reason without details.
     let same_subject = |why: &Reason| asked.reason.has_same_subject(why) || asked.reason.is_same(why);
     match next(kind, &facts, procedure, &progress) {
-        ProcedureStep::Wait(why) if late && same_subject(&why) => asks_on(turn, asked, why),
+        ProcedureStep::Wait(why) if late && same_subject(&why) => refresh_pause(turn, asked, why),
         _ if !kind.procedures()?.resumes_automatically(&facts, procedure) => None,
-        // What it waits for was waited for long enough.
+        // The rotation has already used up its waiting time.
         ProcedureStep::Wait(_) if procedure.name == rotate::NAME => None,
         ProcedureStep::NeedsOperator { .. } if !late => None,
         ProcedureStep::Wait(why) => Some(turn.to(turn.operation.step.clone(), Some(WAIT_SPAN), why)),
-        step => step_of(turn, step, progress).filter(goes_on),
+        step => step_of(turn, step, progress).filter(proceeds),
     }
 }
 
-/// The same question, with how it is now.
-fn asks_on(turn: &Turn<'_>, asked: &NeedsOperator, why: Reason) -> Option<Advance> {
+/// Updates the reason of a pause without resuming the operation.
+fn refresh_pause(turn: &Turn<'_>, asked: &NeedsOperator, why: Reason) -> Option<Advance> {
     (!asked.reason.is_same(&why)).then(|| Advance {
         status: why.clone(),
         needs_operator: Some(NeedsOperator {
@@ -235,7 +237,7 @@ fn asks_on(turn: &Turn<'_>, asked: &NeedsOperator, why: Reason) -> Option<Advanc
     })
 }
 
-/// What a step that the kind named does to the operation.
+/// Converts a kind's procedure step into an advance of the operation.
 pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress) -> Option<Advance> {
     let Step::Procedure { service, .. } = &turn.operation.step else { return None };
     let same = turn.operation.procedure.as_deref() == Some(&progress);
@@ -243,13 +245,13 @@ pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress
         let next = turn.to(turn.operation.step.clone(), Some(WAIT_SPAN), status);
         Advance { procedure: Some(Box::new(progress.clone())), ..next }
     };
-    // The deadline of a task that was just answered is none for what is waited for now.
+    // A wait that follows a completed task gets a new deadline instead of inheriting the task's.
     let wait = |why: Reason| if same { waits(turn, &why) } else { Some(go(why)) };
     match step {
         ProcedureStep::Task { label, status, task } => {
             let span = Millis(task.timeout_ms + ANSWER_SPAN.0);
             let next = turn.to(turn.operation.step.clone(), Some(span), status).with_task(*task);
-            let note = next.note.clone().filter(|_| is_news(&progress.answers, &label));
+            let note = next.note.clone().filter(|_| should_log(&progress.answers, &label));
             let progress = ProcedureProgress { asked: Some(label), ..progress };
             Some(Advance { note, procedure: Some(Box::new(progress)), ..next })
         }
@@ -295,7 +297,7 @@ pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress
         }
         ProcedureStep::Promote(names) => {
             let status = reason::secrets_changed(&names.join(", "));
-            // One whose host was lost before it stopped may run on with the old value.
+            // A member whose host was lost before it stopped may still be running with the old value.
             let members = turn.state.members_of(service).into_values();
             let unsure = members.filter(|(_, row)| !row.started && !row.is_halted());
             let mut acts = vec![Act::PromoteSecrets { names }];
@@ -307,28 +309,28 @@ pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress
             Some(go(status).with_acts(service, vec![Act::ForgetPrevious { names }]))
         }
         ProcedureStep::Wait(why) => wait(why),
-        ProcedureStep::Done(text) => Some(over(turn, Outcome::Done, text)),
-        ProcedureStep::Failed(why) => Some(over(turn, Outcome::Failed, why)),
+        ProcedureStep::Done(text) => Some(finish(turn, Outcome::Done, text)),
+        ProcedureStep::Failed(why) => Some(finish(turn, Outcome::Failed, why)),
         ProcedureStep::NeedsOperator { reason, remedy, confirms } => {
-            Some(stuck(turn, reason, &remedy, confirms, progress))
+            Some(pause_for_operator(turn, reason, &remedy, confirms, progress))
         }
     }
 }
 
 /// A label without the data that its kind keeps after ` @`. Labels are stored identifiers and are never shown.
-fn told(label: &str) -> &str {
-    label.split_once(" @").map_or(label, |(told, _)| told)
+fn label_name(label: &str) -> &str {
+    label.split_once(" @").map_or(label, |(label_name, _)| label_name)
 }
 
-/// Not one more look at what goes on as it should.
-fn is_news(answers: &[(String, TaskOutcome)], label: &str) -> bool {
-    let goes_on = |(last, outcome): &(String, TaskOutcome)| {
-        told(last) == told(label) && matches!(outcome, TaskOutcome::Done { .. })
+/// Whether a task gets a log entry. The repetition of a successful poll does not.
+fn should_log(answers: &[(String, TaskOutcome)], label: &str) -> bool {
+    let proceeds = |(last, outcome): &(String, TaskOutcome)| {
+        label_name(last) == label_name(label) && matches!(outcome, TaskOutcome::Done { .. })
     };
-    !answers.last().is_some_and(goes_on)
+    !answers.last().is_some_and(proceeds)
 }
 
-/// The answer of the task that runs. One that never comes may have taken effect or not.
+/// The result of the current task. A missing or overdue result counts as interrupted, since its effect is unknown.
 fn answer(turn: &Turn<'_>) -> Option<TaskOutcome> {
     match turn.answer() {
         Some(Some(outcome)) => Some(outcome.clone()),
@@ -348,17 +350,17 @@ fn acts(
     fit.map(|(id, row)| (row.slot.service.clone(), vec![act(id)])).collect()
 }
 
-/// Waits; a drill goes on without the procedure once it took too long, other operations ask an operator.
+/// Waits. After a timeout, a drill continues without the procedure, and other operations fail the step.
 fn waits(turn: &Turn<'_>, why: &Reason) -> Option<Advance> {
     let late = turn.operation.deadline.is_some_and(|deadline| turn.now >= deadline);
     match &turn.operation.kind {
-        OperationKind::Drill(_) if late => Some(over(turn, Outcome::Failed, why.clone())),
+        OperationKind::Drill(_) if late => Some(finish(turn, Outcome::Failed, why.clone())),
         _ => turn.wait(WAIT_SPAN, why),
     }
 }
 
-/// The operation goes on where it was, or waits for its operator as before; one that was nothing else ends.
-fn over(turn: &Turn<'_>, outcome: Outcome, text: Reason) -> Advance {
+/// Ends the procedure. A nested one restores the interrupted step and its pause; a standalone one ends the operation.
+fn finish(turn: &Turn<'_>, outcome: Outcome, text: Reason) -> Advance {
     let Step::Procedure { then, until, paused, .. } = &turn.operation.step else {
         return turn.end(outcome, text);
     };
@@ -370,17 +372,23 @@ fn over(turn: &Turn<'_>, outcome: Outcome, text: Reason) -> Advance {
         other => other.clone(),
     };
     let status = paused.as_ref().map_or_else(|| text.clone(), |paused| paused.reason.clone());
-    // The time that this took is not the step's.
+    // Time spent in the procedure does not count against the interrupted step.
     let took = turn.now.since(turn.operation.step_since);
     let deadline = until.map(|until| until.after(took));
     Advance { deadline, status, needs_operator: paused.clone(), ..turn.to(then, None, text) }
 }
 
-/// A drill is never left waiting for an operator: it ends by its own deadline. What the question rests on is kept: judged
-/// anew without it, the procedure would ask for it again and take its question back.
-fn stuck(turn: &Turn<'_>, why: Reason, remedy: &str, confirms: bool, progress: ProcedureProgress) -> Advance {
+/// Pauses the procedure, or fails it inside a drill, which must end by its own deadline. The results that led to the
+/// pause are stored: without them, the procedure would repeat its tasks and withdraw the pause.
+fn pause_for_operator(
+    turn: &Turn<'_>,
+    why: Reason,
+    remedy: &str,
+    confirms: bool,
+    progress: ProcedureProgress,
+) -> Advance {
     if matches!(turn.operation.kind, OperationKind::Drill(_)) {
-        return over(turn, Outcome::Failed, why);
+        return finish(turn, Outcome::Failed, why);
     }
     let id = turn.id;
     let continues = if confirms { "confirm" } else { "retry" };
@@ -405,12 +413,12 @@ mod tests {
     use crate::tests::{World, name};
 
     #[test]
-    fn a_long_row_of_looks_pushes_nothing_else_out() {
+    fn repeated_polls_do_not_evict_other_results() {
         let done = || TaskOutcome::Done { answer: String::new() };
         let mut answers = vec![(OPERATORS_WORD.to_owned(), done()), ("begins @1".to_owned(), done())];
         for at in 0..500 {
             answers.push((format!("looks @{at}"), done()));
-            keep_telling(&mut answers);
+            trim_answers(&mut answers);
         }
         assert_eq!(answers.len(), ANSWERS_KEPT);
         let labels: Vec<&str> = answers.iter().map(|(label, _)| label.as_str()).collect();
@@ -421,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_in_the_middle_of_a_step_takes_none_of_its_time() {
+    fn a_nested_procedure_extends_the_deadline_of_the_step() {
         let mut world = World::with_postgres();
         let (service, kind) = (name("pg-main"), OperationKind::Restart { slot: None });
         let id =
@@ -438,18 +446,18 @@ mod tests {
             Step::Procedure { service, procedure, then: Box::new(Step::Choose), until, paused: None };
         let now = world.now.after(Millis::seconds(600));
         let turn = Turn { state: &world.state, id: id.unwrap(), operation: &operation, now };
-        let next = over(&turn, Outcome::Done, reason::starting());
+        let next = finish(&turn, Outcome::Done, reason::starting());
         assert_eq!((next.step, next.deadline), (Some(Step::Choose), Some(now.after(Millis::seconds(10)))));
     }
 
     #[test]
-    fn people_are_told_once_what_goes_on_and_each_time_that_it_is_tried_again() {
+    fn a_poll_is_logged_once_and_every_retry_is_logged() {
         let done = TaskOutcome::Done { answer: String::new() };
         let answers = |outcome| vec![("compares all objects @17 token".to_owned(), outcome)];
-        assert_eq!(told("compares all objects @17 token"), "compares all objects");
-        assert!(!is_news(&answers(done.clone()), "compares all objects @18 token"));
-        assert!(is_news(&answers(done), "hash slots are handed out @18"));
-        assert!(is_news(&answers(TaskOutcome::Interrupted), "compares all objects @18 token"));
-        assert!(is_news(&[], "compares all objects @17 token"));
+        assert_eq!(label_name("compares all objects @17 token"), "compares all objects");
+        assert!(!should_log(&answers(done.clone()), "compares all objects @18 token"));
+        assert!(should_log(&answers(done), "hash slots are handed out @18"));
+        assert!(should_log(&answers(TaskOutcome::Interrupted), "compares all objects @18 token"));
+        assert!(should_log(&[], "compares all objects @17 token"));
     }
 }

@@ -12,37 +12,37 @@ use crate::facts::{kind_of, service_facts};
 use crate::reconcile::reason::stop_guard_failed;
 use crate::state::{Host, Member, Operation, OperationKind, State, Step};
 
-/// Whether `member` may be taken away for a moment although operations of other services have members away. Not while another one
-/// of its own service is about to go, as soon as its agent finds that the rest bears it.
-pub fn may_take(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(), Reason> {
-    // Not to be known is no evidence that it does not serve.
+/// Checks that `member` may be stopped temporarily, given the operations of other services. A serving member must also
+/// wait for any peer whose stop is blocked by its guard, because that stop can happen at any moment.
+pub fn may_disrupt(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(), Reason> {
+    // A member with an unknown status may be serving.
     let serves = |row: &Member| row.observed.as_ref().is_none_or(|seen| seen.ready);
     let mut others = turn.state.members_of(service).into_values().filter(|(id, _)| *id != member);
     if turn.state.members.get(&member).is_some_and(serves)
-        && let Some(ordered) = others.find_map(|(_, row)| Some(stop_guard_failed(&row.slot, row.refused()?)))
+        && let Some(blocked) = others.find_map(|(_, row)| Some(stop_guard_failed(&row.slot, row.refused()?)))
     {
-        return Err(ordered);
+        return Err(blocked);
     }
     let is_up = |row: &Member| turn.state.hosts.get(&row.host).is_some_and(Host::is_up);
     if turn.state.members.get(&member).is_some_and(|row| is_up(row) && serves(row)) {
         super::host_loss::may_stop(turn, service, member)?;
     }
-    may_take_last(turn, service, member)
+    check_other_services(turn, service, member)
 }
 
-/// The same without regard to orders that stand for other members of its service.
-pub fn may_take_last(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(), Reason> {
-    if !is_last(turn.state, service, Some(member), turn.now) {
+/// Like [`may_disrupt`], but considers only the operations of other services.
+pub fn check_other_services(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(), Reason> {
+    if !lacks_redundancy(turn.state, service, Some(member), turn.now) {
         return Ok(());
     }
     let root = turn.root();
     let others = turn.state.operations.iter().filter(|(_, op)| {
-        // One that waits for an operator may wait for days.
+        // Paused operations are ignored, because a pause can last for days.
         op.outcome.is_none() && op.needs_operator.is_none() && turn.state.root(&op.service) != root
     });
     for (id, other) in others {
-        if let Some(away) = away(turn.state, other)
-            && is_last(turn.state, &other.service, away, turn.now)
+        if let Some(disrupted) = disrupted(turn.state, other)
+            && lacks_redundancy(turn.state, &other.service, disrupted, turn.now)
         {
             return Err(reason::redundancy_in_use(*id, other.kind.title(), &other.service));
         }
@@ -50,10 +50,10 @@ pub fn may_take_last(turn: &Turn<'_>, service: &Name, member: MemberId) -> Resul
     Ok(())
 }
 
-/// The member that an operation has taken away for now; the inner option: its slot may be empty.
-fn away(state: &State, operation: &Operation) -> Option<Option<MemberId>> {
+/// The member that an operation has temporarily taken out of service. `Some(None)` means that its slot may be empty.
+fn disrupted(state: &State, operation: &Operation) -> Option<Option<MemberId>> {
     let out = |id| state.members.get(id).is_none_or(|member| member.shut_out.is_some());
-    // What is done in the middle of a step ends where that was.
+    // A nested procedure returns to the step that it interrupted.
     let step = match &operation.step {
         Step::Procedure { then, .. } => then.as_ref(),
         step => step,
@@ -65,8 +65,8 @@ fn away(state: &State, operation: &Operation) -> Option<Option<MemberId>> {
     }
 }
 
-/// Whether a service of several members is without any spare while `member` is away.
-fn is_last(state: &State, service: &Name, member: Option<MemberId>, now: Timestamp) -> bool {
+/// Whether a service with several members has no redundancy while `member` is unavailable.
+fn lacks_redundancy(state: &State, service: &Name, member: Option<MemberId>, now: Timestamp) -> bool {
     let kind = state.services.get(service).and_then(kind_of);
     let facts = service_facts(state, service, now);
     let (Some(kind), Some(mut facts)) = (kind, facts) else { return false };

@@ -24,13 +24,13 @@ use crate::state::{Host, Member, OperationKind, Outcome, Phase, State, Step};
 /// Time for a new member to copy its data and to catch up, counted from its latest progress if it reports any.
 pub(crate) const COPY_SPAN: Millis = Millis::seconds(3_600);
 
-/// Time for its agent to look whether the others bear it.
-const ASKED_SPAN: Millis = Millis::seconds(60);
+/// Time for the agent to check the stop guard.
+const GUARD_SPAN: Millis = Millis::seconds(60);
 
-/// Between two looks at a guard that did not hold, once an operator was asked.
-const LOOK_AGAIN: Millis = Millis::seconds(60);
+/// Interval between checks of a failed guard while the operation is paused.
+const GUARD_INTERVAL: Millis = Millis::seconds(60);
 
-/// The operation `replace`. What is still to be taken away is in `todo`.
+/// The operation `replace`. `todo` holds the old member until its removal starts.
 pub fn replace(
     turn: &Turn<'_>,
     facts: &ServiceFacts<'_>,
@@ -39,23 +39,24 @@ pub fn replace(
     confirm_lost: bool,
 ) -> Option<Advance> {
     let old = facts.members.iter().find(|member| turn.operation.todo.contains(&member.member));
-    let Some(old) = old else { return refilled(turn, facts, kind, slot) };
+    let Some(old) = old else { return await_replacement(turn, facts, kind, slot) };
     let span = turn.policy().deadline.0;
     if must_switch(facts, kind, old) {
         let heir = kind.heir(facts, slot);
-        return if turn.rested() { switchover::begin(turn, facts, kind, heir) } else { None };
+        return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, heir) } else { None };
     }
     let allowed = may_replace(turn.state, facts, kind, old.member, confirm_lost);
     // Replacing a lost member uses up no redundancy, so it does not wait for the operations of other services.
     let is_lost = old.lost || turn.state.hosts.get(&old.host).is_some_and(|host| !host.is_up());
-    let may_take = |()| if is_lost { Ok(()) } else { redundancy::may_take(turn, facts.name, old.member) };
-    if let Err(why) = allowed.and_then(may_take) {
-        // What its agent said meanwhile would be old by then.
+    let may_disrupt =
+        |()| if is_lost { Ok(()) } else { redundancy::may_disrupt(turn, facts.name, old.member) };
+    if let Err(why) = allowed.and_then(may_disrupt) {
+        // Discard the guard check: its result would be stale after the wait.
         let asked = turn.answer().is_some();
         return if asked { Some(turn.to(Step::Choose, Some(span), why)) } else { turn.wait(span, &why) };
     }
     let title = format!("{}/{slot}", facts.name);
-    if runs_on(turn.state, facts, kind, old) {
+    if can_overlap(turn.state, facts, kind, old) {
         let status = reason::keeping_old(&title, &old.host_name);
         let next = turn.to(Step::Choose, Some(span), status);
         let act = Act::Relieve { member: old.member };
@@ -67,7 +68,7 @@ pub fn replace(
     if let Some(guard) = guard(turn.state, old) {
         match turn.answer() {
             Some(Some(TaskOutcome::Done { .. })) => {}
-            answer => return ask(turn, facts, old, guard, answer.flatten()),
+            answer => return check_guard(turn, facts, old, guard, answer.flatten()),
         }
     }
     let (service, row) = (turn.state.services.get(facts.name)?, turn.state.members.get(&old.member)?);
@@ -82,8 +83,8 @@ pub fn replace(
     Some(Advance { todo: gone.then(Vec::new), ..next })
 }
 
-/// It serves, and there is room for the new one elsewhere: no copy is missing meanwhile.
-fn runs_on(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, old: &MemberFacts) -> bool {
+/// Whether the old member can keep serving while its replacement starts, so that no redundancy is lost.
+fn can_overlap(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, old: &MemberFacts) -> bool {
     let serves = old.host_up && old.seen.as_ref().is_some_and(|seen| seen.ready);
     if !serves || !(kind.policy(facts.spec).adds_before_removing || surge::starts_first(state, old.member)) {
         return false;
@@ -96,16 +97,16 @@ fn runs_on(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, old: &Membe
     layout.is_some_and(|layout| choose(&beside, facts.name, &layout, old.slot).is_ok())
 }
 
-/// What must hold just before it is given up: from then on the others know it no more, whenever its agent stops it. One that
-/// does not serve takes nothing with it.
+/// The guard that must pass immediately before the member is retired. Its peers drop it at that point, however much
+/// later its agent stops it. A member that is not serving needs no guard.
 fn guard(state: &State, old: &MemberFacts) -> Option<Guard> {
     let serves = old.host_up && old.seen.as_ref().is_some_and(|seen| seen.ready);
     let rendering = state.members.get(&old.member)?.rendering.as_ref()?;
     rendering.guard.as_deref().filter(|_| serves).cloned()
 }
 
-/// Its agent looks, and tells; a bounded number of times.
-fn ask(
+/// Has the member's agent check the guard, with a limited number of attempts.
+fn check_guard(
     turn: &Turn<'_>,
     facts: &ServiceFacts<'_>,
     old: &MemberFacts,
@@ -120,19 +121,19 @@ fn ask(
         Some(TaskOutcome::Interrupted | TaskOutcome::Done { .. }) => {
             Some(turn.retry(Step::Choose, &reason::guard_interrupted(&title)))
         }
-        None if turn.answer().is_some() => turn.wait(ASKED_SPAN, &reason::awaiting_agent(&title)),
-        None if !turn.rested() => None,
+        None if turn.answer().is_some() => turn.wait(GUARD_SPAN, &reason::awaiting_agent(&title)),
+        None if !turn.backoff_elapsed() => None,
         None => {
             let status = reason::checking_guard(&title, &guard.name);
-            let next = turn.to(Step::Choose, Some(ASKED_SPAN), status);
+            let next = turn.to(Step::Choose, Some(GUARD_SPAN), status);
             let next = next.with_task(rotate::check(old.member, guard));
             Some(Advance { attempts: turn.operation.attempts, ..next })
         }
     }
 }
 
-/// An operator was asked because a guard did not hold. The agent looks again from time to time, and the
-/// question stands until it holds: an operation that went on only to look would soon ask the same again.
+/// Resumes a replacement that was paused by a failed guard. The guard is polled during the pause: resuming only to
+/// check it would alert the operator repeatedly.
 pub fn resumed(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
     let asked = turn
         .operation
@@ -141,32 +142,39 @@ pub fn resumed(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Op
         .filter(|asked| asked.reason.has(Signal::RemovalGuardFailed))?;
     let old = facts.members.iter().find(|member| turn.operation.todo.contains(&member.member))?;
     let status = reason::resumed(facts.name, old.slot);
-    let goes_on = turn.to(Step::Choose, None, status);
+    let resume = turn.to(Step::Choose, None, status);
     let Some(guard) = guard(turn.state, old).filter(|_| !must_switch(facts, kind, old)) else {
-        return Some(goes_on);
+        return Some(resume);
     };
     if let Some(Some(TaskOutcome::Done { .. })) = turn.answer() {
-        // The next step rests on this answer.
-        return Some(Advance { clear_tasks: false, ..goes_on });
+        // The next step needs this result.
+        return Some(Advance { clear_tasks: false, ..resume });
     }
-    let due = turn.operation.deadline.map_or_else(|| turn.rested(), |at| turn.now >= at);
+    let due = turn.operation.deadline.map_or_else(|| turn.backoff_elapsed(), |at| turn.now >= at);
     due.then(|| Advance {
-        deadline: Some(turn.now.after(LOOK_AGAIN)),
+        deadline: Some(turn.now.after(GUARD_INTERVAL)),
         needs_operator: Some(asked.clone()),
         ..turn.same().with_task(rotate::check(old.member, guard))
     })
 }
 
-/// The old member is on its way out: waits for the new one, then until it serves.
-fn refilled(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u32) -> Option<Advance> {
+/// Waits for the new member to be placed and become ready, then removes the old one if it is still running.
+fn await_replacement(
+    turn: &Turn<'_>,
+    facts: &ServiceFacts<'_>,
+    kind: &dyn Kind,
+    slot: u32,
+) -> Option<Advance> {
     let title = format!("{}/{slot}", facts.name);
     let Some(new) = facts.members.iter().find(|member| member.slot == slot) else {
         return turn.wait(turn.policy().deadline.0, &why_empty(turn.state, facts.name, kind, slot, turn.now));
     };
-    // Where nothing serves yet the new one has a part in making it, and that may wait for other work.
-    let is_made = !facts.formed && kind.is_made_once(facts.name, facts.spec);
+    // The new member takes part in the bootstrap, which may be waiting for other work, so it only has to be running.
+    let is_bootstrapping = !facts.formed && kind.is_made_once(facts.name, facts.spec);
     let runs = new.seen.as_ref().is_some_and(|seen| seen.running);
-    if is_made && runs || kind.settled(facts, new.member) || prerequisites::is_dormant(turn.state, facts.name)
+    if is_bootstrapping && runs
+        || kind.settled(facts, new.member)
+        || prerequisites::is_dormant(turn.state, facts.name)
     {
         if let ControlFlow::Break(wait) = surge::await_departures(turn, facts.name) {
             return wait;
@@ -183,7 +191,7 @@ fn refilled(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u3
         return Some(turn.to(Step::Choose, Some(span), status).with_acts(facts.name, vec![act]));
     }
     let status = reason::starting(&title, &new.host_name);
-    if is_made {
+    if is_bootstrapping {
         return turn.wait(COPY_SPAN, &status);
     }
     let step = Step::Settle { member: new.member, good_since: None };
@@ -199,7 +207,7 @@ pub fn extended(turn: &Turn<'_>, member: &MemberFacts) -> Option<Advance> {
     (deadline > turn.now).then(|| Advance { deadline: Some(deadline), ..turn.same() })
 }
 
-/// A new member serves in the slot, and whoever it replaces is away, or may go now.
+/// Whether the slot's new member is ready, and the old one is gone or may be removed now.
 pub fn is_refilled(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u32) -> bool {
     let new = facts.members.iter().find(|member| member.slot == slot);
     let away = facts.outgoing.iter().all(|old| old.slot != slot);
@@ -220,12 +228,12 @@ fn why_empty(state: &State, name: &Name, kind: &dyn Kind, slot: u32, now: Timest
         .unwrap_or_else(|| reason::awaiting_placement(&title))
 }
 
-/// It leads, and another one can: the role moves before the member goes.
+/// Whether the member is the primary and a switchover is possible. The switchover then precedes its removal.
 fn must_switch(facts: &ServiceFacts<'_>, kind: &dyn Kind, member: &MemberFacts) -> bool {
     kind.leads(facts, member.slot) && kind.switchover(facts, kind.heir(facts, member.slot)).is_ok()
 }
 
-/// Why an operator's wish to replace this slot is refused now; asked before the operation is started.
+/// Why a request to replace this slot is refused. Checked before the operation starts.
 #[must_use]
 pub fn refusal(state: &State, name: &Name, slot: u32, confirm_lost: bool, now: Timestamp) -> Option<Reason> {
     let kind = kind_of(state.services.get(name)?)?;
@@ -239,7 +247,7 @@ pub fn refusal(state: &State, name: &Name, slot: u32, confirm_lost: bool, now: T
     may_replace(state, &facts, kind, old.member, confirm_lost).err()
 }
 
-/// Whether a member may be taken away for a new one: there is a place for that, and the others carry the service.
+/// Checks that a member may be replaced: the new one can be placed, and the others can keep the service available.
 fn may_replace(
     state: &State,
     facts: &ServiceFacts<'_>,
@@ -255,16 +263,16 @@ fn may_replace(
         return Err(reason::member_gone());
     };
     if facts.members.iter().any(|member| member.member == id && member.lost) {
-        // Nothing is taken away with it, and what else does not serve may be waiting for the new one.
-        let agreed = kind_agrees(facts, kind, id, confirm_lost);
+        // Removing a lost member costs nothing, and peers that are not ready may be waiting for its replacement.
+        let agreed = kind_allows(facts, kind, id, confirm_lost);
         if layout.exclusive && agreed.is_err() && facts.slots == 1 {
             return Err(reason::only_copy_lost(&row.slot));
         }
-        return agreed.and_then(|()| has_room(state, facts, &layout, row, id));
+        return agreed.and_then(|()| check_capacity(state, facts, &layout, row, id));
     }
     let host_up = facts.members.iter().any(|member| member.member == id && member.host_up);
     let host = state.host_name(&row.host);
-    // At rest nothing of it serves, and all of it is there.
+    // On a host in maintenance, the member is stopped but its data is intact.
     if layout.exclusive && state.hosts.get(&row.host).is_some_and(Host::is_up) {
         return Err(match host_up {
             true => reason::only_copy(&row.slot, &host),
@@ -277,10 +285,10 @@ fn may_replace(
     if layout.has_data && !layout.exclusive && !facts.formed {
         return Err(reason::not_bootstrapped(facts.name));
     }
-    // Members that are gone with their hosts do not hold each other up, and a leader may be waiting for the new copy. With an operator's
-    // word nothing is taken away at all.
-    let rests = state.hosts.get(&row.host).is_some_and(Host::is_in_maintenance);
-    let gone = !host_up && !rests;
+    // Members on lost hosts must not block each other's replacement, and a primary may be waiting for the new replica.
+    // If an operator has confirmed the loss, the removal costs nothing.
+    let in_maintenance = state.hosts.get(&row.host).is_some_and(Host::is_in_maintenance);
+    let gone = !host_up && !in_maintenance;
     let is_dormant = prerequisites::is_dormant(state, facts.name);
     let excused = |m: &MemberFacts| {
         is_dormant
@@ -295,16 +303,16 @@ fn may_replace(
             false => reason::peer_not_ready(&title(facts, other)),
         });
     }
-    has_room(state, facts, &layout, row, id)?;
+    check_capacity(state, facts, &layout, row, id)?;
     let serves = facts.members.iter().any(|m| m.member == id && m.seen.as_ref().is_some_and(|s| s.ready));
     if serves {
         kind.may_stop(facts, id)?;
     }
-    kind_agrees(facts, kind, id, confirm_lost)
+    kind_allows(facts, kind, id, confirm_lost)
 }
 
-/// What its kind says, with an operator's word that its data never comes back or without.
-fn kind_agrees(
+/// Applies the kind's own check, which an operator's confirmation that the data is lost may override.
+fn kind_allows(
     facts: &ServiceFacts<'_>,
     kind: &dyn Kind,
     id: MemberId,
@@ -318,8 +326,8 @@ fn kind_agrees(
     }
 }
 
-/// A host takes the new member, also once every slot that is empty when the old one is gone is filled.
-fn has_room(
+/// Checks that a host can take the new member, even after all other empty slots have been filled.
+fn check_capacity(
     state: &State,
     facts: &ServiceFacts<'_>,
     layout: &Layout,

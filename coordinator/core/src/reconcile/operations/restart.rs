@@ -1,4 +1,4 @@
-//! Restarts members one after the other, the leader last and after a switchover where there is one.
+//! Restarts members one at a time. The primary is last, after a switchover if one is possible.
 
 use std::ops::ControlFlow;
 
@@ -23,33 +23,35 @@ pub fn restart(
     let leads = |slot: u32| kind.leads(facts, slot);
     let known = facts.members.iter().filter(|m| turn.operation.todo.contains(&m.member));
     let Some(next) = known.min_by_key(|m| (leads(m.slot), m.slot)) else {
-        // Told to go on, it may have been left by one that has not come back since its order. Whoever was never restarted is new.
-        let told = |id: MemberId| turn.state.members.get(&id).is_some_and(|row| row.restarts > 0);
-        let mut asked =
-            facts.members.iter().filter(|m| slot.is_none_or(|slot| slot == m.slot) && told(m.member));
-        let Some(away) = asked.find(|m| !kind.settled(facts, m.member)) else {
+        // After a resume, a restarted member may still not be ready. Members that were never restarted are new.
+        let was_restarted = |id: MemberId| turn.state.members.get(&id).is_some_and(|row| row.restarts > 0);
+        let mut requested = facts
+            .members
+            .iter()
+            .filter(|m| slot.is_none_or(|slot| slot == m.slot) && was_restarted(m.member));
+        let Some(unsettled) = requested.find(|m| !kind.settled(facts, m.member)) else {
             return Some(turn.end(Outcome::Done, reason::restart_done()));
         };
-        let step = Step::Settle { member: away.member, good_since: None };
-        return Some(turn.to(step, Some(policy.deadline.0), why_not_ready(facts, away)));
+        let step = Step::Settle { member: unsettled.member, good_since: None };
+        return Some(turn.to(step, Some(policy.deadline.0), why_not_ready(facts, unsettled)));
     };
     if !next.host_up {
-        // Its agent may only be silent, and the member be needed when the order reaches it.
+        // The agent may only be unreachable, and the member may be needed by the time the restart arrives.
         return turn.wait(policy.deadline.0, &why_not_ready(facts, next));
     }
     let heir = kind.heir(facts, next.slot);
     if leads(next.slot) && kind.switchover(facts, heir).is_ok() {
-        return if turn.rested() { switchover::begin(turn, facts, kind, heir) } else { None };
+        return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, heir) } else { None };
     }
     if let Err(why) = kind.may_stop(facts, next.member) {
         return turn.wait(policy.deadline.0, &why);
     }
     if kind.stops_on_purpose(facts, next.member) {
-        // Others wait until it is updated. A restart does not do that, and no update begins before this operation has ended.
+        // Its peers are waiting for its update. A restart does not update it, and blocks updates while it runs.
         let why = reason::restart_blocked(facts.name, next.slot, turn.root());
         return Some(turn.end(Outcome::Failed, why));
     }
-    if let Err(why) = redundancy::may_take(turn, facts.name, next.member) {
+    if let Err(why) = redundancy::may_disrupt(turn, facts.name, next.member) {
         return turn.wait(policy.deadline.0, &why);
     }
     if let ControlFlow::Break(wait) = surge::drain(turn, next.member) {
@@ -74,7 +76,7 @@ mod tests {
     use crate::state::{Member, OperationKind, State};
     use crate::tests::{World, all_ready, name, spec};
 
-    /// An update of five servers of S3 was cancelled after the second one: those two wait for a third like them.
+    /// Five S3 servers whose update was cancelled after the second. Those two wait for a third with their version.
     fn cancelled() -> World {
         let files = |tag: &str| {
             let image = format!("demo/minio:{tag}");
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_does_not_stop_whom_only_an_update_may_stop() {
+    fn a_restart_refuses_a_member_that_only_an_update_may_stop() {
         let mut world = cancelled();
         let service = name("files");
         let kind = OperationKind::Restart { slot: Some(3) };

@@ -9,11 +9,11 @@ use crate::kinds::gateway::routes;
 use crate::model::claims;
 use crate::state::{Member, OperationKind, SERVED_IMAGE, Service, State};
 
-/// The setting that names the image of a part which stays with its own if it has to, see `expand`.
-const PARTS_IMAGE: &str = "etcd_image";
+/// The setting for the image of a child service, which keeps its image if it cannot be downgraded; see `expand`.
+const CHILD_IMAGE: &str = "etcd_image";
 
-/// The revision before, unless its own update never got anywhere and members still serve as an earlier one: after two images that did
-/// not work, "back" means the one that did.
+/// Selects the target of a rollback: the previous revision, unless that never served and members still run an earlier
+/// one. After two broken images, the target is therefore the last one that worked.
 #[must_use]
 pub fn rollback_of(state: &State, service: &Name) -> OperationKind {
     let usual = OperationKind::Rollback;
@@ -48,7 +48,7 @@ pub fn rollback_of(state: &State, service: &Name) -> OperationKind {
     last.map_or(usual, |revision| OperationKind::RollbackTo { revision })
 }
 
-/// Why its kind cannot go back that way: older servers may not read what a newer one wrote that served.
+/// Why a rollback is refused, for example because an older server may be unable to read data that a newer one wrote.
 #[must_use]
 pub fn rollback_refusal(state: &State, service: &Name, kind: &OperationKind) -> Option<String> {
     let row = state.services.get(service).filter(|row| row.rolled_back != Some(row.revision))?;
@@ -67,7 +67,8 @@ pub fn rollback_refusal(state: &State, service: &Name, kind: &OperationKind) -> 
     Some(format!("{}: {}", refused.message, refused.help))
 }
 
-/// Another service has one of its routes now. With both, either would receive the requests, under its own access rules.
+/// Refuses a revision with a route that another service now has. Either could receive the requests, under its own
+/// access rules.
 fn rerouted(state: &State, service: &Name, to: &ServiceSpec) -> Option<Problem> {
     let platform = state.spec()?;
     let gateway = |route: &RouteSpec| routes::gateway_of(platform, route).map(|(name, _)| name.clone());
@@ -85,7 +86,7 @@ fn rerouted(state: &State, service: &Name, to: &ServiceSpec) -> Option<Problem> 
     })
 }
 
-/// The members would start without a host mount that they expect.
+/// Refuses a revision with a host mount that is no longer granted. Its members would start without the mount.
 fn ungranted(state: &State, to: &ServiceSpec) -> Option<Problem> {
     use crate::model::host_mounts::{KEY, attached, source};
     let platform = state.spec()?;
@@ -119,7 +120,7 @@ fn lost_reference(state: &State, service: &Name, row: &Service, to: &ServiceSpec
     })
 }
 
-/// Its image may not read the files of the one that served last, whoever serves now.
+/// Refuses an image that may be unable to read the data of the last image that served, even if no member serves now.
 fn unreadable(service: &Name, row: &Service, to: &ServiceSpec) -> Option<Problem> {
     let image = row.records.get(SERVED_IMAGE)?;
     let mut served = to.clone();
@@ -127,11 +128,11 @@ fn unreadable(service: &Name, row: &Service, to: &ServiceSpec) -> Option<Problem
     kind_of(row)?.may_become(service, &served, to).err()
 }
 
-/// What cannot be changed back while a member serves with the newest revision, or as long as one has data that would have to leave,
-/// whether it serves now or not.
+/// Refuses to revert a one-way change if a member serves at the newest revision, or if a member with data would be
+/// removed, whether or not it is serving.
 fn irrevocable(state: &State, service: &Name, row: &Service, to: &ServiceSpec) -> Option<Problem> {
-    let parts_stay = state.children(service).any(|(_, part)| part.records.contains_key(SERVED_IMAGE));
-    let to = if parts_stay { without_parts(to, &row.spec) } else { to.clone() };
+    let children_stay = state.children(service).any(|(_, part)| part.records.contains_key(SERVED_IMAGE));
+    let to = if children_stay { with_present_child_image(to, &row.spec) } else { to.clone() };
     let kind = kind_of(row)?;
     let refused =
         kind.may_become(service, &growth::as_judged(state, service, (*row.spec).clone(), &to), &to).err()?;
@@ -145,12 +146,12 @@ fn irrevocable(state: &State, service: &Name, row: &Service, to: &ServiceSpec) -
     members.iter().any(|(slot, (_, member))| serves(member) || leaves(slot, member)).then_some(refused)
 }
 
-/// The spec to go back to as far as the service's own members are concerned.
-fn without_parts(to: &ServiceSpec, present: &ServiceSpec) -> ServiceSpec {
+/// The target spec with the child's image unchanged, so that only changes to the service's own members are checked.
+fn with_present_child_image(to: &ServiceSpec, present: &ServiceSpec) -> ServiceSpec {
     let mut to = to.clone();
-    match present.settings.get(PARTS_IMAGE) {
-        Some(image) => to.settings.insert(PARTS_IMAGE.to_owned(), image.clone()),
-        None => to.settings.remove(PARTS_IMAGE),
+    match present.settings.get(CHILD_IMAGE) {
+        Some(image) => to.settings.insert(CHILD_IMAGE.to_owned(), image.clone()),
+        None => to.settings.remove(CHILD_IMAGE),
     };
     to
 }

@@ -1,4 +1,4 @@
-//! Starts an update when members have something new to become, one service of a family at a time.
+//! Starts an update when members have pending changes, for one service of a group at a time.
 
 use muster_model::ids::Name;
 
@@ -9,7 +9,7 @@ use crate::state::ChildOrder;
 use crate::state::command::{Command, CommandKind};
 use crate::state::{Member, OperationKind, Service, State};
 
-/// At most one command per family.
+/// At most one command per service group.
 pub fn rollout(state: &State) -> Vec<Command> {
     let roots =
         state.services.iter().filter(|(_, service)| service.parent.is_none() && service.internal.is_none());
@@ -24,25 +24,26 @@ pub fn rollout(state: &State) -> Vec<Command> {
     .collect()
 }
 
-/// The first service with something new, in the order in which the family starts. What comes after an owner whose update an
-/// operator stopped stays as it is: it may wait for that owner, and would keep the operator from going on with it.
+/// The first service with pending changes, in the group's start order. Services after an owner whose update is on hold
+/// are skipped: their update could wait for the owner, and would block the operator from resuming the owner's.
 pub fn next_in_family<'a>(state: &'a State, root: &'a Name) -> Option<&'a Name> {
-    let mut family: Vec<_> = state.family(root).filter(|(name, row)| has_new(state, name, row)).collect();
+    let mut family: Vec<_> =
+        state.family(root).filter(|(name, row)| needs_update(state, name, row)).collect();
     family.sort_by_key(|(name, row)| (turn_of(row), *name));
     let (name, row) = family.into_iter().find(|(name, row)| !row.is_held() || *name == root)?;
     (!row.is_held()).then_some(name)
 }
 
-/// Services with something new that only an operator's word brings about.
+/// Services whose pending changes are on hold until an operator requests the update.
 pub fn held_updates(state: &State) -> impl Iterator<Item = &Name> {
     state
         .services
         .iter()
-        .filter(|(name, row)| row.is_held() && has_new(state, name, row))
+        .filter(|(name, row)| row.is_held() && needs_update(state, name, row))
         .map(|(name, _)| name)
 }
 
-/// Its place in the order in which a family is updated.
+/// A service's position in the update order of its group.
 pub fn turn_of(service: &Service) -> u8 {
     match service.parent.as_ref().map(|parent| parent.order) {
         Some(ChildOrder::BeforeOwner) => 0,
@@ -51,7 +52,7 @@ pub fn turn_of(service: &Service) -> u8 {
     }
 }
 
-fn has_new(state: &State, name: &Name, service: &Service) -> bool {
+fn needs_update(state: &State, name: &Name, service: &Service) -> bool {
     if service.removing.is_some() || service.stopped {
         return false;
     }

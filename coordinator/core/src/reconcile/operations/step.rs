@@ -1,4 +1,4 @@
-//! What all operations share: how a step waits, fails, is tried again, and ends.
+//! Step handling that all operations share: waiting, failing, retrying and ending.
 
 use muster_model::ids::{MemberId, Name, OperationId};
 use muster_model::observed::TaskOutcome;
@@ -18,55 +18,56 @@ use crate::state::{
     Step,
 };
 
-/// Pause before a refused step is tried again, times the tries so far.
-const RETRY_PAUSE: Millis = Millis(2_000);
-/// Whoever leads looks at each operation several times a second: a deadline that passed longer ago than this passed while nobody
-/// led.
-const UNWATCHED: Millis = Millis::seconds(15);
+/// Delay before a retry, multiplied by the number of failed attempts.
+const RETRY_BACKOFF: Millis = Millis(2_000);
+/// A deadline that is overdue by more than this expired while there was no Raft leader, because a leader checks every
+/// operation several times a second.
+const LEADERLESS_AFTER: Millis = Millis::seconds(15);
 
-/// After a loss of power agents are back and databases have begun so long after a leadership began.
-const STARTING: Millis = Millis::seconds(60);
+/// Time after a leader's election for agents to reconnect and databases to start, as after a power failure.
+const STARTUP_GRACE: Millis = Millis::seconds(60);
 
-/// The same State, with no deadline in the first minute of the leadership that began then: it is at the end of that minute; absent =
-/// nothing is different. One that passed while nobody led stays as it is, and is set anew.
+/// A copy of the state in which deadlines are postponed to at least one minute after the election at `began`; `None` if
+/// none changes. Deadlines that expired without a leader are left for [`Turn::wait`] to reset.
 #[must_use]
 pub fn since_led(state: &State, began: Timestamp) -> Option<State> {
-    let end = began.after(STARTING);
+    let end = began.after(STARTUP_GRACE);
     let early = |id: &OperationId, operation: &Operation| {
-        let watched = |deadline| !Turn { state, id: *id, operation, now: began }.is_unwatched(deadline);
+        let watched =
+            |deadline| !Turn { state, id: *id, operation, now: began }.expired_without_leader(deadline);
         let runs = operation.outcome.is_none() && operation.needs_operator.is_none();
         runs && operation.deadline.is_some_and(|at| at < end && watched(at))
     };
     let found: Vec<OperationId> =
         state.operations.iter().filter(|(id, operation)| early(id, operation)).map(|(id, _)| *id).collect();
     (!found.is_empty()).then(|| {
-        let mut patient = state.clone();
-        let operations = patient.operations.iter_mut().filter(|(id, _)| found.contains(id));
+        let mut extended = state.clone();
+        let operations = extended.operations.iter_mut().filter(|(id, _)| found.contains(id));
         operations.for_each(|(_, operation)| operation.deadline = Some(end));
-        patient
+        extended
     })
 }
 
-/// One operation at one time.
+/// The context for computing one operation's next step.
 pub struct Turn<'a> {
-    /// The state.
+    /// The replicated state.
     pub state: &'a State,
-    /// The operation's number.
+    /// The operation's ID.
     pub id: OperationId,
-    /// The operation.
+    /// The operation to advance.
     pub operation: &'a Operation,
     /// The leader's clock.
     pub now: Timestamp,
 }
 
 impl<'a> Turn<'a> {
-    /// How its service wants updates.
+    /// The service's update policy.
     pub fn policy(&self) -> UpdateSpec {
         let service = self.state.services.get(&self.operation.service);
         service.map(|s| s.spec.update.clone()).unwrap_or_default()
     }
 
-    /// The answer of its task, if it has one. The outer option: it has a task.
+    /// The result of the operation's task: `None` without a task, and `Some(None)` while it is running.
     pub fn answer(&self) -> Option<Option<&'a TaskOutcome>> {
         let row = self.state.tasks.values().find(|row| row.operation == Some(self.id))?;
         Some(row.answer.as_ref().map(|(_, outcome)| outcome))
@@ -96,7 +97,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// The next step, with a fresh deadline and no tries.
+    /// Enters a step with a new deadline, and resets the attempts and tasks.
     pub fn to(&self, step: Step, span: Option<Millis>, status: Reason) -> Advance {
         Advance {
             step: Some(step),
@@ -109,9 +110,9 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Stays in this step and says why; sets the deadline if there is none; fails once it has passed.
+    /// Stays in this step with `why` as its status. Sets a deadline if there is none, and fails once it has passed.
     pub fn wait(&self, span: Millis, why: &Reason) -> Option<Advance> {
-        match self.operation.deadline.filter(|deadline| !self.is_unwatched(*deadline)) {
+        match self.operation.deadline.filter(|deadline| !self.expired_without_leader(*deadline)) {
             Some(deadline) if self.now >= deadline => Some(self.fail(why)),
             None => {
                 Some(Advance { deadline: Some(self.now.after(span)), status: why.clone(), ..self.same() })
@@ -121,22 +122,23 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// It passed while nobody led, after a loss of power say: what is known is of the time before, and speaks against nothing.
-    /// Whoever soaks is not waited for meanwhile.
-    fn is_unwatched(&self, deadline: Timestamp) -> bool {
-        self.now.since(deadline) > Millis(UNWATCHED.0 + self.policy().soak.0.0)
+    /// Whether a deadline expired while there was no Raft leader, as in a power failure. The observations then predate
+    /// the outage and do not prove a failure. The soak time is added because the deadline is not checked during a soak.
+    fn expired_without_leader(&self, deadline: Timestamp) -> bool {
+        self.now.since(deadline) > Millis(LEADERLESS_AFTER.0 + self.policy().soak.0.0)
     }
 
-    /// The step failed for good: an update goes back by itself if its spec says so; otherwise an operator is asked.
+    /// Fails the step. An update rolls back automatically if its spec says so; otherwise the operation pauses.
     pub fn fail(&self, why: &Reason) -> Advance {
-        let may_go_back = self.operation.kind == OperationKind::Update
+        let may_roll_back = self.operation.kind == OperationKind::Update
             && self.policy().on_failure == OnFailure::Rollback
             && self.brings_revision()
-            // The revision before never served either, or cannot read the data any more, or nothing speaks against this one.
+            // No rollback if the previous revision never served or cannot read the data, or if only unavailable hosts
+            // are at fault.
             && rollback_of(self.state, self.root()) == OperationKind::Rollback
-            && self.has_way_back()
+            && self.can_roll_back()
             && !only_hosts_miss(self.state, self.root());
-        if may_go_back {
+        if may_roll_back {
             let acts = vec![(self.root().clone(), vec![Act::GoBack])];
             return Advance {
                 acts,
@@ -153,7 +155,7 @@ impl<'a> Turn<'a> {
         (!is_shown).then(|| Advance { deadline: None, status: why.clone(), ..self.same() })
     }
 
-    /// Asks an operator.
+    /// Pauses the operation for an operator.
     pub fn pause(&self, why: &Reason) -> Advance {
         let paused =
             NeedsOperator { reason: why.clone(), remedy: self.remedy(), signal: Some(Signal::StepFailed) };
@@ -190,20 +192,20 @@ impl<'a> Turn<'a> {
         let id = self.id;
         let again = format!("retry with `muster op continue {id}`, or cancel with `muster op cancel {id}`");
         match self.operation.kind {
-            OperationKind::Update if self.has_way_back() => {
+            OperationKind::Update if self.can_roll_back() => {
                 format!("{again}; to roll back, run `muster service rollback {}`", self.root())
             }
             _ => again,
         }
     }
 
-    /// An operator's rollback would not be refused.
-    fn has_way_back(&self) -> bool {
+    /// Whether a manual rollback would be accepted.
+    fn can_roll_back(&self) -> bool {
         let back = rollback_of(self.state, self.root());
         self.root_has_previous() && rollback_refusal(self.state, self.root(), &back).is_none()
     }
 
-    /// A refused or failed try: again after a pause, a bounded number of times.
+    /// Schedules a retry of a refused or failed attempt, or fails the step after the last one.
     pub fn retry(&self, step: Step, why: &Reason) -> Advance {
         let attempts = self.operation.attempts + 1;
         if attempts >= ATTEMPTS_MAX {
@@ -215,26 +217,26 @@ impl<'a> Turn<'a> {
         Advance { attempts, ..self.to(step, None, reason::attempt_failed(attempts, why)) }
     }
 
-    /// Whether the pause after a failed try is over. One that failed in the step in which it began is a line in the log, and no
-    /// new step.
-    pub fn rested(&self) -> bool {
-        let pause = Millis(RETRY_PAUSE.0 * u64::from(self.operation.attempts));
+    /// Whether the delay after a failed attempt has passed. It counts from the last log entry, because a retry within
+    /// the same step does not change `step_since`.
+    pub fn backoff_elapsed(&self) -> bool {
+        let pause = Millis(RETRY_BACKOFF.0 * u64::from(self.operation.attempts));
         let noted = self.operation.log.last().map_or(self.operation.step_since, |(at, _)| *at);
         self.now.since(noted.max(self.operation.step_since)) >= pause
     }
 
-    /// The end.
+    /// Ends the operation.
     pub fn end(&self, outcome: Outcome, status: Reason) -> Advance {
         Advance { outcome: Some(outcome), deadline: None, status, clear_tasks: true, ..self.same() }
     }
 
-    /// The service at the top of its family.
+    /// The root service of the operation's service group.
     pub fn root(&self) -> &'a Name {
         self.state.root(&self.operation.service)
     }
 
-    /// Something of the family gets a newer revision, or got it by this update. Otherwise only the platform's own settings changed, say,
-    /// and what an earlier spec changed has no part in the failure.
+    /// Whether this update deploys, or has deployed, a newer revision in the service group. If it does not, as when
+    /// only platform settings changed, the last change of the service's spec did not cause the failure.
     fn brings_revision(&self) -> bool {
         let family = self.state.family(self.root());
         let mut members = family.flat_map(|(name, _)| self.state.members_of(name).into_values());
@@ -251,25 +253,25 @@ impl<'a> Turn<'a> {
     }
 }
 
-/// What waits for its turn is of a newer revision than what it was made of.
+/// Whether a member's pending rendering has a newer revision than its current one.
 pub(crate) fn gets_revision(member: &Member) -> bool {
     let revision = |rendering: &Rendering| rendering.revision;
     member.pending.as_ref().map(revision) > member.rendering.as_ref().map(revision)
 }
 
 impl Advance {
-    /// With a task to be done.
+    /// Adds a task for an agent.
     pub(crate) fn with_task(self, task: TaskDraft) -> Self {
         Self { task: Some(task), ..self }
     }
 
-    /// With steps on a service.
+    /// Adds changes to a service.
     pub(crate) fn with_acts(mut self, service: &Name, acts: Vec<Act>) -> Self {
         self.acts.push((service.clone(), acts));
         self
     }
 
-    /// As a command.
+    /// Wraps the advance in a command.
     pub(crate) fn command(self) -> Command {
         Command::internal(CommandKind::Advance(Box::new(self)))
     }
@@ -291,15 +293,15 @@ mod tests {
         Arc::new(serde_json::from_value(value).unwrap())
     }
 
-    /// The platform's own setting once took back what an earlier spec had changed.
+    /// A failed update of platform settings must not revert an earlier change of the service's spec.
     #[test]
-    fn only_an_update_to_another_revision_goes_back() {
+    fn only_an_update_to_another_revision_rolls_back() {
         let update = serde_json::json!({ "on_failure": "rollback" });
         let first = serde_json::json!({ "kind": "mariadb" });
         let second = serde_json::json!({ "kind": "mariadb", "update": update });
         let third =
             serde_json::json!({ "kind": "mariadb", "update": update, "image": "muster/mariadb:next" });
-        for (written, goes_back) in [(&second, false), (&third, true)] {
+        for (written, rolls_back) in [(&second, false), (&third, true)] {
             let mut world = World::new(3);
             world.apply_spec(&platform("vps", &first));
             world.run_until("ready", |s| s.members_of(&name("shop")).len() == 3 && all_ready(s));
@@ -307,7 +309,7 @@ mod tests {
             world.apply_spec(&platform("vps", &second));
             world.run_for(Millis::seconds(5));
             world.apply_spec(&platform("wan", written));
-            // By then no other member tells what changed.
+            // At that point, no pending rendering shows what changed.
             world.run_until("the last one comes up", |s| {
                 let settles = |op: &Operation| op.outcome.is_none() && matches!(op.step, Step::Settle { .. });
                 let waits = |(_, member): &(MemberId, &Member)| member.pending.is_some();
@@ -316,7 +318,7 @@ mod tests {
             let (id, operation) = world.state.holder(&name("shop")).unwrap();
             let turn = Turn { state: &world.state, id, operation, now: world.now };
             let failed = turn.fail(&crate::kind::reason::not_ready());
-            assert_eq!((failed.outcome.is_some(), failed.needs_operator.is_none()), (goes_back, goes_back));
+            assert_eq!((failed.outcome.is_some(), failed.needs_operator.is_none()), (rolls_back, rolls_back));
         }
     }
 }

@@ -31,7 +31,8 @@ pub fn starts_first(state: &State, id: MemberId) -> bool {
     })
 }
 
-/// Places the successor of an outdated member, or waits for room. The error says why the member has to stop first instead.
+/// Places the successor of an outdated member, or waits for capacity. The error says why the member must stop first
+/// instead.
 pub fn begin(turn: &Turn<'_>, id: MemberId) -> Result<Option<Advance>, Reason> {
     let Some(old) = turn.state.members.get(&id) else { return Ok(None) };
     let (name, span) = (&old.slot.service, turn.policy().deadline.0);

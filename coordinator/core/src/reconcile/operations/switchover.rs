@@ -14,10 +14,10 @@ use crate::kind::{Kind, ServiceFacts};
 use crate::state::command::{Act, Advance, TaskDraft};
 use crate::state::{OperationKind, Outcome, State, Step};
 
-/// Time for the task and for the new leader to be seen.
+/// Time for the task to run and for the new primary to be reported.
 const SWITCH_SPAN: Millis = Millis::seconds(60);
 
-/// Why no role of this service can ever be moved; absent = there is one.
+/// Why this service does not support switchovers; `None` if it does.
 #[must_use]
 pub fn refusal(state: &State, service: &Name) -> Option<Reason> {
     let row = state.services.get(service)?;
@@ -41,10 +41,10 @@ pub fn switchover(
     {
         return Some(turn.end(Outcome::Failed, why));
     }
-    if turn.rested() { begin(turn, facts, kind, to) } else { None }
+    if turn.backoff_elapsed() { begin(turn, facts, kind, to) } else { None }
 }
 
-/// Gives the task to the agent.
+/// Sends the switchover task to the agent, or waits until the kind allows it.
 pub fn begin(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, to: Option<u32>) -> Option<Advance> {
     match kind.switchover(facts, to) {
         Err(why) => turn.wait(SWITCH_SPAN, &why),
@@ -63,7 +63,7 @@ pub fn begin(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, to: Opt
     }
 }
 
-/// Waits for the answer, then for the role.
+/// Waits for the task's result, then for the new primary to be reported.
 pub fn switching(
     turn: &Turn<'_>,
     facts: &ServiceFacts<'_>,
@@ -72,7 +72,7 @@ pub fn switching(
     to: Option<u32>,
 ) -> Option<Advance> {
     if let Some(leader) = moved(facts, kind, from, to).filter(|_| !is_script_running(turn, facts)) {
-        return Some(arrived(turn, facts, kind, leader));
+        return Some(complete(turn, facts, kind, leader));
     }
     match turn.answer() {
         Some(Some(TaskOutcome::Refused { why })) => Some(turn.retry(Step::Choose, &reason::refused(why))),
@@ -94,7 +94,7 @@ fn is_script_running(turn: &Turn<'_>, facts: &ServiceFacts<'_>) -> bool {
         && open.any(|row| matches!(row.task.what, TaskKind::Exec { .. }) && is_up(row.task.member))
 }
 
-/// Who leads, if that is who was to.
+/// The new primary's slot, if the requested switchover has taken effect.
 pub fn moved(facts: &ServiceFacts<'_>, kind: &dyn Kind, from: Option<u32>, to: Option<u32>) -> Option<u32> {
     match to {
         Some(to) => Some(to).filter(|to| kind.leads(facts, *to)),
@@ -102,12 +102,12 @@ pub fn moved(facts: &ServiceFacts<'_>, kind: &dyn Kind, from: Option<u32>, to: O
     }
 }
 
-fn arrived(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, leader: u32) -> Advance {
+fn complete(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, leader: u32) -> Advance {
     let status = reason::done(facts.name, leader);
     if matches!(turn.operation.kind, OperationKind::Switchover { .. }) {
-        // What the platform itself moved out of the way may move back.
-        let asked = turn.operation.actor != PLATFORM;
-        let chosen = asked.then(|| kind.failover()?.operators_choice(facts, leader)).flatten();
+        // Only an operator's choice is recorded. After an automatic switchover, the role may move back.
+        let by_operator = turn.operation.actor != PLATFORM;
+        let chosen = by_operator.then(|| kind.failover()?.operators_choice(facts, leader)).flatten();
         let acts = chosen.into_iter().map(|(key, value)| Act::Record { key, value }).collect();
         return turn.end(Outcome::Done, status).with_acts(facts.name, acts);
     }
@@ -122,7 +122,7 @@ mod tests {
     use crate::state::command::{Command, CommandKind};
     use crate::tests::{World, spec};
 
-    /// One that takes writes for a part of all keys.
+    /// A Redis Cluster master with a third of the hash slots.
     fn master(slot: u32) -> MemberFacts {
         let mut master = member(slot, "master", true);
         let seen = master.seen.as_mut().expect("it runs");
@@ -132,7 +132,7 @@ mod tests {
         master
     }
 
-    /// A step of a switchover that this one asked for, of a service in which these slots lead.
+    /// Runs one step of a switchover that `actor` requested, with masters in the given slots.
     fn next(
         actor: &str,
         masters: &[u32],
@@ -147,11 +147,11 @@ mod tests {
         let turn = Turn { state: &world.state, id, operation: world.operation(id.0), now: world.now };
         let row = &world.state.services[&service];
         let facts = facts(&service, &row.spec, masters.iter().copied().map(master).collect());
-        step(&turn, &facts, kind_of(row).expect("a known kind")).expect("it goes on")
+        step(&turn, &facts, kind_of(row).expect("a known kind")).expect("the operation advances")
     }
 
     #[test]
-    fn a_role_can_move_where_there_is_one_and_somebody_to_take_it() {
+    fn a_switchover_needs_a_primary_role_and_several_members() {
         let mut world = World::new(0);
         world.apply_spec(&spec(serde_json::json!({
             "cluster": { "kind": "redis", "mode": "cluster" },
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_target_it_fails_where_several_lead_and_waits_where_one_does() {
+    fn without_a_target_it_fails_with_several_primaries_and_waits_with_one() {
         let outcome = |masters: &[u32]| {
             next("admin", masters, |turn, facts, kind| switchover(turn, facts, kind, None)).outcome
         };
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_is_recorded_if_an_operator_chose_it_and_not_if_the_platform_did() {
+    fn the_new_primary_is_recorded_only_if_an_operator_chose_it() {
         let recorded = |actor| {
             let next =
                 next(actor, &[12], |turn, facts, kind| switching(turn, facts, kind, Some(11), Some(12)));

@@ -137,7 +137,7 @@ fn other_services_are_listed_and_must_meet_the_thresholds() {
 }
 
 #[test]
-fn the_timeline_has_the_services_parts_and_nobody_of_a_similar_name() {
+fn the_timeline_includes_child_services_but_not_similarly_named_ones() {
     let mut world = World::with_postgres();
     world.apply_spec(&spec(serde_json::json!({
         "pg-main": { "kind": "postgres" }, "pg-main-web": { "kind": "app", "image": "demo/web:1" } })));
@@ -156,7 +156,7 @@ fn the_timeline_has_the_services_parts_and_nobody_of_a_similar_name() {
 }
 
 #[test]
-fn what_acted_follows_from_the_targets_role_and_what_its_agent_reported() {
+fn the_recovery_mechanism_follows_from_the_targets_role_and_report() {
     let seen = |fault, target, leads, released| Measurements {
         fault,
         target,

@@ -93,7 +93,7 @@ fn choose_among(state: &State, name: &Name, slot: u32, hosts: &[&HostId]) -> Res
         Arc::make_mut(&mut row.spec).place.hosts = allowed;
     }
     choose(&copy, name, &layout, slot).map_err(|mut why| {
-        // That list is not the operator's.
+        // The host list was set above, not by the operator, so it is omitted from the message.
         why.refused.remove(&Exclusion::NotListed);
         why.to_string()
     })

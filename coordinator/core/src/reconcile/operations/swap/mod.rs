@@ -61,7 +61,7 @@ fn serving<'a>(state: &'a State, root: &'a Name) -> impl Iterator<Item = (&'a Na
     })
 }
 
-/// What a member that is not ready is doing, for people.
+/// Describes the state of a member that is not ready, for status messages.
 fn condition(state: &State, member: &Member) -> String {
     match member.observed.as_ref().filter(|seen| !seen.detail.is_empty()) {
         _ if !is_up(state, member) => "its host is down".to_owned(),
@@ -89,7 +89,7 @@ pub fn allows_procedures(turn: &Turn<'_>, step: &SwapStep) -> bool {
     }
 }
 
-/// Whether those that can wait may too, because they create the users and buckets that the data is loaded into.
+/// Whether non-urgent procedures may run too, because they create the users and buckets that the data is loaded into.
 pub fn awaits_housekeeping(turn: &Turn<'_>) -> bool {
     turn.operation.step == Step::Swap(SwapStep::Start) && must_load(turn)
 }
@@ -110,7 +110,7 @@ pub fn next(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
     // A step that sets a deadline is still waiting for the same thing; one that reports progress sets none.
     let resumes = |next: &Advance| moves_on(next) || next.deadline.is_none();
     let next = advance(turn, step).filter(|next| !is_paused || resumes(next));
-    if next.as_ref().is_some_and(moves_on) { next } else { procedure::interlude(turn).or(next) }
+    if next.as_ref().is_some_and(moves_on) { next } else { procedure::start_nested(turn).or(next) }
 }
 
 /// Whether an advance does more than change the status.
@@ -215,7 +215,7 @@ fn stop(turn: &Turn<'_>, step: &SwapStep, lost: &[HostId]) -> Option<Advance> {
     };
     let down = stop::unreachable(state, root);
     if down.iter().any(|host| !lost.contains(host)) {
-        return Some(ask(turn, down));
+        return Some(request_confirmation(turn, down));
     }
     match stop::family(turn, lost) {
         ControlFlow::Break(next) => next,
@@ -224,7 +224,7 @@ fn stop(turn: &Turn<'_>, step: &SwapStep, lost: &[HostId]) -> Option<Advance> {
 }
 
 /// Unreachable does not mean stopped: only an operator can know that the old members accept no more writes.
-fn ask(turn: &Turn<'_>, down: Vec<HostId>) -> Advance {
+fn request_confirmation(turn: &Turn<'_>, down: Vec<HostId>) -> Advance {
     let hosts: Vec<String> = down.iter().map(|host| turn.state.host_name(host)).collect();
     let (why, id) = (reason::unconfirmed(turn.root(), &hosts.join(", ")), turn.id);
     let remedy = format!(
@@ -268,7 +268,7 @@ fn failed(turn: &Turn<'_>, step: &SwapStep, error: &BackupError) -> Advance {
     Advance { result: Some(result), ..abort(turn, step, Outcome::Failed, &workers::failure(error)) }
 }
 
-/// Ends the operation with only a part of the data in place, and names the ways out.
+/// Ends the operation with incomplete data, and tells the operator how to recover.
 fn partial(turn: &Turn<'_>, outcome: Outcome, why: &Reason) -> Advance {
     let (root, set) = (turn.root(), turn.id.0);
     let status = reason::partial(root, why);

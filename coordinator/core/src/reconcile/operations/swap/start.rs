@@ -17,7 +17,7 @@ use crate::state::command::{Act, Advance};
 use crate::state::{Member, OperationKind, Outcome, Phase, State};
 
 /// An agent can report a volume as lost while it is still moving the directory into place.
-const LOSS_PATIENCE: Millis = Millis::seconds(15);
+const LOSS_GRACE: Millis = Millis::seconds(15);
 
 /// A member of an app that did not get its volumes. Unlike a replica of a database, it cannot copy them from another.
 fn without_volumes<'a>(state: &'a State, root: &'a Name) -> Option<&'a Member> {
@@ -41,7 +41,7 @@ pub fn healthy(turn: &Turn<'_>) -> ControlFlow<Option<Advance>> {
     let (state, root) = (turn.state, turn.root());
     if let Some(lost) = without_volumes(state, root) {
         let why = reason::volume_lost(&lost.slot, &state.host_name(&lost.host), &condition(state, lost));
-        return ControlFlow::Break(match turn.now.since(lost.observed_at) >= LOSS_PATIENCE {
+        return ControlFlow::Break(match turn.now.since(lost.observed_at) >= LOSS_GRACE {
             true => Some(super::partial(turn, Outcome::Failed, &why)),
             false => turn.wait(STEP_SPAN, &why),
         });
@@ -59,7 +59,7 @@ pub fn healthy(turn: &Turn<'_>) -> ControlFlow<Option<Advance>> {
         return ControlFlow::Break(Some(Advance { acts, ..turn.same() }));
     }
     let Err(why) = readiness(turn) else { return ControlFlow::Continue(()) };
-    // A replica's first copy takes as long as the data is large.
+    // A replica's first copy has no deadline, because its duration depends on the size of the data.
     let is_serving = state.members_of(root).values().any(|(_, it)| it.seen().is_some_and(|seen| seen.ready));
     let copies = |it: &Member| it.seen().is_some_and(|seen| seen.running) && !it.has_data;
     let is_copying = is_serving && state.members_of(root).values().any(|(_, it)| copies(it));
@@ -93,7 +93,7 @@ fn readiness(turn: &Turn<'_>) -> Result<(), Reason> {
     let (state, root) = (turn.state, turn.root());
     for (name, row) in serving(state, root) {
         let Some((facts, kind)) = service_facts(state, name, turn.now).zip(kind_of(row)) else { continue };
-        // What has lost its data or its host is replaced afterwards, as at any other time.
+        // Members that lost their data or host are replaced afterwards, as usual.
         let present = facts.members.iter().filter(|member| member.host_up && !member.lost);
         let mut unsettled = present.filter(|member| !kind.settled(&facts, member.member));
         if let Some(member) = unsettled.find_map(|it| state.members.get(&it.member)) {

@@ -1,4 +1,4 @@
-//! Places the workers of an operation, and follows their order.
+//! Places the workers of an operation, and tracks their work order.
 
 use muster_model::backup::{BackupError, OrderReport, OrderState};
 use muster_model::ids::{HostId, MemberId, Name};
@@ -13,9 +13,9 @@ use crate::state::command::{Act, Advance};
 use crate::state::{Member, SwapChange, SwapStep};
 
 /// How long a worker's host may be down before the work starts again elsewhere. A reboot takes less.
-const HOST_PATIENCE: Millis = Millis::seconds(180);
+const HOST_GRACE: Millis = Millis::seconds(180);
 
-/// Where an order stands.
+/// The state of a work order.
 #[expect(clippy::large_enum_variant, reason = "it is returned once per round and never stored")]
 pub enum Progress {
     /// It has not ended; this is the operation's next advance, if it has one.
@@ -93,10 +93,7 @@ fn place(turn: &Turn<'_>, host: Option<&HostId>) -> Result<(), Option<Box<Advanc
     let may_move =
         host.is_none() && (is_loaded || !turn.operation.swap_step().is_some_and(SwapStep::is_committed));
     let is_lost = |member: &Member| {
-        state
-            .hosts
-            .get(&member.host)
-            .is_some_and(|it| !it.is_up() && turn.now.since(it.since) >= HOST_PATIENCE)
+        state.hosts.get(&member.host).is_some_and(|it| !it.is_up() && turn.now.since(it.since) >= HOST_GRACE)
     };
     let filled = state.members_of(&name);
     if let Some((id, lost)) = filled.values().find(|(_, member)| may_move && is_lost(member)) {
