@@ -21,7 +21,7 @@ use crate::kind::{
 use crate::model::observed::Observed;
 use crate::state::ChildOrder;
 
-/// What it is for its owner.
+/// The arbitrator's role among its owner's child services.
 pub const ROLE: &str = "arbitrator";
 const CONFIG: &str = "/muster/garbd.cnf";
 const LIMITS: Limits =
@@ -30,11 +30,11 @@ const LIMITS: Limits =
 /// The kind `garbd`.
 pub struct Arbitrator;
 
-/// Its settings, written by its owner's kind.
+/// The arbitrator's settings, which [`child`] generates.
 struct Settings {
     network: Name,
     image: String,
-    /// The service whose third vote it is.
+    /// The `mariadb` service in whose cluster it votes.
     owner: Name,
     defaults: Defaults,
 }
@@ -60,7 +60,7 @@ pub fn name_of(owner: &Name) -> Name {
     parts::known_name(&format!("{owner}-{ROLE}"))
 }
 
-/// The arbitrator, if the members alone are too few for a majority without one of them.
+/// The arbitrator's child service, if the members alone would lose quorum when one of them fails.
 pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child> {
     if settings.arbitrators() == 0 {
         return None;
@@ -125,7 +125,8 @@ impl Kind for Arbitrator {
             first_command: None,
             env: timers.into_iter().collect(),
             user: UserIds { uid: 3306, gid: 3306 },
-            // Read only at its start, as by members: one of them that is replaced restarts nothing.
+            // The file is read only at startup, so replacing a database member does not restart the
+            // arbitrator.
             files: vec![parts::file(CONFIG, config(context, settings), 0o444, OnChange::None)],
             volumes: Vec::new(),
             tmpfs: Vec::new(),
@@ -141,7 +142,7 @@ impl Kind for Arbitrator {
         }
     }
 
-    /// Whether the members count its vote, they say themselves: by the size of the view that they see.
+    /// Ready means that it listens. The members' view size shows whether its vote counts.
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = parts::observed(status);
         seen.ready = seen.running && parts::answer(status, "listens").is_some_and(|answer| answer.ok);
@@ -163,7 +164,7 @@ impl Lifecycle for Arbitrator {
         parts::one_at_a_time(service, |member| self.may_stop(service, member))
     }
 
-    /// While a member of its owner is missing, the other one has a majority only with it.
+    /// Refuses while a database member is not ready, because the other one then needs this vote for quorum.
     fn may_stop(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
         match service.owner_members.iter().find(|member| !parts::is_ready(member)) {
             Some(missing) => Err(reason::arbitrator_needed(missing.slot)),

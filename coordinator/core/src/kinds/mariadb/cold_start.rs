@@ -10,8 +10,8 @@ use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use serde::Deserialize;
 
-use super::observe::{JOINING, NO_HISTORY};
-use super::{HISTORY, HOLDERS, decide, reason, render};
+use super::observe::{JOINING, NIL_UUID};
+use super::{CLUSTER_UUID, HOLDERS, decide, reason, render};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
@@ -19,19 +19,19 @@ use crate::state::command::TaskDraft;
 
 const RECORD: &str = "record-history";
 const COLD_START: &str = "cold-start";
-/// Members that were all stopped find each other by themselves if their last view is still on their disks; only when
-/// that did not happen for this long is it done for them.
-const PATIENCE: Millis = Millis::seconds(25);
-/// Hosts that only start again are back by then.
-const AWAY: Millis = Millis::seconds(60);
-/// The engine recovers its own data before it tells its position.
+/// The delay before a cold start. Galera restores the primary component automatically if the members still
+/// have their last view on disk.
+const RECOVERY_GRACE: Millis = Millis::seconds(25);
+/// How long a host must be down to count as unreachable. A reboot takes less.
+const UNREACHABLE_AFTER: Millis = Millis::seconds(60);
+/// The timeout of a task on a volume. It includes crash recovery, which precedes reading the position.
 const READ_TIMEOUT_MS: u64 = 300_000;
-/// Times that a volume is asked before an operator is.
+/// The number of attempts to read or mark a volume before the operation pauses for an operator.
 const READS_MAX: usize = 3;
-/// Restarts by the agent after which a member is not expected to come up as it is.
+/// The number of restarts after which a member counts as crash-looping.
 const RESTARTS_MAX: u32 = 3;
 
-/// Work that should begin now.
+/// The procedure that should start now, if any.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let make = |name: &str, can_wait, why| Procedure {
         name: name.to_owned(),
@@ -42,60 +42,62 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     if let Some(history) = unrecorded(service) {
         return Some(make(RECORD, true, format!("recording cluster UUID {history}")));
     }
-    if let Some(holders) = other_holders(service) {
+    if let Some(holders) = changed_holders(service) {
         return Some(make(RECORD, true, format!("recording members {holders} as having all data")));
     }
-    let concerned = concerned(service);
-    // Otherwise the first one may still be making the database.
-    let made = |seen: &Observed| seen.system_id.is_some() || seen.has(MemberFlag::AwaitsBootstrap);
-    let told = |m: &MemberFacts| m.seen.as_ref().is_some_and(made);
-    // One whose volume is damaged ends again and again, and the others wait for it.
-    let stands = |m: &&MemberFacts| {
-        stands_still(service, m) && (service.formed || told(m)) || service.formed && ends_again(m)
+    let data_members = data_members(service);
+    // Without either sign, the first member may still be creating the database.
+    let created = |seen: &Observed| seen.system_id.is_some() || seen.has(MemberFlag::AwaitsBootstrap);
+    let has_database = |m: &MemberFacts| m.seen.as_ref().is_some_and(created);
+    // A member with a damaged volume crash-loops while the others wait for it.
+    let stalled = |m: &&MemberFacts| {
+        is_stalled(service, m) && (service.formed || has_database(m)) || service.formed && is_crash_looping(m)
     };
-    let (lost, here): (Vec<&MemberFacts>, Vec<&MemberFacts>) =
-        concerned.into_iter().partition(|member| is_unreadable(service, member));
-    // All may end at once, for a moment.
-    let stands = here.iter().all(stands) && here.iter().any(|m| stands_still(service, m));
-    // Where hosts are gone for good, nobody fills their slots any more.
+    let (lost, readable): (Vec<&MemberFacts>, Vec<&MemberFacts>) =
+        data_members.into_iter().partition(|member| is_unreadable(service, member));
+    // At least one must be running, because all may exit briefly at the same time.
+    let stalled = readable.iter().all(stalled) && readable.iter().any(|m| is_stalled(service, m));
+    // The slots of permanently lost hosts may never be filled, so do not wait for them.
     let placed = service.members.len() == service.slots as usize
         || (service.formed && !unread_holders(service).is_empty());
-    let nobody = stands && !here.is_empty() && placed && (service.formed || lost.is_empty());
+    let is_down = stalled && !readable.is_empty() && placed && (service.formed || lost.is_empty());
     let why = "no member is in a primary component or joining one";
-    nobody.then(|| make(COLD_START, false, why.to_owned()))
+    is_down.then(|| make(COLD_START, false, why.to_owned()))
 }
 
-/// What its volume has is not to be had: its data is gone, or its host is away. Whether that one ever comes back only an operator knows.
+/// Whether the member's data is lost or its host is unreachable. Only an operator knows whether the host will
+/// return.
 fn is_unreadable(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
-    is_given_up(service, member) || parts::is_away(service, member, AWAY)
+    is_given_up(service, member) || parts::is_away(service, member, UNREACHABLE_AFTER)
 }
 
-/// The same where nobody waits for it any more.
+/// Whether the member's data is lost or Muster has stopped waiting for its host.
 fn is_given_up(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     member.lost || parts::is_given_up(service, member)
 }
 
-/// The members whose volumes may hold rows: until the cluster is formed, the first one alone.
-fn concerned<'a>(service: &'a ServiceFacts<'_>) -> Vec<&'a MemberFacts> {
+/// The members whose volumes may hold data. Until the cluster is formed, that is only the first.
+fn data_members<'a>(service: &'a ServiceFacts<'_>) -> Vec<&'a MemberFacts> {
     if service.formed {
         return decide::with_outgoing(service).collect();
     }
     service.members.iter().min_by_key(|member| member.slot).into_iter().collect()
 }
 
-/// The recorded members that had everything when the cluster last was whole.
+/// The members recorded as having all data when the cluster was last fully synced.
 fn holders(service: &ServiceFacts<'_>) -> BTreeSet<MemberId> {
     let recorded = service.records.get(HOLDERS).map(String::as_str).unwrap_or_default();
     recorded.split(',').filter_map(|id| id.parse().ok()).map(MemberId).collect()
 }
 
-/// What is to be recorded of them instead: all, once all are in step; without those that the cluster went on without.
-fn other_holders(service: &ServiceFacts<'_>) -> Option<String> {
+/// The new value of the [`HOLDERS`] record, if it changes: all members once all are synced, and otherwise the
+/// recorded ones that are still members.
+fn changed_holders(service: &ServiceFacts<'_>) -> Option<String> {
     decide::leader(service).filter(|member| parts::is_ready(member) && service.formed)?;
     let members = &service.members;
-    let whole = members.len() == service.slots as usize && members.iter().all(parts::is_ready);
+    let all_synced = members.len() == service.slots as usize && members.iter().all(parts::is_ready);
     let recorded = holders(service);
-    let wanted: BTreeSet<MemberId> = if whole {
+    let wanted: BTreeSet<MemberId> = if all_synced {
         members.iter().map(|member| member.member).collect()
     } else {
         decide::with_outgoing(service).map(|m| m.member).filter(|id| recorded.contains(id)).collect()
@@ -104,37 +106,38 @@ fn other_holders(service: &ServiceFacts<'_>) -> Option<String> {
     (wanted != recorded && !wanted.is_empty()).then(|| text.join(","))
 }
 
-/// Recorded ones that are no members any more: an operator said that they are lost, and nobody read their volumes.
+/// Recorded holders that are no longer members: an operator declared them lost, so their volumes cannot be
+/// read.
 fn unread_holders(service: &ServiceFacts<'_>) -> Vec<MemberId> {
     let is_member = |id: &MemberId| decide::with_outgoing(service).any(|member| member.member == *id);
     holders(service).into_iter().filter(|id| !is_member(id)).collect()
 }
 
 fn unrecorded<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a str> {
-    if !service.formed || service.records.contains_key(HISTORY) {
+    if !service.formed || service.records.contains_key(CLUSTER_UUID) {
         return None;
     }
     let leader = decide::leader(service).filter(|member| parts::is_ready(member))?;
     leader.seen.as_ref()?.system_id.as_deref()
 }
 
-/// Its agent answers, it was told to run, and it has not been part of a cluster for a while.
-fn stands_still(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+/// Whether the member has run for longer than [`RECOVERY_GRACE`] and is neither in a cluster nor joining one.
+fn is_stalled(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     let Some(seen) = member.seen.as_ref().filter(|_| member.host_up && member.started) else { return false };
-    let waits = service.now.since(member.runs_since) > PATIENCE;
+    let waits = service.now.since(member.runs_since) > RECOVERY_GRACE;
     seen.running && !seen.ready && seen.writes.is_none() && !parts::has_role(member, JOINING) && waits
 }
 
-/// The next step of one of the two.
+/// The next step of `record-history` or `cold-start`.
 pub fn proceed(
     service: &ServiceFacts<'_>,
     procedure: &Procedure,
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
     match procedure.name.as_str() {
-        RECORD => match (unrecorded(service), other_holders(service)) {
+        RECORD => match (unrecorded(service), changed_holders(service)) {
             (Some(history), _) => {
-                ProcedureStep::Record { key: HISTORY.to_owned(), value: history.to_owned() }
+                ProcedureStep::Record { key: CLUSTER_UUID.to_owned(), value: history.to_owned() }
             }
             (None, Some(value)) => ProcedureStep::Record { key: HOLDERS.to_owned(), value },
             (None, None) => ProcedureStep::Done(reason::cluster_recorded()),
@@ -144,7 +147,7 @@ pub fn proceed(
     }
 }
 
-/// What a stopped member's volume says.
+/// The Galera position on a stopped member's volume.
 #[derive(Debug, Clone, Deserialize)]
 struct Position {
     data: bool,
@@ -153,13 +156,12 @@ struct Position {
     last_to_stop: bool,
 }
 
-/// One member and what its volume says.
 struct Volume<'a> {
     member: &'a MemberFacts,
     position: Position,
 }
 
-/// The member that got a mark last, and what was answered since.
+/// The member most recently marked for bootstrap, and the task results since then.
 fn marked(answers: &[(String, TaskOutcome)]) -> Option<(MemberId, &[(String, TaskOutcome)])> {
     answers.iter().enumerate().rev().find_map(|(at, (label, outcome))| {
         let number = label.strip_prefix("mark ")?.parse().ok()?;
@@ -168,26 +170,27 @@ fn marked(answers: &[(String, TaskOutcome)]) -> Option<(MemberId, &[(String, Tas
 }
 
 fn cold_start(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
-    // A mark counts until its member is given up: back earlier, it may begin by that mark where it reaches nobody. Without it all others
-    // are read anew, and an operator is asked. Before there is a cluster there is nobody else to begin it.
+    // A mark is valid until its member is abandoned: if the member returns earlier and reaches no peer, it
+    // may bootstrap from the mark. After that, all other volumes are read again and an operator must confirm.
+    // Before the cluster is formed, no other member can bootstrap it.
     //
-    // Safety: only the last mark. Whoever is back with an earlier one is not started here before the cluster stands, and where its
-    // agent does so by itself, the member's own program finds that mark outdated.
+    // Safety: only the latest mark counts. A member that returns with an earlier mark is not started here
+    // before the cluster is up. If its agent starts it, its supervisor detects that the mark is outdated.
     let (first, answers) = marked(answers).map_or((None, answers), |(first, since)| (Some(first), since));
     let counts = |member: &MemberFacts| !service.formed || !is_given_up(service, member);
-    let there = |member: &&MemberFacts| Some(member.member) == first && counts(member);
-    if let Some(first) = decide::with_outgoing(service).find(there) {
+    let is_marked = |member: &&MemberFacts| Some(member.member) == first && counts(member);
+    if let Some(first) = decide::with_outgoing(service).find(is_marked) {
         return start(service, first);
     }
     if decide::with_outgoing(service).any(parts::is_ready) {
         return ProcedureStep::Done(reason::cluster_recovered());
     }
-    // Nothing is read, and nothing begun, before every agent confirmed that its member's container is gone.
-    // What was stopped may be of an older revision than what a new spec gave the member meanwhile.
-    let (lost, here): (Vec<&MemberFacts>, Vec<&MemberFacts>) =
-        concerned(service).into_iter().partition(|member| is_unreadable(service, member));
-    if here.iter().any(|member| member.started || !member.stopped) {
-        return ProcedureStep::Stop(here.iter().map(|member| member.member).collect());
+    // Read and bootstrap only after every agent has confirmed that its member's container is gone. The
+    // stopped container may have an older revision than the member, if the spec has changed since.
+    let (lost, readable): (Vec<&MemberFacts>, Vec<&MemberFacts>) =
+        data_members(service).into_iter().partition(|member| is_unreadable(service, member));
+    if readable.iter().any(|member| member.started || !member.stopped) {
+        return ProcedureStep::Stop(readable.iter().map(|member| member.member).collect());
     }
     let mut unread = Unread::default();
     for member in lost {
@@ -201,15 +204,15 @@ fn cold_start(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> 
         unread.note(format!("{place} (unreachable)"), Some(remedy));
     }
     for member in unread_holders(service) {
-        // Another one has its slot: what it had does not come back into this cluster.
+        // Its slot was reassigned, so its data cannot return to this cluster.
         unread.note(format!("member {member} (retired)"), None);
     }
     let mut volumes = Vec::new();
-    for member in here {
+    for member in readable {
         match read(service, member, answers) {
-            Read::Told(position) if member.had_data && !position.data => unread.note_gone(member),
-            Read::Told(position) => volumes.push(Volume { member, position }),
-            Read::Asks(step) => return *step,
+            Read::Found(position) if member.had_data && !position.data => unread.note_gone(member),
+            Read::Found(position) => volumes.push(Volume { member, position }),
+            Read::Pending(step) => return *step,
             Read::Failed(why) => {
                 let place = format!("slot {} on {}", member.slot, member.host_name);
                 let remedy = format!(
@@ -219,14 +222,14 @@ fn cold_start(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> 
             }
         }
     }
-    leave_out_strangers(service, &mut volumes, &mut unread);
+    exclude_foreign_volumes(service, &mut volumes, &mut unread);
     choose(service, &volumes, &unread, answers)
 }
 
 /// Volumes that may be ahead of all that were read.
 #[derive(Default)]
 struct Unread {
-    /// Which, always in the same words: an operator's answer is for exactly these.
+    /// Their descriptions. The wording must be stable, because a confirmation applies to exactly this list.
     which: Vec<String>,
     remedies: Vec<String>,
 }
@@ -237,7 +240,7 @@ impl Unread {
         self.remedies.extend(remedy);
     }
 
-    /// It had data, and its directory is empty.
+    /// Adds a member that had data but whose directory is now empty.
     fn note_gone(&mut self, member: &MemberFacts) {
         let place = format!("slot {} on {}", member.slot, member.host_name);
         let remedy = format!("restore the data of {place} (is its disk mounted?) and cancel this operation");
@@ -245,14 +248,14 @@ impl Unread {
     }
 }
 
-/// What came of asking a volume.
+/// The result of reading a volume's position.
 enum Read {
-    Told(Position),
-    Asks(Box<ProcedureStep>),
+    Found(Position),
+    Pending(Box<ProcedureStep>),
     Failed(String),
 }
 
-/// What the member's volume says, or the step that asks it.
+/// The position on the member's volume, or the step that reads it.
 fn read(service: &ServiceFacts<'_>, member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Read {
     let label = format!("read {}", member.member);
     let own: Vec<&TaskOutcome> =
@@ -261,12 +264,12 @@ fn read(service: &ServiceFacts<'_>, member: &MemberFacts, answers: &[(String, Ta
         if let TaskOutcome::Done { answer } = outcome
             && let Some(position) = answer.lines().rev().find_map(|line| serde_json::from_str(line).ok())
         {
-            return Read::Told(position);
+            return Read::Found(position);
         }
     }
     if own.len() < READS_MAX {
         let status = reason::reading_position(&parts::title(service, member));
-        return Read::Asks(Box::new(one_shot(label, status, member.member, &["position"])));
+        return Read::Pending(Box::new(one_shot(label, status, member.member, &["position"])));
     }
     Read::Failed(match own.last() {
         Some(TaskOutcome::Failed { why } | TaskOutcome::Refused { why }) => why.clone(),
@@ -283,18 +286,20 @@ fn one_shot(label: String, status: Reason, member: MemberId, words: &[&str]) -> 
     }
 }
 
-/// A volume of another cluster has nothing of this one, and is no reason for it to stay down. Which one is ours is known only
-/// from the record; where most say otherwise, somebody began another cluster by hand, and clients may have written there.
-fn leave_out_strangers(service: &ServiceFacts<'_>, volumes: &mut Vec<Volume<'_>>, unread: &mut Unread) {
-    let Some(ours) = service.records.get(HISTORY) else { return };
-    let strange = |p: &Position| p.data && p.uuid != NO_HISTORY && p.uuid != *ours;
+/// Excludes volumes of another cluster, which hold none of this cluster's data and should not keep it down.
+///
+/// This requires that they are outnumbered by volumes with the recorded UUID. Otherwise another cluster may
+/// have been bootstrapped manually, and clients may have written to it.
+fn exclude_foreign_volumes(service: &ServiceFacts<'_>, volumes: &mut Vec<Volume<'_>>, unread: &mut Unread) {
+    let Some(ours) = service.records.get(CLUSTER_UUID) else { return };
+    let foreign = |p: &Position| p.data && p.uuid != NIL_UUID && p.uuid != *ours;
     let own = volumes.iter().filter(|volume| volume.position.uuid == *ours).count();
-    if volumes.iter().filter(|volume| strange(&volume.position)).count() >= own {
+    if volumes.iter().filter(|volume| foreign(&volume.position)).count() >= own {
         return;
     }
     volumes.retain(|Volume { member, position }| {
-        let strange = strange(position);
-        if strange {
+        let foreign = foreign(position);
+        if foreign {
             let place = format!("slot {} on {}", member.slot, member.host_name);
             let which = format!(
                 "{place} (data of another cluster, {} at seqno {})",
@@ -305,21 +310,21 @@ fn leave_out_strangers(service: &ServiceFacts<'_>, volumes: &mut Vec<Volume<'_>>
             );
             unread.note(which, Some(remedy));
         }
-        !strange
+        !foreign
     });
 }
 
-/// Marks the volume that is ahead of all others, if all belong to one history.
+/// Marks the most advanced volume for bootstrap, provided that all have the same cluster UUID.
 fn choose(
     service: &ServiceFacts<'_>,
     volumes: &[Volume<'_>],
     unread: &Unread,
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
-    let known = || volumes.iter().filter(|v| v.position.data && v.position.uuid != NO_HISTORY);
-    let histories: BTreeSet<&str> = known().map(|v| v.position.uuid.as_str()).collect();
-    let recorded = service.records.get(HISTORY).map(String::as_str);
-    if histories.len() > 1 {
+    let known = || volumes.iter().filter(|v| v.position.data && v.position.uuid != NIL_UUID);
+    let uuids: BTreeSet<&str> = known().map(|v| v.position.uuid.as_str()).collect();
+    let recorded = service.records.get(CLUSTER_UUID).map(String::as_str);
+    if uuids.len() > 1 {
         return ProcedureStep::NeedsOperator {
             reason: reason::mixed_volumes(&table(volumes, recorded)),
             remedy: "nothing was changed; determine which cluster is the correct one, and quarantine the volumes of the \
@@ -328,7 +333,7 @@ fn choose(
             confirms: false,
         };
     }
-    if let Some(only) = histories.first().filter(|only| recorded.is_some_and(|ours| ours != **only)) {
+    if let Some(only) = uuids.first().filter(|only| recorded.is_some_and(|ours| ours != **only)) {
         let question = ProcedureStep::NeedsOperator {
             reason: reason::foreign_volumes(&table(volumes, recorded)),
             remedy: format!(
@@ -337,10 +342,10 @@ fn choose(
             confirms: true,
         };
         let value = (*only).to_owned();
-        let taken = ProcedureStep::Record { key: HISTORY.to_owned(), value };
+        let taken = ProcedureStep::Record { key: CLUSTER_UUID.to_owned(), value };
         return if question.is_answered(answers) { taken } else { question };
     }
-    // Of several that are equally far, the one that was the last to stop, then the lowest slot.
+    // Ties go to the member that stopped last, then to the lowest slot.
     let ahead =
         known().max_by_key(|v| (v.position.seqno, v.position.last_to_stop, std::cmp::Reverse(v.member.slot)));
     let Some(best) = ahead else {
@@ -354,7 +359,7 @@ fn choose(
             confirms: false,
         };
     };
-    if let Some(question) = ask_operator(volumes, best, unread).filter(|q| !q.is_answered(answers)) {
+    if let Some(question) = confirm_exclusion(volumes, best, unread).filter(|q| !q.is_answered(answers)) {
         return question;
     }
     let label = format!("mark {}", best.member.member);
@@ -375,8 +380,9 @@ fn choose(
     one_shot(label, reason::marking_bootstrap(&member, &at), best.member.member, &["mark", &at])
 }
 
-/// Whether to begin without volumes that may be ahead: time proves nothing about them, only an operator can say it.
-fn ask_operator(volumes: &[Volume<'_>], best: &Volume<'_>, unread: &Unread) -> Option<ProcedureStep> {
+/// Requests confirmation to bootstrap without volumes that may be ahead. No timeout can prove that this is
+/// safe.
+fn confirm_exclusion(volumes: &[Volume<'_>], best: &Volume<'_>, unread: &Unread) -> Option<ProcedureStep> {
     if unread.which.is_empty() {
         return None;
     }
@@ -414,18 +420,18 @@ fn table(volumes: &[Volume<'_>], recorded: Option<&str>) -> String {
     rows.join("; ")
 }
 
-/// The marked member first, alone; then the others, one at a time. One that cannot join holds nobody up: what it needs,
-/// another image perhaps, waits for the end of this.
+/// Starts the marked member, then the others one at a time. A member that cannot join does not block the
+/// procedure, because its fix, such as another image, can be applied only afterwards.
 fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
     match Some(first).filter(|member| !parts::is_ready(member)) {
         Some(member) if !member.started => return ProcedureStep::Start(vec![member.member]),
-        // Its turn for the newest revision would come after this, which waits for it.
-        Some(member) if !member.current && is_hopeless(service, member) => {
+        // Update it here: the rolling update waits for this procedure, which waits for this member.
+        Some(member) if !member.current && is_stuck(service, member) => {
             return ProcedureStep::Renew(member.member);
         }
-        // It answers, so the mark is used up.
+        // It responds, so it has already consumed its mark.
         Some(member)
-            if stands_still(service, member) && member.seen.as_ref().is_some_and(|s| s.role.is_some()) =>
+            if is_stalled(service, member) && member.seen.as_ref().is_some_and(|s| s.role.is_some()) =>
         {
             let why = parts::why_not_ready(service, member);
             return ProcedureStep::Failed(reason::bootstrap_failed(&why));
@@ -442,11 +448,11 @@ fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
     }
 }
 
-/// It runs and serves nothing for a while, or ends again and again.
-pub fn is_hopeless(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
-    ends_again(member) || stands_still(service, member)
+/// Whether the member is stalled or crash-looping.
+pub fn is_stuck(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    is_crash_looping(member) || is_stalled(service, member)
 }
 
-fn ends_again(member: &MemberFacts) -> bool {
+fn is_crash_looping(member: &MemberFacts) -> bool {
     member.seen.as_ref().is_some_and(|seen| !seen.running && seen.restarts >= RESTARTS_MAX)
 }

@@ -8,13 +8,13 @@ use super::{decide, reason};
 use crate::kind::{MemberFacts, ServiceFacts, parts, progress};
 use crate::model::observed::Observed;
 
-/// Facts. The value of `max_connections`, while all are in use.
+/// Fact: the value of `max_connections`, while all connections are in use.
 const FULL: &str = "connections-exhausted";
 /// Flow control pauses the writer for at least half of the time.
 const THROTTLED: &str = "throttled";
 /// The names of the members in the writer's view.
 const VIEW: &str = "view";
-/// Lists for people.
+/// This fact and the next two are lists formatted for display.
 const UNKNOWN_COLLATIONS: &str = "unknown-collations";
 const OTHER_COLLATIONS: &str = "other-collations";
 const KEYLESS: &str = "keyless-tables";

@@ -7,19 +7,18 @@ use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::observe::{DONOR, JOINING, LEADER, SEES, gives_a_copy, takes_a_copy};
+use super::observe::{DONOR, JOINING, LEADER, VIEW_SIZE, is_donor, is_receiving_transfer};
 use super::settings::Settings;
 use super::{arbitrator, conditions, reason};
 use crate::kind::parts::slots;
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
 
-/// What was seen unchanged for so long is no view that is just changing.
+/// How long a report must stay unchanged to rule out a view change in progress.
 const STEADY: Millis = Millis::seconds(10);
-/// A member that a backup pauses for longer has too much to catch up on to count.
+/// The longest pause for a backup during which a member still counts as present. After that it lags too far.
 const BACKUP_PAUSE: Millis = Millis::seconds(45);
 
-/// The member that clients write to, as far as is known. It may be one that is about to leave, while all others give or take
-/// copies.
+/// The writer, if known. It can be an outgoing member while all others are busy with state transfers.
 pub fn leader<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
     let mut leaders = with_outgoing(service).filter(|member| parts::has_role(member, LEADER));
     leaders.clone().find(|member| parts::is_ready(member)).or_else(|| leaders.next())
@@ -35,12 +34,12 @@ fn arbitrators<'a>(service: &'a ServiceFacts<'_>) -> impl Iterator<Item = &'a Me
     child.into_iter().flat_map(|child| &child.members)
 }
 
-/// Those that fill the slots, and those that run on until a new one serves.
+/// The members in the slots, and the outgoing members that run until their replacements are ready.
 pub fn with_outgoing<'a>(service: &'a ServiceFacts<'_>) -> impl Iterator<Item = &'a MemberFacts> + Clone {
     service.members.iter().chain(&service.outgoing)
 }
 
-/// All votes of a whole cluster.
+/// The number of votes in a complete cluster.
 fn votes(service: &ServiceFacts<'_>) -> usize {
     Settings::of(service.spec).arbitrators() as usize + service.slots as usize
 }
@@ -51,7 +50,8 @@ fn is_paused_for_backup(service: &ServiceFacts<'_>, member: &MemberFacts) -> boo
         && member.host_up
         && parts::has_role(member, DONOR)
         && service.now.since(member.seen_since) < BACKUP_PAUSE
-        && !with_outgoing(service).any(|other| parts::has_role(other, JOINING) || takes_a_copy(other))
+        && !with_outgoing(service)
+            .any(|other| parts::has_role(other, JOINING) || is_receiving_transfer(other))
 }
 
 /// Ready, as far as health is concerned. Stopping a member needs more: see [`may_stop`].
@@ -73,29 +73,30 @@ fn present_votes(service: &ServiceFacts<'_>) -> usize {
 
 /// The size of a member's view, if a vote is missing from it.
 fn view_size(member: &MemberFacts) -> Option<usize> {
-    member.seen.as_ref()?.facts.get(SEES)?.parse().ok()
+    member.seen.as_ref()?.facts.get(VIEW_SIZE)?.parse().ok()
 }
 
-/// The histories that members in step belong to: one, or something is badly wrong.
-fn histories<'a>(service: &'a ServiceFacts<'_>) -> BTreeSet<&'a str> {
+/// The cluster UUIDs of the synced members. A healthy cluster has exactly one.
+fn cluster_uuids<'a>(service: &'a ServiceFacts<'_>) -> BTreeSet<&'a str> {
     let ready = service.members.iter().filter(|member| parts::is_ready(member));
     ready.filter_map(|member| member.seen.as_ref()?.system_id.as_deref()).collect()
 }
 
-fn different_clusters(histories: BTreeSet<&str>) -> Reason {
-    reason::different_clusters(&Vec::from_iter(histories).join(", "))
+fn different_clusters(cluster_uuids: BTreeSet<&str>) -> Reason {
+    reason::different_clusters(&Vec::from_iter(cluster_uuids).join(", "))
 }
 
-/// Members that serve and do not know of each other, as after a `pc.bootstrap` by hand beside a cluster that serves. Views change
-/// at all members at once, what is told of them within a heartbeat or two.
-fn apart(service: &ServiceFacts<'_>) -> Option<Reason> {
+/// Detects ready members that are not in each other's view, as after a manual `pc.bootstrap` next to a
+/// running cluster. A view changes on all members at once, but their reports can be a heartbeat or two apart.
+fn split_brain(service: &ServiceFacts<'_>) -> Option<Reason> {
     let serves = |m: &&MemberFacts| parts::is_ready(m) && service.now.since(m.seen_since) >= STEADY;
-    let there: Vec<&MemberFacts> = service.members.iter().filter(serves).collect();
-    let alone = there.iter().find(|m| view_size(m).is_some_and(|size| size < there.len()))?;
-    Some(reason::split_brain(&parts::title(service, alone), there.len()))
+    let present: Vec<&MemberFacts> = service.members.iter().filter(serves).collect();
+    let alone = present.iter().find(|m| view_size(m).is_some_and(|size| size < present.len()))?;
+    Some(reason::split_brain(&parts::title(service, alone), present.len()))
 }
 
-/// The member in the lowest slot begins alone; then one at a time, so that one copy is under way at once.
+/// The member in the lowest slot bootstraps alone. The others join one at a time, so state transfers do not
+/// overlap.
 pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
     if !service.formed {
         return match service.members.iter().map(|member| member.slot).min() {
@@ -103,11 +104,12 @@ pub fn may_start(service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
             _ => Ok(()),
         };
     }
-    // One of which no container can be made, for want of an image or of room, joins nobody; one that runs on as it was has joined.
-    let comes = |m: &MemberFacts| m.started && m.host_up && !m.lost && !m.missing && !m.kept;
+    // A member is not joining if its container cannot be created (no image, no space), or if it kept its
+    // running container.
+    let is_starting = |m: &MemberFacts| m.started && m.host_up && !m.lost && !m.missing && !m.kept;
     let joins = |m: &&MemberFacts| {
         m.slot != slot
-            && comes(m)
+            && is_starting(m)
             && m.seen.as_ref().is_none_or(|seen| seen.running && parts::has_role(m, JOINING))
     };
     match service.members.iter().find(joins) {
@@ -122,19 +124,19 @@ pub fn is_formed(service: &ServiceFacts<'_>) -> bool {
     })
 }
 
-/// The votes, who has every acknowledged row, and who is behind.
+/// Status lines: the quorum, the members that have every acknowledged write, and those that lag.
 pub fn detail(service: &ServiceFacts<'_>) -> Vec<String> {
     let votes = votes(service);
     if votes == 1 {
         return Vec::new();
     }
-    let there = present_votes(service);
+    let present = present_votes(service);
     let behind = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.running && !seen.caught_up);
     let (ready, late) = (
         slots(service.members.iter().filter(|m| is_synced(service, m) && !behind(m))),
         slots(service.members.iter().filter(behind)),
     );
-    let mut lines = vec![format!("quorum: {there} of {votes} votes, {} needed", parts::majority(votes))];
+    let mut lines = vec![format!("quorum: {present} of {votes} votes, {} needed", parts::majority(votes))];
     if !ready.is_empty() {
         lines.push(format!("synchronous: every acknowledged write is in slot {ready}"));
     }
@@ -175,33 +177,34 @@ pub fn health(service: &ServiceFacts<'_>) -> Health {
     parts::health(word, reasons)
 }
 
-/// The word while somebody takes writes: the worst that any of its conditions asks for.
+/// The health of a service that has a writer: the worst level among its conditions.
 fn serving(service: &ServiceFacts<'_>, reasons: &mut Vec<Reason>) -> HealthWord {
     let slots = service.slots as usize;
     let voting = present_votes(service);
     let votes = votes(service);
-    let there = voting + service.outgoing.iter().filter(|member| parts::is_ready(member)).count();
+    let present = voting + service.outgoing.iter().filter(|member| parts::is_ready(member)).count();
     let mut word = if voting < votes { HealthWord::Degraded } else { HealthWord::Healthy };
     let mut at_least = |worse: HealthWord, reason: Reason| {
         word = word.max(worse);
         reasons.push(reason);
     };
-    if slots > 1 && there <= parts::majority(votes) && there < votes {
+    if slots > 1 && present <= parts::majority(votes) && present < votes {
         let at_quorum = if votes > slots { reason::votes_at_quorum } else { reason::members_at_quorum };
-        at_least(HealthWord::Critical, at_quorum(there, votes));
+        at_least(HealthWord::Critical, at_quorum(present, votes));
     }
     for why in conditions::degrading(service) {
         at_least(HealthWord::Degraded, why);
     }
-    let histories = histories(service);
-    if histories.len() > 1 {
-        at_least(HealthWord::Critical, different_clusters(histories));
-    } else if let (Some(recorded), Some(own)) = (service.records.get(super::HISTORY), histories.first())
+    let cluster_uuids = cluster_uuids(service);
+    if cluster_uuids.len() > 1 {
+        at_least(HealthWord::Critical, different_clusters(cluster_uuids));
+    } else if let (Some(recorded), Some(own)) =
+        (service.records.get(super::CLUSTER_UUID), cluster_uuids.first())
         && recorded != own
     {
         at_least(HealthWord::Critical, reason::unexpected_cluster(own, recorded));
     }
-    if let Some(why) = apart(service) {
+    if let Some(why) = split_brain(service) {
         at_least(HealthWord::Critical, why);
     }
     let leaders = service.members.iter().filter(|member| parts::has_role(member, LEADER)).count();
@@ -223,19 +226,20 @@ fn serving(service: &ServiceFacts<'_>, reasons: &mut Vec<Reason>) -> HealthWord 
     word
 }
 
-/// A step that takes `member` away for a moment is safe: everybody else is in step and in one view, nobody gives or
-/// takes a copy, no queue is long. The writer may go too: it hands the writing over before its stop.
+/// Checks that `member` can be stopped briefly: all others are synced and in one view, none lags, and no
+/// state transfer is running. The writer qualifies too, because it hands over its role before it stops.
 pub fn may_stop(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
     parts::others_ready(service, member)?;
     let others = || service.members.iter().filter(|other| other.member != member);
-    if let Some(busy) = service.members.iter().find(|m| gives_a_copy(m) || parts::has_role(m, JOINING)) {
+    if let Some(busy) = service.members.iter().find(|m| is_donor(m) || parts::has_role(m, JOINING)) {
         return Err(reason::state_transfer(&parts::title(service, busy)));
     }
     let fits = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.caught_up);
     if let Some(behind) = others().find(|m| !fits(m)) {
         return Err(reason::lagging(&parts::title(service, behind)));
     }
-    // A member too many is the third vote until it leaves, and may keep the arbitrator away.
+    // A surplus member provides the third vote until it leaves, and may occupy the host that the arbitrator
+    // needs.
     let all = votes(service);
     if all > service.slots as usize
         && service.members.len() < all
@@ -248,44 +252,45 @@ pub fn may_stop(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reas
         Some(other) if service.slots > 1 && is_in_view(service, member) => {
             Err(reason::partial_view(&parts::title(service, other)))
         }
-        _ if histories(service).len() > 1 => Err(different_clusters(histories(service))),
+        _ if cluster_uuids(service).len() > 1 => Err(different_clusters(cluster_uuids(service))),
         _ => Ok(()),
     }
 }
 
-/// A member that is not in step is no part of the others' view; stopping it takes nothing away.
+/// Whether `member` is synced. If not, it is outside the others' view, and stopping it costs no vote.
 fn is_in_view(service: &ServiceFacts<'_>, member: MemberId) -> bool {
     service.members.iter().any(|m| m.member == member && parts::is_ready(m))
 }
 
-/// A new member copies one that is in step; the old one, should it return, is not in anybody's addresses any more.
+/// Allows a replacement if another member is the writer, so that a donor exists. If the old member returns,
+/// it is no longer in any member's address list.
 pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
     let lost = || service.members.iter().any(|m| m.member == member && m.lost);
     match leader(service) {
-        // Nothing was written yet, and whoever is to make the database cannot.
+        // Nothing has been written yet, and a lost member cannot create the database.
         None if !service.formed && lost() => Ok(()),
         Some(leader) if leader.member != member && parts::is_ready(leader) => Ok(()),
         _ => Err(reason::no_other_writer(service.name)),
     }
 }
 
-/// The member that the writing can move to: the one in slot `to`, or the first in step.
+/// The switchover candidate: the synced replica in slot `to`, or the first one if no slot is given.
 pub fn candidate<'a>(service: &'a ServiceFacts<'_>, to: Option<u32>) -> Result<&'a MemberFacts, Reason> {
     let fits = |m: &&MemberFacts| {
         !parts::has_role(m, LEADER) && m.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up)
     };
-    let asked = |m: &&MemberFacts| to.is_none_or(|slot| m.slot == slot);
-    service.members.iter().filter(asked).find(fits).ok_or_else(|| match to {
+    let requested = |m: &&MemberFacts| to.is_none_or(|slot| m.slot == slot);
+    service.members.iter().filter(requested).find(fits).ok_or_else(|| match to {
         Some(slot) => reason::not_a_candidate(service.name, slot),
         None => reason::no_candidate(service.name),
     })
 }
 
-/// Members that do not serve, then those that clients do not write to, the writer last.
+/// Updates members that are not ready first, then replicas, and the writer last.
 pub fn next_update(service: &ServiceFacts<'_>) -> UpdateStep {
-    // Whoever gives or takes a copy runs and does not serve either. The giver is done before the other one is, and may be one that
-    // leaves afterwards.
-    let copies = |member: &&MemberFacts| gives_a_copy(member) || takes_a_copy(member);
+    // Donors and joiners are not ready either, but must not be interrupted. The donor finishes before the
+    // joiner, and may be an outgoing member.
+    let copies = |member: &&MemberFacts| is_donor(member) || is_receiving_transfer(member);
     if let Some(busy) = with_outgoing(service).find(copies) {
         return UpdateStep::Wait(reason::state_transfer(&parts::title(service, busy)));
     }

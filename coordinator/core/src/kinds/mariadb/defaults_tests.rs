@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 use super::Mariadb;
 use super::tests::{UUID, cluster};
 use crate::kind::{Kind, ServiceFacts};
-use crate::kinds::golden::{arbitrator_of, compare, name, owner_of, problems, refused, running, spec};
+use crate::kinds::golden::{
+    arbitrated, arbitrator_of, compare, name, owner_of, problems, refused, running, spec,
+};
 
 fn with(fields: &str) -> String {
     format!(r#"{{"kind":"mariadb","defaults":2,"version":"11.8"{fields}}}"#)
@@ -29,6 +31,15 @@ fn member_json(fields: &str) -> Value {
 #[test]
 fn the_second_generation_matches_its_golden_files() {
     compare("mariadb/defaults-2", &owner_of(&with("")).render(0));
+
+    let two = with(r#","members":2"#);
+    compare("mariadb/defaults-2-arbitrated", &arbitrated(&two).render(0));
+    compare("mariadb/defaults-2-arbitrator", &arbitrator_of(&two).render(0));
+
+    let mut single = owner_of(&with(r#","mode":"single""#));
+    single.peers.truncate(1);
+    single.children.clear();
+    compare("mariadb/defaults-2-single", &single.render(0));
 }
 
 #[test]

@@ -80,7 +80,8 @@ fn read_only_first(read: Listener) -> [Listener; 2] {
     [read_only, synced]
 }
 
-/// A member that has the role but cannot take new sessions answers 404, which counts as silence. One without it answers 503.
+/// A role check. A member that has the role but cannot take new sessions returns 404, which is treated like
+/// no response. A member without the role returns 503.
 fn has_role(uri: &str) -> Check {
     Check::Lines(vec![
         "option httpchk".to_owned(),

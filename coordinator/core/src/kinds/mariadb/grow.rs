@@ -23,12 +23,12 @@ const CONVERT: &str = "convert";
 const TIMEOUT_MS: u64 = 300_000;
 const ATTEMPTS_MAX: usize = 3;
 
-/// The tables that Galera does not replicate safely, as lists for people.
+/// The tables that Galera does not replicate safely, formatted for display.
 #[derive(Deserialize)]
 struct Tables {
-    /// Of engines other than InnoDB.
+    /// Tables whose engine is not InnoDB.
     engines: String,
-    /// Without a primary key.
+    /// Tables without a primary key.
     keyless: String,
 }
 
@@ -127,7 +127,7 @@ fn bootstrap(
     if succeeded(answers, CONVERT).is_some() {
         return match founder.started {
             false => ProcedureStep::Start(vec![founder.member]),
-            true if founder.missing || cold_start::is_hopeless(service, founder) => {
+            true if founder.missing || cold_start::is_stuck(service, founder) => {
                 ProcedureStep::Failed(reason::bootstrap_failed(&unready()))
             }
             true => ProcedureStep::Wait(unready()),

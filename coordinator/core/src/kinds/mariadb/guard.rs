@@ -16,16 +16,17 @@ fn is(name: &str, what: &str, value: bool) -> Predicate {
     Predicate::Equals { pointer: format!("/{name}/{what}"), value: value.into() }
 }
 
-/// In step: neither gives a copy nor takes one, and is not behind.
-fn in_step(name: &str) -> Predicate {
+/// Holds if the member is synced, is not stopping and does not lag.
+fn is_synced(name: &str) -> Predicate {
     let queue = Predicate::AtMost { pointer: format!("/{name}/queue"), value: QUEUE_MAX as f64 };
     Predicate::All(vec![is(name, "synced", true), is(name, "leaving", false), queue])
 }
 
-/// Holds while every other member is in step, and the view of this one is whole if it is in one. Absent for one that is alone.
+/// Holds if all other members are synced and this member's view, if it has one, is complete. A sole member
+/// has no guard.
 pub fn of_member(context: &RenderContext<'_>) -> Option<Guard> {
     let others = context.peers.iter().filter(|peer| peer.member != context.me.member);
-    let mut accept: Vec<Predicate> = others.map(|peer| in_step(&name(context.service, peer))).collect();
+    let mut accept: Vec<Predicate> = others.map(|peer| is_synced(&name(context.service, peer))).collect();
     if accept.is_empty() {
         return None;
     }
@@ -42,13 +43,13 @@ pub fn of_member(context: &RenderContext<'_>) -> Option<Guard> {
     })
 }
 
-/// Holds while the members do without this vote: all of them are in step.
+/// Holds if all members are synced, so that they have quorum without the arbitrator.
 pub fn of_arbitrator(context: &RenderContext<'_>, network: &Name) -> Option<Guard> {
     let (owner, _, members) = context.owner?;
     Some(Guard {
         name: "all members are in step".to_owned(),
         probe: parts::ask_each(owner, network, members.iter(), CHECK_PORT, "/status"),
-        accept: Predicate::All(members.iter().map(|peer| in_step(&name(owner, peer))).collect()),
+        accept: Predicate::All(members.iter().map(|peer| is_synced(&name(owner, peer))).collect()),
     })
 }
 
@@ -61,7 +62,7 @@ mod tests {
 
     const TWO: &str = r#"{"kind":"mariadb","members":2}"#;
 
-    fn said(size: u32) -> Value {
+    fn report(size: u32) -> Value {
         json!({ "synced": true, "leaving": false, "size": size, "queue": 0 })
     }
 
@@ -70,31 +71,34 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_stopped_only_while_all_others_are_in_step_in_one_whole_view() {
+    fn a_member_stops_only_if_all_others_are_synced_in_a_complete_view() {
         let guard = owner_of(r#"{"kind":"mariadb"}"#).stop_guard(0).unwrap();
-        let all = json!({ "orders-1-4": said(3), "orders-2-5": said(3), "orders-3-6": said(3) });
+        let all = json!({ "orders-1-4": report(3), "orders-2-5": report(3), "orders-3-6": report(3) });
         assert!(holds(&guard, &all));
         let with = |member: &str, what: &str, value: Value| {
             let mut all = all.clone();
             all[member][what] = value;
             holds(&guard, &all)
         };
-        assert!(!with("orders-2-5", "synced", false.into()), "it gives a copy, or takes one");
+        assert!(!with("orders-2-5", "synced", false.into()), "a peer is in a state transfer");
         assert!(!with("orders-2-5", "queue", 21.into()) && !with("orders-3-6", "leaving", true.into()));
-        assert!(!with("orders-1-4", "size", 2.into()), "somebody was put out of its view");
-        assert!(!holds(&guard, &json!({ "orders-1-4": said(3), "orders-2-5": said(3) })), "one is silent");
-        // One that serves nothing, or says nothing, is no part of what the others need.
+        assert!(!with("orders-1-4", "size", 2.into()), "a member was evicted from its view");
+        assert!(
+            !holds(&guard, &json!({ "orders-1-4": report(3), "orders-2-5": report(3) })),
+            "a peer does not respond"
+        );
+        // The others do not depend on a member that is not synced or does not respond.
         assert!(with("orders-1-4", "synced", false.into()));
-        assert!(holds(&guard, &json!({ "orders-2-5": said(2), "orders-3-6": said(2) })));
+        assert!(holds(&guard, &json!({ "orders-2-5": report(2), "orders-3-6": report(2) })));
     }
 
     #[test]
-    fn of_two_members_and_an_arbitrator_all_votes_must_be_there() {
+    fn a_stop_needs_the_votes_of_both_members_and_the_arbitrator() {
         let guard = arbitrated(TWO).stop_guard(0).unwrap();
-        let with = |size: u32| json!({ "orders-1-4": said(size), "orders-2-5": said(size) });
+        let with = |size: u32| json!({ "orders-1-4": report(size), "orders-2-5": report(size) });
         assert!(holds(&guard, &with(3)) && !holds(&guard, &with(2)));
         let guard = arbitrator_of(TWO).stop_guard(0).unwrap();
-        assert!(holds(&guard, &with(3)) && !holds(&guard, &json!({ "orders-1-4": said(3) })));
+        assert!(holds(&guard, &with(3)) && !holds(&guard, &json!({ "orders-1-4": report(3) })));
         let mut single = owner_of(r#"{"kind":"mariadb","mode":"single"}"#);
         single.peers.truncate(1);
         assert!(single.stop_guard(0).is_none());

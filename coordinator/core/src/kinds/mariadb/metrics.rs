@@ -1,4 +1,5 @@
-//! How a MariaDB member is asked for its metrics: by mysqld_exporter, as a user that reads the server's state and no table.
+//! Metrics of a MariaDB member. mysqld_exporter collects them as a user that can read the server's status but
+//! no table.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +15,9 @@ use crate::kind::tls::{self, Tls};
 use crate::kind::{Child, Peer, parts};
 use crate::kinds::exporter::{self, AGAIN, relay};
 
-/// Port of the exporter.
 const METRICS_PORT: u16 = 9104;
 
-/// The exporters, and relays for the proxies if these are ours, if they are wanted.
+/// If metrics are enabled: the exporters, and relays for the proxies if the router is HAProxy.
 pub fn children(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Vec<Child> {
     let Some(wanted) = &settings.metrics else { return Vec::new() };
     let slots = (1..=settings.members).collect();
@@ -34,13 +34,14 @@ pub fn source(service: &Name, settings: &Settings, member: &Peer) -> Source {
         "[client]\nhost={address}\nport={PORT}\nuser={USER}\npassword=${{secret:{}}}\n",
         metrics::secret(service)
     );
-    // The server asks everybody from outside for it.
+    // The server then requires TLS of every TCP client.
     if settings.tls == Tls::Required {
         login.push_str(&format!("ssl-ca={}\n", tls::CA_FILE));
     }
     let again = || OnChange::Reload(AGAIN.to_owned());
     let mut files = vec![parts::file(PASSWORD_FILE, login, 0o400, again())];
-    // Both are read at its start only, and no word of the CA before makes it take a certificate of the next one.
+    // The exporter reads both files only at startup, and with the old CA it would reject a certificate from
+    // the new one.
     files.extend(tls::ca_file(&files, again()));
     Source {
         command: vec![

@@ -58,23 +58,23 @@ use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
 
-/// Clients of a member itself; of the proxies, the way to the one that takes writes.
+/// The client port of a member, and the proxies' port that leads to the writer.
 pub const PORT: u16 = 3306;
-/// The proxies' way to any member in step.
+/// The proxies' port for reads from synced members.
 const READ_PORT: u16 = 3307;
-/// The login of a router that judges members itself.
+/// The user with which ProxySQL and MaxScale monitor the members.
 const MONITOR: &str = "muster_monitor";
-/// Where a member says how it is, to the proxies and to its agent.
+/// The port on which a member reports its status to the proxies and its agent.
 const CHECK_PORT: u16 = 9200;
 const PROXIES: u32 = 2;
 /// The hint for a setting that cannot be changed.
 const NEW_SERVICE: &str = "restore the previous value, or create a new service and copy the data";
-/// A series (10.11) is what other engines call a major version: its tables are upgraded once, and members of two series
-/// replicate only by luck.
+/// A release series (10.11) corresponds to a major version: the table upgrade is one-way, and replication
+/// between series is unreliable.
 const LINE: ReleaseLine = ReleaseLine { engine: "MariaDB", fixed: 2, back: true, instead: NEW_SERVICE };
-/// Record: the history that all members of the cluster belong to.
-const HISTORY: &str = "history";
-/// Record: the members that had everything when all were in step.
+/// Record: the cluster UUID.
+const CLUSTER_UUID: &str = "history";
+/// Record: the members that had all data when the cluster was last fully synced.
 const HOLDERS: &str = "holders";
 const SWITCHOVER_TIMEOUT_MS: u64 = 15_000;
 
@@ -90,7 +90,7 @@ impl Kind for Mariadb {
         let (settings, mut problems) = Settings::read(spec, Some(platform));
         problems.extend(backup::validate(spec, &settings));
         problems.extend(parts::judge_resources(spec, 256 * parts::MIB));
-        problems.extend(settings::judge_name(name));
+        problems.extend(settings::validate_name(name));
         problems
     }
 
@@ -133,8 +133,8 @@ impl Kind for Mariadb {
             never_with: arbitrated.then(|| arbitrator::name_of(name)).into_iter().collect(),
             host_ports: publish::host_ports(settings.own_publish()),
             has_data: true,
-            // A majority decides who writes: a lost member may be replaced while the old one is only silent. A single
-            // member is the only copy.
+            // Quorum decides which members can write, so an unreachable one can be replaced without a
+            // confirmed stop. A single member holds the only copy.
             exclusive: settings.mode == Mode::Single,
         }
     }
@@ -381,7 +381,7 @@ impl SecretRotation for Mariadb {
         ))
     }
 
-    /// Only the one that clients write to does it; it reaches the others as a row does.
+    /// Every member gets the task, but only the writer changes the passwords. Galera replicates the change.
     fn enforce(&self, service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
         let give = |member: &crate::kind::MemberFacts| {
             let label = format!("{}/{} is given the new passwords", service.name, member.slot);
@@ -396,7 +396,7 @@ impl Drillable for Mariadb {
         WriterEngine::Mariadb
     }
 
-    /// It makes a table: only who owns a database surely may.
+    /// A drill creates a table, which only a database's owner is certain to be allowed to do.
     fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
         Ok(Settings::of(spec).databases.first().map(|database| database.owner.clone()))
     }
@@ -420,7 +420,7 @@ impl Provider for Mariadb {
         }
         let Some(database) = settings.database_of(user) else { return Vec::new() };
         let password = format!("${{secret:{}}}", render::secret(name, &format!("user-{user}")));
-        // The words of MySQL's own strings: the certificate must be of this CA, and for the address that is dialled.
+        // MySQL's URI options: the certificate must be issued by this CA and match the server's address.
         let secured = match tls::offered(settings.tls, peers) {
             true => format!("?ssl-mode=VERIFY_IDENTITY&ssl-ca={}", tls::CA),
             false => String::new(),

@@ -11,20 +11,20 @@ use crate::kind::versions::VERSION;
 use crate::kind::{MemberFacts, parts};
 use crate::model::observed::Observed;
 
-/// Clients write here.
+/// Role: the writer.
 pub const LEADER: &str = "leader";
-/// In step with the others.
+/// Role: synced, but not the writer.
 pub const REPLICA: &str = "replica";
-/// Gives a copy of its data to another.
+/// Role: sending a state transfer, or desynced.
 pub const DONOR: &str = "donor";
-/// Takes a copy, or what it missed.
+/// Role: receiving a state transfer (SST or IST).
 pub const JOINING: &str = "joining";
-/// Runs without the others: serves nothing.
+/// Role: running outside the primary component, and so not serving.
 pub const APART: &str = "apart";
-/// How many votes its view has, while some are missing.
-pub const SEES: &str = "sees";
-/// The history of a member that has none, or has lost track of it.
-pub const NO_HISTORY: &str = "00000000-0000-0000-0000-000000000000";
+/// Fact: the number of votes in the member's view, if any is missing.
+pub const VIEW_SIZE: &str = "sees";
+/// The cluster UUID reported by a member that never had one or has lost it.
+pub const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
 /// The `why` of `muster-mariadb` while its server runs and finds no cluster.
 const WHY_AWAITS_BOOTSTRAP: &str = "waits for the others";
 /// The detail of a member whose status probe, or whose server, gives no response.
@@ -53,68 +53,70 @@ const WHY_PHRASES: [(&str, &str); 10] = [
 ];
 /// Tokens in Galera's `wsrep_local_state_comment` while a member receives a state transfer.
 const TRANSFER_STATES: [&str; 3] = ["Joining", "SST", "IST"];
-/// Longest of a member's own words that are shown.
+/// The maximum number of characters displayed of a member's `why`.
 const WHY_MAX: usize = 240;
-/// A longer queue of foreign writes is not caught up.
+/// The longest receive queue with which a member counts as caught up.
 pub const QUEUE_MAX: u64 = 20;
-/// The fact that a member gives a copy; the one that takes the writes can be it, too.
-const GIVES: &str = "gives-a-copy";
-/// The fact that a copy comes to a member, or has come and is made ready. One that only waits for a copy says nothing of it.
-const TAKES: &str = "takes-a-copy";
-/// Classes in which the reach of the write cache is told, hours.
-const REACHES: [u32; 6] = [48, 24, 12, 6, 3, 1];
+/// Fact: the member is a donor. This is separate from the role, because the writer can be a donor too.
+const SENDS_TRANSFER: &str = "gives-a-copy";
+/// Fact: the member is receiving or preparing a state transfer. It is absent while the member only waits for
+/// one.
+const RECEIVES_TRANSFER: &str = "takes-a-copy";
+/// The steps, in hours, to which the time covered by the gcache is rounded down.
+const GCACHE_HOURS: [u32; 6] = [48, 24, 12, 6, 3, 1];
 
 pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
     let mut seen = parts::observed(status);
     if !seen.running {
         return seen;
     }
-    let Some(said) = parts::answer_json(status, "status") else {
+    let Some(report) = parts::answer_json(status, "status") else {
         NOT_RESPONDING.clone_into(&mut seen.detail);
         return seen;
     };
     let settings = Settings::of(spec);
-    let (synced, writer) = (said["synced"] == true, said["writer"] == true);
-    let uuid = said["uuid"].as_str().filter(|uuid| synced && *uuid != NO_HISTORY);
-    let has_history = uuid.is_some();
+    let (synced, writer) = (report["synced"] == true, report["writer"] == true);
+    let uuid = report["uuid"].as_str().filter(|uuid| synced && *uuid != NIL_UUID);
+    let has_uuid = uuid.is_some();
     if let Some(uuid) = uuid {
         seen.system_id = Some(uuid.to_owned());
     }
-    seen.role = Some(role(&said, synced, writer).to_owned());
-    seen.writes = writer.then(|| said["writes"] == true);
-    seen.ready = synced && has_history && said["leaving"] != true && seen.writes != Some(false);
-    seen.caught_up = seen.ready && said["queue"].as_u64().unwrap_or(0) <= QUEUE_MAX;
-    seen.facts.extend(said["version"].as_str().map(|version| (VERSION.to_owned(), version.to_owned())));
-    if let Some(size) = size(&said, settings, synced) {
-        seen.facts.insert(SEES.to_owned(), size.to_string());
+    seen.role = Some(role(&report, synced, writer).to_owned());
+    seen.writes = writer.then(|| report["writes"] == true);
+    seen.ready = synced && has_uuid && report["leaving"] != true && seen.writes != Some(false);
+    seen.caught_up = seen.ready && report["queue"].as_u64().unwrap_or(0) <= QUEUE_MAX;
+    seen.facts.extend(report["version"].as_str().map(|version| (VERSION.to_owned(), version.to_owned())));
+    if let Some(size) = size(&report, settings, synced) {
+        seen.facts.insert(VIEW_SIZE.to_owned(), size.to_string());
         seen.flag(MemberFlag::PartialView);
     }
-    if !synced && said["why"] == WHY_AWAITS_BOOTSTRAP && said["leaving"] != true {
+    if !synced && report["why"] == WHY_AWAITS_BOOTSTRAP && report["leaving"] != true {
         seen.flag(MemberFlag::AwaitsBootstrap);
     }
-    for (what, fact) in [("donor", GIVES), ("copying", TAKES)] {
-        if said[what] == true {
+    for (what, fact) in [("donor", SENDS_TRANSFER), ("copying", RECEIVES_TRANSFER)] {
+        if report[what] == true {
             seen.facts.insert(fact.to_owned(), "yes".to_owned());
         }
     }
-    let conditions = conditions::record(&mut seen, &said);
-    seen.detail = [detail(&said, settings, synced, has_history), conditions].concat().join(", ");
+    let conditions = conditions::record(&mut seen, &report);
+    seen.detail = [detail(&report, settings, synced, has_uuid), conditions].concat().join(", ");
     seen
 }
 
-/// Its copy would be lost with it, and perhaps the only whole data.
-pub fn gives_a_copy(member: &MemberFacts) -> bool {
-    let gives = member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(GIVES));
-    gives || parts::has_role(member, DONOR)
+/// Whether the member is a donor. Stopping it would abort the transfer, and it may have the only complete
+/// data.
+pub fn is_donor(member: &MemberFacts) -> bool {
+    let sends = member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(SENDS_TRANSFER));
+    sends || parts::has_role(member, DONOR)
 }
 
-/// Ended now, it would need another one from the beginning.
-pub fn takes_a_copy(member: &MemberFacts) -> bool {
-    member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(TAKES))
+/// Whether the member is receiving a state transfer, which would start over if the member were stopped.
+pub fn is_receiving_transfer(member: &MemberFacts) -> bool {
+    member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(RECEIVES_TRANSFER))
 }
 
-fn role(said: &Value, synced: bool, writer: bool) -> &'static str {
-    match said["state"].as_str().unwrap_or_default() {
+fn role(report: &Value, synced: bool, writer: bool) -> &'static str {
+    match report["state"].as_str().unwrap_or_default() {
         _ if writer => LEADER,
         _ if synced => REPLICA,
         "Donor/Desynced" => DONOR,
@@ -124,9 +126,9 @@ fn role(said: &Value, synced: bool, writer: bool) -> &'static str {
     }
 }
 
-/// Votes in its view, if any is missing.
-fn size(said: &Value, settings: &Settings, synced: bool) -> Option<u64> {
-    let size = said["size"].as_u64().filter(|_| synced && settings.mode != Mode::Single);
+/// The number of votes in the member's view, if any is missing.
+fn size(report: &Value, settings: &Settings, synced: bool) -> Option<u64> {
+    let size = report["size"].as_u64().filter(|_| synced && settings.mode != Mode::Single);
     size.filter(|size| *size < u64::from(settings.votes()))
 }
 
@@ -136,33 +138,33 @@ fn displayed(why: &str) -> String {
     WHY_PHRASES.iter().fold(short, |text, (reported, shown)| text.replace(reported, shown))
 }
 
-fn detail(said: &Value, settings: &Settings, synced: bool, has_history: bool) -> Vec<String> {
+fn detail(report: &Value, settings: &Settings, synced: bool, has_uuid: bool) -> Vec<String> {
     let mut detail = Vec::new();
-    let why = said["why"].as_str().unwrap_or_default();
-    if !synced && !why.is_empty() && said["transfer"].is_null() {
+    let why = report["why"].as_str().unwrap_or_default();
+    if !synced && !why.is_empty() && report["transfer"].is_null() {
         detail.push(displayed(why));
     }
-    if synced && !has_history {
+    if synced && !has_uuid {
         detail.push("has lost its cluster UUID (all zeros)".to_owned());
     }
-    if synced && said["writer"] == true && said["writes"] != true {
+    if synced && report["writer"] == true && report["writes"] != true {
         detail.push("write check is failing".to_owned());
     }
-    if said["leaving"] == true {
+    if report["leaving"] == true {
         detail.push("stopping".to_owned());
     }
     if settings.mode == Mode::Single || !synced {
         return detail;
     }
-    if let Some(size) = size(said, settings, synced) {
+    if let Some(size) = size(report, settings, synced) {
         let what = if settings.arbitrators() > 0 { "votes" } else { "members" };
         detail.push(format!("sees {size} of {} {what}", settings.votes()));
     }
-    if said["queue"].as_u64().is_some_and(|queue| queue > QUEUE_MAX) {
+    if report["queue"].as_u64().is_some_and(|queue| queue > QUEUE_MAX) {
         detail.push("lagging".to_owned());
     }
-    if let Some(hours) = said["reach_hours"].as_f64() {
-        let class = REACHES.into_iter().find(|class| hours >= f64::from(*class));
+    if let Some(hours) = report["reach_hours"].as_f64() {
+        let class = GCACHE_HOURS.into_iter().find(|class| hours >= f64::from(*class));
         detail.push(class.map_or_else(
             || "gcache covers less than 1 h".to_owned(),
             |class| format!("gcache covers {class} h or more"),

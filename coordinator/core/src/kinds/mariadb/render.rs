@@ -1,4 +1,4 @@
-//! A member's container: files, ports, probes, actions. Decides nothing about when it starts.
+//! Renders a member's container: files, ports, probes and actions.
 
 use std::collections::BTreeMap;
 
@@ -21,36 +21,36 @@ use crate::kind::{RenderContext, parts, publish};
 
 const TEMPLATE: &str = include_str!("mariadb.cnf");
 const CLUSTER: &str = include_str!("cluster.cnf");
-/// Only a Galera member has it.
+/// The option file with the cluster's addresses. Only Galera members have it.
 pub const PEERS_FILE: &str = "/muster/peers.cnf";
-/// What the image runs: the only parent of the server.
+/// The image's supervisor, which is the server's parent process.
 pub const PROGRAM: &str = "muster-mariadb";
-/// Whole copies, replication, and what a member missed.
-const COPY_PORT: u16 = 4444;
+/// The port for full state transfers. The next two are for replication and for incremental transfers.
+const SST_PORT: u16 = 4444;
 pub const REPLICATION_PORT: u16 = 4567;
-const MISSED_PORT: u16 = 4568;
+const IST_PORT: u16 = 4568;
 /// User and group of the image.
 pub const USER: UserIds = UserIds { uid: 3306, gid: 3306 };
 
-/// The action, and the program's verb, that has the server read its certificate and its demand for TLS anew.
+/// The action, and the supervisor's subcommand, that reloads the certificate and the TLS requirement.
 const TLS: &str = "tls";
-/// Lines of the server's own section. Key and certificate are one file. What may change without a restart stands in the file
-/// that is read with it.
+/// TLS options for the `[mysqld]` section. The key and the certificate share one file. Options that can
+/// change without a restart are in the included file.
 const SERVER_TLS: &str = "
 ssl-cert=/muster/tls.pem
 ssl-key=/muster/tls.pem
 !include /muster/tls.cnf";
 
-/// Longest time of each action.
+/// The timeout of each action.
 pub const CONVERGE_MS: u64 = 30_000;
 
 pub const LIMITS: Limits =
     Limits { memory_bytes: 512 * parts::MIB, cpu_millis: 0, pids: 1_000, shm_bytes: 16 * parts::MIB };
 
-/// Threads beside those of clients.
+/// The allowance for threads that do not serve a client.
 const OWN_THREADS: u32 = 200;
 
-/// Every connection has a thread, and each of those counts as a process.
+/// The container's limits. Every connection has a thread, which counts against the PID limit.
 pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
     let own = parts::limits(spec, &LIMITS);
     let pids = parts::pids(spec, &own, settings.parameters.get("max_connections"), OWN_THREADS);
@@ -67,12 +67,13 @@ pub fn secret(service: &Name, what: &str) -> String {
     format!("{service}/{what}")
 }
 
-/// A call of the image's program.
+/// A command line for the image's supervisor.
 pub fn program(words: &[&str]) -> Vec<String> {
     [PROGRAM].iter().chain(words).map(|word| (*word).to_owned()).collect()
 }
 
-/// A call of the supervisor of the service's generation. Tasks use [`program`], which every container has.
+/// A command line for the supervisor of the service's generation. Tasks use [`program`], which every
+/// container has.
 fn supervise(settings: &Settings, words: &[&str]) -> Vec<String> {
     if settings.defaults >= Defaults::V2 { supervisor::command(words) } else { program(words) }
 }
@@ -80,12 +81,13 @@ fn supervise(settings: &Settings, words: &[&str]) -> Vec<String> {
 pub fn render(context: &RenderContext<'_>) -> Rendered {
     let settings = Settings::of(context.spec);
     let get = |path: &str| Ask::Http(parts::http("GET", CHECK_PORT, path));
-    // Only the member in the lowest slot of a cluster that was never formed may begin one, at its very first start.
+    // Only the member in the lowest slot of a cluster that was never formed may bootstrap, and only at its
+    // first start.
     let first = context.peers.iter().map(|peer| peer.slot).min() == Some(context.me.slot);
-    let forms = settings.mode == Mode::Ha && first && !context.joins_existing;
+    let bootstraps = settings.mode == Mode::Ha && first && !context.joins_existing;
     let mut ports = vec![parts::port(PORT, Audience::Network), parts::port(CHECK_PORT, Audience::Members)];
     if settings.mode == Mode::Ha {
-        let replication = [COPY_PORT, REPLICATION_PORT, MISSED_PORT];
+        let replication = [SST_PORT, REPLICATION_PORT, IST_PORT];
         ports.extend(replication.map(|port| parts::port(port, Audience::Members)));
     }
     let mut probes = vec![parts::probe("status", 1_000, 1_500, get("/status"))];
@@ -94,7 +96,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         image: settings.engine.image.clone(),
         content: None,
         command: supervise(settings, &["run"]),
-        first_command: forms.then(|| supervise(settings, &["run", "--form"])),
+        first_command: bootstraps.then(|| supervise(settings, &["run", "--form"])),
         env: if settings.defaults >= Defaults::V2 { supervisor::env() } else { BTreeMap::new() },
         user: USER,
         files: files(context, settings),
@@ -102,7 +104,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         tmpfs: vec![TmpfsSpec { path: "/run/mysqld".to_owned(), bytes: parts::MIB }],
         limits: limits(context.spec, settings),
         capabilities: Vec::new(),
-        // It hands the writing over first, and the server writes out what it has.
+        // This allows time to hand over the writer role and to flush to disk.
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 120_000 },
         ports: publish::opened(settings.own_publish(), ports),
         probes,
@@ -142,7 +144,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
         "databases": settings.databases,
     });
     if settings.router != Router::Haproxy {
-        // MaxScale asks the server for the accounts of clients; ProxySQL is told them.
+        // MaxScale reads client accounts from the server; ProxySQL has them in its configuration.
         member["monitor"] = json!({ "user": MONITOR, "reads_accounts": settings.router == Router::Maxscale });
     }
     if settings.metrics.is_some() {
@@ -166,7 +168,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     if settings.tls != Tls::None {
         files.push(parts::file(
             "/muster/tls.cnf",
-            must(settings.tls),
+            tls_requirement(settings.tls),
             0o444,
             OnChange::Reload(TLS.to_owned()),
         ));
@@ -188,9 +190,9 @@ fn addresses(peers: &Map<String, Value>) -> String {
     format!("[mysqld]\nwsrep-cluster-address=gcomm://{}\n", all.join(","))
 }
 
-/// Whether clients without TLS are refused. Who comes through the socket of the server is not asked: the program beside the
-/// server, and copies between members.
-fn must(tls: Tls) -> String {
+/// The option file that sets whether clients must use TLS. The supervisor and state transfers are exempt,
+/// because they use the Unix socket.
+fn tls_requirement(tls: Tls) -> String {
     let on = if tls == Tls::Required { "ON" } else { "OFF" };
     format!("[mysqld]\nrequire-secure-transport={on}\n")
 }
@@ -229,13 +231,14 @@ fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String 
     let cluster =
         if settings.mode == Mode::Ha { cluster(context, settings, me) } else { "wsrep-on=OFF".to_owned() };
     let tls = if settings.tls == Tls::None { "" } else { SERVER_TLS };
-    // The operator's texts come last: what looks like a place of the template in them stays a text.
+    // Parameters are substituted last, so that a value that looks like a placeholder stays literal.
     template(TEMPLATE, settings)
         .replace("@CLUSTER@", cluster.trim_end())
         .replace("@PARAMETERS@", &format!("{}{tls}", lines.join("\n")))
 }
 
-/// Name of the cluster. The platform's id is part of it: two clusters that meet by mistake refuse each other.
+/// The Galera cluster name. It includes the platform id, so that clusters that meet by accident reject each
+/// other.
 pub fn group(platform_id: &str, service: &Name) -> String {
     format!("{platform_id}-{service}")
 }

@@ -32,14 +32,14 @@ pub static VERSIONS: Versions = Versions {
     ],
     default: "11.8",
 };
-/// Names of members are cut by the server at 64 bytes and must stay different.
+/// The server truncates member names to 64 bytes, and they must remain unique.
 const SERVICE_NAME_MAX: usize = 40;
 const PARAMETERS_MAX: usize = 200;
 const GCACHE_MIN: u64 = 32 * parts::MIB;
 const GCACHE_DEFAULT: u64 = 128 * parts::MIB;
 const GCACHE_MAX: u64 = 64 << 30;
 
-/// So few members that a third vote is needed to tell a lost one from a lost majority.
+/// The cluster size that needs an arbitrator to keep quorum when a member fails.
 const WITH_ARBITRATOR: u32 = 2;
 
 /// Names that belong to the server or the platform.
@@ -49,7 +49,8 @@ const RESERVED: Reserved = Reserved {
     databases: &["mysql", "information_schema", "performance_schema", "sys", "muster"],
 };
 
-/// What the service, Galera or the safety of acknowledged rows depends on.
+/// Variables that cannot be set, because Muster, Galera or the durability of acknowledged writes depends on
+/// them.
 const FORBIDDEN: [&str; 31] = [
     "basedir",
     "bind_address",
@@ -110,12 +111,12 @@ pub enum Mode {
     Single,
 }
 
-/// The settings.
+/// The parsed settings of a `mariadb` service.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// How many members, and what for.
+    /// Galera cluster or single server.
     pub mode: Mode,
-    /// Members.
+    /// The number of members that hold data.
     pub members: u32,
     /// The network that clients and members are in.
     pub network: Name,
@@ -123,15 +124,15 @@ pub struct Settings {
     pub defaults: Defaults,
     /// Version and image of the members.
     pub engine: Engine,
-    /// The program in front of the members.
+    /// The proxy in front of the members.
     pub router: Router,
     /// ProxySQL sends plain `SELECT`s to the members other than the writer.
     pub read_write_split: bool,
     /// Image of the proxy child.
     pub proxy_image: String,
-    /// How many bytes of writes a member may miss and still catch up without copying everything.
+    /// The gcache size in bytes: how much a member can miss and still catch up without a full state transfer.
     pub gcache: u64,
-    /// `gcache` is not written, so it is a lower bound that grows with the data.
+    /// The spec omits `gcache`, so the size is a lower bound that grows with the data.
     pub gcache_grows: bool,
     /// Galera refuses to create a table without a primary key.
     pub require_primary_key: bool,
@@ -139,34 +140,34 @@ pub struct Settings {
     pub tls: Tls,
     /// The port for clients outside the platform.
     pub publish: Option<Publish>,
-    /// Variables of the server, beside ours.
+    /// Server variables from the spec.
     pub parameters: BTreeMap<String, Value>,
-    /// Exporters beside the members.
+    /// The exporters' settings, if metrics are enabled.
     pub metrics: Option<Metrics>,
     /// Users, at least one.
     pub users: Vec<String>,
     /// Databases, at least one.
     pub databases: Vec<Database>,
-    /// The rights of the users that are written.
+    /// The rights of the users listed in the spec.
     pub rights: BTreeMap<String, Rights>,
     /// The grants that follow from the rights.
     pub grants: Vec<Grant>,
-    /// The collations of the databases that are written.
+    /// The collations of the databases listed in the spec.
     pub collations: BTreeMap<String, Collation>,
 }
 
 impl Settings {
-    /// The settings of a spec that was accepted.
+    /// The settings of a validated spec.
     pub fn of(spec: &ServiceSpec) -> &Self {
         spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
-    /// Votes that hold no data.
+    /// The number of arbitrators: 0 or 1.
     pub const fn arbitrators(&self) -> u32 {
         matches!(self.mode, Mode::Ha) as u32 * (self.members == WITH_ARBITRATOR) as u32
     }
 
-    /// Votes of a whole cluster.
+    /// The number of votes in a complete cluster.
     pub const fn votes(&self) -> u32 {
         self.members + self.arbitrators()
     }
@@ -178,19 +179,19 @@ impl Settings {
         accessible.or_else(|| accounts::database_of(&self.databases, user))
     }
 
-    /// Reads and judges.
+    /// Parses and validates the settings.
     pub fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let settings = Self::from_fields(&mut fields, platform);
         (settings, fields.finish())
     }
 
-    /// The port that the members themselves publish: with proxies, those do.
+    /// The port that the members publish themselves. If there are proxies, they publish it instead.
     pub fn own_publish(&self) -> Option<&Publish> {
         self.publish.as_ref().filter(|_| self.mode == Mode::Single)
     }
 
-    /// Asks for every setting that there is.
+    /// Reads every setting. The schema is derived from these reads.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let mode: Mode = fields.get("mode", "use `ha` or `single`").unwrap_or_default();
         let members = match mode {
@@ -248,8 +249,8 @@ impl Settings {
     }
 }
 
-/// Judges the name of the service.
-pub fn judge_name(name: &Name) -> Option<Problem> {
+/// Checks the length of the service's name.
+pub fn validate_name(name: &Name) -> Option<Problem> {
     (name.as_str().len() > SERVICE_NAME_MAX).then(|| Problem {
         path: String::new(),
         message: format!("the name of a mariadb service cannot exceed {SERVICE_NAME_MAX} characters"),
@@ -312,7 +313,8 @@ fn read_split(fields: &mut Fields<'_>, router: Router, members: u32) -> bool {
     split
 }
 
-/// Another router speaks the protocol itself, and has no certificate.
+/// Reads `tls`. Routers other than HAProxy terminate the protocol and have no certificate, so they rule out
+/// TLS.
 fn read_tls(fields: &mut Fields<'_>, router: Router) -> Tls {
     let tls = tls::setting(fields);
     if router == Router::Haproxy {
@@ -389,7 +391,7 @@ fn objection(name: &str, defaults: Defaults) -> Option<(&'static str, String)> {
     objection(MODIFIERS.iter().find_map(|prefix| name.strip_prefix(prefix)).filter(|_| current)?, defaults)
 }
 
-/// One line of a configuration file that cannot become two, and into which no agent fills a secret.
+/// Whether the value is safe in an option file: one line, without a comment or a secret placeholder.
 fn is_value(value: &Value) -> bool {
     match value {
         Value::Number(_) | Value::Bool(_) => true,

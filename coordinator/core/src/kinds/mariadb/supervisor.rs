@@ -27,7 +27,7 @@ pub fn env() -> BTreeMap<String, String> {
     BTreeMap::from([("MARIADB_HOME".to_owned(), "/muster".to_owned())])
 }
 
-/// A call of the supervisor.
+/// A command line for the supervisor.
 pub fn command(words: &[&str]) -> Vec<String> {
     let program = ["python3".to_owned(), "-B".to_owned(), format!("{DIRECTORY}/supervisor.py")];
     program.into_iter().chain(words.iter().map(|word| (*word).to_owned())).collect()

@@ -1,4 +1,4 @@
-//! Golden files and decisions of this kind.
+//! Tests of the rendering, validation and decisions of the `mariadb` kind.
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::reason::MemberFlag;
@@ -27,7 +27,7 @@ const WRITTEN: &str = r#"{"kind":"mariadb","members":5,"image":"registry.example
 pub(super) const UUID: &str = "5a3f7c1e-0000-11ef-8000-000000000001";
 
 #[test]
-fn members_are_rendered_as_the_golden_files_say() {
+fn members_match_their_golden_files() {
     let mut scene = owner_of(HA);
     for index in 0..scene.peers.len() {
         compare(&format!("mariadb/ha-{}", index + 1), &scene.render(index));
@@ -55,7 +55,7 @@ fn members_are_rendered_as_the_golden_files_say() {
     compare("mariadb/single", &single.render(0));
 }
 
-/// A service behind another router than ours.
+/// The spec of a service with a router other than HAProxy.
 fn with_router(router: &str) -> String {
     format!(
         r#"{{"kind":"mariadb","router":"{router}","proxy_image":"registry.example/router:1","users":[{{"name":"shop"}},{{"name":"report"}}]}}"#
@@ -75,7 +75,7 @@ fn the_read_write_split_needs_proxysql_and_a_spare_reader() {
 }
 
 #[test]
-fn a_router_of_the_operators_says_what_it_costs_and_takes_over_what_it_decides() {
+fn other_routers_show_their_licence_and_disable_switchover_rotation_and_tls() {
     for (router, licence) in [("proxysql", "GPL 3"), ("maxscale", "Business Source License 1.1")] {
         let (service, spec) = (name("orders"), spec(&with_router(router)));
         let remarks = Mariadb.remarks(&service, &spec).join("\n");
@@ -93,7 +93,7 @@ fn a_router_of_the_operators_says_what_it_costs_and_takes_over_what_it_decides()
 }
 
 #[test]
-fn a_replaced_member_restarts_no_other_and_begins_nothing() {
+fn a_replacement_neither_restarts_other_members_nor_bootstraps() {
     let mut scene = owner_of(HA);
     let before = scene.render(0);
     assert!(before.first_command.is_some() && scene.render(1).first_command.is_none());
@@ -106,17 +106,13 @@ fn a_replaced_member_restarts_no_other_and_begins_nothing() {
 }
 
 #[test]
-fn tls_becomes_a_must_without_a_restart_and_strings_say_it_once_every_member_has_a_certificate() {
+fn requiring_tls_needs_no_restart_and_urls_use_it_once_all_members_have_certificates() {
     let with = |tls: &str| owner_of(&format!(r#"{{"kind":"mariadb","tls":"{tls}"}}"#));
     let (optional, required, none) =
         (with("optional").render(0), with("required").render(0), with("none").render(0));
     assert_ne!(optional.files, required.files);
     assert_eq!(optional.container_hash(), required.container_hash());
-    assert_ne!(
-        optional.container_hash(),
-        none.container_hash(),
-        "the server begins with TLS or never has it"
-    );
+    assert_ne!(optional.container_hash(), none.container_hash(), "enabling TLS needs a restart");
     assert!(!none.actions.contains_key("tls") && optional.actions.contains_key("tls"));
     let url = |tls: &str, from_before: usize| {
         let mut scene = with(tls);
@@ -129,7 +125,7 @@ fn tls_becomes_a_must_without_a_restart_and_strings_say_it_once_every_member_has
 }
 
 #[test]
-fn every_connection_that_is_allowed_may_have_its_thread() {
+fn the_pid_limit_follows_max_connections() {
     let pids = |more: &str| {
         let spec = spec(&format!(r#"{{"kind":"mariadb","parameters":{{"max_connections":3000}}{more}}}"#));
         Mariadb.layout(&name("orders"), &spec).limits.pids
@@ -138,7 +134,7 @@ fn every_connection_that_is_allowed_may_have_its_thread() {
 }
 
 #[test]
-fn wrong_settings_are_refused_with_path_and_remedy() {
+fn invalid_settings_are_refused_with_a_path_and_a_hint() {
     assert_eq!(problems(WRITTEN, &[]), []);
     let with = |field: &str| format!(r#"{{"kind":"mariadb",{field}}}"#);
     for (field, path) in [
@@ -170,24 +166,24 @@ fn wrong_settings_are_refused_with_path_and_remedy() {
     }
 }
 
-fn said(change: Value) -> Value {
-    let mut said = json!({
+fn report(change: Value) -> Value {
+    let mut report = json!({
         "primary": true, "state": "Synced", "uuid": UUID, "size": 3, "view": "3", "queue": 0, "synced": true, "donor": false,
         "reach_hours": 30.5, "writer": false, "writes": false, "leaving": false, "why": "", "name": "orders-1-4",
     });
-    said.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
-    said
+    report.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
+    report
 }
 
-/// Role, ready, caught up, takes writes, detail.
+/// Interprets a status as (role, ready, caught up, accepts writes, detail).
 fn read(change: Value) -> (String, bool, bool, Option<bool>, String) {
-    let status = running("orders", 1, 4, &[("status", true, said(change))]);
+    let status = running("orders", 1, 4, &[("status", true, report(change))]);
     let seen = Mariadb.interpret(&spec(HA), &status);
     (seen.role.unwrap_or_default(), seen.ready, seen.caught_up, seen.writes, seen.detail)
 }
 
 #[test]
-fn a_member_is_ready_only_in_step_and_with_a_history() {
+fn a_member_is_ready_only_if_synced_with_a_cluster_uuid() {
     let row = |role: &str, ready, caught_up, writes, detail: &str| {
         (role.to_owned(), ready, caught_up, writes, detail.to_owned())
     };
@@ -197,7 +193,7 @@ fn a_member_is_ready_only_in_step_and_with_a_history() {
     let (role, ready, _, writes, detail) = read(json!({ "writer": true }));
     assert_eq!((role.as_str(), ready, writes), ("leader", false, Some(false)));
     assert!(detail.contains("write check is failing"), "{detail}");
-    let lost = read(json!({ "uuid": super::observe::NO_HISTORY }));
+    let lost = read(json!({ "uuid": super::observe::NIL_UUID }));
     assert!(!lost.1 && lost.4.contains("lost its cluster UUID"), "{lost:?}");
     let donor = read(json!({ "synced": false, "state": "Donor/Desynced", "why": "Donor/Desynced" }));
     assert_eq!((donor.0.as_str(), donor.1), ("donor", false));
@@ -215,7 +211,7 @@ fn a_member_is_ready_only_in_step_and_with_a_history() {
 #[test]
 fn flags_follow_the_status_that_the_image_reports() {
     let seen =
-        |change| Mariadb.interpret(&spec(HA), &running("orders", 1, 4, &[("status", true, said(change))]));
+        |change| Mariadb.interpret(&spec(HA), &running("orders", 1, 4, &[("status", true, report(change))]));
     let flags = |change| Vec::from_iter(seen(change).flags.unwrap());
     let waits = |leaving: bool| json!({ "synced": false, "why": "waits for the others", "leaving": leaving });
     assert_eq!(flags(json!({})), []);
@@ -261,14 +257,14 @@ fn members_join_one_at_a_time_after_the_first() {
     joined.members[2].started = false;
     assert!(Mariadb.may_start(&joined, 3).is_ok());
     (joined.members[1].seen, joined.members[1].missing) = (None, true);
-    assert!(Mariadb.may_start(&joined, 3).is_ok(), "its host has no image, or no room: it joins nobody");
+    assert!(Mariadb.may_start(&joined, 3).is_ok(), "a member without a container is not joining");
     joined.members[1].missing = false;
     assert!(Mariadb.may_start(&joined, 3).is_err(), "it is about to join");
     assert!(Mariadb.is_formed(&joined) && !Mariadb.is_formed(&new));
 }
 
 #[test]
-fn health_has_five_words() {
+fn health_has_five_levels() {
     let (service, spec) = (name("orders"), spec(HA));
     let word = |roles| Mariadb.health(&cluster(&service, &spec, roles)).word;
     assert_eq!(word(["leader", "replica", "replica"]), HealthWord::Healthy);
@@ -276,14 +272,14 @@ fn health_has_five_words() {
     assert_eq!(word(["leader", "replica", ""]), HealthWord::Critical);
     assert_eq!(word(["leader", "", ""]), HealthWord::Critical);
     assert_eq!(word(["", "", ""]), HealthWord::Down);
-    let mut dark = cluster(&service, &spec, ["leader", "replica", "replica"]);
-    dark.members[1].seen = None;
-    assert_eq!(Mariadb.health(&dark).word, HealthWord::Critical, "a majority is seen");
-    dark.members[2].seen = None;
-    assert_eq!(Mariadb.health(&dark).word, HealthWord::Unknown);
+    let mut unreachable = cluster(&service, &spec, ["leader", "replica", "replica"]);
+    unreachable.members[1].seen = None;
+    assert_eq!(Mariadb.health(&unreachable).word, HealthWord::Critical, "a majority is seen");
+    unreachable.members[2].seen = None;
+    assert_eq!(Mariadb.health(&unreachable).word, HealthWord::Unknown);
     let mut five = ServiceFacts { slots: 5, ..cluster(&service, &spec, ["leader", "replica", "replica"]) };
     five.members.push(MemberFacts { seen: five.members[2].seen.clone(), ..member(4, "replica", true) });
-    assert_eq!(Mariadb.health(&five).word, HealthWord::Degraded, "four of five bear another loss");
+    assert_eq!(Mariadb.health(&five).word, HealthWord::Degraded, "four of five tolerate another loss");
     let mut two = cluster(&service, &spec, ["leader", "replica", "replica"]);
     two.members[2].seen.as_mut().unwrap().system_id = Some("another".to_owned());
     let health = Mariadb.health(&two);
@@ -292,12 +288,12 @@ fn health_has_five_words() {
 }
 
 #[test]
-fn members_that_serve_apart_from_each_other_are_told() {
+fn split_brain_is_reported() {
     let (service, spec) = (name("orders"), spec(HA));
-    let told = |sees: [&str; 3], seconds| {
+    let reported = |sees: [&str; 3], seconds| {
         let mut two = cluster(&service, &spec, ["leader", "replica", "replica"]);
         for (member, sees) in two.members.iter_mut().zip(sees) {
-            member.seen.as_mut().unwrap().facts.insert(super::observe::SEES.to_owned(), sees.to_owned());
+            member.seen.as_mut().unwrap().facts.insert(super::observe::VIEW_SIZE.to_owned(), sees.to_owned());
         }
         two.now = two.members[0].seen_since.after(Millis::seconds(seconds));
         let health = Mariadb.health(&two);
@@ -306,13 +302,17 @@ fn members_that_serve_apart_from_each_other_are_told() {
             health.reasons.iter().any(|why| why.code() == "mariadb-split-brain"),
         )
     };
-    assert_eq!(told(["2", "2", "1"], 10), (true, true));
-    assert_eq!(told(["2", "2", "1"], 5), (true, false), "the view may be changing, but has no spare vote");
-    assert_eq!(told(["3", "3", "3"], 10), (false, false), "a fourth one is missing");
+    assert_eq!(reported(["2", "2", "1"], 10), (true, true));
+    assert_eq!(
+        reported(["2", "2", "1"], 5),
+        (true, false),
+        "the view may be changing, but has no spare vote"
+    );
+    assert_eq!(reported(["3", "3", "3"], 10), (false, false), "a fourth one is missing");
 }
 
 #[test]
-fn nothing_is_stopped_while_a_copy_is_under_way_or_somebody_is_missing() {
+fn no_member_stops_during_a_state_transfer_or_while_another_is_missing() {
     let (service, spec) = (name("orders"), spec(HA));
     let may = |roles, slot: u64| Mariadb.may_stop(&cluster(&service, &spec, roles), MemberId(slot)).is_ok();
     assert!(may(["leader", "replica", "replica"], 2) && may(["leader", "replica", "replica"], 1));
@@ -341,7 +341,7 @@ fn a_writer_that_waits_for_a_lost_host_is_not_re_created() {
     assert_eq!(
         Mariadb.next_update(&facts),
         UpdateStep::Recreate(MemberId(1)),
-        "it does not run: nothing goes"
+        "it is not running, so nothing is interrupted"
     );
 }
 
@@ -355,18 +355,19 @@ fn two_members_with_an_image_that_does_not_work_do_not_wait_for_each_other() {
     }
     assert_eq!(Mariadb.next_update(&facts), UpdateStep::Recreate(MemberId(1)));
     facts.members[2].seen.as_mut().unwrap().role = Some("donor".to_owned());
-    assert!(matches!(Mariadb.next_update(&facts), UpdateStep::Wait(_)), "one of them is given a copy");
+    assert!(matches!(Mariadb.next_update(&facts), UpdateStep::Wait(_)), "a state transfer is running");
 }
 
-/// The giver is done as soon as it has sent everything: what it had sent was ended while it was made ready.
+/// The donor finishes once it has sent everything, while the joiner still has to prepare the data.
 #[test]
-fn an_update_lets_a_copy_come_to_its_end_and_waits_for_nobody_who_gets_none() {
+fn an_update_waits_for_a_joiner_only_while_its_state_transfer_runs() {
     let (service, spec) = (name("orders"), spec(HA));
     let mut facts = cluster(&service, &spec, ["leader", "replica", ""]);
     facts.members[2].current = false;
     let joins = |copying: bool| {
-        let said = said(json!({ "state": "Joining", "synced": false, "primary": false, "copying": copying }));
-        Some(Mariadb.interpret(&spec, &running("orders", 3, 3, &[("status", true, said)])))
+        let report =
+            report(json!({ "state": "Joining", "synced": false, "primary": false, "copying": copying }));
+        Some(Mariadb.interpret(&spec, &running("orders", 3, 3, &[("status", true, report)])))
     };
     facts.members[2].seen = joins(true);
     assert!(matches!(Mariadb.next_update(&facts), UpdateStep::Wait(_)));
@@ -374,10 +375,10 @@ fn an_update_lets_a_copy_come_to_its_end_and_waits_for_nobody_who_gets_none() {
     assert_eq!(
         Mariadb.next_update(&facts),
         UpdateStep::Recreate(MemberId(3)),
-        "what helps it may be just that"
+        "the update may be what fixes it"
     );
     facts.outgoing = vec![member(3, "donor", false)];
-    assert!(matches!(Mariadb.next_update(&facts), UpdateStep::Wait(_)), "whom it replaces gives it one");
+    assert!(matches!(Mariadb.next_update(&facts), UpdateStep::Wait(_)), "the outgoing member is its donor");
 }
 
 #[test]
@@ -395,7 +396,7 @@ fn an_update_takes_the_writer_last() {
 }
 
 #[test]
-fn the_writing_moves_only_to_a_member_in_step() {
+fn a_switchover_needs_a_synced_replica() {
     let (service, spec) = (name("orders"), spec(HA));
     let facts = cluster(&service, &spec, ["leader", "replica", ""]);
     let task = Mariadb.switchover(&facts, None).unwrap();
@@ -405,7 +406,7 @@ fn the_writing_moves_only_to_a_member_in_step() {
 }
 
 #[test]
-fn losses_are_computed_from_where_members_are() {
+fn survivability_follows_member_placement() {
     let (service, spec) = (name("orders"), spec(HA));
     let all = cluster(&service, &spec, ["leader", "replica", "replica"]);
     assert!(Mariadb.survivability(&all).stops_writes.is_empty());
@@ -414,8 +415,8 @@ fn losses_are_computed_from_where_members_are() {
     assert_eq!(Mariadb.survivability(&less).stops_writes.len(), 2);
 }
 
-/// Two members with data and the arbitrator, each there or not.
-fn judge_two(there: [bool; 3], read: impl FnOnce(&ServiceFacts<'_>)) {
+/// Calls `read` with a cluster of two members and an arbitrator, each of which is up or down.
+fn with_arbitrator(up: [bool; 3], read: impl FnOnce(&ServiceFacts<'_>)) {
     let (service, spec) = (name("orders"), spec(r#"{"kind":"mariadb","members":2}"#));
     let children = Mariadb.children(&service, &spec);
     let child = children.iter().find(|child| child.role.as_str() == "arbitrator").unwrap();
@@ -425,9 +426,7 @@ fn judge_two(there: [bool; 3], read: impl FnOnce(&ServiceFacts<'_>)) {
     third.seen.as_mut().unwrap().ready = true;
     third.slot = 1;
     let mut arbitrator = facts(&named, &child.spec, vec![third]);
-    for (member, _) in
-        all.members.iter_mut().chain(&mut arbitrator.members).zip(there).filter(|(_, there)| !there)
-    {
+    for (member, _) in all.members.iter_mut().chain(&mut arbitrator.members).zip(up).filter(|(_, up)| !up) {
         member.seen = None;
         member.host_up = false;
     }
@@ -441,25 +440,27 @@ fn judge_two(there: [bool; 3], read: impl FnOnce(&ServiceFacts<'_>)) {
 fn two_members_and_an_arbitrator_lose_any_one_host_and_no_second() {
     let arbitrator =
         |facts: &ServiceFacts<'_>| Arbitrator.may_stop(&facts.children[&name("arbitrator")], MemberId(3));
-    judge_two([true; 3], |all| {
+    with_arbitrator([true; 3], |all| {
         assert_eq!(Mariadb.health(all).word, HealthWord::Healthy);
         assert!(Mariadb.survivability(all).stops_writes.is_empty(), "{:?}", Mariadb.survivability(all));
         assert!(Mariadb.may_stop(all, MemberId(1)).is_ok() && arbitrator(all).is_ok());
     });
-    judge_two([true, false, true], |lost| {
+    with_arbitrator([true, false, true], |lost| {
         let health = Mariadb.health(lost);
         assert_eq!(health.word, HealthWord::Critical, "{health:?}");
         assert!(health.reasons.contains(&super::reason::votes_at_quorum(2, 3)), "{health:?}");
         assert_eq!(Mariadb.survivability(lost).stops_writes.len(), 2, "each of the two that are left");
         assert!(Mariadb.may_stop(lost, MemberId(1)).is_err() && arbitrator(lost).is_err());
     });
-    judge_two([true, true, false], |lost| {
+    with_arbitrator([true, true, false], |lost| {
         let health = Mariadb.health(lost);
         assert_eq!(health.word, HealthWord::Critical, "{health:?}");
         assert!(health.reasons.iter().any(|why| why.text().contains("orders-arbitrator/1")), "{health:?}");
         assert!(Mariadb.may_stop(lost, MemberId(1)).is_err(), "the other one alone is no majority");
     });
-    judge_two([true, false, false], |alone| assert_eq!(Mariadb.health(alone).word, HealthWord::Unknown));
+    with_arbitrator([true, false, false], |alone| {
+        assert_eq!(Mariadb.health(alone).word, HealthWord::Unknown)
+    });
 }
 
 #[test]
@@ -482,21 +483,21 @@ fn an_arbitrator_never_shares_a_host_with_a_member_and_comes_only_with_two() {
 }
 
 #[test]
-fn a_member_with_a_long_queue_says_that_it_is_behind() {
+fn a_member_with_a_long_queue_is_reported_as_lagging() {
     let behind = |queue: u64| read(json!({ "queue": queue })).4.contains("lagging");
     assert!(!behind(QUEUE_MAX) && behind(QUEUE_MAX + 1));
 }
 
 #[test]
-fn its_page_tells_the_votes_who_has_every_row_and_who_is_behind() {
+fn the_detail_shows_votes_and_synced_and_lagging_members() {
     let (service, spec) = (name("orders"), spec(HA));
-    let told = Mariadb.detail(&cluster(&service, &spec, ["leader", "replica", "joining"]));
-    assert_eq!(told[0], "quorum: 2 of 3 votes, 2 needed");
-    assert_eq!(told[1..], ["synchronous: every acknowledged write is in slot 1, 2", "lagging: slot 3"]);
+    let reported = Mariadb.detail(&cluster(&service, &spec, ["leader", "replica", "joining"]));
+    assert_eq!(reported[0], "quorum: 2 of 3 votes, 2 needed");
+    assert_eq!(reported[1..], ["synchronous: every acknowledged write is in slot 1, 2", "lagging: slot 3"]);
 }
 
 #[test]
-fn a_writer_whose_writes_do_not_get_through_is_as_good_as_none() {
+fn the_service_is_down_if_the_write_check_fails() {
     let (service, spec) = (name("orders"), spec(HA));
     let mut all = cluster(&service, &spec, ["leader", "replica", "replica"]);
     let writer = all.members[0].seen.as_mut().expect("it was seen");
@@ -505,7 +506,7 @@ fn a_writer_whose_writes_do_not_get_through_is_as_good_as_none() {
 }
 
 #[test]
-fn a_member_too_many_is_the_third_vote_of_two() {
+fn a_surplus_member_provides_the_third_vote() {
     let (service, spec) = (name("orders"), spec(r#"{"kind":"mariadb","members":2}"#));
     let mut all = cluster(&service, &spec, ["leader", "replica", "replica"]);
     all.slots = 2;
@@ -515,19 +516,19 @@ fn a_member_too_many_is_the_third_vote_of_two() {
 }
 
 #[test]
-fn while_nobody_takes_writes_a_member_is_replaced_only_before_there_is_a_database() {
+fn without_a_writer_a_member_is_replaced_only_before_the_database_exists() {
     let (service, spec) = (name("orders"), spec(HA));
     let may = |formed: bool, lost: bool| {
         let mut all = cluster(&service, &spec, ["", "", ""]);
         (all.formed, all.members[0].lost) = (formed, lost);
         Mariadb.may_replace(&all, MemberId(1)).is_ok()
     };
-    assert!(may(false, true), "it was to make the database, and cannot");
+    assert!(may(false, true), "the lost member cannot create the database");
     assert!(!may(true, true) && !may(false, false) && !may(true, false));
 }
 
 #[test]
-fn whoever_takes_the_writes_leads_also_while_it_is_about_to_leave() {
+fn an_outgoing_member_can_be_the_writer() {
     let (service, spec) = (name("orders"), spec(HA));
     let mut all = cluster(&service, &spec, ["replica", "leader", "replica"]);
     assert_eq!(Mariadb.leader(&all), Some(2));
@@ -538,7 +539,7 @@ fn whoever_takes_the_writes_leads_also_while_it_is_about_to_leave() {
 }
 
 #[test]
-fn a_single_member_has_nobody_to_take_its_role_and_no_other_copy() {
+fn a_single_member_has_no_failover_and_no_redundancy() {
     let (service, ha, single) = (name("orders"), spec(HA), spec(r#"{"kind":"mariadb","mode":"single"}"#));
     assert!(Mariadb.role_moves(&ha).is_ok() && Mariadb.role_moves(&single).is_err());
     let all = cluster(&service, &ha, ["leader", "replica", "replica"]);
@@ -548,7 +549,7 @@ fn a_single_member_has_nobody_to_take_its_role_and_no_other_copy() {
 }
 
 #[test]
-fn the_host_of_the_last_router_is_one_that_clients_need() {
+fn losing_the_last_router_stops_writes() {
     let (service, spec) = (name("orders-proxy"), spec(r#"{"kind":"proxysql"}"#));
     let needed = |members| PROXYSQL.survivability(&facts(&service, &spec, members)).stops_writes.len();
     assert_eq!(needed(vec![member(1, "", true), member(2, "", true)]), 0);
@@ -574,7 +575,7 @@ fn an_arbitrator_is_ready_while_it_listens() {
 #[test]
 fn with_an_arbitrator_a_member_counts_votes() {
     let two = spec(r#"{"kind":"mariadb","members":2}"#);
-    let status = running("orders", 1, 4, &[("status", true, said(json!({ "size": 2 })))]);
+    let status = running("orders", 1, 4, &[("status", true, report(json!({ "size": 2 })))]);
     let detail = Mariadb.interpret(&two, &status).detail;
     assert!(detail.starts_with("sees 2 of 3 votes"), "{detail}");
 }
@@ -582,19 +583,19 @@ fn with_an_arbitrator_a_member_counts_votes() {
 #[test]
 fn clients_need_one_of_the_proxies() {
     let (service, proxy, spec) = (name("orders"), name("orders-proxy"), spec(HA));
-    let judge = |ready: [bool; 2]| {
+    let evaluate = |ready: [bool; 2]| {
         let mut all = cluster(&service, &spec, ["leader", "replica", "replica"]);
         let proxies = vec![member(1, "", ready[0]), member(2, "", ready[1])];
         all.children.insert(name("proxy"), facts(&proxy, &spec, proxies));
         (Mariadb.health(&all).word, Mariadb.survivability(&all).stops_writes.len())
     };
-    assert_eq!(judge([true, true]), (HealthWord::Healthy, 0));
-    assert_eq!(judge([true, false]), (HealthWord::Degraded, 1));
-    assert_eq!(judge([false, false]).0, HealthWord::Down);
+    assert_eq!(evaluate([true, true]), (HealthWord::Healthy, 0));
+    assert_eq!(evaluate([true, false]), (HealthWord::Degraded, 1));
+    assert_eq!(evaluate([false, false]).0, HealthWord::Down);
 }
 
 #[test]
-fn whoever_runs_on_until_the_new_member_serves_has_a_vote() {
+fn an_outgoing_member_has_a_vote() {
     let (service, spec) = (name("orders"), spec(HA));
     let mut all = cluster(&service, &spec, ["leader", "replica", "joining"]);
     assert_eq!(Mariadb.health(&all).word, HealthWord::Critical);

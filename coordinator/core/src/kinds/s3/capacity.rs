@@ -9,11 +9,11 @@ use super::render::LIMITS;
 use super::settings::Settings;
 use crate::kind::parts::{self, MIB};
 
-/// What an idle server uses.
+/// The memory of an idle server.
 const IDLE: u64 = 128 * MIB;
 /// One buffer of MinIO's pool. An upload holds one for each drive, one for its block, and two to read ahead.
 const BUFFER: u64 = 2 * MIB;
-/// What a download holds, as measured.
+/// The measured memory of one download.
 const DOWNLOAD: u64 = MIB + MIB / 4;
 
 struct Server {
@@ -33,7 +33,7 @@ impl Server {
         self.memory / (self.drives * (MIB + MIB / 32) + BUFFER)
     }
 
-    /// The uploads that fit beside so many downloads.
+    /// The number of uploads that fit in memory alongside `downloads`.
     const fn uploads_beside(&self, downloads: u64) -> u64 {
         self.memory.saturating_sub(IDLE + downloads * DOWNLOAD) / (BUFFER * (self.drives + 3))
     }

@@ -11,8 +11,8 @@ use super::{heal, reason, trial};
 use crate::kind::reason::{bootstrap_awaits_placement, slots_unfilled};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
 
-/// A server looks again, after this time, for drives that did not answer at its start.
-const SETTLES: Millis = Millis::seconds(20);
+/// The time after which a server retries drives that did not respond at its startup.
+const DRIVE_RETRY: Millis = Millis::seconds(20);
 
 fn ready_of(service: &ServiceFacts<'_>) -> usize {
     service.members.iter().filter(|member| parts::is_ready(member)).count()
@@ -23,7 +23,7 @@ fn detail(member: &MemberFacts) -> &str {
 }
 
 /// Why a ready member is not fully healthy.
-fn lacks(service: &ServiceFacts<'_>, member: &MemberFacts) -> Reason {
+fn why_degraded(service: &ServiceFacts<'_>, member: &MemberFacts) -> Reason {
     let title = parts::title(service, member);
     match detail(member) {
         "" => reason::drive_status_unknown(&title),
@@ -32,12 +32,11 @@ fn lacks(service: &ServiceFacts<'_>, member: &MemberFacts) -> Reason {
     }
 }
 
-/// The fact was seen of the member.
-fn is(member: &MemberFacts, fact: &str) -> bool {
+fn has_fact(member: &MemberFacts, fact: &str) -> bool {
     member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(fact))
 }
 
-/// The first start formats the drives: the server waits for every address anyway, and all must be known.
+/// The first start formats the drives and needs every server's address, so all members must be placed.
 pub fn may_start(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     let placed = service.members.len();
     if service.formed || placed >= service.slots as usize {
@@ -46,13 +45,14 @@ pub fn may_start(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     Err(bootstrap_awaits_placement(service.name, placed, service.slots))
 }
 
-/// Every member serves, and all say the same deployment. One that lost its data since is replaced in what the others are.
+/// Whether all members are ready and report the same deployment id. A member that has lost its data is
+/// ignored, so that it can be replaced within that deployment.
 pub fn is_formed(service: &ServiceFacts<'_>) -> bool {
-    let there = || service.members.iter().filter(|member| !member.lost);
-    let mut ids = there().map(|m| m.seen.as_ref().and_then(|seen| seen.system_id.as_ref()));
+    let present = || service.members.iter().filter(|member| !member.lost);
+    let mut ids = present().map(|m| m.seen.as_ref().and_then(|seen| seen.system_id.as_ref()));
     let first = ids.next().flatten();
     service.members.len() == service.slots as usize
-        && there().all(parts::is_ready)
+        && present().all(parts::is_ready)
         && first.is_some()
         && ids.all(|id| id == first)
 }
@@ -101,7 +101,7 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
         if parts::has_flag(member, MemberFlag::DefaultLogin) {
             at_least(HealthWord::Critical, reason::default_login(&parts::title(service, member)));
         } else if !detail(member).is_empty() {
-            at_least(HealthWord::Degraded, lacks(service, member));
+            at_least(HealthWord::Degraded, why_degraded(service, member));
         } else if let Some(peer) = unreachable_peer(service, member) {
             let (member, peer) = (parts::title(service, member), parts::title(service, peer));
             at_least(HealthWord::Degraded, reason::peer_unreachable(&member, &peer));
@@ -120,28 +120,31 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     parts::health(word, reasons)
 }
 
-/// How many members are as this one is in what servers compare at their start: command, environment, image.
+/// The number of members with this member's variant: the command, environment and image, which servers
+/// compare at startup.
 fn alike(service: &ServiceFacts<'_>, member: &MemberFacts) -> usize {
     service.members.iter().filter(|m| m.variant == member.variant).count()
 }
 
-/// It waits for others like it, and there are fewer than a server needs to serve: nothing is taken away with it.
-fn lacks_company(service: &ServiceFacts<'_>, settings: &Settings, member: &MemberFacts) -> bool {
-    is(member, WAITING) && alike(service, member) < settings.erasure.alike() as usize
+/// Whether the member is waiting for peers of its variant, of which too few exist. Stopping it then costs no
+/// availability.
+fn lacks_matching_peers(service: &ServiceFacts<'_>, settings: &Settings, member: &MemberFacts) -> bool {
+    has_fact(member, WAITING) && alike(service, member) < settings.erasure.alike() as usize
 }
 
-/// Members that were changed, run, and wait for more that are as they are: until then none of them serves.
+/// The updated members that are running but cannot serve until more members have their variant.
 ///
-/// Nobody, while one like them may still come up, or if they wait for something else.
+/// Empty if a member of that variant may still come up, or if they are waiting for another reason.
 fn group<'a>(service: &'a ServiceFacts<'_>, settings: &Settings) -> Vec<&'a MemberFacts> {
-    let waits = |m: &MemberFacts| m.current && is(m, WAITING);
+    let waits = |m: &MemberFacts| m.current && has_fact(m, WAITING);
     let group: Vec<&MemberFacts> = service.members.iter().filter(|m| waits(m)).collect();
     let Some(&first) = group.first() else { return Vec::new() };
-    // The others need not be alike: an update that ended half way leaves two variants, and those serve.
-    let too_few = lacks_company(service, settings, first) && alike(service, first) < service.members.len();
-    let comes = |m: &MemberFacts| m.host_up && !m.lost && !parts::is_ready(m) && !waits(m);
-    let is_told = service.members.iter().all(|m| m.variant != first.variant || !comes(m));
-    match too_few && is_told && group.iter().all(|m| m.variant == first.variant) {
+    // The others may differ among themselves: an interrupted update leaves two variants that both serve.
+    let too_few =
+        lacks_matching_peers(service, settings, first) && alike(service, first) < service.members.len();
+    let is_starting = |m: &MemberFacts| m.host_up && !m.lost && !parts::is_ready(m) && !waits(m);
+    let none_starting = service.members.iter().all(|m| m.variant != first.variant || !is_starting(m));
+    match too_few && none_starting && group.iter().all(|m| m.variant == first.variant) {
         true => group,
         false => Vec::new(),
     }
@@ -151,29 +154,29 @@ fn has(group: &[&MemberFacts], member: MemberId) -> bool {
     group.iter().any(|m| m.member == member)
 }
 
-/// Others wait for this one to be changed, too.
+/// Whether a waiting group exists that `member` would join by being updated.
 fn joins(group: &[&MemberFacts], member: MemberId) -> bool {
     !group.is_empty() && !has(group, member)
 }
 
-/// Without it the others that serve are enough for a write.
+/// Whether the ready members have write quorum without `member`.
 fn can_spare(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
     let left = service.members.iter().filter(|m| m.member != member && parts::is_ready(m)).count();
     left as u32 * settings.erasure.drives >= settings.erasure.write_quorum()
 }
 
-/// Others wait for this one to be changed too, and until it is back too few are left for a write.
+/// Whether `member` must be updated to join a waiting group, and write quorum is lost until it is back.
 pub fn stops_writes(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
     joins(&group(service, settings), member) && !can_spare(service, settings, member)
 }
 
-/// Who is changed next although others do not serve: some wait, the rest is too few for a write, and nothing else ends that, since no
-/// lost member is replaced meanwhile.
+/// The member to update next even though others are not ready. This breaks a deadlock: a group is waiting,
+/// the rest lack write quorum, and no lost member can be replaced in that state.
 ///
-/// As long as the rest is enough for a write, lost hosts are waited for, as before an update begins. Once it is not, a stop
-/// takes no writes away, but perhaps reads, which need fewer drives where parity is half of all: then only the last one that
-/// the group lacks is stopped, so that both are back as soon as it has started.
-fn follower<'a>(
+/// While the rest have write quorum, the update waits for lost hosts as usual. Without it, a stop costs no
+/// writes, but can cost reads, whose quorum is lower if parity is half of the drives. In that case a member
+/// is stopped only if it completes the group, so that reads and writes resume as soon as it has started.
+fn forced_update<'a>(
     service: &'a ServiceFacts<'_>,
     settings: &Settings,
     group: &[&MemberFacts],
@@ -188,16 +191,18 @@ fn follower<'a>(
     left.into_iter().filter(|m| may_go && !m.current).min_by_key(|m| m.slot)
 }
 
-/// A member that was changed is done with when it serves, or when only more changed ones let it serve.
+/// Whether the update can move past `member`: it is ready and caught up, or cannot be until more members are
+/// updated.
 pub fn settled(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
     let Some(me) = service.members.iter().find(|m| m.member == member) else { return false };
     let good = me.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
-    // Of several that wait and are to become something else by now, any may be the next.
-    let is_passed = || !me.current && lacks_company(service, settings, me) && alike(service, me) > 1;
+    // If several waiting members are outdated again, any of them may be next.
+    let is_passed = || !me.current && lacks_matching_peers(service, settings, me) && alike(service, me) > 1;
     good || has(&group(service, settings), member) || is_passed()
 }
 
-/// Members that serve nothing first, if that takes nothing away; then one by one.
+/// Updates members that are not ready first, where that costs no availability, and then the others one at a
+/// time.
 pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateStep {
     let outdated = || service.members.iter().filter(|member| !member.current);
     if outdated().next().is_some()
@@ -208,16 +213,16 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     let runs = |member: &MemberFacts| member.seen.as_ref().is_some_and(|seen| seen.running);
     let broken = |member: &&MemberFacts| {
         let others = parts::others_ready(service, member.member).is_ok();
-        let idle = others || !runs(member) || lacks_company(service, settings, member);
-        member.host_up && !parts::is_ready(member) && (idle || hopeless(service, settings))
+        let idle = others || !runs(member) || lacks_matching_peers(service, settings, member);
+        member.host_up && !parts::is_ready(member) && (idle || is_stuck(service, settings))
     };
-    // One that is as few others are is more likely what keeps the rest from serving.
+    // The member with the rarest variant is the most likely to keep the rest from serving.
     let order = |member: &&MemberFacts| (runs(member), alike(service, member));
     if let Some(broken) = outdated().filter(broken).min_by_key(order) {
         return UpdateStep::Recreate(broken.member);
     }
     let group = group(service, settings);
-    if let Some(next) = follower(service, settings, &group) {
+    if let Some(next) = forced_update(service, settings, &group) {
         return UpdateStep::Recreate(next.member);
     }
     let unready = |member: &&MemberFacts| !parts::is_ready(member) && !has(&group, member.member);
@@ -225,7 +230,7 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
         return UpdateStep::Wait(parts::why_not_ready(service, waiting));
     }
     let Some(next) = outdated().min_by_key(|member| member.slot) else {
-        // Nobody is left to become like those that wait.
+        // No outdated member is left to join the waiting group.
         return match group.first() {
             Some(waiting) => UpdateStep::Wait(parts::why_not_ready(service, waiting)),
             None => UpdateStep::Done,
@@ -237,37 +242,39 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     }
 }
 
-/// Every host is there and still too few members serve for a write: nothing is taken away by stopping one more.
+/// Whether write quorum is lost and will not return automatically, so that stopping another member costs
+/// nothing.
 ///
-/// With a host dark the others answer nothing for a while, and right after a start too; both recover by themselves: they
-/// are left alone.
-fn hopeless(service: &ServiceFacts<'_>, settings: &Settings) -> bool {
+/// Servers also stop responding for a while after a start or when a host is unreachable. They recover from
+/// both, so these cases are excluded.
+fn is_stuck(service: &ServiceFacts<'_>, settings: &Settings) -> bool {
     let serving = ready_of(service) as u32 * settings.erasure.drives;
-    let left_alone = |member: &MemberFacts| {
+    let may_recover = |member: &MemberFacts| {
         !member.host_up
             || member.seen.as_ref().is_some_and(|seen| seen.running) && just_started(service, member)
     };
-    serving < settings.erasure.write_quorum() && !service.members.iter().any(left_alone)
+    serving < settings.erasure.write_quorum() && !service.members.iter().any(may_recover)
 }
 
-/// It has not looked for drives a second time yet.
+/// Whether the server has not yet retried the drives that it missed at startup.
 fn just_started(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
-    service.now.since(member.runs_since) < SETTLES
+    service.now.since(member.runs_since) < DRIVE_RETRY
 }
 
-/// A step that takes `member` away for a moment is safe: the others serve, have done so for a while, and heal nothing.
+/// Checks that `member` can be stopped briefly: the others are ready, did not just start, and are not
+/// healing.
 pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     if settings.erasure.hosts == 1 {
         return Ok(());
     }
     let group = group(service, settings);
     let me = service.members.iter().find(|m| m.member == member);
-    // Back to back: those that wait serve together with it, and none of them does before.
+    // The waiting group cannot become ready before this member is updated, so it is exempt from the check.
     let joins = joins(&group, member);
     let excused = |m: &MemberFacts| if joins { has(&group, m.member) } else { m.member == member };
     if let Some(unready) = service.members.iter().find(|m| !parts::is_ready(m) && !excused(m)) {
-        let follows = follower(service, settings, &group).is_some_and(|m| m.member == member);
-        return match follows || me.is_some_and(|me| lacks_company(service, settings, me)) {
+        let follows = forced_update(service, settings, &group).is_some_and(|m| m.member == member);
+        return match follows || me.is_some_and(|me| lacks_matching_peers(service, settings, me)) {
             true => Ok(()),
             false => Err(parts::why_not_ready(service, unready)),
         };
@@ -278,21 +285,22 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
     for other in service.members.iter().filter(|other| other.member != member) {
         let Some(seen) = &other.seen else { continue };
         if !seen.caught_up {
-            return Err(lacks(service, other));
+            return Err(why_degraded(service, other));
         }
         if just_started(service, other) {
-            return Err(reason::just_started(&parts::title(service, other), SETTLES.0 / 1000));
+            return Err(reason::just_started(&parts::title(service, other), DRIVE_RETRY.0 / 1000));
         }
     }
-    if let Some(me) = me.filter(|me| parts::is_ready(me) && is(me, NEEDED)) {
+    if let Some(me) = me.filter(|me| parts::is_ready(me) && has_fact(me, NEEDED)) {
         return Err(reason::member_needed(&parts::title(service, me)));
     }
     Ok(())
 }
 
-/// An empty drive is accepted only while every other one is there and full, and once the old one can take nothing any more.
+/// Allows an empty drive only if all other drives are online and healed, and the old one can no longer accept
+/// writes.
 pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
-    // Changed ones may wait for an update that waits for this replacement.
+    // Updated members may be waiting for an update that in turn waits for this replacement.
     let waiting = match can_spare(service, settings, member) {
         true => group(service, settings),
         false => Vec::new(),
@@ -301,31 +309,33 @@ pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: Memb
     if let Some(unready) = others.clone().find(|other| !parts::is_ready(other)) {
         return Err(parts::why_not_ready(service, unready));
     }
-    let whole = |other: &&MemberFacts| other.seen.as_ref().is_some_and(|seen| seen.caught_up);
-    match others.clone().find(|other| parts::has_flag(other, MemberFlag::Healing) || !whole(other)) {
-        Some(other) => return Err(lacks(service, other)),
+    let healed = |other: &&MemberFacts| other.seen.as_ref().is_some_and(|seen| seen.caught_up);
+    match others.clone().find(|other| parts::has_flag(other, MemberFlag::Healing) || !healed(other)) {
+        Some(other) => return Err(why_degraded(service, other)),
         None if others.count() == 0 => return Err(reason::only_copy(service.name)),
         None => {}
     }
     let me = service.members.iter().find(|m| m.member == member);
     match me.and_then(|me| me.shut_out) {
-        // It is only shut out next. While it serves, what others lack is completed with its help.
+        // The next step only fences it off. A member that is still ready first helps to heal the others.
         None if !me.is_some_and(parts::is_ready) => Ok(()),
-        _ => heal::may_give_up(service, member),
+        _ => heal::may_retire(service, member),
     }
 }
 
-/// A host that is lost cannot say that it refuses another lost member, and until all say so nothing proves that the rest has every
-/// object. An operator's word that the member's data never comes back makes that needless.
+/// Whether `member` is one of several lost members and can be replaced after an operator's confirmation.
 ///
-/// Enough for a write is enough for all that a new drive needs: servers that let it join, formatted drives, locks, whole objects.
+/// A lost host cannot report that it has fenced off another lost member, and until all hosts do, nothing
+/// proves that the rest have every object. Confirmation that the member's data will never return makes that
+/// proof unnecessary. Write quorum covers all that a new drive needs: servers to join, formatted drives,
+/// locks and intact objects.
 pub fn replaced_on_confirmation(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
     let is_lost = |m: &&MemberFacts| m.lost || parts::is_away(service, m, Millis(0));
-    let is_whole = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
+    let is_intact = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
     let (lost, left): (Vec<&MemberFacts>, Vec<&MemberFacts>) = service.members.iter().partition(is_lost);
     lost.len() > 1
         && lost.iter().any(|m| m.member == member)
-        && left.iter().all(is_whole)
+        && left.iter().all(is_intact)
         && left.len() as u32 * settings.erasure.drives >= settings.erasure.write_quorum()
 }
 

@@ -17,35 +17,36 @@ use crate::model::procedure::{OPERATORS_WORD, Procedure};
 use crate::state::RECORD_LEN_MAX;
 use crate::state::command::TaskDraft;
 
-/// Name of the secret of the whole deployment's login.
+/// The name of the secret that holds the root password.
 const ROOT: &str = "root";
 /// The procedure's name.
 pub const NAME: &str = "declare";
-/// Record: hash of what was brought about.
+/// Record: the hash of the buckets, policies and users that were last applied.
 const DECLARED: &str = "declared";
-/// Record: users that exist, or may, with commas between them.
+/// Record: a comma-separated list of the users that may exist.
 const USERS: &str = "users";
-/// Record: buckets that keep versions, or did, as [`mark`] shortens them, with commas between them.
+/// Record: a comma-separated list of the buckets that have or had versioning, shortened by [`short_name`].
 const VERSIONED: &str = "versioned";
-/// Most of them: what a record holds is bounded.
+/// The maximum number of entries in [`VERSIONED`], because the size of a record is limited.
 const VERSIONED_MAX: usize = 50;
-/// Record: buckets that are public, or may be, with commas between them.
+/// Record: a comma-separated list of the buckets that may be public.
 const PUBLIC: &str = "public";
-/// Begins the label of a call that makes a bucket private. These calls come before all others.
+/// The label prefix of a call that makes a bucket private. These calls precede all others.
 const PRIVATE: &str = "private ";
 /// The error code for a bucket that was deleted by hand, and so is not public either.
 const NO_BUCKET: &str = "NoSuchBucket";
-/// Argument: what is brought about.
+/// Procedure argument: the hash of the settings being applied.
 const WANTED: &str = "wanted";
-/// Begins the label of a call that takes a user away.
-const GONE: &str = "no user ";
-/// The same for one that is in the way of others in the record. After it everything is still to be done.
-const GONE_FIRST: &str = "first no user ";
+/// The label prefix of a call that removes a user.
+const REMOVE_USER: &str = "no user ";
+/// The label prefix of a call that removes a user early, to free space in the record. All regular calls
+/// follow it.
+const REMOVE_USER_FIRST: &str = "first no user ";
 /// Error codes of S3 and MinIO which mean that a request has nothing left to do.
 const ALREADY_DONE: [&str; 2] = ["BucketAlreadyOwnedByYou", "XMinioAdminNoSuchUser"];
-/// Tries of one call.
+/// The number of attempts per call.
 const TRIES_MAX: usize = 10;
-/// For one call.
+/// The timeout of one call.
 const TIMEOUT_MS: u64 = 10_000;
 
 /// One request, with its stored label and the status that is shown while it runs.
@@ -65,12 +66,12 @@ fn remove_user(label: String, user: &str) -> Call {
     Call { label, status, what: S3What::Request { method: "DELETE".to_owned(), path, body: String::new() } }
 }
 
-/// What the service must have.
+/// The hash of the spec's buckets, policies and users.
 pub fn wanted(settings: &Settings) -> String {
     hash_of(&(&settings.buckets, &settings.policies, &settings.users))
 }
 
-/// Something is declared that was not brought about yet.
+/// The procedure, if the spec has changes that are not applied yet.
 pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure> {
     let declared = service.records.get(DECLARED) == Some(&wanted(settings));
     let serves = service.members.iter().any(parts::is_ready);
@@ -82,20 +83,21 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
     })
 }
 
-/// Names in a record.
-fn before<'a>(service: &ServiceFacts<'a>, record: &str) -> BTreeSet<&'a str> {
+/// The names in a comma-separated record.
+fn recorded_names<'a>(service: &ServiceFacts<'a>, record: &str) -> BTreeSet<&'a str> {
     let names = service.records.get(record).map(String::as_str).unwrap_or_default();
     names.split(',').filter(|name| !name.is_empty()).collect()
 }
 
-/// A bucket in a record, which has no room for many long names: those stand there as their hash, which stays as it is here.
-fn mark(bucket: &str) -> String {
+/// A bucket's name as it is recorded. Long names are hashed to save space; a hash is short enough to map to
+/// itself.
+fn short_name(bucket: &str) -> String {
     if bucket.len() > 16 { hash_of(&bucket) } else { bucket.to_owned() }
 }
 
-/// Buckets that keep versions, or did. Older records have whole names.
+/// The buckets that have or had versioning. Older records contain full names.
 fn versioned(service: &ServiceFacts<'_>) -> BTreeSet<String> {
-    before(service, VERSIONED).into_iter().map(mark).collect()
+    recorded_names(service, VERSIONED).into_iter().map(short_name).collect()
 }
 
 fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
@@ -113,7 +115,7 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
             let (path, policy) = (format!("/{name}?policy="), rights::public(name).to_string());
             calls.push(put(format!("public {name}"), reason::making_public(name), path, policy));
         }
-        let state = match (bucket.versioning, versioned.contains(&mark(name))) {
+        let state = match (bucket.versioning, versioned.contains(&short_name(name))) {
             (true, _) => "Enabled",
             (false, true) => "Suspended",
             (false, false) => continue,
@@ -146,12 +148,12 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
         status: reason::applying_users(),
         what: S3What::ImportUsers(users),
     });
-    let (known, named) = (before(service, USERS), user_names(settings));
-    calls.extend(known.difference(&named).map(|gone| remove_user(format!("{GONE}{gone}"), gone)));
+    let (known, named) = (recorded_names(service, USERS), user_names(settings));
+    calls.extend(known.difference(&named).map(|gone| remove_user(format!("{REMOVE_USER}{gone}"), gone)));
     calls
 }
 
-/// Why a call has not had its effect; nothing if it has.
+/// The error of a call, unless it succeeded or had nothing to do.
 fn failure(outcome: &TaskOutcome) -> Option<String> {
     match outcome {
         TaskOutcome::Done { .. } => None,
@@ -165,22 +167,22 @@ fn user_names(settings: &Settings) -> BTreeSet<&str> {
     settings.users.iter().map(|user| user.name.as_str()).collect()
 }
 
-/// Names as a record has them.
+/// Formats names for a record.
 fn list(names: &BTreeSet<&str>) -> String {
     names.iter().copied().collect::<Vec<_>>().join(",")
 }
 
-/// Whoever may be made is recorded before the first call: however this ends, a user whom no spec names any
-/// more loses its login. Where the record has no room for all, those who are not wanted lose theirs first.
-fn announce(
+/// Records users before they are created, so that one who later leaves the spec is removed even if this run
+/// is interrupted. If the record would overflow, obsolete users are removed first.
+fn record_users_first(
     service: &ServiceFacts<'_>,
     settings: &Settings,
     answers: &[(String, TaskOutcome)],
 ) -> Option<ProcedureStep> {
     let remember = |value: String| Some(ProcedureStep::Record { key: USERS.to_owned(), value });
-    let mut known = before(service, USERS);
+    let mut known = recorded_names(service, USERS);
     let done = answers.last().filter(|(_, outcome)| failure(outcome).is_none());
-    let gone = done.and_then(|(label, _)| label.strip_prefix(GONE_FIRST));
+    let gone = done.and_then(|(label, _)| label.strip_prefix(REMOVE_USER_FIRST));
     if gone.is_some_and(|gone| known.remove(gone)) {
         return remember(list(&known));
     }
@@ -192,15 +194,15 @@ fn announce(
     let value = list(&all);
     match known.difference(&named).next() {
         Some(gone) if value.len() > RECORD_LEN_MAX => {
-            Some(attempt(service, remove_user(format!("{GONE_FIRST}{gone}"), gone), answers))
+            Some(attempt(service, remove_user(format!("{REMOVE_USER_FIRST}{gone}"), gone), answers))
         }
         _ => remember(value),
     }
 }
 
-/// Makes the buckets private that are no longer to be public, and then records those that are, before their calls: however
-/// this ends, no bucket stays public without a record.
-fn withdraw(
+/// Makes buckets private that should no longer be public, then records the public ones before their policies
+/// are set. Even if this run is interrupted, every public bucket is in the record.
+fn reconcile_public(
     service: &ServiceFacts<'_>,
     settings: &Settings,
     answers: &[(String, TaskOutcome)],
@@ -209,7 +211,7 @@ fn withdraw(
         |names: &BTreeSet<&str>| ProcedureStep::Record { key: PUBLIC.to_owned(), value: list(names) };
     let public = settings.buckets.iter().filter(|bucket| bucket.public);
     let named: BTreeSet<&str> = public.map(|bucket| bucket.name.as_str()).collect();
-    let mut known = before(service, PUBLIC);
+    let mut known = recorded_names(service, PUBLIC);
     let Some(&bucket) = known.difference(&named).next() else {
         return (known != named).then(|| remember(&named));
     };
@@ -233,30 +235,32 @@ pub fn proceed(
     procedure: &Procedure,
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
-    if procedure.arguments.get(WANTED).is_some_and(|begun| *begun != wanted(settings)) {
+    if procedure.arguments.get(WANTED).is_some_and(|hash| *hash != wanted(settings)) {
         return ProcedureStep::Done(reason::spec_changed());
     }
-    // Before the first call: if the spec before comes back, it is brought about anew, however this ends.
+    // Clear the hash before the first call, so that a revert to the previous spec is applied even if this run
+    // is interrupted.
     let is_other = |declared: &String| !declared.is_empty() && *declared != wanted(settings);
     if service.records.get(DECLARED).is_some_and(is_other) {
         return ProcedureStep::Record { key: DECLARED.to_owned(), value: String::new() };
     }
-    if let Some(step) = withdraw(service, settings, answers).or_else(|| announce(service, settings, answers))
+    if let Some(step) = reconcile_public(service, settings, answers)
+        .or_else(|| record_users_first(service, settings, answers))
     {
         return step;
     }
     let calls = calls(service, settings);
     let mut at = 0;
-    // After an operator's word all calls are made anew.
+    // When an operator resumes the operation, all calls are repeated.
     let is_call = |label: &str| {
-        label != OPERATORS_WORD && !label.starts_with(GONE_FIRST) && !label.starts_with(PRIVATE)
+        label != OPERATORS_WORD && !label.starts_with(REMOVE_USER_FIRST) && !label.starts_with(PRIVATE)
     };
     if let Some((label, outcome)) = answers.last().filter(|(label, _)| is_call(label)) {
         let last = match calls.iter().position(|call| call.label == *label) {
             Some(last) => last,
-            // The last of the calls; who was taken away is no longer recorded.
-            None if label.starts_with(GONE) => calls.len(),
-            // The spec changed meanwhile; what is due now begins anew.
+            // This was the last call, and the removed user has already left the record.
+            None if label.starts_with(REMOVE_USER) => calls.len(),
+            // The spec has changed; a new operation applies it.
             None => return ProcedureStep::Done(reason::spec_changed()),
         };
         at = if failure(outcome).is_none() { last + 1 } else { last };
@@ -267,7 +271,7 @@ pub fn proceed(
     }
 }
 
-/// Makes a call, or asks an operator once it has failed too often.
+/// Runs a call, or pauses for an operator after repeated failures.
 fn attempt(service: &ServiceFacts<'_>, call: Call, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     let tries = answers.iter().rev().take_while(|(label, _)| *label == call.label).count();
     let why = answers.last().and_then(|(_, outcome)| failure(outcome));
@@ -275,7 +279,7 @@ fn attempt(service: &ServiceFacts<'_>, call: Call, answers: &[(String, TaskOutco
         return ProcedureStep::stuck(service.name.as_str(), 1, reason::request_failed(&call.status, &why));
     }
     let ready: Vec<_> = service.members.iter().filter(|member| parts::is_ready(member)).collect();
-    // Another member at each try: one of them may not answer.
+    // Rotate through the members, in case one does not respond.
     let Some(through) = ready.get(tries % ready.len().max(1)) else {
         return ProcedureStep::Wait(reason::no_ready_member());
     };
@@ -288,7 +292,7 @@ fn attempt(service: &ServiceFacts<'_>, call: Call, answers: &[(String, TaskOutco
     ProcedureStep::Task { label: call.label, status: call.status, task: Box::new(task) }
 }
 
-/// The login of the deployment is read at a start, and must be the same in all members at any time.
+/// How a secret is rotated. The root password is read at startup and must always be the same on all members.
 pub fn rotation(what: &str) -> Rotation {
     if what == ROOT {
         let clients = "all members are restarted together: reads and writes stop for about 10 s";
@@ -297,7 +301,7 @@ pub fn rotation(what: &str) -> Rotation {
     Rotation::smooth("a user has one key: requests signed with the old one are rejected within a second")
 }
 
-/// The users' next keys. From then on the servers take no others.
+/// The task that installs the users' new keys. The servers then reject the old ones.
 pub fn introduce(
     service: &ServiceFacts<'_>,
     settings: &Settings,
@@ -320,18 +324,19 @@ pub fn introduce(
     task.map(|task| ("the users get their new keys".to_owned(), task)).into_iter().collect()
 }
 
-/// Name of the secret that is a user's key.
+/// The name of the secret that holds a user's key.
 fn key(service: &ServiceFacts<'_>, user: &super::settings::User) -> String {
     secret(service.name, &format!("user-{}", user.name))
 }
 
-/// Safety of this order: who exists is recorded before it is said that all is as declared.
+/// Writes the final records. The hash comes last, so that the spec counts as applied only once its users are
+/// recorded.
 fn record(service: &ServiceFacts<'_>, settings: &Settings) -> ProcedureStep {
     let mut versioned = versioned(service);
-    versioned.extend(settings.buckets.iter().filter(|bucket| bucket.versioning).map(|b| mark(&b.name)));
+    versioned.extend(settings.buckets.iter().filter(|bucket| bucket.versioning).map(|b| short_name(&b.name)));
     if versioned.len() > VERSIONED_MAX {
-        // Those that are in no file any more are forgotten.
-        versioned.retain(|one| settings.buckets.iter().any(|bucket| mark(&bucket.name) == *one));
+        // Drop the buckets that are no longer in the spec.
+        versioned.retain(|one| settings.buckets.iter().any(|bucket| short_name(&bucket.name) == *one));
     }
     let versioned: Vec<String> = versioned.into_iter().collect();
     let users = list(&user_names(settings));

@@ -1,4 +1,4 @@
-//! What is declared, in which order, and who loses the login however a declaration ends.
+//! Tests of the `declare` procedure: the order of its calls, and the removal of users after an interruption.
 
 use std::collections::BTreeMap;
 
@@ -16,25 +16,25 @@ use crate::model::procedure::OPERATORS_WORD;
 use crate::state::RECORD_LEN_MAX;
 
 #[test]
-fn what_is_declared_is_brought_about_step_by_step() {
+fn the_spec_is_applied_one_call_at_a_time() {
     let (service, spec) = (name("files"), spec(RICH));
     let settings = Settings::of(&spec);
     let mut records = BTreeMap::from([("users".to_owned(), "web,old".to_owned())]);
     let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
     let mut labels = Vec::new();
-    let begun = |settings: &Settings| {
+    let started = |settings: &Settings| {
         let mut formed = facts(&service, &spec, trio());
         formed.formed = true;
         declare::due(&formed, settings).unwrap()
     };
-    let procedure = begun(settings);
+    let procedure = started(settings);
     for _ in 0..40 {
         let mut facts = facts(&service, &spec, trio());
         facts.records = &records;
         match declare::proceed(&facts, settings, &procedure, &answers) {
             ProcedureStep::Task { label, .. } => {
                 let first = !answers.iter().any(|(earlier, _)| *earlier == label);
-                // Each call fails once, and a bucket that is there is good enough.
+                // Each call fails once. A bucket that already exists counts as success.
                 let outcome = match label.as_str() {
                     "bucket logs" => {
                         TaskOutcome::Failed { why: "409: <Code>BucketAlreadyOwnedByYou</Code>".to_owned() }
@@ -74,7 +74,7 @@ fn what_is_declared_is_brought_about_step_by_step() {
     let step = declare::proceed(&facts, settings, &procedure, &vec![failed; 10]);
     let failed = super::reason::request_failed(&super::reason::applying_users(), "503");
     assert!(matches!(step, ProcedureStep::NeedsOperator { reason, .. } if reason == failed));
-    // Another spec meanwhile: everything is looked at anew.
+    // A spec change ends this run, and the next one starts over.
     let other = &Settings::of(&crate::kinds::golden::spec(r#"{"kind":"s3"}"#)).clone();
     assert!(matches!(declare::proceed(&facts, other, &procedure, &[]), ProcedureStep::Done(_)));
 }
@@ -90,7 +90,7 @@ fn the_longest_names_of_all_buckets_are_remembered() {
     assert_eq!(problems(&buckets(true), &[]), []);
     let settings = Settings::of(&spec);
     let procedure = declare::due(&facts(&service, &spec, trio()), settings).unwrap();
-    // The last of the calls was answered.
+    // The last call has succeeded.
     let answers = [("users".to_owned(), TaskOutcome::Done { answer: String::new() })];
     let mut records = BTreeMap::new();
     loop {
@@ -105,31 +105,33 @@ fn the_longest_names_of_all_buckets_are_remembered() {
     assert_eq!(records.len(), 3);
     let without = &Settings::of(&crate::kinds::golden::spec(&buckets(false))).clone();
     let procedure = declare::due(&facts(&service, &spec, trio()), without).unwrap();
-    let made = [(format!("bucket {}", without.buckets[0].name), TaskOutcome::Done { answer: String::new() })];
-    // A record of before has the whole name.
+    let completed =
+        [(format!("bucket {}", without.buckets[0].name), TaskOutcome::Done { answer: String::new() })];
+    // Older records contain the full name.
     for versioned in [records["versioned"].clone(), without.buckets[0].name.clone()] {
         let users = ("users".to_owned(), "app".to_owned());
         let records = BTreeMap::from([users, ("versioned".to_owned(), versioned)]);
         let facts = ServiceFacts { records: &records, ..facts(&service, &spec, trio()) };
-        let ProcedureStep::Task { task, .. } = declare::proceed(&facts, without, &procedure, &made) else {
+        let ProcedureStep::Task { task, .. } = declare::proceed(&facts, without, &procedure, &completed)
+        else {
             panic!()
         };
         assert!(format!("{:?}", task.what).contains("Suspended"));
     }
 }
 
-/// Declares what a spec says, up to the answer to this call; all of it without one. The calls that were made.
+/// Runs `declare` up to and including the call `until`, or to its end, and returns the labels of the calls.
 pub fn declares(
     records: &mut BTreeMap<String, String>,
     written: &ServiceSpec,
     until: Option<&str>,
 ) -> Vec<String> {
     let (service, settings) = (name("files"), Settings::of(written));
-    let begun = declare::due(&facts(&service, written, trio()), settings).expect("nothing is declared yet");
+    let started = declare::due(&facts(&service, written, trio()), settings).expect("nothing is declared yet");
     let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
     loop {
         let facts = ServiceFacts { records, ..facts(&service, written, trio()) };
-        match declare::proceed(&facts, settings, &begun, &answers) {
+        match declare::proceed(&facts, settings, &started, &answers) {
             ProcedureStep::Task { label, .. } => {
                 let is_last = until == Some(label.as_str());
                 answers.push((label, TaskOutcome::Done { answer: String::new() }));
@@ -149,14 +151,14 @@ pub fn declares(
     answers.into_iter().map(|(label, _)| label).collect()
 }
 
-/// Its login stayed: nobody knew that it had been made.
+/// A user that was created but not recorded would keep its access.
 #[test]
-fn a_user_who_was_made_before_it_was_cancelled_loses_the_login_when_no_spec_names_it() {
+fn a_user_created_by_a_cancelled_run_is_removed_when_it_leaves_the_spec() {
     let with = |user: &str| spec(&json!({ "kind": "s3", "users": [{ "name": user }] }).to_string());
     let mut records = BTreeMap::new();
     declares(&mut records, &with("ada"), None);
-    let made = declares(&mut records, &with("bob"), Some("users"));
-    assert!(!made.contains(&"no user ada".to_owned()), "it was cancelled before that: {made:?}");
+    let completed = declares(&mut records, &with("bob"), Some("users"));
+    assert!(!completed.contains(&"no user ada".to_owned()), "it was cancelled before that: {completed:?}");
     for (written, gone) in [("ada", "no user bob"), ("eve", "no user ada")] {
         let calls = declares(&mut records, &with(written), None);
         assert_eq!(calls.last().map(String::as_str), Some(gone), "{calls:?}");
@@ -164,9 +166,9 @@ fn a_user_who_was_made_before_it_was_cancelled_loses_the_login_when_no_spec_name
     }
 }
 
-/// The record has room for the longest names of two lists: with a third one it was refused, again and again.
+/// The record fits two lists of the longest names. With a third, it would be rejected on every attempt.
 #[test]
-fn users_whom_no_record_has_room_for_lose_their_login_before_others_are_made() {
+fn obsolete_users_are_removed_first_if_the_record_is_full() {
     let written = |list: char| {
         let user = |at: u32| json!({ "name": format!("{list}{at:019}") });
         spec(&json!({ "kind": "s3", "users": (0..20).map(user).collect::<Vec<_>>() }).to_string())
@@ -175,7 +177,7 @@ fn users_whom_no_record_has_room_for_lose_their_login_before_others_are_made() {
         Settings::of(&written(list)).users.iter().map(|user| user.name.clone()).collect()
     };
     let (mut records, mut calls) = (BTreeMap::new(), Vec::new());
-    // Each is cancelled as soon as its users were made.
+    // Each run is cancelled as soon as its users are created.
     for list in ['a', 'b', 'c'] {
         calls.extend(declares(&mut records, &written(list), Some("users")));
     }
@@ -186,20 +188,20 @@ fn users_whom_no_record_has_room_for_lose_their_login_before_others_are_made() {
     assert!(names('c').iter().all(is_known), "{records:?}");
 }
 
-/// The file was put back while it was brought about, and whoever was made by then kept the login for good.
+/// Otherwise the users that the interrupted run created would keep their access permanently.
 #[test]
-fn a_spec_that_comes_back_before_the_next_one_was_brought_about_is_declared_again() {
+fn a_spec_that_is_restored_during_a_run_is_applied_again() {
     let with = |user: &str| spec(&json!({ "kind": "s3", "users": [{ "name": user }] }).to_string());
     let (service, first, next) = (name("files"), with("ada"), with("bob"));
     let settings = Settings::of(&first);
     let record = |key: &str, value: &str| (key.to_owned(), value.to_owned());
     let mut records =
         BTreeMap::from([record("users", "ada"), record("declared", &declare::wanted(settings))]);
-    let begun = declare::due(&facts(&service, &next, trio()), Settings::of(&next)).expect("bob is new");
+    let started = declare::due(&facts(&service, &next, trio()), Settings::of(&next)).expect("bob is new");
     for present in [&next, &first] {
         loop {
             let facts = ServiceFacts { records: &records, ..facts(&service, present, trio()) };
-            match declare::proceed(&facts, Settings::of(present), &begun, &[]) {
+            match declare::proceed(&facts, Settings::of(present), &started, &[]) {
                 ProcedureStep::Record { key, value } => drop(records.insert(key, value)),
                 // The first call, or the end.
                 ProcedureStep::Task { .. } | ProcedureStep::Done(_) => break,
@@ -209,11 +211,11 @@ fn a_spec_that_comes_back_before_the_next_one_was_brought_about_is_declared_agai
     }
     let facts = ServiceFacts { records: &records, ..facts(&service, &first, trio()) };
     assert!(declare::due(&facts, settings).is_some(), "{records:?}");
-    assert_eq!(records["users"], "ada,bob", "bob is taken away then");
+    assert_eq!(records["users"], "ada,bob", "bob stays recorded for removal");
 }
 
 #[test]
-fn of_more_than_50_buckets_only_those_that_are_in_the_file_are_remembered() {
+fn beyond_50_versioned_buckets_only_those_in_the_spec_are_recorded() {
     let written = r#"{"kind":"s3","buckets":[{"name":"photos","versioning":true},{"name":"logs"}]}"#;
     let (service, spec) = (name("files"), spec(written));
     let remembered = |earlier: u32| {
@@ -223,7 +225,7 @@ fn of_more_than_50_buckets_only_those_that_are_in_the_file_are_remembered() {
         let facts = ServiceFacts { records: &records, ..facts(&service, &spec, trio()) };
         let settings = Settings::of(&spec);
         let procedure = declare::due(&facts, settings).expect("it was never declared");
-        // The last of the calls was answered.
+        // The last call has succeeded.
         let answers = [("users".to_owned(), TaskOutcome::Done { answer: String::new() })];
         match declare::proceed(&facts, settings, &procedure, &answers) {
             ProcedureStep::Record { key, value } if key == "versioned" => value,
@@ -234,7 +236,7 @@ fn of_more_than_50_buckets_only_those_that_are_in_the_file_are_remembered() {
     assert_eq!(remembered(49).split(',').count(), 50);
 }
 
-/// The step after this answer, of a service for which nothing was declared yet.
+/// The step after the call `label` succeeds, for a service whose spec was never applied.
 fn declares_after(label: &str) -> ProcedureStep {
     let (service, spec) = (name("files"), spec(THREE));
     let records = BTreeMap::from([("users".to_owned(), "app".to_owned())]);
@@ -246,20 +248,20 @@ fn declares_after(label: &str) -> ProcedureStep {
 }
 
 #[test]
-fn an_answer_to_a_call_that_is_none_any_more_does_not_count_as_the_last_one() {
+fn the_result_of_an_obsolete_call_does_not_mark_the_spec_as_applied() {
     let step = declares_after("bucket old");
     assert!(matches!(step, ProcedureStep::Done(_)), "nothing is recorded as declared: {step:?}");
 }
 
-/// It ended as done, because of a changed spec, and nothing had been changed.
+/// The confirmation's label must not be mistaken for a call of an earlier spec, which would end the run.
 #[test]
-fn what_is_declared_is_tried_again_on_an_operators_word() {
+fn resuming_repeats_all_calls() {
     let step = declares_after(OPERATORS_WORD);
     assert!(matches!(&step, ProcedureStep::Task { label, .. } if label == "bucket app"), "{step:?}");
 }
 
 #[test]
-fn nothing_is_declared_by_itself_while_no_member_serves() {
+fn declare_does_not_resume_automatically_without_a_ready_member() {
     let (service, spec) = (name("files"), spec(THREE));
     let settings = Settings::of(&spec);
     let declared = declare::due(&facts(&service, &spec, trio()), settings).expect("it was never declared");
@@ -272,7 +274,7 @@ fn nothing_is_declared_by_itself_while_no_member_serves() {
 fn a_policy_reaches_the_server_as_it_was_written() {
     let service = name("files");
     let records = BTreeMap::from([("users".to_owned(), "app".to_owned())]);
-    // The call before it was answered.
+    // The preceding call has succeeded.
     let answers = [("policy muster-app".to_owned(), TaskOutcome::Done { answer: String::new() })];
     for text in payloads() {
         let document = json!({ "Statement": [{ "Sid": text, "Resource": [text] }] });
@@ -280,8 +282,8 @@ fn a_policy_reaches_the_server_as_it_was_written() {
         let spec = spec(&written.to_string());
         let settings = Settings::of(&spec);
         let facts = ServiceFacts { records: &records, ..facts(&service, &spec, trio()) };
-        let begun = declare::due(&facts, settings).expect("nothing is declared yet");
-        let step = declare::proceed(&facts, settings, &begun, &answers);
+        let started = declare::due(&facts, settings).expect("nothing is declared yet");
+        let step = declare::proceed(&facts, settings, &started, &answers);
         let ProcedureStep::Task { task, .. } = &step else { panic!("{step:?}") };
         let TaskKind::Act { act: Act::S3(ask) } = &task.what else { panic!("{task:?}") };
         let S3What::Request { body, .. } = &ask.what else { panic!("{ask:?}") };

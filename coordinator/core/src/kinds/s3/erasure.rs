@@ -1,21 +1,21 @@
 //! Parity, read quorum and write quorum of a drive layout, as measured with MinIO.
 
-/// Most drives of one service: one set, so that every object has the same quorums.
+/// The maximum number of drives in a service: one erasure set, so that every object has the same quorums.
 pub const DRIVES_MAX: u32 = 16;
 
-/// Hosts, drives and how objects are spread over them.
+/// The erasure coding layout of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Erasure {
-    /// Hosts, one member each.
+    /// The number of hosts, each with one member.
     pub hosts: u32,
-    /// Drives of each host.
+    /// The number of drives per host.
     pub drives: u32,
-    /// Drives whose loss every object survives.
+    /// The number of drives that can be lost without losing an object.
     pub parity: u32,
 }
 
 impl Erasure {
-    /// The server's own choice of parity.
+    /// MinIO's default parity for `total` drives.
     pub const fn default_parity(total: u32) -> u32 {
         match total {
             0 | 1 => 0,
@@ -26,33 +26,35 @@ impl Erasure {
         }
     }
 
-    /// All drives.
+    /// The number of drives on all hosts.
     pub const fn total(&self) -> u32 {
         self.hosts * self.drives
     }
 
-    /// Drives that must answer for a read.
+    /// The number of drives that a read needs.
     pub const fn read_quorum(&self) -> u32 {
         self.total() - self.parity
     }
 
-    /// Drives that must answer for a write: one more when parity is half of all, so that two halves never both write.
+    /// The number of drives that a write needs. It is one higher if parity is half of the drives, to prevent
+    /// split brain.
     pub const fn write_quorum(&self) -> u32 {
         let data = self.total() - self.parity;
         if data == self.parity { data + 1 } else { data }
     }
 
-    /// Writes go on when one host is lost.
+    /// Whether write quorum survives the loss of one host.
     pub const fn host_loss_keeps_writes(&self) -> bool {
         self.total() - self.drives >= self.write_quorum()
     }
 
-    /// Servers that must be alike for one of them to serve after its start: itself, and half of the others.
+    /// The number of servers that must have the same variant for one to finish starting: itself and half of
+    /// the others.
     pub const fn alike(&self) -> u32 {
         (self.hosts - 1) / 2 + 1
     }
 
-    /// How many of these start, one after the other, while the change of so many leaves too few for a write.
+    /// The number of consecutive server starts during which an update to a new variant has no write quorum.
     pub const fn starts_in_outage(&self) -> u32 {
         let spare = (self.total() - self.write_quorum()) / self.drives;
         self.alike() - spare
@@ -68,7 +70,8 @@ impl Erasure {
 mod tests {
     use super::*;
 
-    /// Hosts, drives, parity, read quorum, write quorum, whether a host's loss keeps writes: as measured.
+    /// Measured cases: hosts, drives, parity, read quorum, write quorum, and whether writes survive the loss
+    /// of a host.
     const MEASURED: [(u32, u32, u32, u32, u32, bool); 9] = [
         (1, 4, 2, 2, 3, false),
         (2, 1, 1, 1, 2, false),

@@ -13,7 +13,8 @@ use crate::kind::{Child, Peer, parts};
 
 /// The listener for objects.
 const LISTENER: &str = "s3";
-/// Says what of the health of a server is worth asking; never `/ready`, which is 200 also while it serves nothing.
+/// The health check: read quorum, then the entrypoint's gate. MinIO's own readiness endpoint is not used,
+/// because it returns 200 even while the server cannot serve.
 const CHECK: [&str; 7] = [
     "option httpchk",
     "http-check connect",
@@ -23,24 +24,24 @@ const CHECK: [&str; 7] = [
     "http-check send meth GET uri /ready ver HTTP/1.1 hdr Host minio",
     "http-check expect status 200",
 ];
-/// A request that fits the buffer is repeated at another server; the client must repeat a larger one.
+/// A request that fits the buffer is retried on another server; the client must retry a larger one.
 const RETRY: &str = "retry-on conn-failure empty-response 503";
 /// The backend for PUT and POST, so that slow uploads do not starve reads.
 const UPLOADS: &str = "uploads";
 /// The backend for the gateway's health checks.
 const UNQUEUED: &str = "unqueued";
-/// The backend whose check makes each server ask its peers.
+/// The backend whose health check makes each server query its peers.
 const QUORUM: &str = "quorum";
-/// The same question as in [`CHECK`], which a server answers only after its slowest peer, within 10 s.
+/// The quorum request of [`CHECK`]. A server responds only after its slowest peer, within 10 s.
 const QUORUM_CHECK: [&str; 4] = ["timeout check 15s", CHECK[0], CHECK[2], CHECK[3]];
-/// Replaces that question in [`CHECK`] with one that the server answers alone.
+/// Replaces the quorum request of [`CHECK`] with one that involves no peer.
 const LOCAL: &str = "http-check send meth GET uri /minio/health/live ver HTTP/1.1 hdr Host minio";
 /// Protects servers that lack the rules of `deploy/images/minio/fixes/requests.go`.
 const FILTER: &str = include_str!("filter.cfg");
-/// The servers name it in what they answer of themselves.
+/// Passes on the client's scheme, which the servers use in the URLs that they return.
 const SCHEME: &str = "http-request set-header X-Forwarded-Proto https if { ssl_fc }";
 
-/// The proxies.
+/// The child service of the proxies.
 pub fn child(owner: &ServiceSpec, settings: &Settings) -> Child {
     let mut child = front::child(owner, &settings.network, settings.proxies, &settings.proxy_image);
     settings.defaults.pass_to(&mut child.spec.settings);
@@ -129,17 +130,17 @@ fn objects(name: &Name, settings: &Settings, members: &[Peer]) -> Listener {
         "timeout http-request 10s".to_owned(),
         RETRY.to_owned(),
         "acl reads method GET HEAD".to_owned(),
-        // Fewer than these cannot serve it: it would hang or fail at whichever it went to.
+        // Hold requests while there is no quorum, because they would hang or fail on any server.
         hold(LISTENER, holders(erasure.read_quorum()), "reads"),
         hold(LISTENER, holders(erasure.write_quorum()), "!reads"),
     ]);
-    // They are for the relays' readers.
+    // Metrics are available only through the relays.
     options.extend(settings.metrics.as_ref().map(|_| metrics::REFUSED.to_owned()));
     if settings.tls != Tls::None {
-        // The servers, which are asked without TLS, send browsers to the console's port without it.
-        let there = format!("^http://(.*):{CONSOLE_PORT} https://\\1:{CONSOLE_TLS_PORT}");
+        // The servers see plain HTTP, so they redirect browsers to the console's plain port.
+        let rewrite = format!("^http://(.*):{CONSOLE_PORT} https://\\1:{CONSOLE_TLS_PORT}");
         options.push(SCHEME.to_owned());
-        options.push(format!("http-response replace-header Location {there} if {{ ssl_fc }}"));
+        options.push(format!("http-response replace-header Location {rewrite} if {{ ssl_fc }}"));
     }
     Listener {
         name: LISTENER,
@@ -157,7 +158,7 @@ fn objects(name: &Name, settings: &Settings, members: &[Peer]) -> Listener {
 }
 
 fn console(name: &Name, settings: &Settings, members: &[Peer]) -> Listener {
-    // Each proxy sends a person to the same server, and only those of a lost one to another.
+    // All proxies send a client to the same server, and a failure moves only that server's clients.
     let mut options = vec!["balance source".to_owned(), "hash-type consistent".to_owned()];
     if settings.tls != Tls::None {
         options.push(SCHEME.to_owned());

@@ -1,4 +1,4 @@
-//! When everything is healed, how that is followed, and what waits for it.
+//! Tests of the `heal` procedure: when it runs, how it is polled, and what it blocks.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::observe::liveness::seen_since;
 use crate::state::State;
 use crate::tests::{World, all_ready, host_id};
 
-fn judge<T>(
+fn with_facts<T>(
     members: Vec<MemberFacts>,
     healed: Option<u64>,
     now: u64,
@@ -34,7 +34,7 @@ fn judge<T>(
     act(&ServiceFacts { records: &records, now: Timestamp(now), ..known })
 }
 
-/// The second member was started at this time.
+/// Three members, of which the second started at `at`.
 fn back_at(at: u64) -> Vec<MemberFacts> {
     let mut members = trio();
     (members[1].first_seen, members[1].runs_since) = (Timestamp(at), Timestamp(at));
@@ -42,9 +42,9 @@ fn back_at(at: u64) -> Vec<MemberFacts> {
 }
 
 #[test]
-fn a_member_that_was_away_is_completed_once_all_is_calm() {
+fn a_returning_member_is_healed_once_all_members_are_stable() {
     let due = |members: Vec<MemberFacts>, healed, now| {
-        judge(members, healed, now, |facts| S3.due(facts).map(|procedure| procedure.name))
+        with_facts(members, healed, now, |facts| S3.due(facts).map(|procedure| procedure.name))
     };
     assert_eq!(due(back_at(50_000), Some(10_000), 80_000).as_deref(), Some(heal::NAME));
     assert_eq!(due(back_at(50_000), None, 80_000).as_deref(), Some(heal::NAME), "never healed");
@@ -68,16 +68,17 @@ fn a_member_that_was_away_is_completed_once_all_is_calm() {
 }
 
 #[test]
-fn a_server_that_was_away_after_a_heal_needs_another_one_although_its_hosts_clock_is_behind() {
+fn a_slow_host_clock_does_not_hide_the_need_for_a_heal() {
     let mut members = back_at(150_000);
     members[1].seen.as_mut().unwrap().started_at = Some(Timestamp(1_000));
-    let why = judge(members, Some(100_000), 200_000, |facts| S3.due(facts).map(|procedure| procedure.why));
+    let why =
+        with_facts(members, Some(100_000), 200_000, |facts| S3.due(facts).map(|procedure| procedure.why));
     assert!(why.as_ref().is_some_and(|why| why.starts_with("files/2 was offline")), "{why:?}");
 }
 
-/// After each change of the leader all objects were compared anew, which takes hours where there are many.
+/// A heal can take hours, so a Raft election must not trigger one.
 #[test]
-fn a_new_leader_takes_no_member_for_one_that_was_away() {
+fn a_new_raft_leader_does_not_trigger_a_heal() {
     let mut world = World::new(3);
     world.apply_spec(&crate::tests::spec(json!({ "files": { "kind": "s3" } })));
     let files = name("files");
@@ -94,9 +95,9 @@ fn a_new_leader_takes_no_member_for_one_that_was_away() {
 }
 
 #[test]
-fn no_drive_is_given_up_before_the_others_are_complete() {
+fn no_drive_is_retired_before_the_others_are_healed() {
     let may = |healed, slot: usize| {
-        judge(back_at(50_000), healed, 80_000, |facts| S3.may_replace(facts, facts.members[slot].member))
+        with_facts(back_at(50_000), healed, 80_000, |facts| S3.may_replace(facts, facts.members[slot].member))
     };
     assert_eq!(may(Some(10_000), 2), Err(reason::awaits_heal("files/2 on host-2")));
     assert!(may(None, 2).is_err(), "never healed");
@@ -104,26 +105,27 @@ fn no_drive_is_given_up_before_the_others_are_complete() {
     assert_eq!(may(Some(10_000), 1), Ok(()), "what it lacks itself is no reason to keep it");
     let mut members = back_at(50_000);
     members[2].seen = None;
-    let silent = judge(members, Some(10_000), 80_000, |facts| S3.may_replace(facts, facts.members[2].member));
-    assert_eq!(silent, Ok(()), "it completes nothing, and is only shut out next");
+    let silent =
+        with_facts(members, Some(10_000), 80_000, |facts| S3.may_replace(facts, facts.members[2].member));
+    assert_eq!(silent, Ok(()), "the next step only fences it off");
 }
 
 #[test]
-fn until_then_the_loss_of_another_host_is_said_to_cost_objects() {
-    judge(back_at(50_000), Some(10_000), 60_000, |facts| {
+fn objects_are_reported_at_risk_until_the_heal_ends() {
+    with_facts(back_at(50_000), Some(10_000), 60_000, |facts| {
         assert!(S3.detail(facts)[0].contains("files/2 may still lack objects"), "{:?}", S3.detail(facts));
         let costs = S3.survivability(facts).may_lose_with;
         let hosts: Vec<_> = [0, 2].map(|at: usize| &facts.members[at].host).into();
         assert_eq!(costs.keys().collect::<Vec<_>>(), hosts, "what the second one lacks is not on it");
     });
-    judge(back_at(50_000), Some(60_000), 80_000, |facts| {
+    with_facts(back_at(50_000), Some(60_000), 80_000, |facts| {
         assert!(S3.detail(facts).is_empty() && S3.survivability(facts).may_lose_with.is_empty());
     });
 }
 
 #[test]
 fn the_service_is_degraded_until_the_heal_ends() {
-    let health = |healed| judge(back_at(50_000), healed, 80_000, |facts| S3.health(facts));
+    let health = |healed| with_facts(back_at(50_000), healed, 80_000, |facts| S3.health(facts));
     let waiting = health(Some(10_000));
     assert_eq!(waiting.word, HealthWord::Degraded);
     assert_eq!(waiting.reasons[0].code(), "s3-awaits-heal");
@@ -131,22 +133,24 @@ fn the_service_is_degraded_until_the_heal_ends() {
     assert_eq!(health(None).word, HealthWord::Healthy, "a new service has nothing to heal");
 }
 
-/// Three heals, and each left two objects as they were.
-fn in_vain() -> Vec<(String, TaskOutcome)> {
+/// The results of three heals that each failed to repair two objects.
+fn failed_heals() -> Vec<(String, TaskOutcome)> {
     let mut answers = Vec::new();
     for turn in 1..=3 {
         answers.push((format!("{}{}", heal::START, turn * 100_000), done(r#"{"token":"t"}"#)));
         let last = done(r#"{"state":"finished","healed":0,"failed":2,"first":"photos/a"}"#);
-        answers.push((format!("{}{} t 0 ", heal::LOOK, turn * 100_000), last));
+        answers.push((format!("{}{} t 0 ", heal::POLL, turn * 100_000), last));
     }
     answers
 }
 
 #[test]
-fn a_heal_that_waits_for_a_lost_drive_begins_anew_once_everybody_is_back() {
-    let answers = in_vain();
+fn a_heal_that_needs_a_lost_drive_restarts_once_all_members_are_back() {
+    let answers = failed_heals();
     let next = |members, now| {
-        judge(members, Some(10_000), now, |facts| (heal::goes_on(facts), heal::proceed(facts, &answers)))
+        with_facts(members, Some(10_000), now, |facts| {
+            (heal::can_resume(facts), heal::proceed(facts, &answers))
+        })
     };
     assert!(matches!(next(back_at(50_000), 400_000), (true, ProcedureStep::NeedsOperator { .. })));
     assert!(matches!(next(back_at(390_000), 400_000), (false, _)), "a moment after its return");
@@ -154,11 +158,11 @@ fn a_heal_that_waits_for_a_lost_drive_begins_anew_once_everybody_is_back() {
 }
 
 fn step(answers: &[(String, TaskOutcome)], now: u64) -> ProcedureStep {
-    judge(back_at(50_000), Some(10_000), now, |facts| heal::proceed(facts, answers))
+    with_facts(back_at(50_000), Some(10_000), now, |facts| heal::proceed(facts, answers))
 }
 
-/// The task that comes next: its label and the token.
-fn asked(answers: &[(String, TaskOutcome)], now: u64) -> (String, Option<String>) {
+/// The label and heal token of the next task.
+fn next_task(answers: &[(String, TaskOutcome)], now: u64) -> (String, Option<String>) {
     let ProcedureStep::Task { label, task, .. } = step(answers, now) else {
         panic!("{:?}", step(answers, now))
     };
@@ -172,34 +176,34 @@ fn done(answer: &str) -> TaskOutcome {
 }
 
 #[test]
-fn it_is_followed_to_its_end_and_recorded_as_of_its_beginning() {
-    let (start, token) = asked(&[], 80_000);
+fn a_heal_is_polled_to_its_end_and_recorded_with_its_start_time() {
+    let (start, token) = next_task(&[], 80_000);
     assert_eq!(token, None);
     let mut answers = vec![(start, done(r#"{"token":"t:1"}"#))];
-    let (label, token) = asked(&answers, 81_000);
+    let (label, token) = next_task(&answers, 81_000);
     assert_eq!(token.as_deref(), Some("t:1"));
     answers.push((label, done(r#"{"state":"running","healed":9,"failed":0,"first":""}"#)));
-    let (label, token) = asked(&answers, 400_000);
+    let (label, token) = next_task(&answers, 400_000);
     assert_eq!(token.as_deref(), Some("t:1"));
-    // Only the last answers of a long heal are kept.
+    // Only the latest results of a long heal are kept.
     let last = [(label, done(r#"{"state":"finished","healed":1,"failed":0,"first":""}"#))];
     let recorded = ProcedureStep::Record { key: "healed".to_owned(), value: "80000".to_owned() };
     assert_eq!(step(&last, 700_000), recorded);
-    // A member that came back while it ran is the next one's work.
-    let after = judge(back_at(90_000), Some(80_000), 700_000, |facts| heal::proceed(facts, &last));
+    // A member that returned during the heal is left to the next one.
+    let after = with_facts(back_at(90_000), Some(80_000), 700_000, |facts| heal::proceed(facts, &last));
     assert!(matches!(after, ProcedureStep::Done(_)), "{after:?}");
 }
 
 #[test]
-fn a_heal_that_was_forgotten_is_begun_again_and_then_asks_why() {
+fn a_heal_that_the_server_forgets_is_retried_and_then_pauses() {
     let gone = r#"{"state":"gone","healed":0,"failed":0,"first":""}"#;
     let mut answers = Vec::new();
     for turn in 1..=3 {
         let now = turn * 100_000;
-        let (start, _) = asked(&answers, now);
+        let (start, _) = next_task(&answers, now);
         assert_eq!(start, format!("{}{now}", heal::START));
         answers.push((start, done(r#"{"token":"t"}"#)));
-        let (label, _) = asked(&answers, now + 1);
+        let (label, _) = next_task(&answers, now + 1);
         answers.push((label, done(gone)));
     }
     assert!(matches!(step(&answers[..2], 100_002), ProcedureStep::Wait(_)), "not at once");
@@ -210,34 +214,34 @@ fn a_heal_that_was_forgotten_is_begun_again_and_then_asks_why() {
 }
 
 #[test]
-fn objects_that_need_a_missing_drive_are_given_up_on_an_operators_word_only() {
+fn abandoning_objects_that_need_a_missing_drive_needs_confirmation() {
     let mut answers = Vec::new();
     for turn in 1..=3 {
         let now = turn * 100_000;
-        let (start, _) = asked(&answers, now);
+        let (start, _) = next_task(&answers, now);
         answers.push((start, done(r#"{"token":"t"}"#)));
-        let (label, _) = asked(&answers, now + 1);
+        let (label, _) = next_task(&answers, now + 1);
         answers.push((label, done(r#"{"state":"running","healed":0,"failed":2,"first":"photos/a b"}"#)));
-        let (label, _) = asked(&answers, now + 2);
+        let (label, _) = next_task(&answers, now + 2);
         answers.push((label, done(r#"{"state":"finished","healed":0,"failed":1,"first":"photos/c"}"#)));
     }
     let ProcedureStep::NeedsOperator { reason, confirms: true, .. } = step(&answers, 400_000) else {
         panic!()
     };
     assert_eq!(reason, reason::heal_incomplete(3, "photos/a b"));
-    // Only the word is kept; what it was given for must show again.
+    // Only the confirmation is kept, and it applies only if the same failure recurs.
     let word = (OPERATORS_WORD.to_owned(), done(&reason.identity()));
-    let (start, _) = asked(std::slice::from_ref(&word), 500_000);
+    let (start, _) = next_task(std::slice::from_ref(&word), 500_000);
     let last = (
-        format!("{}500000 t 2 photos/a b", heal::LOOK),
+        format!("{}500000 t 2 photos/a b", heal::POLL),
         done(r#"{"state":"finished","healed":0,"failed":1}"#),
     );
-    let said = [word, (start, done("{}")), last];
+    let results = [word, (start, done("{}")), last];
     let recorded = ProcedureStep::Record { key: "healed".to_owned(), value: "500000".to_owned() };
-    assert_eq!(step(&said, 501_000), recorded);
+    assert_eq!(step(&results, 501_000), recorded);
 }
 
-/// The third member's host is dark, and since 50 s the others are to refuse it.
+/// Three members, of which the third is unreachable and was fenced off at 50 s.
 fn shut_out(by_all: bool) -> Vec<MemberFacts> {
     let mut members = back_at(1_000);
     (members[2].host_up, members[2].seen) = (false, None);
@@ -246,24 +250,24 @@ fn shut_out(by_all: bool) -> Vec<MemberFacts> {
 }
 
 #[test]
-fn a_lost_member_is_given_up_once_it_can_take_nothing_and_the_others_lack_nothing() {
+fn a_lost_member_is_retired_once_it_is_fenced_and_the_others_are_healed() {
     let may = |members: Vec<MemberFacts>, healed| {
-        judge(members, Some(healed), 100_000, |it| S3.may_replace(it, it.members[2].member))
+        with_facts(members, Some(healed), 100_000, |it| S3.may_replace(it, it.members[2].member))
     };
     let mut lost = shut_out(false);
     lost[2].shut_out = None;
-    assert_eq!(may(lost, 10_000), Ok(()), "it may be shut out");
+    assert_eq!(may(lost, 10_000), Ok(()), "it may be fenced off");
     assert_eq!(may(shut_out(false), 60_000), Err(reason::fence_incomplete("files/3 on host-3")));
     assert_eq!(may(shut_out(true), 10_000), Err(reason::awaits_heal_after_fence("files/3 on host-3")));
     assert_eq!(may(shut_out(true), 60_000), Ok(()));
 }
 
 #[test]
-fn a_member_that_is_shut_out_and_has_its_data_can_be_let_in_again_to_complete_the_others() {
+fn unfencing_is_suggested_only_for_a_member_that_has_its_data() {
     let remedy = |lost: bool| {
         let mut members = shut_out(true);
         (members[2].host_up, members[2].lost) = (true, lost);
-        match judge(members, Some(10_000), 400_000, |facts| heal::proceed(facts, &in_vain())) {
+        match with_facts(members, Some(10_000), 400_000, |facts| heal::proceed(facts, &failed_heals())) {
             ProcedureStep::NeedsOperator { remedy, .. } => remedy,
             other => panic!("{other:?}"),
         }
@@ -277,14 +281,17 @@ fn a_member_that_is_shut_out_and_has_its_data_can_be_let_in_again_to_complete_th
 }
 
 #[test]
-fn the_others_are_looked_through_once_all_of_them_refuse_it() {
+fn the_heal_starts_once_all_hosts_have_fenced_the_member() {
     let due = |by_all, healed| {
-        judge(shut_out(by_all), Some(healed), 100_000, |facts| S3.due(facts).map(|procedure| procedure.why))
+        with_facts(shut_out(by_all), Some(healed), 100_000, |facts| {
+            S3.due(facts).map(|procedure| procedure.why)
+        })
     };
     assert!(due(true, 10_000).unwrap().starts_with("files/3 is fenced off"));
     assert_eq!(due(true, 60_000), None);
     assert_eq!(due(false, 10_000), None, "it may still take an object with one of them");
-    let step = |by_all| judge(shut_out(by_all), Some(10_000), 100_000, |facts| heal::proceed(facts, &[]));
+    let step =
+        |by_all| with_facts(shut_out(by_all), Some(10_000), 100_000, |facts| heal::proceed(facts, &[]));
     assert!(matches!(step(true), ProcedureStep::Task { .. }));
     assert!(matches!(step(false), ProcedureStep::Wait(_)));
 }
@@ -303,7 +310,7 @@ fn a_lost_member_is_replaced_although_an_update_waits_for_it() {
     let (lost, row) = world.state.members_of(&name("files"))[&3];
     let host = (1..=4).find(|number| host_id(*number) == row.host).unwrap();
     world.down(host);
-    // A user is declared, too: that can wait, and what cannot must not wait for it.
+    // The new user makes `declare` due too, which must not block the urgent heal.
     world.apply_spec(&files("2GiB", "web"));
     world.run_until("paused", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     let replaced = |s: &State| s.members_of(&name("files")).get(&3).is_some_and(|(id, _)| *id != lost);

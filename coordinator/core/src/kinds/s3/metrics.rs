@@ -9,11 +9,11 @@ use crate::kind::Child;
 use crate::kinds::exporter::relay::{self, Page};
 use crate::kinds::haproxy;
 
-/// The proxies' line that keeps clients from the servers' metrics.
+/// The HAProxy rule that denies clients access to the servers' metrics.
 pub const REFUSED: &str = "http-request deny deny_status 404 if { path,url_dec -m beg /minio/v2/metrics /minio/v3/metrics \
                            /minio/metrics /minio/prometheus }";
 
-/// The relays, if they are wanted.
+/// The child service of the relays, if metrics are enabled.
 pub fn child(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Option<Child> {
     let wanted = settings.metrics.as_ref()?;
     let page = |engine, path: &str| Page {

@@ -56,24 +56,25 @@ use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
 
-/// Clients and members; also the proxies'.
+/// The port of the S3 API on servers and proxies. Servers also use it among themselves.
 pub(super) const PORT: u16 = 9000;
-/// The proxies', over TLS.
+/// The proxies' TLS port for the S3 API.
 const TLS_PORT: u16 = 9443;
-/// The web console; also the proxies'.
+/// The port of the web console on servers and proxies.
 const CONSOLE_PORT: u16 = 9001;
-/// The proxies', over TLS.
+/// The proxies' TLS port for the web console.
 const CONSOLE_TLS_PORT: u16 = 9444;
-/// Where a member says whether it may be given requests.
+/// The port on which a member's entrypoint reports whether it accepts requests.
 pub(super) const GATE_PORT: u16 = 9002;
-/// A host name has at most 63 characters, the slot's number among them.
+/// A member's host name, including the slot number, must fit in 63 characters.
 const SERVICE_NAME_MAX: usize = 40;
-/// The proxies in front; absent = a single member has none.
+/// The service's proxies. A single server has none.
 fn proxies(children: &BTreeMap<Name, Vec<Peer>>) -> Option<&[Peer]> {
     children.get(&parts::known_name("proxy")).map(Vec::as_slice)
 }
 
-/// What clients see of a new image: the first servers that have it serve nothing until enough others have it, too.
+/// Describes the downtime of an image update. The first updated servers cannot serve until enough others have
+/// the image.
 fn new_image(erasure: &Erasure) -> String {
     let alike = erasure.alike();
     if alike == 2 {
@@ -147,7 +148,7 @@ impl Kind for S3 {
             never_with: Vec::new(),
             host_ports: Vec::new(),
             has_data: true,
-            // A silent member is shut out by the others before it is replaced. A single one is the only copy.
+            // An unreachable member is fenced off before it is replaced. A single member holds the only copy.
             exclusive: settings.mode == Mode::Single,
         }
     }
@@ -237,7 +238,7 @@ impl Lifecycle for S3 {
         decide::stops_writes(service, Settings::of(service.spec), member)
     }
 
-    /// What the servers compare with each other at their start.
+    /// A hash of what the servers compare with each other at startup.
     fn variant(&self, rendered: &Rendered) -> String {
         let compared: BTreeMap<_, _> =
             rendered.env.iter().filter(|(name, _)| name.starts_with("MINIO_")).collect();
@@ -364,7 +365,7 @@ impl Procedures for S3 {
     fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
         let settings = Settings::of(service.spec);
         let (trial, heal) = (trial::due(service, settings), heal::due(service, settings));
-        // Whatever can wait would hide what cannot.
+        // Only one procedure is returned, so urgent ones take precedence.
         let urgent = |procedure: &Procedure| !procedure.can_wait;
         let first = trial.clone().filter(urgent).or_else(|| heal.clone().filter(urgent));
         first.or(trial).or_else(|| declare::due(service, settings)).or(heal)
@@ -384,11 +385,12 @@ impl Procedures for S3 {
         }
     }
 
-    /// What is declared, and a trial, need one member: the others may be away for days, and a corrected spec is an answer.
+    /// `declare` and `try-image` resume with one ready member: the others may be down for days, and a
+    /// corrected spec may have fixed the cause.
     fn resumes_automatically(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
         match procedure.name.as_str() {
             declare::NAME | trial::NAME => service.members.iter().any(parts::is_ready),
-            _ => heal::goes_on(service),
+            _ => heal::can_resume(service),
         }
     }
 }
@@ -432,7 +434,7 @@ impl Provider for S3 {
             true => ("https", TLS_PORT, CONSOLE_TLS_PORT, format!("?ca_bundle={}", tls::CA)),
             false => ("http", PORT, CONSOLE_PORT, String::new()),
         };
-        // For people: a browser takes one address at a time.
+        // One URL per address, because browsers do not accept a list.
         let consoles = servers.iter().map(|peer| {
             let entrance = peer.addresses.get(&settings.console_network).copied();
             let address = entrance.unwrap_or_else(|| parts::address(peer, &settings.network));

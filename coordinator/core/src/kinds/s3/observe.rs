@@ -10,19 +10,20 @@ use crate::kind::parts;
 use crate::kind::versions::VERSION;
 use crate::model::observed::Observed;
 
-/// Fact: without it the others could not write, or a drive is being filled.
+/// Fact: the member cannot be stopped, because write quorum would be lost or a drive is healing.
 pub const NEEDED: &str = "needed";
-/// Fact: it answers, and says itself that it serves nothing: it has not met enough others that are as it is.
+/// Fact: the server responds, but cannot serve until it finds enough peers of its variant.
 ///
-/// One that is only cut off from too many drives says something else: it is needed as soon as those are back.
+/// A server that is only partitioned from too many drives reports another status, and is needed as soon as
+/// they return.
 pub const WAITING: &str = "waiting";
 
-/// Fact: the slots whose server or drives it reports as offline, with commas between them.
+/// Fact: a comma-separated list of the slots whose server or drives the member reports as offline.
 pub const UNREACHABLE: &str = "unreachable";
 
 /// MinIO's error code at its request limit.
 const TOO_MANY: &str = "TooManyRequests";
-/// Longest reason in a detail, in characters.
+/// The maximum length of an error in the detail, in characters.
 const REASON_MAX: usize = 120;
 
 pub fn interpret(status: &MemberStatus) -> Observed {
@@ -42,7 +43,7 @@ pub fn interpret(status: &MemberStatus) -> Observed {
     let (healing, offline) = drives.unwrap_or_default();
     seen.writes = canary;
     seen.ready = canary == Some(true) && ok("gate") == Some(true);
-    // Not to know whether it heals is not to know that it is whole.
+    // A drive whose status is unknown may be healing.
     seen.caught_up = seen.ready && known && healing.is_none() && !offline;
     if ok("spare").is_some_and(|spare| !spare) {
         seen.facts.insert(NEEDED.to_owned(), "yes".to_owned());
@@ -75,12 +76,12 @@ pub fn interpret(status: &MemberStatus) -> Observed {
     seen
 }
 
-/// Begins the names of the member's server in its own answers.
+/// The prefix that identifies the member's own server in its status response.
 fn me(status: &MemberStatus) -> String {
     format!("{}-{}:", status.slot.service, status.slot.index)
 }
 
-/// The server's own version, as it says it.
+/// The version that the server reports for itself.
 fn version(status: &MemberStatus) -> Option<String> {
     let (body, me) = (parts::answer_json(status, "status")?, me(status));
     let own = |server: &&Value| server[0].as_str().is_some_and(|name| name.starts_with(&me));
@@ -88,7 +89,7 @@ fn version(status: &MemberStatus) -> Option<String> {
     server[2].as_str().map(str::to_owned)
 }
 
-/// The other slots that this server cannot use; nothing if there are none.
+/// The other slots that this server cannot use, if any.
 fn unreachable(status: &MemberStatus) -> Option<String> {
     let body = parts::answer_json(status, "status")?;
     let all = |key: &str| body[key].as_array().into_iter().flatten();
@@ -100,8 +101,8 @@ fn unreachable(status: &MemberStatus) -> Option<String> {
     (!slots.is_empty()).then(|| slots.iter().map(u32::to_string).collect::<Vec<_>>().join(","))
 }
 
-/// Of the member's own drives: how far healing is, in steps of ten percent; and whether one is offline.
-/// Nothing if the server did not say.
+/// The healing progress of the member's drives in steps of 10%, and whether one is offline. `None` without a
+/// status response.
 fn drives(status: &MemberStatus) -> Option<(Option<String>, bool)> {
     let body = parts::answer_json(status, "status")?;
     let me = me(status);

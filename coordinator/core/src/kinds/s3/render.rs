@@ -1,4 +1,5 @@
-//! A member's container: one command, environment and image for all, addresses only in the hosts file. Decides nothing.
+//! Renders a member's container. All members share one command, environment and image; addresses appear only
+//! in the hosts file.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +19,16 @@ use crate::kind::{RenderContext, parts};
 
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 9000, gid: 9000 };
-/// The login of the whole deployment; the members know each other by it.
+/// The root user, with which the servers also authenticate to each other.
 pub const ROOT: &str = "muster";
-/// The login of a server that was told none.
-const KNOWN: &str = "minioadmin";
-/// A server asks all others before it tells how the drives are, and gives up one that is gone after 6 to 9 s, as measured.
+/// MinIO's default user, which applies if no credentials are configured.
+const DEFAULT_USER: &str = "minioadmin";
+/// The timeout of a status request. A server first queries all peers, and times out on a lost one after a
+/// measured 6 to 9 s.
 const INFO_MS: u64 = 15_000;
-/// Where a server says whether the others can do without it.
-const SPARE: &str = "/minio/health/cluster?maintenance=true";
-/// Every canary lies there.
+/// The endpoint that reports whether the server can be stopped without losing quorum.
+const MAINTENANCE_CHECK: &str = "/minio/health/cluster?maintenance=true";
+/// The bucket for the objects of the write checks.
 pub const BUCKET: &str = "muster-canary";
 
 pub const LIMITS: Limits =
@@ -37,7 +39,7 @@ pub fn secret(service: &Name, what: &str) -> String {
     format!("{service}/{what}")
 }
 
-/// A signed request of the platform's own.
+/// A request signed with the root credentials.
 pub fn signed(service: &Name, what: S3What) -> S3Ask {
     S3Ask { port: PORT, user: ROOT.to_owned(), secret: Some(secret(service, "root")), what }
 }
@@ -58,10 +60,12 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         may_be_empty: false,
     });
     let ask = |what| Ask::S3(signed(service, what));
-    // Where TLS is a must, nobody passes the proxies by: the servers themselves speak without. Nor where the servers tell
-    // their metrics to whoever reaches them; a single one has nobody in front.
-    let told = settings.metrics.is_some() && settings.mode == Mode::Distributed;
-    let direct = if settings.tls == Tls::Required || told { Audience::Members } else { Audience::Network };
+    // Clients must not bypass the proxies if TLS is required, because the servers speak plain HTTP, or if
+    // metrics are enabled, because those are unauthenticated. A single server has no proxy, so it stays
+    // reachable.
+    let hides_metrics = settings.metrics.is_some() && settings.mode == Mode::Distributed;
+    let direct =
+        if settings.tls == Tls::Required || hides_metrics { Audience::Members } else { Audience::Network };
     Rendered {
         image: settings.image.clone(),
         content: None,
@@ -84,9 +88,9 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
             parts::probe("live", 1_000, 1_000, get(PORT, "/minio/health/live")),
             parts::probe("gate", 1_000, 1_000, get(GATE_PORT, "/ready")),
             parts::probe("canary", 2_000, 4_000, ask(S3What::Canary { bucket: BUCKET.to_owned() })),
-            parts::probe("spare", 2_000, 3_000, get(PORT, SPARE)),
+            parts::probe("spare", 2_000, 3_000, get(PORT, MAINTENANCE_CHECK)),
             parts::probe("status", 3_000, INFO_MS, ask(S3What::Status)),
-            parts::probe("known", 60_000, 3_000, known_login()),
+            parts::probe("known", 60_000, 3_000, default_login()),
         ],
         actions: BTreeMap::new(),
         release: None,
@@ -95,12 +99,12 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     }
 }
 
-/// Holds while the server says that the others can do without it, or that it serves nothing itself (503: it waits for others
-/// that are as it is). Absent for a member that is alone.
+/// Holds if the server reports that the others keep quorum without it, or that it is not serving (503:
+/// waiting for peers of its variant). A single server has no guard.
 pub fn stop_guard(settings: &Settings) -> Option<Guard> {
     (settings.erasure.hosts > 1).then(|| Guard {
         name: "the other drives are enough to write, and none heals".to_owned(),
-        probe: Probe { timeout_ms: 3_000, ask: get(PORT, SPARE) },
+        probe: Probe { timeout_ms: 3_000, ask: get(PORT, MAINTENANCE_CHECK) },
         accept: Predicate::Any(vec![Predicate::Ok, Predicate::Code(503)]),
     })
 }
@@ -109,17 +113,19 @@ fn get(port: u16, path: &str) -> Ask {
     Ask::Http(HttpAsk { ..parts::http("GET", port, path) })
 }
 
-/// Must be refused: a server whose login files it could not see would let everybody in.
-fn known_login() -> Ask {
+/// A request with the default credentials, which must fail. A server that cannot find its credential files
+/// would accept it.
+fn default_login() -> Ask {
     let what = S3What::Request {
         method: "GET".to_owned(),
         path: "/minio/admin/v3/info".to_owned(),
         body: String::new(),
     };
-    Ask::S3(S3Ask { port: PORT, user: KNOWN.to_owned(), secret: None, what })
+    Ask::S3(S3Ask { port: PORT, user: DEFAULT_USER.to_owned(), secret: None, what })
 }
 
-/// The servers compare this text with each other, letter by letter: it names slots, never hosts or addresses.
+/// The server's command line. It must be identical on all servers, so it names slots instead of hosts or
+/// addresses.
 fn command(service: &Name, settings: &Settings) -> Vec<String> {
     let drives = match settings.erasure.drives {
         1 => "/data1".to_owned(),
@@ -135,32 +141,34 @@ fn command(service: &Name, settings: &Settings) -> Vec<String> {
         .to_vec()
 }
 
-/// What begins with `MINIO_` is compared too; the rest is for the entrypoint.
+/// The environment. The `MINIO_` variables must be identical on all servers; the others configure the
+/// entrypoint.
 fn environment(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, String> {
     let mut environment = BTreeMap::from(
         [
             ("MINIO_ROOT_USER_FILE", "/muster/secrets/root-user"),
             ("MINIO_ROOT_PASSWORD_FILE", "/muster/secrets/root-password"),
-            // Names are looked up again this often, so that a peer may move to another address.
+            // A short TTL lets a peer move to another address.
             ("MINIO_DNS_CACHE_TTL", "2s"),
             ("MINIO_UPDATE", "off"),
             ("MUSTER_SERVER", "127.0.0.1:9000"),
             ("MUSTER_READY", ":9002"),
             ("MUSTER_STATE", "/state"),
-            // Longer than the proxies need to see it.
+            // Longer than the proxies need to notice that the server is stopping.
             ("MUSTER_DRAIN", "1500ms"),
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned())),
     );
     if settings.metrics.is_some() {
-        // The other way is a token made of the root login. Who reaches them is settled by the ports and the proxies.
+        // The alternative is a token derived from the root credentials. Port audiences and the proxies
+        // restrict access instead.
         environment.insert("MINIO_PROMETHEUS_AUTH_TYPE".to_owned(), "public".to_owned());
     }
     if settings.defaults >= Defaults::V2 && settings.mode == Mode::Single {
         // No proxy limits the requests of a single server.
         environment.insert("MINIO_API_REQUESTS_MAX".to_owned(), capacity::requests(spec).to_string());
     }
-    if settings.own_parity {
+    if settings.custom_parity {
         let class = format!("EC:{}", settings.erasure.parity);
         environment.insert("MINIO_STORAGE_CLASS_STANDARD".to_owned(), class);
     }
@@ -177,7 +185,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     vec![
         parts::file("/muster/secrets/root-user", ROOT.to_owned(), 0o400, OnChange::Restart),
         parts::file("/muster/secrets/root-password", password, 0o400, OnChange::Restart),
-        // Rewritten in place: a running server looks its peers up again.
+        // Rewritten in place, because a running server resolves its peers again.
         parts::file("/etc/hosts", hosts, 0o444, OnChange::None),
     ]
 }

@@ -1,4 +1,4 @@
-//! Public buckets, the rights of users, and what the servers confirm of each other.
+//! Tests of public buckets, user rights, and the servers' reports about their peers.
 
 use std::collections::BTreeMap;
 

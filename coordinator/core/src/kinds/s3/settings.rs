@@ -24,11 +24,11 @@ pub const IMAGE: &str = "muster/minio:2026-02-12-p1";
 pub const FIRST_IMAGE: &str = "muster/minio:2026-02-12";
 /// User and bucket of a service that names none.
 const DEFAULT: &str = "app";
-/// Buckets, policies and users, each; every one is a step when they are declared.
+/// The limit on each of buckets, policies and users, because they add steps to the `declare` procedure.
 const DECLARED_MAX: usize = 20;
-/// Their names must fit into one record.
+/// The limit on public buckets, whose names must fit into one record.
 const PUBLIC_MAX: usize = 15;
-/// Fewer hosts do not keep writes when one is lost.
+/// With fewer hosts, the loss of one stops writes.
 const HOSTS_MIN: u64 = 3;
 const HOSTS_DEFAULT: u64 = 3;
 const DRIVES_PER_HOST_MAX: u64 = 4;
@@ -44,10 +44,10 @@ pub enum Mode {
     Single,
 }
 
-/// A bucket.
+/// An entry of `buckets`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Bucket {
-    /// Its name.
+    /// The bucket name.
     pub name: String,
     /// Older versions of objects are kept.
     pub versioning: bool,
@@ -62,16 +62,17 @@ impl Bucket {
     }
 }
 
-/// A user.
+/// An entry of `users`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct User {
-    /// Its access key.
+    /// The user name, which is also the access key.
     pub name: String,
     /// Name of its policy.
     pub policy: String,
     /// The bucket that its connection string names.
     pub bucket: Option<String>,
-    /// What it may do there; absent = what a policy of the spec says. The servers are told by its policy.
+    /// The access level, or `None` if the user has a policy from the spec. The servers receive only the
+    /// policy.
     #[serde(skip)]
     access: Option<Access>,
     /// It may create buckets whose names start with this.
@@ -79,34 +80,34 @@ pub struct User {
     prefix: Option<String>,
 }
 
-/// The settings.
+/// The parsed settings of an `s3` service.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The generation of the configuration.
     pub defaults: Defaults,
-    /// How many members, and what for.
+    /// Distributed or single server.
     pub mode: Mode,
-    /// Hosts, drives, parity.
+    /// The erasure coding layout.
     pub erasure: Erasure,
-    /// Parity is not the server's own choice.
-    pub own_parity: bool,
+    /// The parity differs from MinIO's default.
+    pub custom_parity: bool,
     /// The network that clients and members are in.
     pub network: Name,
     /// Image of the members.
     pub image: String,
     /// Image of the proxy child.
     pub proxy_image: String,
-    /// Proxies.
+    /// The number of proxies.
     pub proxies: u32,
-    /// The network from which people reach the web console, beside the one above.
+    /// The network from which the web console is reachable, in addition to `network`.
     pub console_network: Name,
-    /// TLS of clients: it ends at the proxies.
+    /// TLS for clients, which the proxies terminate.
     pub tls: Tls,
-    /// Exporters; they are relays, so what they run is a proxy's image.
+    /// The metrics settings, if enabled. The exporters are relays, so they run the HAProxy image.
     pub metrics: Option<Metrics>,
     /// Buckets, at least one.
     pub buckets: Vec<Bucket>,
-    /// Policies by name, those made of `access` among them.
+    /// Policies by name, including those generated from `access`.
     pub policies: BTreeMap<String, Value>,
     /// Users, at least one.
     pub users: Vec<User>,
@@ -117,30 +118,31 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings of a spec that was accepted.
+    /// The settings of a validated spec.
     pub fn of(spec: &ServiceSpec) -> &Self {
         spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
-    /// Reads and judges.
+    /// Parses and validates the settings.
     pub fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let settings = Self::from_fields(&mut fields, platform);
         (settings, fields.finish())
     }
 
-    /// A user who may read and write. What a policy of the spec allows is not judged here: who has one comes last.
+    /// A user that can read and write. Policies from the spec are not evaluated, so their users are the last
+    /// choice.
     pub fn writer(&self) -> Option<&User> {
         let may = |access: Option<Access>| matches!(access, None | Some(Access::ReadWrite));
         let able = self.users.iter().filter(|user| user.bucket.is_some() && may(user.access));
         able.min_by_key(|user| user.access.is_none())
     }
 
-    /// Asks for every setting that there is.
+    /// Reads every setting. The schema is derived from these reads.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let defaults = Defaults::read(fields);
         let mode: Mode = fields.get("mode", "use `distributed` or `single`").unwrap_or_default();
-        let (erasure, own_parity) = read_layout(fields, mode);
+        let (erasure, custom_parity) = read_layout(fields, mode);
         let network = parts::network(fields, "stornet", platform);
         let names_image = fields.has("image");
         let image = parts::image(fields, "image", IMAGE);
@@ -156,14 +158,14 @@ impl Settings {
         let mut policies = read_policies(fields);
         let mut users = read_users(fields, defaults, &buckets, &mut policies);
         add_claims(fields, defaults, &mut buckets, &mut users, &mut policies);
-        judge_prefixes(fields, &buckets, &users);
+        validate_prefixes(fields, &buckets, &users);
         let copy_from = fields.get(copy::SETTING, "write the name of the s3 service to copy from");
         let copy_image = parts::image(fields, "copy_image", copy::IMAGE);
         Self {
             defaults,
             mode,
             erasure,
-            own_parity,
+            custom_parity,
             network,
             image,
             proxy_image,
@@ -180,7 +182,7 @@ impl Settings {
     }
 }
 
-/// Only proxies join a second network: the servers' own port is for theirs.
+/// Reads `console_network`. Only proxies join it; the servers stay in their own network.
 fn read_console_network(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>, mode: Mode) -> Name {
     let key = "console_network";
     if fields.has(key) && mode == Mode::Single {
@@ -190,7 +192,7 @@ fn read_console_network(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>
     parts::network_at(fields, key, "proxy", platform)
 }
 
-/// A single server has no proxy where TLS could end.
+/// Reads `tls`. A single server has no proxy to terminate it.
 fn read_tls(fields: &mut Fields<'_>, mode: Mode) -> Tls {
     let written = fields.has("tls");
     let wanted = tls::setting(fields);
@@ -247,7 +249,7 @@ fn is_key(text: &str) -> bool {
         && text.starts_with(|c: char| c.is_ascii_lowercase())
 }
 
-fn is_ours(text: &str) -> bool {
+fn is_reserved(text: &str) -> bool {
     text.starts_with("muster")
 }
 
@@ -255,7 +257,7 @@ fn read_buckets(fields: &mut Fields<'_>) -> Vec<Bucket> {
     let mut seen = BTreeSet::new();
     let buckets = fields.list("buckets", DECLARED_MAX, "use a list of `- name: NAME`", |bucket| {
         let name: String = bucket.required("name", "specify the bucket name")?;
-        if !is_bucket(&name) || is_ours(&name) {
+        if !is_bucket(&name) || is_reserved(&name) {
             bucket.problem(
                 "name",
                 "invalid bucket name",
@@ -285,7 +287,7 @@ fn read_policies(fields: &mut Fields<'_>) -> BTreeMap<String, Value> {
         let name: String = policy.required("name", "specify the policy name")?;
         let document: Map<String, Value> =
             policy.required("document", "specify the policy document as a mapping")?;
-        if !is_key(&name) || is_ours(&name) {
+        if !is_key(&name) || is_reserved(&name) {
             policy.problem(
                 "name",
                 "invalid policy name",
@@ -312,12 +314,12 @@ fn read_users(
     policies: &mut BTreeMap<String, Value>,
 ) -> Vec<User> {
     let mut seen = BTreeSet::new();
-    let mut made = BTreeMap::new();
+    let mut generated = BTreeMap::new();
     let all: Vec<String> = buckets.iter().map(|bucket| bucket.name.clone()).collect();
     let help = "use a list of `- {name: NAME, buckets: [BUCKET], access: readwrite}`";
     let mut users = fields.list("users", DECLARED_MAX, help, |user| {
         let name: String = user.required("name", "specify the user name, which is also the access key")?;
-        if !is_key(&name) || is_ours(&name) {
+        if !is_key(&name) || is_reserved(&name) {
             user.problem(
                 "name",
                 "invalid user name",
@@ -360,18 +362,18 @@ fn read_users(
             let name = format!("muster-{name}");
             let rights =
                 Rights { defaults, buckets: &own, access: granted, manages, prefix: prefix.as_deref() };
-            made.insert(name.clone(), rights.policy());
+            generated.insert(name.clone(), rights.policy());
             name
         });
         Some(User { name, policy, bucket, access, prefix })
     });
     if users.is_empty() {
         let policy = format!("muster-{DEFAULT}");
-        made.insert(policy.clone(), Rights { defaults, buckets: &all, ..Rights::default() }.policy());
+        generated.insert(policy.clone(), Rights { defaults, buckets: &all, ..Rights::default() }.policy());
         let (bucket, access) = (all.first().cloned(), Some(Access::ReadWrite));
         users.push(User { name: DEFAULT.to_owned(), policy, bucket, access, prefix: None });
     }
-    policies.extend(made);
+    policies.extend(generated);
     users
 }
 
@@ -390,7 +392,7 @@ fn read_owner_rights(user: &mut Fields<'_>, has_policy: bool, access: Access) ->
     if let Some(prefix) = &prefix {
         if prefix.len() > 40 || !is_bucket(&format!("{prefix}x")) {
             user.problem("create_buckets", "invalid prefix", help);
-        } else if is_ours(prefix) || "muster".starts_with(prefix) {
+        } else if is_reserved(prefix) || "muster".starts_with(prefix) {
             user.problem("create_buckets", "this prefix covers Muster's own buckets", "use another prefix");
         } else {
             return (manages, Some(prefix.clone()));
@@ -400,7 +402,7 @@ fn read_owner_rights(user: &mut Fields<'_>, has_policy: bool, access: Access) ->
 }
 
 /// A prefix must not hand a user a bucket of the spec, which it could then delete, or the buckets of another user.
-fn judge_prefixes(fields: &mut Fields<'_>, buckets: &[Bucket], users: &[User]) {
+fn validate_prefixes(fields: &mut Fields<'_>, buckets: &[Bucket], users: &[User]) {
     for (index, user) in users.iter().enumerate() {
         let Some(prefix) = user.prefix.as_deref() else { continue };
         let covers = |other: &&User| {
@@ -428,10 +430,10 @@ fn add_claims(
 ) {
     claims::read(fields, DECLARED_MAX, |entry, claim| {
         let (name, bucket) = (&claim.user, &claim.database);
-        if !is_bucket(bucket) || is_ours(bucket) {
+        if !is_bucket(bucket) || is_reserved(bucket) {
             let help = "use 3 to 63 characters from a-z, 0-9 and `-`, not starting with `muster`";
             entry.problem("database", "invalid bucket name", help);
-        } else if !is_key(name) || is_ours(name) {
+        } else if !is_key(name) || is_reserved(name) {
             let help = "use 3 to 20 characters from a-z, 0-9 and `-`, not starting with `muster`";
             entry.problem("user", "invalid user name", help);
         }

@@ -1,4 +1,4 @@
-//! Golden files and decisions of this kind.
+//! Tests of the rendering, validation and decisions of the `s3` kind.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -52,7 +52,7 @@ fn scene(json: &str) -> Scene {
 }
 
 #[test]
-fn members_are_rendered_as_the_golden_files_say() {
+fn members_match_their_golden_files() {
     compare("s3/distributed-1", &scene(THREE).render(0));
     compare("s3/rich-2", &scene(RICH).render(1));
     compare("s3/single", &scene(r#"{"kind":"s3","mode":"single"}"#).render(0));
@@ -64,27 +64,35 @@ fn members_are_rendered_as_the_golden_files_say() {
     compare("s3/proxy", &proxy.render(0));
 }
 
-const TOLD: &str = r#"{"kind":"s3","metrics":true}"#;
+#[test]
+fn the_current_defaults_match_their_golden_files() {
+    for mode in ["distributed", "single"] {
+        let service = json!({ "kind": "s3", "defaults": 2, "image": super::settings::IMAGE, "mode": mode });
+        compare(&format!("s3/defaults-2-{mode}"), &scene(&service.to_string()).render(0));
+    }
+}
+
+const WITH_METRICS: &str = r#"{"kind":"s3","metrics":true}"#;
 
 #[test]
 fn metrics_are_relayed_to_their_readers_and_kept_from_clients() {
-    assert_eq!(problems(TOLD, &[]), []);
-    let told = scene(TOLD);
+    assert_eq!(problems(WITH_METRICS, &[]), []);
+    let told = scene(WITH_METRICS);
     let front = S3.front(&name("files"), &told.spec, &told.peers);
     assert!(front.listeners[0].options.iter().any(|line| line == metrics::REFUSED));
     let direct = |json: &str| {
         let ports = scene(json).render(0).ports;
         ports.into_iter().find(|port| port.port == PORT).unwrap().audience
     };
-    assert_eq!((direct(THREE), direct(TOLD)), (Audience::Network, Audience::Members));
-    // A server reads whether it tells them at its start, and compares that with the others.
+    assert_eq!((direct(THREE), direct(WITH_METRICS)), (Audience::Network, Audience::Members));
+    // Servers read the metrics setting at startup and compare it with their peers.
     assert_ne!(S3.variant(&told.render(0)), S3.variant(&scene(THREE).render(0)));
     let here = r#"{"kind":"s3","network":"dbnet","metrics":true}"#;
     compare("exporter/s3", &relays_of(owner_of(here)).render(1));
 }
 
 #[test]
-fn only_the_console_is_open_where_the_proxies_let_people_in() {
+fn only_the_console_is_open_in_the_console_network() {
     let proxy = |json: &str| child_of(json, "proxy");
     let open = |json: &str| -> Vec<(u16, Option<String>)> {
         let ports = proxy(json).render(0).ports.into_iter().filter(|port| port.audience == Audience::Network);
@@ -98,7 +106,7 @@ fn only_the_console_is_open_where_the_proxies_let_people_in() {
     let inside = r#"{"kind":"s3","console_network":"stornet"}"#;
     assert_eq!(networks(inside), [name("stornet")]);
     assert_eq!(networks(r#"{"kind":"postgres"}"#), [name("dbnet")]);
-    // Addresses are for life.
+    // The proxies' addresses are permanent.
     let change = S3.may_become(&name("files"), &spec(THREE), &spec(inside)).unwrap_err();
     assert_eq!(change.path, "console_network");
     refused(r#"{"kind":"s3","console_network":"nowhere"}"#, "console_network");
@@ -139,7 +147,7 @@ fn parity_is_at_most_half_of_all_drives() {
 }
 
 #[test]
-fn names_that_begin_as_the_platforms_own_are_refused() {
+fn names_with_the_reserved_prefix_are_refused() {
     refused(r#"{"kind":"s3","buckets":[{"name":"muster-x"}]}"#, "buckets.0.name");
     refused(r#"{"kind":"s3","users":[{"name":"muster-x"}]}"#, "users.0.name");
     let policy = r#"{"kind":"s3","policies":[{"name":"muster-x","document":{"Statement":[]}}]}"#;
@@ -156,13 +164,13 @@ fn a_buckets_name_has_3_to_63_characters() {
 }
 
 #[test]
-fn only_a_server_that_has_others_can_be_shut_out() {
-    let shuts_out = |json: &str| S3.policy(&spec(json)).fences_lost_members;
-    assert_eq!([THREE, r#"{"kind":"s3","mode":"single"}"#].map(shuts_out), [true, false]);
+fn only_distributed_mode_fences_lost_members() {
+    let fences = |json: &str| S3.policy(&spec(json)).fences_lost_members;
+    assert_eq!([THREE, r#"{"kind":"s3","mode":"single"}"#].map(fences), [true, false]);
 }
 
 #[test]
-fn its_settings_are_described_for_editors() {
+fn the_schema_describes_the_settings() {
     let schema = S3.schema();
     assert_eq!(schema["properties"]["hosts"]["maximum"], 16);
 }
@@ -184,7 +192,7 @@ fn a_plan_tells_whether_a_new_image_stops_writes() {
 }
 
 #[test]
-fn its_size_is_for_life_and_there_is_nothing_to_switch() {
+fn the_layout_is_fixed_and_there_is_no_switchover() {
     let may = |new: &str| S3.may_become(&name("files"), &spec(THREE), &spec(new));
     assert!(may(r#"{"kind":"s3","image":"muster/minio:other"}"#).is_ok());
     assert!(may(r#"{"kind":"s3","hosts":4}"#).unwrap_err().message.contains("cannot be resized"));
@@ -199,7 +207,7 @@ pub fn trio() -> Vec<MemberFacts> {
 }
 
 #[test]
-fn probes_say_who_serves_who_waits_and_who_heals() {
+fn probes_determine_readiness_healing_and_flags() {
     let drive = |healing: bool| {
         let mut drive = json!({"server": "files-2:9000", "path": "/data1", "state": "ok"});
         if healing {
@@ -236,7 +244,7 @@ fn probes_say_who_serves_who_waits_and_who_heals() {
 }
 
 #[test]
-fn only_a_server_that_says_that_it_serves_nothing_waits_for_others_like_it() {
+fn only_status_503_means_waiting_for_matching_peers() {
     let waits = |code: i32| {
         let answers = [("live", true, json!("")), ("canary", false, json!("")), ("spare", false, json!(""))];
         let mut status = running("files", 2, 2, &answers);
@@ -248,7 +256,7 @@ fn only_a_server_that_says_that_it_serves_nothing_waits_for_others_like_it() {
 }
 
 #[test]
-fn a_member_that_is_given_no_requests_yet_says_so() {
+fn a_closed_gate_is_shown_in_the_detail() {
     let answers = [("canary", true, json!("x")), ("gate", false, json!(""))];
     let seen = S3.interpret(&spec(THREE), &running("files", 2, 2, &answers));
     assert_eq!(seen.detail, "not accepting requests yet");
@@ -277,7 +285,7 @@ fn health_is_unknown_while_less_than_half_of_all_members_are_seen() {
 }
 
 #[test]
-fn proxies_that_do_not_serve_are_told() {
+fn unready_proxies_lower_the_health() {
     let (service, proxy, spec) = (name("files"), name("files-proxy"), spec(THREE));
     let word = |serve: [bool; 2]| {
         let proxies = (1..).zip(serve).map(|(slot, ready)| member(slot, "", ready)).collect();
@@ -308,7 +316,7 @@ fn health_follows_the_quorums() {
 }
 
 #[test]
-fn the_next_stop_waits_for_twenty_seconds_healing_and_the_servers_own_word() {
+fn the_next_stop_waits_for_startup_healing_and_the_maintenance_check() {
     let (service, spec) = (name("files"), spec(THREE));
     let may = |members: &[MemberFacts], now: u64| {
         let facts = facts(&service, &spec, members.to_vec());
@@ -337,7 +345,7 @@ fn the_next_stop_waits_for_a_server_that_just_started_although_its_hosts_clock_i
     assert_eq!([105_000, 120_000].map(may), [false, true]);
 }
 
-/// Records of a service on whose hosts the image was tried.
+/// The records of a service for which `image` has passed its test.
 fn tried(image: &str) -> BTreeMap<String, String> {
     BTreeMap::from([("image".to_owned(), image.to_owned())])
 }
@@ -397,8 +405,13 @@ fn a_new_image_is_tried_on_two_hosts_before_any_member_is_touched() {
     failed.insert("image-failed".to_owned(), why.to_owned());
     at(&members, &failed, 159_999, &|facts| {
         assert_eq!(S3.due(facts).filter(|due| due.name == "try-image"), None, "not again at once");
-        let UpdateStep::Fail(said) = S3.next_update(facts) else { panic!("{:?}", S3.next_update(facts)) };
-        assert!(said.code() == "s3-image-rejected" && said.text().contains("usage"), "{said}");
+        let UpdateStep::Fail(reason_given) = S3.next_update(facts) else {
+            panic!("{:?}", S3.next_update(facts))
+        };
+        assert!(
+            reason_given.code() == "s3-image-rejected" && reason_given.text().contains("usage"),
+            "{reason_given}"
+        );
     });
     at(&members, &failed, 160_000, &|facts| assert_eq!(S3.due(facts).unwrap().name, "try-image"));
 }
@@ -468,7 +481,7 @@ fn a_third_image_after_an_update_that_ended_half_way_finds_its_second_member() {
 }
 
 #[test]
-fn a_server_is_stopped_while_it_says_that_the_others_do_without_it_or_serves_nothing() {
+fn the_stop_guard_holds_if_the_server_is_redundant_or_not_serving() {
     let guard = scene(THREE).stop_guard(0).unwrap();
     let holds = |code: Option<i32>| {
         let ok = code == Some(200);
@@ -476,12 +489,12 @@ fn a_server_is_stopped_while_it_says_that_the_others_do_without_it_or_serves_not
     };
     assert!(holds(Some(200)) && holds(Some(503)));
     assert!(!holds(Some(412)), "a drive is away, or heals");
-    assert!(!holds(None), "a host went dark, or it hangs");
+    assert!(!holds(None), "a host is unreachable, or the server hangs");
     assert!(scene(r#"{"kind":"s3","mode":"single"}"#).stop_guard(0).is_none());
 }
 
 #[test]
-fn a_member_that_waits_for_another_reason_is_no_lone_one() {
+fn a_waiting_member_with_enough_matching_peers_is_not_settled() {
     let (service, spec) = (name("files"), spec(THREE));
     let mut members = trio();
     members.iter_mut().for_each(|m| m.current = m.slot == 1);
@@ -502,7 +515,7 @@ fn servers_that_just_started_are_left_alone_and_the_odd_one_is_changed_first() {
         member.seen.as_mut().unwrap().ready = ready;
         (member.runs_since, member.current) = (Timestamp(90_000), false);
     }
-    // An image that never served, of an update that was given up.
+    // A broken image, left over from an abandoned update.
     members[1].variant = "bad".to_owned();
     let next = |now| {
         let facts = facts(&service, &spec, members.clone());
@@ -520,7 +533,7 @@ fn connection_strings_lead_through_the_proxies() {
     let peers = scene(RICH).peers;
     let mut entered = peer(1, 8, 18);
     entered.addresses.insert(name("proxy"), Ipv4Addr::new(172, 30, 0, 18));
-    // The second one is from before proxies joined another network.
+    // The second proxy predates the console network.
     let proxies = BTreeMap::from([(name("proxy"), vec![entered, peer(2, 9, 34)])]);
     let urls = S3.endpoints(&name("files"), &spec(RICH), &peers, &proxies, Some("shipper"));
     assert_eq!(
@@ -536,7 +549,7 @@ fn connection_strings_lead_through_the_proxies() {
 }
 
 #[test]
-fn a_deployment_that_lost_a_drive_before_all_served_together_is_one() {
+fn a_deployment_can_form_despite_a_lost_drive() {
     let (service, spec) = (name("files"), spec(THREE));
     let is_formed = |members: &[MemberFacts]| {
         S3.is_formed(&ServiceFacts { formed: false, ..facts(&service, &spec, members.to_vec()) })
@@ -551,16 +564,16 @@ fn a_deployment_that_lost_a_drive_before_all_served_together_is_one() {
 }
 
 #[test]
-fn one_of_several_lost_members_is_replaced_on_an_operators_word_while_the_rest_takes_writes() {
+fn one_of_several_lost_members_is_replaced_on_confirmation_if_write_quorum_remains() {
     let service = name("files");
-    let may = |hosts: u32, lost: usize, id: u64, whole: bool| {
+    let may = |hosts: u32, lost: usize, id: u64, healed: bool| {
         let spec = spec(&format!(r#"{{"kind":"s3","hosts":{hosts}}}"#));
         let mut members: Vec<MemberFacts> = (1..=hosts).map(|slot| member(slot, "", true)).collect();
         for row in &mut members[..lost] {
-            // The host of the first one is dark, the others have lost their data.
+            // The first member's host is unreachable; the others have lost their data.
             (row.host_up, row.lost, row.seen) = (row.slot > 1, row.slot > 1, None);
         }
-        members[lost].seen.as_mut().unwrap().caught_up = whole;
+        members[lost].seen.as_mut().unwrap().caught_up = healed;
         let facts = facts(&service, &spec, members);
         S3.replaced_on_confirmation(&facts, MemberId(id))
     };
@@ -569,11 +582,11 @@ fn one_of_several_lost_members_is_replaced_on_an_operators_word_while_the_rest_t
     assert!(!may(5, 2, 1, false), "a new drive is being filled: one after the other");
     assert!(!may(5, 3, 1, true), "the rest cannot be read");
     assert!(!may(4, 2, 1, true), "the rest can only be read");
-    assert!(!may(5, 1, 1, true), "all others can say that they refuse it");
+    assert!(!may(5, 1, 1, true), "all other hosts can confirm the fence");
 }
 
 #[test]
-fn a_lost_host_holds_up_neither_a_trial_nor_what_is_declared() {
+fn a_lost_host_blocks_neither_the_image_test_nor_declare() {
     let (service, spec) = (name("files"), spec(r#"{"kind":"s3","image":"muster/minio:other"}"#));
     let mut members = trio();
     members.iter_mut().for_each(|m| m.current = false);
@@ -582,7 +595,7 @@ fn a_lost_host_holds_up_neither_a_trial_nor_what_is_declared() {
     let due = S3.due(&facts).unwrap();
     let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
     let mut asked = Vec::new();
-    // An agent that is started anew in the middle says nothing against the image.
+    // An agent restart during the test does not count against the image.
     for outcome in
         [TaskOutcome::Interrupted, TaskOutcome::Done { answer: String::new() }, TaskOutcome::Interrupted]
     {
@@ -596,7 +609,7 @@ fn a_lost_host_holds_up_neither_a_trial_nor_what_is_declared() {
 }
 
 #[test]
-fn a_host_that_is_lost_while_all_are_stopped_for_a_new_login_keeps_nobody_down() {
+fn a_lost_host_does_not_block_the_root_password_rotation() {
     let (service, spec) = (name("files"), spec(THREE));
     let row = SecretRow { sealed: String::new(), version: 1, changed: Timestamp(0), certificate: None };
     let secrets =

@@ -1,4 +1,4 @@
-//! TLS of an S3 service's clients: it ends at the proxies, and no server is started again for it.
+//! Tests of client TLS, which the proxies terminate, so that a change restarts no server.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -45,7 +45,7 @@ fn audience(rendered: &Rendered, port: u16) -> Option<Audience> {
 }
 
 #[test]
-fn a_change_reloads_proxies_and_a_must_closes_every_plain_port() {
+fn a_change_restarts_nothing_and_required_tls_closes_every_plain_port() {
     let all = ["none", "optional", "required"].map(|tls| both(&written(tls)));
     let hashes = |(server, proxy): &(Rendered, Rendered)| (server.container_hash(), proxy.container_hash());
     assert!(all.iter().all(|one| hashes(one) == hashes(&all[0])));
@@ -63,7 +63,7 @@ fn a_change_reloads_proxies_and_a_must_closes_every_plain_port() {
 }
 
 #[test]
-fn a_single_server_has_none() {
+fn a_single_server_has_no_tls() {
     assert_eq!(S3.policy(&spec(r#"{"kind":"s3","mode":"single"}"#)).tls, Tls::None);
     assert_eq!(S3.policy(&spec(r#"{"kind":"s3"}"#)).tls, Tls::Optional);
     refused(r#"{"kind":"s3","mode":"single","tls":"optional"}"#, "tls");
@@ -72,7 +72,7 @@ fn a_single_server_has_none() {
 }
 
 #[test]
-fn connection_strings_say_tls_once_every_proxy_has_the_certificate() {
+fn connection_strings_use_tls_once_every_proxy_has_the_certificate() {
     let url = |proxies: Vec<Peer>| {
         let servers = vec![peer(1, 17)];
         let children = BTreeMap::from([(name("proxy"), proxies)]);

@@ -15,35 +15,35 @@ use crate::state::command::TaskDraft;
 pub const NAME: &str = "try-image";
 /// Record: the image that passed, or that all members run.
 const PASSED: &str = "image";
-/// Record: when which image failed, and why.
+/// Record: the time, image and error of the last failed test.
 const FAILED: &str = "image-failed";
 /// The error in that record when the agent reported no result. It is stored and compared, so it must not change.
 const INTERRUPTED: &str = "the agent went away";
-/// Tries on one host whose agent does not tell how they ended: it may have been started anew.
-const UNTOLD_MAX: usize = 3;
-/// One that failed is tried again after this: what it lacked may have been brought.
-const AGAIN_AFTER: Millis = Millis::seconds(60);
+/// The number of attempts on a host whose agent reports no result, for example because it restarted.
+const INTERRUPTIONS_MAX: usize = 3;
+/// The delay before a failed image is tested again, in case the cause was fixed.
+const RETRY_AFTER: Millis = Millis::seconds(60);
 /// The entrypoint gives a server 30 s for its first object.
 const TIMEOUT_MS: u64 = 60_000;
-/// Longest reason that is kept, in characters.
+/// The maximum length of a recorded error, in characters.
 const WHY_MAX: usize = 160;
 
 fn has_passed(service: &ServiceFacts<'_>, settings: &Settings) -> bool {
     service.records.get(PASSED) == Some(&settings.image)
 }
 
-/// Why this image failed, if that was a moment ago.
+/// The error of this image's test, if it failed within [`RETRY_AFTER`].
 fn failure<'a>(service: &ServiceFacts<'a>, settings: &Settings) -> Option<&'a str> {
     let (at, rest) = service.records.get(FAILED)?.split_once(' ')?;
     let why = rest.strip_prefix(&settings.image)?.strip_prefix(' ')?;
     let at = Timestamp(at.parse().ok()?);
-    (service.now.since(at) < AGAIN_AFTER).then_some(why)
+    (service.now.since(at) < RETRY_AFTER).then_some(why)
 }
 
-/// The image was neither tried nor seen to work.
+/// The procedure, if the image has neither passed nor recently failed.
 pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure> {
     let wanted = service.formed && !has_passed(service, settings) && failure(service, settings).is_none();
-    // Seen to work: only to be recorded, and that can wait.
+    // An image that all members already run only has to be recorded, which is not urgent.
     let can_wait = service.members.iter().all(|member| member.current);
     let ready = service.members.iter().all(|m| m.seen.as_ref().is_some_and(|seen| seen.ready));
     (wanted && (ready || !can_wait)).then(|| Procedure {
@@ -54,7 +54,7 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
     })
 }
 
-/// What an update has to wait for, or why it ends.
+/// Blocks an update until the image has passed, or fails it if the test failed.
 pub fn gate(service: &ServiceFacts<'_>, settings: &Settings) -> Option<UpdateStep> {
     if !service.formed || has_passed(service, settings) {
         return None;
@@ -65,7 +65,7 @@ pub fn gate(service: &ServiceFacts<'_>, settings: &Settings) -> Option<UpdateSte
     })
 }
 
-/// One host after the other, then the record.
+/// Tests the image on one host at a time, then records the result.
 pub fn proceed(
     service: &ServiceFacts<'_>,
     settings: &Settings,
@@ -78,23 +78,23 @@ pub fn proceed(
     if service.members.iter().all(|member| member.current) {
         return passed();
     }
-    // A lost host is passed over: its member is replaced only once this is done.
-    let there = service.members.iter().filter(|member| member.host_up);
-    let mut there = there.take(settings.erasure.alike() as usize).peekable();
-    if there.peek().is_none() {
+    // Skip hosts that are down, because their members are replaced only after this procedure.
+    let reachable = service.members.iter().filter(|member| member.host_up);
+    let mut reachable = reachable.take(settings.erasure.alike() as usize).peekable();
+    if reachable.peek().is_none() {
         return ProcedureStep::Wait(reason::no_host_for_image_test());
     }
-    for member in there {
-        let asked = format!("{} at {} @", settings.image, member.slot);
-        let told = answers.iter().filter_map(|(label, how)| Some((label.strip_prefix(&asked)?, how)));
-        let told: Vec<(&str, &TaskOutcome)> = told.collect();
-        let answer = told.last();
+    for member in reachable {
+        let prefix = format!("{} at {} @", settings.image, member.slot);
+        let reported = answers.iter().filter_map(|(label, how)| Some((label.strip_prefix(&prefix)?, how)));
+        let reported: Vec<(&str, &TaskOutcome)> = reported.collect();
+        let answer = reported.last();
         let why = match answer {
-            None => return attempt(service, settings, member, &asked),
+            None => return attempt(service, settings, member, &prefix),
             Some((_, TaskOutcome::Done { .. })) => continue,
             Some((_, TaskOutcome::Failed { why } | TaskOutcome::Refused { why })) => short(why),
-            Some((_, TaskOutcome::Interrupted)) if told.len() < UNTOLD_MAX => {
-                return attempt(service, settings, member, &asked);
+            Some((_, TaskOutcome::Interrupted)) if reported.len() < INTERRUPTIONS_MAX => {
+                return attempt(service, settings, member, &prefix);
             }
             Some((_, TaskOutcome::Interrupted)) => INTERRUPTED.to_owned(),
         };
@@ -114,7 +114,7 @@ fn attempt(
     member: &MemberFacts,
     label: &str,
 ) -> ProcedureStep {
-    // The entrypoint tries a program that it does not know before it runs it, whatever that is asked to do.
+    // The entrypoint tests an unknown binary before running it, regardless of the arguments.
     let command = ["minio", "--version"].map(str::to_owned).to_vec();
     let what = TaskKind::OneShot { image: Some(settings.image.clone()), command, apart: true };
     let task = TaskDraft { member: member.member, guard: None, what, timeout_ms: TIMEOUT_MS };
@@ -122,15 +122,15 @@ fn attempt(
     ProcedureStep::Task { label: format!("{label}{}", service.now.0), status, task: Box::new(task) }
 }
 
-/// The end of what was said, in one line: reasons stand there.
+/// The end of the output, where the error usually is, as one line.
 fn short(why: &str) -> String {
     let words: Vec<&str> = why.split_whitespace().collect();
     let text = words.join(" ");
     let surplus = text.chars().count().saturating_sub(WHY_MAX);
     let end: String = text.chars().skip(surplus).collect();
-    // What is left of a word says nothing.
-    let whole = end.split_once(' ').filter(|_| surplus > 0).map(|(_, words)| format!("... {words}"));
-    whole.unwrap_or(end)
+    // Drop the truncated first word.
+    let trimmed = end.split_once(' ').filter(|_| surplus > 0).map(|(_, words)| format!("... {words}"));
+    trimmed.unwrap_or(end)
 }
 
 #[cfg(test)]
@@ -138,10 +138,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_reason_is_told_from_its_last_words() {
+    fn a_long_error_is_truncated_to_its_last_words() {
         assert_eq!(short("no\n such  file"), "no such file");
         let long = format!("refused {}", "word ".repeat(WHY_MAX));
-        let told = short(&long);
-        assert!(told.starts_with("... word word") && told.chars().count() <= WHY_MAX + 4, "{told}");
+        let reported = short(&long);
+        assert!(
+            reported.starts_with("... word word") && reported.chars().count() <= WHY_MAX + 4,
+            "{reported}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Whole updates, against servers that compare themselves at their start as the real ones do.
+//! Tests of complete updates, against simulated servers that compare their variants at startup as MinIO does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +12,19 @@ use super::{S3, Settings, heal};
 use crate::kind::{Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, ShutOut, UpdateStep};
 use crate::kinds::golden::{facts, member, name, spec};
 
-/// A service that serves in the variant `old`.
+/// A simulated service, initially healthy with the variant `old`.
 struct Servers {
     spec: ServiceSpec,
     records: BTreeMap<String, String>,
     now: u64,
-    /// What all are to become. One that is `bad` does not even answer.
+    /// The target variant. A server with the variant `bad` does not respond.
     wanted: String,
     members: Vec<MemberFacts>,
-    /// Those that met enough others like them: they look no more.
+    /// The servers that have found enough peers of their variant, and do not check again.
     online: BTreeSet<MemberId>,
     /// How often the update waited until a server had run for a while.
     pauses: u32,
-    /// Members whose stop took the writes away on purpose.
+    /// The members whose stop deliberately interrupted writes.
     unguarded: Vec<u64>,
 }
 
@@ -49,7 +49,7 @@ impl Servers {
         }
     }
 
-    fn ask<T>(&self, read: impl FnOnce(&ServiceFacts<'_>) -> T) -> T {
+    fn with_facts<T>(&self, read: impl FnOnce(&ServiceFacts<'_>) -> T) -> T {
         let service = name("files");
         let facts = facts(&service, &self.spec, self.members.clone());
         read(&ServiceFacts { now: Timestamp(self.now), records: &self.records, ..facts })
@@ -64,7 +64,7 @@ impl Servers {
         self.members.iter_mut().find(|m| m.member == MemberId(id)).unwrap()
     }
 
-    /// It is started, as what it is.
+    /// Restarts a server without changing its variant.
     fn start(&mut self, id: u64) {
         let now = Timestamp(self.now);
         self.row(id).runs_since = now;
@@ -79,7 +79,7 @@ impl Servers {
         self.start(id);
     }
 
-    /// A server serves once half of the others are as it is.
+    /// Brings each server online that shares its variant with half of the others.
     fn meet(&mut self) {
         let runs = |m: &&MemberFacts| m.host_up && m.variant != "bad";
         for row in self.members.iter().filter(runs) {
@@ -99,7 +99,7 @@ impl Servers {
         }
     }
 
-    fn darken(&mut self, id: u64) {
+    fn lose_host(&mut self, id: u64) {
         self.row(id).host_up = false;
         self.online.remove(&MemberId(id));
         self.meet();
@@ -110,20 +110,21 @@ impl Servers {
     }
 
     fn settled(&self, id: u64) -> bool {
-        self.ask(|facts| S3.settled(facts, MemberId(id)))
+        self.with_facts(|facts| S3.settled(facts, MemberId(id)))
     }
 
-    /// Does what the update says until that is done or waits for good: who was changed, and how many served then.
+    /// Runs the update until it ends or blocks. Returns each updated member with the number then serving, and
+    /// the final step.
     fn roll(&mut self) -> (Vec<(u64, usize)>, UpdateStep) {
         let (mut changed, mut waited) = (Vec::new(), false);
         loop {
-            match self.ask(|facts| S3.next_update(facts)) {
+            match self.with_facts(|facts| S3.next_update(facts)) {
                 UpdateStep::Recreate(id) => {
                     let serves = self.row(id.0).seen.as_ref().is_some_and(|seen| seen.ready);
-                    // While a host is lost, that is asked of whoever does not serve, too.
-                    let is_asked = serves || self.members.iter().any(|m| !m.host_up);
-                    assert!(!is_asked || self.ask(|facts| S3.may_stop(facts, id)).is_ok(), "{id:?}");
-                    if self.ask(|facts| S3.stops_on_purpose(facts, id)) {
+                    // While a host is down, `may_stop` also applies to members that are not serving.
+                    let is_checked = serves || self.members.iter().any(|m| !m.host_up);
+                    assert!(!is_checked || self.with_facts(|facts| S3.may_stop(facts, id)).is_ok(), "{id:?}");
+                    if self.with_facts(|facts| S3.stops_on_purpose(facts, id)) {
                         self.unguarded.push(id.0);
                     }
                     self.recreate(id.0);
@@ -140,14 +141,14 @@ impl Servers {
 }
 
 #[test]
-fn as_many_servers_as_must_be_alike_are_changed_back_to_back_and_then_one_by_one() {
+fn the_first_group_is_updated_back_to_back_and_the_rest_one_at_a_time() {
     let cases: [(u32, &[u64], &[usize]); 6] = [
         (3, &[2], &[2, 3, 3]),
         (4, &[2], &[3, 4, 4, 4]),
         (5, &[3], &[4, 3, 5, 5, 5]),
         (6, &[3], &[5, 4, 6, 6, 6, 6]),
         (7, &[4], &[6, 5, 4, 7, 7, 7, 7]),
-        // Seven drives are needed: from the fifth on nobody serves until the sixth is back.
+        // Quorum is seven drives, so no server serves from the fifth update until the sixth is back.
         (11, &[5, 6], &[10, 9, 8, 7, 0, 11, 11, 11, 11, 11, 11]),
     ];
     for (hosts, unguarded, serving) in cases {
@@ -156,14 +157,14 @@ fn as_many_servers_as_must_be_alike_are_changed_back_to_back_and_then_one_by_one
         let (changed, end) = servers.roll();
         let expected: Vec<(u64, usize)> = (1..).zip(serving.iter().copied()).collect();
         assert_eq!((changed, end), (expected, UpdateStep::Done), "{hosts} hosts");
-        assert_eq!(servers.unguarded, unguarded, "{hosts} hosts: the others bear the loss of the rest");
+        assert_eq!(servers.unguarded, unguarded, "{hosts} hosts: all other stops keep write quorum");
         let alike = unguarded.last().copied().unwrap_or(0);
         assert_eq!(u64::from(servers.pauses), u64::from(hosts) - alike, "{hosts} hosts");
     }
 }
 
 #[test]
-fn an_image_that_does_not_serve_reaches_one_server_and_is_taken_back() {
+fn a_broken_image_reaches_one_server_and_can_be_rolled_back() {
     for hosts in [5, 7] {
         let mut servers = Servers::new(hosts);
         servers.want("bad");
@@ -176,22 +177,22 @@ fn an_image_that_does_not_serve_reaches_one_server_and_is_taken_back() {
 }
 
 #[test]
-fn a_group_that_is_not_complete_goes_back_and_serves_with_the_others() {
-    for (hosts, begun) in [(5, 1), (5, 2), (7, 2), (7, 3)] {
+fn an_incomplete_group_can_be_rolled_back() {
+    for (hosts, updated) in [(5, 1), (5, 2), (7, 2), (7, 3)] {
         let mut servers = Servers::new(hosts);
         servers.want("new");
-        (1..=begun).for_each(|id| servers.recreate(id));
+        (1..=updated).for_each(|id| servers.recreate(id));
         servers.want("old");
-        assert_eq!(servers.settled(begun), begun > 1, "of several any may be the next");
+        assert_eq!(servers.settled(updated), updated > 1, "of several any may be the next");
         let back: Vec<(u64, usize)> =
-            (1..=begun).map(|id| (id, hosts as usize - (begun - id) as usize)).collect();
-        assert_eq!(servers.roll(), (back, UpdateStep::Done), "{begun} of {hosts}");
-        assert_eq!(servers.pauses, 0, "nothing is taken away with a server that only waits");
+            (1..=updated).map(|id| (id, hosts as usize - (updated - id) as usize)).collect();
+        assert_eq!(servers.roll(), (back, UpdateStep::Done), "{updated} of {hosts}");
+        assert_eq!(servers.pauses, 0, "stopping a waiting server costs no availability");
     }
 }
 
 #[test]
-fn a_group_that_is_not_complete_takes_yet_another_image() {
+fn an_incomplete_group_can_move_to_a_third_image() {
     let mut servers = Servers::new(5);
     servers.want("new");
     [1, 2].into_iter().for_each(|id| servers.recreate(id));
@@ -205,78 +206,78 @@ fn old_servers_that_are_too_few_to_start_again_are_changed() {
     let mut servers = Servers::new(5);
     servers.want("new");
     (1..=3).for_each(|id| servers.recreate(id));
-    // Both lose their power.
+    // The two old servers lose power.
     [4, 5].into_iter().for_each(|id| servers.start(id));
     assert_eq!(servers.serving(), 3);
     assert_eq!(servers.roll(), (vec![(4, 4), (5, 5)], UpdateStep::Done));
 }
 
 #[test]
-fn a_host_that_is_lost_before_the_group_is_complete_keeps_nobody_down() {
-    let next = |begun: u64| {
+fn losing_a_host_before_the_group_is_complete_causes_no_deadlock() {
+    let next = |updated: u64| {
         let mut servers = Servers::new(5);
         servers.want("new");
-        (1..=begun).for_each(|id| servers.recreate(id));
-        servers.darken(5);
-        let may = servers.ask(|facts| S3.may_stop(facts, MemberId(begun + 1)));
-        (servers.serving(), servers.ask(|facts| S3.next_update(facts)), may.is_ok())
+        (1..=updated).for_each(|id| servers.recreate(id));
+        servers.lose_host(5);
+        let may = servers.with_facts(|facts| S3.may_stop(facts, MemberId(updated + 1)));
+        (servers.serving(), servers.with_facts(|facts| S3.next_update(facts)), may.is_ok())
     };
     assert!(matches!(next(1), (3, UpdateStep::Wait(_), false)), "{:?}", next(1));
     assert_eq!(next(2), (0, UpdateStep::Recreate(MemberId(3)), true), "three together serve again");
 }
 
-/// Who is changed, and how many serve then.
-type Way = &'static [(u64, usize)];
+/// The updated members in order, each with the number of members serving afterwards.
+type Steps = &'static [(u64, usize)];
 
-/// Hosts and drives of each, changed servers, lost hosts; the way on, and the way back.
-type Case = ((u32, u32), u64, u64, Way, Way);
+/// Hosts and drives per host, updated servers, lost hosts, the steps to continue, and the steps to roll back.
+type Case = ((u32, u32), u64, u64, Steps, Steps);
 
 #[test]
-fn servers_that_are_enough_for_a_write_serve_again_whichever_way_the_update_goes() {
+fn write_quorum_returns_whether_the_update_continues_or_rolls_back() {
     let cases: [Case; 6] = [
         ((3, 1), 1, 1, &[(2, 2)], &[(1, 2)]),
         ((3, 2), 1, 1, &[(2, 2)], &[(1, 2)]),
         ((4, 1), 1, 1, &[(2, 3)], &[(1, 3)]),
         ((5, 1), 2, 1, &[(3, 4)], &[(1, 3), (2, 4)]),
         ((5, 1), 1, 2, &[(2, 0), (3, 3)], &[(1, 3)]),
-        // Reads go on, and the way on would stop them until a second one has started.
+        // Reads still work, and continuing would stop them until two more servers have started.
         ((6, 1), 1, 2, &[], &[(1, 4)]),
     ];
-    for ((hosts, drives), begun, lost, on, back) in cases {
-        for (wanted, way) in [("new", on), ("old", back)] {
-            let case = format!("{hosts} x {drives}, {begun} changed, {lost} lost, to {wanted}");
+    for ((hosts, drives), updated, lost, on, back) in cases {
+        for (wanted, steps) in [("new", on), ("old", back)] {
+            let case = format!("{hosts} x {drives}, {updated} changed, {lost} lost, to {wanted}");
             let mut servers = Servers::with_drives(hosts, drives);
             servers.want("new");
-            (1..=begun).for_each(|id| servers.recreate(id));
-            (0..lost).for_each(|nth| servers.darken(u64::from(hosts) - nth));
+            (1..=updated).for_each(|id| servers.recreate(id));
+            (0..lost).for_each(|nth| servers.lose_host(u64::from(hosts) - nth));
             assert_eq!(servers.serving(), 0, "{case}");
             servers.want(wanted);
             let (changed, end) = servers.roll();
-            assert_eq!(changed, way, "{case}");
+            assert_eq!(changed, steps, "{case}");
             assert!(matches!(end, UpdateStep::Wait(_)), "{case}: the lost hosts are left: {end:?}");
-            // Whoever only waits says that it may be stopped; the others would not let themselves be.
-            let needed = way.iter().filter(|_| wanted == "new").map(|(id, _)| *id);
+            // A waiting server passes the stop guard; the others have to skip it.
+            let needed = steps.iter().filter(|_| wanted == "new").map(|(id, _)| *id);
             assert_eq!(servers.unguarded, needed.collect::<Vec<u64>>(), "{case}");
         }
     }
 }
 
-/// The update waits for the lost member, and the changed one for the update.
+/// The update waits for the lost member, and the updated member waits for the update.
 #[test]
-fn a_lost_member_is_replaced_while_a_changed_one_waits_for_more_like_it() {
+fn a_lost_member_is_replaced_while_an_updated_one_waits_for_matching_peers() {
     let lose = |hosts: u32| {
         let mut servers = Servers::new(hosts);
         servers.want("new");
         servers.recreate(1);
-        servers.darken(u64::from(hosts));
+        servers.lose_host(u64::from(hosts));
         servers
     };
-    let may = |servers: &Servers, id| servers.ask(|facts| S3.may_replace(facts, MemberId(id)));
+    let may = |servers: &Servers, id| servers.with_facts(|facts| S3.may_replace(facts, MemberId(id)));
     assert_eq!(may(&lose(5), 5), Ok(()));
     assert!(may(&lose(3), 3).is_err(), "the one that is left is too few");
     let mut servers = lose(5);
     servers.row(5).shut_out = Some(ShutOut { since: Timestamp(servers.now), by_all: true });
-    let due = |servers: &Servers| servers.ask(|facts| S3.due(facts)).map(|procedure| procedure.name);
+    let due = |servers: &Servers| servers.with_facts(|facts| S3.due(facts)).map(|procedure| procedure.name);
     assert_ne!(due(&servers).as_deref(), Some(heal::NAME), "the changed one may still come up");
     servers.now += 20_000;
     assert_eq!(due(&servers).as_deref(), Some(heal::NAME));
@@ -290,7 +291,7 @@ fn a_new_image_is_tried_on_the_hosts_of_all_that_are_changed_back_to_back() {
         servers.want("new");
         let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
         let next = |answers: &[(String, TaskOutcome)]| {
-            servers.ask(|facts| S3.proceed(facts, &S3.due(facts).unwrap(), answers))
+            servers.with_facts(|facts| S3.proceed(facts, &S3.due(facts).unwrap(), answers))
         };
         while let ProcedureStep::Task { label, .. } = next(&answers) {
             answers.push((label, TaskOutcome::Done { answer: String::new() }));

@@ -17,7 +17,7 @@ pub enum Router {
 }
 
 impl Router {
-    /// The kind of the child, and what operators write.
+    /// The value in the spec, which is also the kind of the child service.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Haproxy => "haproxy",
@@ -26,7 +26,7 @@ impl Router {
         }
     }
 
-    /// What an operator must know before it is used.
+    /// The warning that `muster plan` shows for this router.
     pub fn remark(self) -> Option<String> {
         let own = "it selects the writer itself (`muster service switchover` is rejected), clients cannot use TLS, and it \
                    is untested with Muster: the program itself was not run";

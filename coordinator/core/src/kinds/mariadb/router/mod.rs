@@ -1,5 +1,5 @@
-//! ProxySQL and MaxScale in front of a `mariadb` service, from an image that the operator brings. Nothing depends on them, and
-//! they choose the member that takes writes themselves.
+//! ProxySQL and MaxScale as routers of a `mariadb` service. They are optional, run from an image that the
+//! operator provides, and select the writer themselves.
 
 pub mod choice;
 mod render;
@@ -19,7 +19,7 @@ use crate::kind::{
 };
 use crate::model::observed::Observed;
 
-/// What `muster plan` says of `read_write_split`.
+/// The warning that `muster plan` shows for `read_write_split`.
 pub const SPLIT_REMARK: &str = "`read_write_split` sends `SELECT`s outside transactions to the other members, where they can miss \
                                 a write that was just committed; these rules were checked against the source of ProxySQL 2.7, \
                                 which was not run";
@@ -32,7 +32,6 @@ pub static PROXYSQL: SqlRouter = SqlRouter(Router::Proxysql);
 /// The kind `maxscale`.
 pub static MAXSCALE: SqlRouter = SqlRouter(Router::Maxscale);
 
-/// Its settings.
 struct Settings {
     replicas: u32,
     network: Name,
@@ -53,7 +52,7 @@ impl Settings {
     }
 }
 
-/// Secret of the login by which ProxySQL itself is changed, from inside its container only.
+/// The name of the secret for ProxySQL's admin interface, which is reachable only inside its container.
 fn admin_secret(service: &Name) -> String {
     format!("{service}/admin")
 }
@@ -98,7 +97,7 @@ impl Kind for SqlRouter {
         render::render(context, self.0, Settings::of(context.spec))
     }
 
-    /// Ready = it takes connections; whether anybody serves behind it, it does not say.
+    /// Ready means that the router accepts connections. It does not imply that a backend is available.
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = parts::observed(status);
         seen.ready = seen.running && parts::answer(status, "alive").is_some_and(|answer| answer.ok);

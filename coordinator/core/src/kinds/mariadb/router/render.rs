@@ -1,4 +1,4 @@
-//! Configuration and container of a router: one template for each program. Decides nothing.
+//! Renders a router's container and configuration, from one template per router.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,15 +18,15 @@ const PROXYSQL: &str = include_str!("proxysql.cnf");
 const RULES_BY_PORT: &str = include_str!("rules-by-port.cnf");
 const RULES_SPLIT: &str = include_str!("rules-split.cnf");
 const MAXSCALE: &str = include_str!("maxscale.cnf");
-/// Weight of the first member; each further one has less.
+/// The weight of the first member. Each further member gets one less.
 const WEIGHT: u32 = 1_000;
-/// The image is not ours: it must bear any user.
+/// An arbitrary user, as which the operator's image must be able to run.
 const USER: UserIds = UserIds { uid: 5000, gid: 5000 };
 
 pub const LIMITS: Limits =
     Limits { memory_bytes: 256 * parts::MIB, cpu_millis: 0, pids: 200, shm_bytes: 16 * parts::MIB };
 
-/// The owner's service as the router is told of it.
+/// The `mariadb` service behind the router.
 struct Target<'a> {
     service: &'a Name,
     settings: &'a Owner,
@@ -65,7 +65,8 @@ pub fn render(context: &RenderContext<'_>, router: Router, settings: &Settings) 
     }
 }
 
-/// Nothing without an owner. It has no command of its own by which it reads the file anew: a change is a new container.
+/// The configuration file, if the router has an owner. There is no reload command, so a change re-creates the
+/// container.
 fn file(context: &RenderContext<'_>, router: Router) -> Option<FileSpec> {
     let (service, spec, members) = context.owner?;
     let target = Target { service, settings: Owner::of(spec), members };
@@ -85,7 +86,7 @@ fn file(context: &RenderContext<'_>, router: Router) -> Option<FileSpec> {
     Some(parts::file(path, content, 0o400, OnChange::Restart))
 }
 
-/// Where a secret's value stands in a file.
+/// The placeholder that the agent replaces with the secret's value.
 fn of(secret: &str) -> String {
     format!("${{secret:{secret}}}")
 }
