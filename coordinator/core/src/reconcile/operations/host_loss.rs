@@ -106,7 +106,7 @@ pub fn stay_paused(turn: &Turn<'_>) -> ControlFlow<Option<Advance>> {
         operation.kind.is_rollout() && !has_other_cause
     });
     let (Some(id), Some(service)) =
-        (failed.and(operation.awaited_member()), state.services.get(&operation.service))
+        (failed.and_then(|_| operation.awaited_member()), state.services.get(&operation.service))
     else {
         return ControlFlow::Continue(());
     };
