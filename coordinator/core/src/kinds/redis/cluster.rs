@@ -6,14 +6,15 @@ use std::net::Ipv4Addr;
 use muster_model::ids::HostId;
 use muster_model::view::Scheduling;
 
-use super::observe::{AT, FOLLOWS, KNOWS, MASTER, OPEN, SLOT_COUNT, STATE, YOUNG};
+use super::observe::{AT, FOLLOWS, KNOWS, MASTER, OPEN, RECENTLY_STARTED, SLOT_COUNT, STATE};
 use super::replicas;
 use super::settings::Settings;
 use crate::kind::{Apart, MemberFacts, ServiceFacts, parts};
 
-/// Hash slots of every cluster.
+/// The number of hash slots in a cluster.
 pub const HASH_SLOTS: u32 = 16_384;
-/// A slot's index is its shard times this, plus its place in the shard: neither more shards nor more replicas change it.
+/// A slot's index is its shard times this, plus its position in the shard, so adding shards or replicas renumbers
+/// nothing.
 const PER_SHARD: u32 = 10;
 
 /// The shard of a slot.
@@ -21,46 +22,47 @@ pub const fn shard_of(slot: u32) -> u32 {
     slot / PER_SHARD
 }
 
-/// The slot of a shard whose member is its master unless something happened.
-pub const fn home(shard: u32) -> u32 {
+/// The slot of a shard's initial and preferred primary.
+pub const fn initial_primary(shard: u32) -> u32 {
     shard * PER_SHARD + 1
 }
 
 /// Indexes of all slots.
 pub fn numbers(settings: &Settings) -> Vec<u32> {
-    let copies = |shard: u32| (0..=settings.replicas).map(move |copy| home(shard) + copy);
+    let copies = |shard: u32| (0..=settings.replicas).map(move |copy| initial_primary(shard) + copy);
     (1..=settings.shards).flat_map(copies).collect()
 }
 
-/// Members of a shard never share a host. Neither do those that are its masters at first; later any member may be that.
+/// Anti-affinity rules. Members of a shard never share a host. Primaries are kept apart only initially, because any
+/// member can become one later.
 pub fn apart(settings: &Settings) -> Vec<Apart> {
     let all = numbers(settings);
     let shard = |shard: u32| all.iter().copied().filter(|slot| shard_of(*slot) == shard).collect();
-    let masters = Apart { slots: (1..=settings.shards).map(home).collect(), always: false };
+    let masters = Apart { slots: (1..=settings.shards).map(initial_primary).collect(), always: false };
     let shards = (1..=settings.shards).map(|number| Apart { slots: shard(number), always: true });
     shards.chain([masters]).collect()
 }
 
-/// A hash slot on its way between a node and another one.
+/// A hash slot that is migrating to or from a node.
 pub struct OpenSlot<'a> {
     pub slot: u32,
-    /// The node takes it in; otherwise it gives it away.
-    pub taken_in: bool,
-    /// The other node.
+    /// Whether the node is the target of the migration rather than its source.
+    pub importing: bool,
+    /// The ID of the other node.
     pub with: &'a str,
 }
 
 impl<'a> OpenSlot<'a> {
-    /// From `SLOT-<-ID` or `SLOT->-ID`.
+    /// Parses `SLOT-<-ID` or `SLOT->-ID`.
     fn read(text: &'a str) -> Option<Self> {
         let taken = text.split_once("-<-").map(|(slot, with)| (slot, true, with));
         let given = || text.split_once("->-").map(|(slot, with)| (slot, false, with));
-        let (slot, taken_in, with) = taken.or_else(given)?;
-        Some(Self { slot: slot.parse().ok()?, taken_in, with })
+        let (slot, importing, with) = taken.or_else(given)?;
+        Some(Self { slot: slot.parse().ok()?, importing, with })
     }
 }
 
-/// A member that was seen, with what it says of itself and of the others.
+/// A responding member, with its view of itself and of the cluster.
 pub struct Node<'a> {
     pub fact: &'a MemberFacts,
     pub id: &'a str,
@@ -70,23 +72,23 @@ pub struct Node<'a> {
     pub master: bool,
     pub follows: Option<&'a str>,
     pub knows: Vec<&'a str>,
-    /// Hash slots on their way.
+    /// Hash slots that are migrating.
     pub open: Vec<OpenSlot<'a>>,
-    /// Sees the cluster as complete.
+    /// Whether it reports `cluster_state:ok`.
     pub ok: bool,
-    /// Its master does not list it as in sync.
+    /// Its primary does not list it as in sync.
     pub denied: bool,
 }
 
 impl Node<'_> {
-    /// Takes writes for hash slots.
+    /// Whether it is a primary that owns hash slots.
     pub const fn leads(&self) -> bool {
         self.master && self.slots > 0
     }
 
-    /// Started so lately that the election of its present master may not be over and done with.
-    pub fn young(&self) -> bool {
-        self.fact.seen.as_ref().is_none_or(|seen| seen.facts.contains_key(YOUNG))
+    /// Whether it started so recently that votes from its primary's election may still count.
+    pub fn recently_started(&self) -> bool {
+        self.fact.seen.as_ref().is_none_or(|seen| seen.facts.contains_key(RECENTLY_STARTED))
     }
 
     /// Its shard.
@@ -94,7 +96,7 @@ impl Node<'_> {
         shard_of(self.fact.slot)
     }
 
-    /// Could take its master's place without a loss.
+    /// Whether it is a replica that could be promoted without data loss.
     pub fn in_sync(&self) -> bool {
         !self.master
             && !self.denied
@@ -102,7 +104,8 @@ impl Node<'_> {
     }
 }
 
-/// Everybody who was seen, by slot. A fenced primary is left out: it cannot learn of its successor, and still claims its hash slots.
+/// The responding members, in slot order. A fenced primary is left out: it cannot learn of its successor, and still
+/// claims its hash slots.
 pub fn nodes<'a>(service: &'a ServiceFacts<'_>) -> Vec<Node<'a>> {
     let node = |fact: &'a MemberFacts| {
         let seen = fact.seen.as_ref().filter(|seen| seen.running && !fact.fenced)?;
@@ -132,35 +135,37 @@ pub fn nodes<'a>(service: &'a ServiceFacts<'_>) -> Vec<Node<'a>> {
     service.members.iter().filter_map(node).collect()
 }
 
-/// The member that leads a shard. Just after an election the old one may still say that it does; one that serves goes
-/// first.
+/// The primary of a shard. Just after an election the old primary may still claim the role, so a ready one is
+/// preferred.
 pub fn master_of<'n, 'a>(nodes: &'n [Node<'a>], shard: u32) -> Option<&'n Node<'a>> {
     let leading = || nodes.iter().filter(|node| node.leads() && node.shard() == shard);
     leading().find(|node| parts::is_ready(node.fact)).or_else(|| leading().next())
 }
 
-/// Everybody who is wanted was seen. Others may be there too: the spec can change before there is a cluster.
-pub fn all_there(nodes: &[Node<'_>], settings: &Settings) -> bool {
+/// Whether every slot in the spec has a responding member. Surplus members are allowed: the spec can change before the
+/// cluster is formed.
+pub fn all_present(nodes: &[Node<'_>], settings: &Settings) -> bool {
     numbers(settings).iter().all(|slot| nodes.iter().any(|node| node.fact.slot == *slot))
 }
 
-/// Every hash slot has a master.
+/// Whether every hash slot has a primary.
 pub fn is_covered(nodes: &[Node<'_>]) -> bool {
     nodes.iter().filter(|node| node.leads()).map(|node| node.slots).sum::<u32>() == HASH_SLOTS
 }
 
-/// All hash slots are at other shards: this one has none yet, or none any more, and serves nothing.
+/// Whether other shards own all hash slots, because this one is new or has been drained.
 pub fn is_idle(nodes: &[Node<'_>], shard: u32) -> bool {
     is_covered(nodes) && master_of(nodes, shard).is_none()
 }
 
-/// The member that will lead a shard that has no hash slots yet.
+/// The future primary of a shard that has no hash slots yet.
 pub fn empty_master<'n, 'a>(nodes: &'n [Node<'a>], shard: u32) -> Option<&'n Node<'a>> {
-    let empty = nodes.iter().find(|node| node.fact.slot == home(shard) && node.master && node.slots == 0);
+    let empty =
+        nodes.iter().find(|node| node.fact.slot == initial_primary(shard) && node.master && node.slots == 0);
     empty.filter(|_| master_of(nodes, shard).is_none())
 }
 
-/// Members that lead, by host.
+/// The slots of the primaries, by host.
 pub fn masters_by_host<'a>(nodes: &[Node<'a>]) -> BTreeMap<&'a HostId, Vec<u32>> {
     let mut hosts: BTreeMap<&HostId, Vec<u32>> = BTreeMap::new();
     for node in nodes.iter().filter(|node| node.leads()) {
@@ -169,23 +174,23 @@ pub fn masters_by_host<'a>(nodes: &[Node<'a>]) -> BTreeMap<&'a HostId, Vec<u32>>
     hosts
 }
 
-/// The key under which an operator's choice of a shard's master is recorded.
+/// The record key for an operator's choice of a shard's primary.
 pub fn choice_key(shard: u32) -> String {
     format!("master-{shard}")
 }
 
-/// The slot that an operator chose to lead a shard.
+/// The slot that an operator chose as a shard's primary.
 pub fn chosen(service: &ServiceFacts<'_>, shard: u32) -> Option<u32> {
     service.records.get(&choice_key(shard))?.parse().ok()
 }
 
-/// Which member is made master instead of which, so that no host has more masters than it must: the two slots.
+/// The next switchover that spreads the primaries across hosts, as slots `(from, to)`.
 ///
-/// What an operator chose stays. Where each replica's host has a master already, one of those masters makes room first: the move
-/// that is returned is the last one of the shortest such chain, and shortens it.
+/// A primary that an operator chose is not moved. If every replica's host already has a primary, one of those must move
+/// first. A breadth-first search finds the shortest such chain and returns its last move.
 pub fn move_for_spread(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Option<(u32, u32)> {
     let mut hosts = masters_by_host(nodes);
-    // A shard that is about to get its first hash slots has a master, too.
+    // Also count the primary of a shard that is about to get its first hash slots.
     let about_to = |node: &&Node<'_>| empty_master(nodes, node.shard()).is_some_and(|m| m.id == node.id);
     for node in nodes.iter().filter(about_to) {
         hosts.entry(&node.fact.host).or_default().push(node.fact.slot);
@@ -194,25 +199,26 @@ pub fn move_for_spread(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Option
     let movable = |node: &&Node<'_>| chosen(service, node.shard()) != Some(node.fact.slot);
     let leaders = || nodes.iter().filter(|node| node.leads()).filter(movable);
     let mut chains: VecDeque<&Node<'_>> = leaders().filter(|node| is_crowded(node)).collect();
-    let mut asked: BTreeSet<u32> = chains.iter().map(|node| node.fact.slot).collect();
+    let mut visited: BTreeSet<u32> = chains.iter().map(|node| node.fact.slot).collect();
     while let Some(from) = chains.pop_front() {
-        let heirs = heirs(nodes, from);
-        if let Some(to) = heirs.iter().find(|heir| !hosts.contains_key(&heir.fact.host)) {
+        let candidates = candidates(nodes, from);
+        if let Some(to) = candidates.iter().find(|candidate| !hosts.contains_key(&candidate.fact.host)) {
             return Some((from.fact.slot, to.fact.slot));
         }
-        let in_the_way =
-            heirs.iter().flat_map(|heir| leaders().filter(|node| node.fact.host == heir.fact.host));
-        chains.extend(in_the_way.filter(|node| asked.insert(node.fact.slot)));
+        let in_the_way = candidates
+            .iter()
+            .flat_map(|candidate| leaders().filter(|node| node.fact.host == candidate.fact.host));
+        chains.extend(in_the_way.filter(|node| visited.insert(node.fact.slot)));
     }
     None
 }
 
-/// Replicas that could lead in place of this master, those that did so at first before the others.
-fn heirs<'n, 'a>(nodes: &'n [Node<'a>], from: &Node<'a>) -> Vec<&'n Node<'a>> {
-    // No master goes where everything is about to leave or to be stopped.
+/// The replicas that could replace this primary, starting with the shard's initial primary.
+fn candidates<'n, 'a>(nodes: &'n [Node<'a>], from: &Node<'a>) -> Vec<&'n Node<'a>> {
+    // Avoid hosts whose members are about to be moved or stopped.
     let stays = |node: &&Node<'_>| matches!(node.fact.scheduling, Scheduling::Open | Scheduling::Cordoned);
     let copies = nodes.iter().filter(|node| node.shard() == from.shard() && node.in_sync());
-    let mut heirs: Vec<&Node<'_>> = copies.filter(stays).collect();
-    heirs.sort_by_key(|node| (node.fact.slot != home(node.shard()), node.fact.slot));
-    heirs
+    let mut candidates: Vec<&Node<'_>> = copies.filter(stays).collect();
+    candidates.sort_by_key(|node| (node.fact.slot != initial_primary(node.shard()), node.fact.slot));
+    candidates
 }

@@ -4,26 +4,26 @@ use muster_model::ids::Name;
 use muster_model::reason::Reason;
 use muster_model::view::{Health, HealthWord};
 
-use super::observe::{CROWDED, FULL, GROWS, LACKS, LIMITED, MASTER};
+use super::observe::{AOF_REWRITE_FAILED, CONNECTIONS_LOW, FULL, LACKS_REPLICAS, LIMITED, MASTER};
 use super::reason::{self, slot_name};
 use super::settings::{Mode, Settings};
 use super::{cluster, occupied, replicas, term};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 
-/// Adds them to the health that the members' roles give.
+/// Adds the conditions to the health derived from the members' roles.
 pub fn add(health: &mut Health, service: &ServiceFacts<'_>, settings: &Settings) {
     let mut at_least = |word: HealthWord, why: Reason| {
         health.word = health.word.max(word);
         health.reasons.push(why);
     };
-    let mut tell = |name: &str, word: HealthWord, why: fn(&str, &Name) -> Reason| {
+    let mut report = |name: &str, word: HealthWord, why: fn(&str, &Name) -> Reason| {
         for member in service.members.iter().filter(|member| fact(member, name).is_some()) {
             at_least(word, why(&slot_name(service, member.slot), &member.host_name));
         }
     };
-    tell(GROWS, HealthWord::Degraded, reason::aof_rewrite_failed);
-    tell(FULL, HealthWord::Critical, reason::out_of_memory);
-    tell(LACKS, HealthWord::Down, reason::too_few_replicas);
+    report(AOF_REWRITE_FAILED, HealthWord::Degraded, reason::aof_rewrite_failed);
+    report(FULL, HealthWord::Critical, reason::out_of_memory);
+    report(LACKS_REPLICAS, HealthWord::Down, reason::too_few_replicas);
     for member in &service.members {
         let who = parts::title(service, member);
         if occupied::runs_script(member) {
@@ -35,7 +35,7 @@ pub fn add(health: &mut Health, service: &ServiceFacts<'_>, settings: &Settings)
         }
         if occupied::lacks_connections(member) {
             at_least(HealthWord::Critical, reason::connections_exhausted(&who, settings.max_clients()));
-        } else if fact(member, CROWDED).is_some() {
+        } else if fact(member, CONNECTIONS_LOW).is_some() {
             at_least(HealthWord::Degraded, reason::connections_low(&who, settings.max_clients()));
         }
         if let Some(limit) = fact(member, LIMITED) {

@@ -15,19 +15,19 @@ use super::{conditions, master, occupied, render, replicated, term};
 use crate::kind::reason::{single_member, slots_unfilled};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, growth, parts};
 
-/// The cluster's own votes take this long at most once they have begun.
+/// The longest that a cluster election takes once it has started.
 const FAILOVER_TIMEOUT_MS: u64 = 8_000;
 
-/// Every hash slot has a master that serves, and everybody agrees. Shards that came or are to go meanwhile have no part
-/// in it: their hash slots move once there is a cluster. Neither has a member that lost its data: it is replaced in a cluster.
+/// Whether every hash slot has a ready primary and all nodes agree. Shards without hash slots need not be ready, and
+/// members that lost their data need not respond: resharding and replacement follow once the cluster is formed.
 pub fn is_formed(service: &ServiceFacts<'_>, settings: &Settings) -> bool {
     let nodes = nodes(service);
     let lost = |slot: u32| service.members.iter().any(|member| member.slot == slot && member.lost);
     let there = |slot: u32| nodes.iter().any(|node| node.fact.slot == slot) || lost(slot);
     let good =
         |node: &Node<'_>| node.ok && (parts::is_ready(node.fact) || cluster::is_idle(&nodes, node.shard()));
-    let all_there = cluster::numbers(settings).into_iter().all(there);
-    all_there && cluster::is_covered(&nodes) && nodes.iter().all(good)
+    let all_present = cluster::numbers(settings).into_iter().all(there);
+    all_present && cluster::is_covered(&nodes) && nodes.iter().all(good)
 }
 
 pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
@@ -70,7 +70,7 @@ fn serving_health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
     parts::health(word, reasons)
 }
 
-/// Who would elect a new master, and which members have what their master has.
+/// Status lines that describe the failover quorum and the connected replicas.
 pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     let unconfirmed = conditions::unconfirmed(service, settings);
     let copies = |m: &&MemberFacts| {
@@ -97,7 +97,7 @@ pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     }
 }
 
-/// The word of a cluster that exists: the worst that any of its conditions asks for.
+/// The health of a formed cluster: the worst of its conditions.
 fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Reason>) -> HealthWord {
     let nodes = nodes(service);
     let missing = service.members.iter().any(|member| !parts::is_ready(member));
@@ -114,7 +114,8 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Re
     for shard in 1..=settings.shards {
         let replicas = nodes.iter().filter(|node| node.shard() == shard && node.in_sync()).count();
         match master_of(&nodes, shard) {
-            // In a failed cluster its hash slots may be nobody's: all who had them are gone, and it gets none by itself.
+            // In a failed cluster, an empty shard may have lost all owners of its hash slots. It then gets none
+            // automatically.
             None if !failed && cluster::empty_master(&nodes, shard).is_some() => {
                 at_least(HealthWord::Degraded, reason::shard_empty(shard));
             }
@@ -122,7 +123,7 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Re
             Some(master) if !parts::is_ready(master.fact) => {
                 at_least(HealthWord::Down, reason::shard_not_writable(shard));
             }
-            // Its replicas hear nothing while the script runs, but it acknowledges nothing either.
+            // Replicas receive nothing while the script runs, but the primary acknowledges nothing either.
             Some(master) if occupied::runs_script(master.fact) => {}
             Some(_) if replicas == 0 => at_least(HealthWord::Critical, reason::shard_single_copy(shard)),
             Some(_) => {}
@@ -140,7 +141,7 @@ fn serving(service: &ServiceFacts<'_>, settings: &Settings, reasons: &mut Vec<Re
     word
 }
 
-/// Whether the member in this slot takes writes, in a cluster for hash slots.
+/// Whether the member in this slot is a primary. In a cluster it must also own hash slots.
 pub fn leads(service: &ServiceFacts<'_>, settings: &Settings, slot: u32) -> bool {
     if settings.mode == Mode::Replicated {
         return term::leader(service).is_some_and(|leader| leader.slot == slot);
@@ -148,7 +149,7 @@ pub fn leads(service: &ServiceFacts<'_>, settings: &Settings, slot: u32) -> bool
     nodes(service).iter().any(|node| node.fact.slot == slot && node.leads())
 }
 
-/// The first of the masters.
+/// The slot of the first ready primary.
 pub fn leader(service: &ServiceFacts<'_>, settings: &Settings) -> Option<u32> {
     if settings.mode == Mode::Replicated {
         return term::leader(service).filter(|leader| parts::is_ready(leader)).map(|leader| leader.slot);
@@ -158,10 +159,10 @@ pub fn leader(service: &ServiceFacts<'_>, settings: &Settings) -> Option<u32> {
     nodes.iter().find(ready).map(|node| node.fact.slot)
 }
 
-/// The replica that takes the place of the master in `slot`.
-pub fn heir(service: &ServiceFacts<'_>, settings: &Settings, slot: u32) -> Option<u32> {
+/// The replica to promote in place of the primary in `slot`.
+pub fn candidate(service: &ServiceFacts<'_>, settings: &Settings, slot: u32) -> Option<u32> {
     if settings.mode == Mode::Replicated {
-        return replicated::heir(service, settings);
+        return replicated::candidate(service, settings);
     }
     let nodes = nodes(service);
     let hosts = masters_by_host(&nodes);
@@ -171,7 +172,7 @@ pub fn heir(service: &ServiceFacts<'_>, settings: &Settings, slot: u32) -> Optio
     fits.min_by_key(|n| (!n.fact.current, load(n), n.fact.slot)).map(|node| node.fact.slot)
 }
 
-/// A step that takes `member` away for a moment is safe: everything else stands, and it takes no writes.
+/// Checks that `member` can be stopped briefly: it is not a primary, and the other members are ready.
 pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     if settings.mode == Mode::Single || growth::founder(service).is_some() {
         return Ok(());
@@ -179,7 +180,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
     let row = service.members.iter().find(|m| m.member == member);
     if let Some(row) = row.filter(|row| leads(service, settings, row.slot)) {
         let primary = slot_name(service, row.slot);
-        return Err(match heir(service, settings, row.slot) {
+        return Err(match candidate(service, settings, row.slot) {
             Some(to) => reason::switchover_to_required(&primary, service.name, to),
             None => reason::switchover_required(&primary, service.name),
         });
@@ -187,7 +188,7 @@ pub fn may_stop(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
     others_ready(service, settings, member)
 }
 
-/// Whether everybody else serves who has a part in it.
+/// Checks that no other member is [`missing`].
 fn others_ready(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     match missing(service, settings).into_iter().find(|other| other.member != member) {
         Some(other) => Err(parts::why_not_ready(service, other)),
@@ -195,8 +196,8 @@ fn others_ready(service: &ServiceFacts<'_>, settings: &Settings, member: MemberI
     }
 }
 
-/// Members that do not serve, without those that answer, or lost their data, and whose shard has no hash slots: they get some, or leave,
-/// only once no operation holds the service, so nothing may wait for them.
+/// The members that are not ready, except those of a shard without hash slots that respond or have lost their data.
+/// Such a shard is filled or removed only when no operation holds the service, so waiting for it would deadlock.
 fn missing<'a>(service: &'a ServiceFacts<'_>, settings: &Settings) -> Vec<&'a MemberFacts> {
     let nodes = if settings.mode == Mode::Cluster { nodes(service) } else { Vec::new() };
     let answers = |m: &MemberFacts| nodes.iter().any(|node| node.fact.member == m.member);
@@ -205,7 +206,7 @@ fn missing<'a>(service: &'a ServiceFacts<'_>, settings: &Settings) -> Vec<&'a Me
     service.members.iter().filter(|m| !parts::is_ready(m) && !idle(m)).collect()
 }
 
-/// A member that was re-created is done with when it serves, or runs where it has nothing to serve.
+/// Whether a re-created member is ready and caught up, or responds in a shard without hash slots.
 pub fn settled(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> bool {
     let Some(row) = service.members.iter().find(|m| m.member == member) else { return false };
     let good = row.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
@@ -214,9 +215,10 @@ pub fn settled(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId
     good || settings.mode == Mode::Cluster && answers && cluster::is_idle(&nodes, cluster::shard_of(row.slot))
 }
 
-/// A member that is no longer wanted leaves once it has no hash slots; then the others forget it.
+/// Checks that a surplus member can be removed. In a cluster it must own no hash slots; the other nodes then forget it.
 ///
-/// Replicas too stay until the shards that remain have everything: a shard that is being emptied must not have one copy only.
+/// Replicas also stay until the remaining shards own all hash slots, so that a shard being drained keeps its
+/// redundancy.
 pub fn may_retire(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     if settings.mode == Mode::Cluster {
         let stays = cluster::numbers(settings);
@@ -235,17 +237,18 @@ pub fn may_retire(service: &ServiceFacts<'_>, settings: &Settings, member: Membe
                 Mode::Single | Mode::Replicated => reason::is_primary(&primary),
             })
         }
-        // Nobody ever led, so nothing is lost with it, and an update would wait for it.
+        // There has never been a primary, so no data is lost, and keeping the member would block an update.
         _ if settings.mode == Mode::Replicated && master::is_new(service) => Ok(()),
-        // Safety: it may be the master, which takes writes and is not seen. Once it is no member, nobody is asked about it.
+        // Safety: it may be an unreachable primary that accepts writes. Once it is removed, a failover needs no
+        // confirmation that it is off.
         _ if settings.mode == Mode::Replicated && term::leader(service).is_none() => {
             Err(reason::no_primary(service.name))
         }
-        // The whole shard goes: until its hash slots have moved, its replica is their only other copy.
+        // The shard is being removed. Until its hash slots have moved, the replica is their only other copy.
         Some(row) if settings.mode == Mode::Cluster && leaves_with_slots(service, settings, row.slot) => {
             Err(reason::shard_has_hash_slots(cluster::shard_of(row.slot)))
         }
-        // Others that leave with it keep nobody waiting.
+        // Do not wait for other members that are also being removed.
         _ => match service.members.iter().find(|other| {
             let stays = match settings.mode {
                 Mode::Cluster => cluster::numbers(settings).contains(&other.slot),
@@ -264,7 +267,8 @@ fn leaves_with_slots(service: &ServiceFacts<'_>, settings: &Settings, slot: u32)
     shard > settings.shards && nodes(service).iter().any(|node| node.shard() == shard && node.leads())
 }
 
-/// A new member copies the master of its shard; the others forget the old one.
+/// Checks that a member can be replaced. The replacement syncs from its shard's primary, and the other nodes forget the
+/// old member.
 pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: MemberId) -> Result<(), Reason> {
     if settings.mode == Mode::Single {
         return Err(reason::only_copy());
@@ -278,19 +282,19 @@ pub fn may_replace(service: &ServiceFacts<'_>, settings: &Settings, member: Memb
     let nodes = nodes(service);
     let lost = service.members.iter().any(|m| m.member == member && m.lost);
     let shard = cluster::shard_of(slot);
-    // A master that has met nobody misses the others' hash slots and takes no writes: there is no cluster yet.
+    // A primary that knows no other node sees uncovered hash slots and rejects writes, so there is no cluster yet.
     let has_met = |node: &Node<'_>| node.leads() && node.knows.len() > 1;
-    let unmade = !service.formed && !nodes.iter().any(has_met);
+    let not_created = !service.formed && !nodes.iter().any(has_met);
     match master_of(&nodes, shard) {
-        // It has no keys yet, and it never will without the new one.
-        None if lost && (unmade || cluster::is_idle(&nodes, shard)) => Ok(()),
+        // The shard has no keys, and cannot get any without the replacement.
+        None if lost && (not_created || cluster::is_idle(&nodes, shard)) => Ok(()),
         Some(master) if lost && !service.formed && master.fact.member != member => Ok(()),
         Some(master) if master.fact.member != member && parts::is_ready(master.fact) => Ok(()),
         _ => Err(reason::no_other_shard_primary(shard)),
     }
 }
 
-/// Members that do not serve, replicas, then each master after it gave its role away.
+/// The next update step: broken members first, then replicas, then each primary after a switchover.
 pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateStep {
     if settings.mode == Mode::Single {
         return parts::one_at_a_time(service, |_| Ok(()));
@@ -310,8 +314,8 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
         return UpdateStep::Done;
     };
     if leads(next) {
-        let heir = heir(service, settings, next.slot);
-        let to = heir.and_then(|slot| service.members.iter().find(|member| member.slot == slot));
+        let candidate = candidate(service, settings, next.slot);
+        let to = candidate.and_then(|slot| service.members.iter().find(|member| member.slot == slot));
         return match to {
             Some(to) => UpdateStep::Switch { from: next.member, to: to.member },
             None => UpdateStep::Wait(reason::no_synced_replica(&slot_name(service, next.slot))),
@@ -323,7 +327,7 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     }
 }
 
-/// The task that makes the member in slot `to` the master of its shard, with the old master's help: nothing is lost.
+/// The task that promotes the member in slot `to`. The old primary cooperates, so no writes are lost.
 pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u32>) -> Result<Task, Reason> {
     if settings.mode == Mode::Single {
         return Err(single_member());
@@ -352,7 +356,7 @@ pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u3
     Ok(promote(service, node))
 }
 
-/// Makes a replica that is in sync the master of its shard.
+/// The task that promotes a synced replica to primary of its shard.
 pub fn promote(service: &ServiceFacts<'_>, node: &Node<'_>) -> Task {
     // An idle primary pings every 2 s (`repl-ping-replica-period`).
     let recent = ["0", "1", "2"].map(|seconds| parts::equals("/info/master_last_io_seconds_ago", seconds));
@@ -397,9 +401,10 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
         return replicated::survivability(service, settings);
     }
     let nodes = nodes(service);
-    // Before anybody was seen, or while a shard's master is not: the one that it will be.
-    let master =
-        |shard: u32| master_of(&nodes, shard).map_or_else(|| cluster::home(shard), |node| node.fact.slot);
+    // Assume the initial primary for a shard that reports none.
+    let master = |shard: u32| {
+        master_of(&nodes, shard).map_or_else(|| cluster::initial_primary(shard), |node| node.fact.slot)
+    };
     let masters: BTreeMap<u32, u32> = (1..=settings.shards).map(|shard| (master(shard), shard)).collect();
     let hosts: std::collections::BTreeSet<_> = service.members.iter().map(|member| &member.host).collect();
     for host in hosts {
@@ -415,7 +420,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
             stop(host, format!("{voters} of {} primaries are left, too few for a failover", settings.shards));
         }
     }
-    // Its timeout runs from its first unanswered question, and it asks each of the others only every half of one.
+    // The timeout starts at the first unanswered ping, and a node pings each peer only once per half timeout.
     let timeout = Millis(settings.node_timeout.0 * 3 / 2);
     result.may_lose = format!(
         "acknowledged writes when a primary fails: those that its replicas had not received yet (usually the last few \

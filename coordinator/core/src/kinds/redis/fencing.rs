@@ -81,7 +81,7 @@ fn check_replicated(loss: &HostLoss<'_>, settings: &Settings, old: &MemberFacts)
         return Err(reason::clients_beside_primary(&parts::title(service, old)));
     }
     let others = || service.members.iter().filter(|member| member.member != old.member);
-    if let Some(unread) = others().find(|member| term::is_unread(member)) {
+    if let Some(unread) = others().find(|member| term::is_unreported(member)) {
         return Err(reason::replica_not_responding(&parts::title(service, unread)));
     }
     let was_synced = |replica: &MemberFacts| {

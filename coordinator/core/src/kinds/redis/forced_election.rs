@@ -91,7 +91,7 @@ fn next_of_shard(
 ) -> Result<Promotion, Reason> {
     let (service, shard) = (loss.service, shard_of(old.slot));
     let force = format!("{FORCE} {shard}");
-    match answers.iter().find_map(|(label, outcome)| Some((repair::began(label, &force)?, outcome))) {
+    match answers.iter().find_map(|(label, outcome)| Some((repair::start_time(label, &force)?, outcome))) {
         Some((_, TaskOutcome::Refused { .. })) => return Err(reason::election_not_forced(shard)),
         Some((at, _)) if service.now.since(at) < ELECTED_WITHIN => return Ok(Promotion::Wait),
         Some(_) => return Err(reason::forced_election_failed(shard)),

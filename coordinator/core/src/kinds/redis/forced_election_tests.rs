@@ -7,7 +7,7 @@ use muster_model::observed::{Answer, TaskOutcome};
 use muster_model::time::Timestamp;
 use serde_json::json;
 
-use super::tests::{node, records, whole, with};
+use super::tests::{healthy, node, records, with};
 use super::{Redis, reason};
 use crate::kind::{Fencing, HostLoss, MemberFacts, Promotion, ServiceFacts};
 use crate::kinds::golden::{name, spec};
@@ -56,17 +56,17 @@ fn done(label: &str, answer: &serde_json::Value) -> (String, TaskOutcome) {
 fn only_a_synced_replica_with_a_majority_is_forced() {
     let verdict =
         |json, members, synced| cluster(json, members, synced, |loss, old| Redis.may_fence(loss, old));
-    assert_eq!(verdict(SPEC, whole(), &[12]), Ok(()));
-    assert_eq!(verdict(SPEC, whole(), &[]), Err(reason::no_synced_replica("cache/11")));
-    assert_eq!(verdict(super::tests::CLUSTER, whole(), &[12]), Err(reason::fence_needs_defaults()));
-    let mut piled = whole();
+    assert_eq!(verdict(SPEC, healthy(), &[12]), Ok(()));
+    assert_eq!(verdict(SPEC, healthy(), &[]), Err(reason::no_synced_replica("cache/11")));
+    assert_eq!(verdict(super::tests::CLUSTER, healthy(), &[12]), Err(reason::fence_needs_defaults()));
+    let mut piled = healthy();
     (piled[2], piled[3]) = (node(21, 3, Err(22)), node(22, 1, Ok(5_461)));
     assert_eq!(verdict(SPEC, piled, &[12, 21]), Err(reason::too_few_voters(1, 3)));
 }
 
 #[test]
 fn a_shard_that_has_elected_needs_no_fence() {
-    let mut members = whole();
+    let mut members = healthy();
     members[1] = node(12, 2, Ok(5_461));
     cluster(SPEC, members, &[12], |loss, primaries| {
         assert_eq!(primaries, []);
@@ -78,7 +78,7 @@ fn a_shard_that_has_elected_needs_no_fence() {
 
 #[test]
 fn the_replica_with_the_highest_offset_is_forced_once() {
-    let members = whole().into_iter().chain([node(13, 3, Err(11))]).collect();
+    let members = healthy().into_iter().chain([node(13, 3, Err(11))]).collect();
     cluster(SPEC, members, &[12, 13], |loss, old| {
         let next = |answers: &[(String, TaskOutcome)]| Redis.promote(loss, old, answers);
         assert!(matches!(next(&[]), Promotion::Task { label, .. } if label == "offsets 1"));
@@ -98,7 +98,7 @@ fn the_replica_with_the_highest_offset_is_forced_once() {
 
 #[test]
 fn the_guard_refuses_a_restarted_replica_and_a_running_election() {
-    let step = cluster(SPEC, whole(), &[12], |loss, old| Redis.promote(loss, old, &[]));
+    let step = cluster(SPEC, healthy(), &[12], |loss, old| Redis.promote(loss, old, &[]));
     let Promotion::Task { task, .. } = step else { panic!("{step:?}") };
     let guard = task.guard.unwrap();
     let holds = |since: &str, state: &str| {

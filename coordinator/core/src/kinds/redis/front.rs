@@ -1,4 +1,5 @@
-//! What the proxies in front of a replicated service serve: the master, and any member that has its data. Decides nothing.
+//! The proxy configuration of a replicated service: writes go to the primary, reads to the primary or any connected
+//! replica.
 
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
@@ -10,15 +11,15 @@ use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, 
 use crate::kind::tls::Tls;
 use crate::kind::{Child, Peer, parts, publish};
 
-/// The proxies' way to any member that has the master's data.
+/// The proxies' port for reads.
 pub const READ_PORT: u16 = 6_380;
-/// The same over TLS.
+/// The proxies' port for reads over TLS.
 pub const READ_TLS_PORT: u16 = 6_382;
 const PROXIES: u32 = 2;
-/// A role that moved shows in two checks of these: nobody else tells the proxies.
-const SOON: &str = "inter 200ms fastinter 100ms downinter 100ms";
+/// Short check intervals: the proxies learn of a role change only from their health checks, and need two of them.
+const FAST_CHECKS: &str = "inter 200ms fastinter 100ms downinter 100ms";
 
-/// The proxies, where the platform says who leads.
+/// The proxy child service. Only `mode: replicated` has one.
 pub fn child(owner: &ServiceSpec, settings: &Settings) -> Option<Child> {
     let child = || {
         let mut proxies = front::child(owner, &settings.network, PROXIES, &settings.proxy_image);
@@ -32,13 +33,13 @@ pub fn front(name: &Name, settings: &Settings, members: &[Peer]) -> Front {
     if settings.mode != Mode::Replicated {
         return Front::default();
     }
-    // Bytes are passed on as they are: the members have the certificate, and are asked without TLS how they are.
-    let server = |peer: &Peer, port: u16, asked: bool, role| Server {
+    // TLS is passed through to the members, which hold the certificate. Health checks use the plaintext port.
+    let server = |peer: &Peer, port: u16, checked: bool, role| Server {
         name: parts::member_name(name, peer.slot, peer.member),
         address: parts::address(peer, &settings.network),
         port,
-        check_port: (asked && port != PORT).then_some(PORT),
-        options: if asked && role == Role::Primary { SOON } else { "" },
+        check_port: (checked && port != PORT).then_some(PORT),
+        options: if checked && role == Role::Primary { FAST_CHECKS } else { "" },
     };
     let listener = |name, port, to: u16, note, check: Check, role| Listener {
         name,
@@ -57,7 +58,7 @@ pub fn front(name: &Name, settings: &Settings, members: &[Peer]) -> Front {
     let read = "Any member that has the master's data, or is the master.";
     let masters = || match settings.defaults {
         Defaults::V1 => check(&["rstring role:master"]),
-        // Only a replica's answer is a refusal. An error, such as BUSY during a script, counts as silence.
+        // Only the reply of a replica is a refusal. An error, such as BUSY during a script, counts as no response.
         Defaults::V2 => check(&["rstring role:(master|slave)", "error-status L7STS string role:master"]),
     };
     let readable = || check(&["rstring role:master|master_link_status:up"]);
@@ -83,13 +84,13 @@ pub fn front(name: &Name, settings: &Settings, members: &[Peer]) -> Front {
     }
 }
 
-/// Asks for `INFO replication`, which must meet each of the `expectations`.
+/// A health check whose `INFO replication` reply must meet each of the `expectations`.
 fn check(expectations: &[&str]) -> Check {
     let mut lines = vec![
         "option tcp-check".to_owned(),
         format!("tcp-check send \"AUTH {} -\\r\\n\"", render::CHECK),
         "tcp-check expect string +OK".to_owned(),
-        // The end of the connection is the end of the answer: without it, one that is wrong is waited out.
+        // QUIT closes the connection. Otherwise a reply that does not match would fail only at the timeout.
         "tcp-check send \"INFO replication\\r\\nQUIT\\r\\n\"".to_owned(),
     ];
     lines.extend(expectations.iter().map(|expectation| format!("tcp-check expect {expectation}")));

@@ -39,7 +39,7 @@ pub fn need(
     }
     if !parts::is_ready(founder)
         || !term::is_master(founder)
-        || term::said(founder) != term::recorded(service)
+        || term::reported(founder) != term::recorded(service)
     {
         return master::need(service, settings, answers);
     }
@@ -80,7 +80,7 @@ fn prepare(
         return record(growth::RECORD, value, reason::term_written(term.epoch));
     }
     let task =
-        commands(service, founder.member, None, master::written_alone(Settings::of(service.spec), term));
+        commands(service, founder.member, None, master::write_term_single(Settings::of(service.spec), term));
     Some(Need::task(growth::PROCEDURE, label, reason::writing_term(term.epoch), task))
 }
 

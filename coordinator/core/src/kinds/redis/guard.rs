@@ -10,11 +10,11 @@ use super::render::{admin, table};
 use super::settings::{Mode, Settings};
 use crate::kind::{Peer, RenderContext, parts};
 
-/// Words of a row of the table of nodes that come before its hash slots, as [`table`] keeps them.
+/// The number of columns before the hash slots in a row of [`table`].
 const BEFORE_SLOTS: usize = 5;
 
-/// Holds while this member is no master, another one is, and among three or more another replica is linked. Absent for one that is
-/// alone.
+/// The guard holds if this member is not a primary, another member is, and, with three or more members, another replica
+/// is connected. Returns `None` for a member without peers.
 pub fn stop_guard(context: &RenderContext<'_>) -> Option<Guard> {
     let settings = Settings::of(context.spec);
     let cluster = settings.mode == Mode::Cluster;
@@ -48,7 +48,7 @@ pub fn stop_guard(context: &RenderContext<'_>) -> Option<Guard> {
     })
 }
 
-/// A master without hash slots: its shard has none yet, or none any more.
+/// Holds for a primary without hash slots, whose shard is new or has been drained.
 fn serves_nothing() -> Predicate {
     let any = || Box::new(Predicate::All(Vec::new()));
     let slots = Predicate::Count { pointer: String::new(), accept: any(), at_least: BEFORE_SLOTS + 1 };
@@ -64,8 +64,8 @@ mod tests {
     use super::Guard;
     use crate::kinds::golden::{alone, peer};
 
-    fn holds(guard: &Guard, said: &Value) -> bool {
-        guard.accept.holds(&Answer { ok: true, code: None, body: said.to_string() })
+    fn holds(guard: &Guard, reported: &Value) -> bool {
+        guard.accept.holds(&Answer { ok: true, code: None, body: reported.to_string() })
     }
 
     fn master() -> Value {
@@ -88,16 +88,16 @@ mod tests {
             json!([row, ["2", "172.31.10.33:6379@16379", "master", "-", "connected", "0-99"]])
         };
         let serves = row("myself,slave", &[]);
-        let said = |own: Value, other: Value, nodes: &Value| json!({ "info": own, "info-12": other, "nodes": nodes });
-        assert!(holds(&guard, &said(replica("up"), master(), &serves)));
+        let reported = |own: Value, other: Value, nodes: &Value| json!({ "info": own, "info-12": other, "nodes": nodes });
+        assert!(holds(&guard, &reported(replica("up"), master(), &serves)));
         let leads = row("myself,master", &["0-5460"]);
-        assert!(!holds(&guard, &said(master(), replica("up"), &leads)), "it leads");
+        assert!(!holds(&guard, &reported(master(), replica("up"), &leads)), "it leads");
         assert!(
-            !holds(&guard, &said(replica("down"), json!({ "error": "refused" }), &serves)),
+            !holds(&guard, &reported(replica("down"), json!({ "error": "refused" }), &serves)),
             "its master is gone"
         );
         let idle = row("myself,master", &[]);
-        assert!(holds(&guard, &said(master(), replica("up"), &idle)), "it has no hash slots");
+        assert!(holds(&guard, &reported(master(), replica("up"), &idle)), "it has no hash slots");
         assert!(holds(&guard, &json!({ "info-12": master() })), "it says nothing");
     }
 
@@ -106,8 +106,9 @@ mod tests {
         let json = r#"{"kind":"redis","network":"dbnet","mode":"replicated","replicas":2}"#;
         let peers = vec![peer(1, 1, 17), peer(2, 2, 33), peer(3, 3, 49)];
         let guard = alone(json, peers).stop_guard(1).unwrap();
-        let said = |link: &str| json!({ "info": replica("up"), "info-1": master(), "info-3": replica(link) });
-        assert!(holds(&guard, &said("up")) && !holds(&guard, &said("down")));
+        let reported =
+            |link: &str| json!({ "info": replica("up"), "info-1": master(), "info-3": replica(link) });
+        assert!(holds(&guard, &reported("up")) && !holds(&guard, &reported("down")));
         let single = r#"{"kind":"redis","network":"dbnet","mode":"single"}"#;
         assert!(alone(single, vec![peer(1, 1, 17)]).stop_guard(0).is_none());
     }

@@ -1,4 +1,4 @@
-//! How a Redis member is asked for its metrics: by redis_exporter, as a user that learns how the server is and sees no key.
+//! Metrics of a Redis member, collected by redis_exporter as a user that can read the server's status but no keys.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,13 @@ use crate::kinds::exporter::{self, AGAIN, relay};
 
 /// Port of the exporter.
 const METRICS_PORT: u16 = 9121;
-/// Its user, and what that may: nothing that reads keys, settings (passwords are among them) or other clients.
+/// The exporter's user. Its [`RIGHTS`] exclude reading keys, the configuration (which contains passwords) and other
+/// clients.
 pub const USER: &str = "muster-metrics";
 pub const RIGHTS: &str = "resetchannels -@all +ping +info +select +client|setname +cluster|info +slowlog|len \
                           +slowlog|get +latency|latest";
 
-/// The exporters, and relays for the proxies, if they are wanted.
+/// The exporters and the relays for the proxies, if metrics are enabled.
 pub fn children(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Vec<Child> {
     let Some(wanted) = &settings.metrics else { return Vec::new() };
     let slots = match settings.mode {
@@ -49,7 +50,7 @@ pub fn source(service: &Name, settings: &Settings, member: &Peer) -> Source {
         PASSWORD_FILE,
         "-connection-timeout",
         "3s",
-        // It asks CONFIG for everything, which its user may not: each time would be a line in the server's list of refusals.
+        // The exporter's user may not run CONFIG, so every scrape would otherwise add an entry to the ACL log.
         "-config-command",
         "INFO",
     ];

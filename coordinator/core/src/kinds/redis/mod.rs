@@ -75,15 +75,15 @@ use crate::model::observed::Observed;
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
 
-/// Clients.
+/// The plaintext client port.
 pub const PORT: u16 = 6379;
-/// Clients over TLS.
+/// The TLS client port.
 pub const TLS_PORT: u16 = 6381;
-/// Members among themselves.
+/// The cluster bus port.
 const BUS_PORT: u16 = 16_379;
-/// What the server needs for itself.
+/// The smallest `maxmemory`, which covers the server's own overhead.
 const MAXMEMORY_MIN: u64 = 4 * parts::MIB;
-/// A replica may be newer than its master, never older: it could not read what it is sent.
+/// A replica may be newer than its primary, but an older one could not read the replicated data.
 const LINE: ReleaseLine =
     ReleaseLine { engine: "Redis/Valkey", fixed: 1, back: false, instead: MIGRATE_INSTEAD };
 /// The hint for a setting that cannot be changed in place.
@@ -138,8 +138,8 @@ impl Kind for Redis {
             never_with: Vec::new(),
             host_ports: publish::host_ports(settings.own_publish()),
             has_data: true,
-            // The cluster's own votes decide who writes, or the recorded term, and a replacement is another node: a lost
-            // member may be replaced while the old one is only silent. A single member is the only copy.
+            // Cluster elections or the recorded term decide which member accepts writes, and a replacement is a new
+            // node, so a member can be replaced while it is merely unreachable. A single member holds the only copy.
             exclusive: settings.mode == Mode::Single,
         }
     }
@@ -360,7 +360,7 @@ impl Failover for Redis {
     }
 
     fn heir(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
-        decide::heir(service, Settings::of(service.spec), slot)
+        decide::candidate(service, Settings::of(service.spec), slot)
     }
 
     fn switchover(&self, service: &ServiceFacts<'_>, to: Option<u32>) -> Result<Task, Reason> {
@@ -438,7 +438,7 @@ impl Provider for Redis {
         let password = format!("${{secret:{}}}", render::secret(name, &format!("user-{user}")));
         let secured = tls::offered(settings.tls, peers);
         let scheme = if secured { "rediss" } else { "redis" };
-        // Any member tells a client that knows clusters about all others.
+        // A cluster-aware client discovers all members from any one of them.
         let cluster = (settings.mode == Mode::Cluster).then(|| "cluster=true".to_owned());
         let options: Vec<String> =
             cluster.into_iter().chain(secured.then(|| format!("ssl_ca_certs={}", tls::CA))).collect();

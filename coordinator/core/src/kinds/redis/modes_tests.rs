@@ -1,4 +1,4 @@
-//! What a service says of itself and what can be done to it, in each mode.
+//! Rendering, status, scaling and limits in each mode.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,28 @@ use muster_model::view::HealthWord;
 use serde_json::json;
 
 use super::Redis;
-use super::tests::{CLUSTER, judge, quietly, whole};
+use super::tests::{CLUSTER, healthy, six, unchanged, with_facts};
 use crate::kind::{Configurable, Kind, MemberFacts, Procedures};
-use crate::kinds::golden::{facts, member, name, owner_of, problems, refused, spec};
+use crate::kinds::golden::{alone, compare, facts, member, name, owner_of, peer, problems, refused, spec};
 use crate::model::procedure::Procedure;
 
 const REPLICATED: &str = r#"{"kind":"redis","mode":"replicated"}"#;
 const SINGLE: &str = r#"{"kind":"redis","mode":"single"}"#;
+
+#[test]
+fn the_current_defaults_match_the_golden_files_in_each_mode() {
+    for (mode, peers) in [
+        ("single", vec![peer(1, 1, 17)]),
+        ("replicated", vec![peer(1, 1, 17), peer(2, 2, 33)]),
+        ("cluster", six()),
+    ] {
+        let json =
+            json!({ "kind": "redis", "network": "dbnet", "mode": mode, "version": "8.0", "defaults": 2 })
+                .to_string();
+        assert_eq!(problems(&json, &[]), []);
+        compare(&format!("redis/defaults-2-{mode}"), &alone(&json, peers).render(0));
+    }
+}
 
 #[test]
 fn a_single_member_is_healthy_while_it_serves() {
@@ -24,8 +39,8 @@ fn a_single_member_is_healthy_while_it_serves() {
 }
 
 #[test]
-fn the_page_of_a_cluster_tells_who_votes_and_who_follows() {
-    let page = judge(whole(), quietly, |facts| Redis.detail(facts));
+fn cluster_details_show_the_quorum_and_the_replicas() {
+    let page = with_facts(healthy(), unchanged, |facts| Redis.detail(facts));
     let follow = "asynchronous replicas: cache/12, cache/22, cache/32";
     assert_eq!(page, ["quorum: 3 of 3 primaries, 2 needed", follow]);
 }
@@ -38,18 +53,18 @@ fn a_master_and_a_replica_are_the_fewest_members_of_a_replicated_service() {
 }
 
 #[test]
-fn only_a_service_of_several_members_may_go_on_while_an_operator_is_asked() {
+fn only_a_service_with_several_members_resumes_automatically() {
     let takeover = Procedure {
         name: "takeover".to_owned(),
         why: String::new(),
         can_wait: false,
         arguments: BTreeMap::new(),
     };
-    let goes_on = |json: &str| {
+    let resumes = |json: &str| {
         let (service, spec) = (name("cache"), spec(json));
         Redis.resumes_automatically(&facts(&service, &spec, Vec::new()), &takeover)
     };
-    assert_eq!([CLUSTER, REPLICATED, SINGLE].map(goes_on), [true, true, false]);
+    assert_eq!([CLUSTER, REPLICATED, SINGLE].map(resumes), [true, true, false]);
 }
 
 #[test]
@@ -71,7 +86,7 @@ fn a_users_name_has_at_most_63_characters() {
     refused(&user(64), "users.0.name");
 }
 
-/// A platform with such a user could not apply its unchanged file any more.
+/// Rejecting it would invalidate existing specs that have such a user.
 #[test]
 fn a_users_name_may_begin_with_a_dash() {
     let service = r#"{"kind":"redis","users":[{"name":"-app"}]}"#;

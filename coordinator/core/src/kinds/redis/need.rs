@@ -12,11 +12,11 @@ use crate::state::command::TaskDraft;
 
 const TASK_TIMEOUT_MS: u64 = 10_000;
 
-/// One thing that the service needs.
+/// A pending piece of work.
 pub struct Need {
-    /// What it belongs to, for operators.
+    /// The procedure name shown to operators.
     pub procedure: &'static str,
-    /// Describes it to people.
+    /// The status shown to operators.
     pub status: Reason,
     pub step: Step,
 }
@@ -33,7 +33,7 @@ impl Need {
     }
 }
 
-/// The step towards it.
+/// The step that performs a [`Need`].
 pub enum Step {
     /// Attempts are counted by their label. Labels are stored and never shown, so their wording must not change.
     Task {
@@ -44,12 +44,12 @@ pub enum Step {
         key: String,
         value: String,
     },
-    /// Members that were stopped for it may run again.
+    /// Start members that the procedure had stopped.
     Start(Vec<MemberId>),
-    /// Another member must lead, because the master of this term was lost in this way.
-    Succeed(Term, Loss),
-    /// This term goes on, which the data is of and State knows nothing of.
-    TakeUp(Term),
+    /// Fail over, because the primary of this term was lost in this way.
+    FailOver(Term, Loss),
+    /// Adopt this term, which is in the data but not in the platform state.
+    AdoptTerm(Term),
     /// A task that runs only after an operator has confirmed exactly this question.
     Ask {
         reason: Reason,
@@ -58,11 +58,11 @@ pub enum Step {
         task: Box<TaskDraft>,
     },
     Wait,
-    /// What helps is done elsewhere, and may wait for the end of this.
+    /// End the procedure: the fix is another operation, which may be waiting for this one.
     Leave,
 }
 
-/// Commands as the platform's own user, given by the agent of this member's host.
+/// A task in which this member's agent runs commands as Muster's admin user.
 pub fn commands(
     service: &ServiceFacts<'_>,
     member: MemberId,

@@ -7,56 +7,57 @@ use muster_model::observed::MemberStatus;
 use serde_json::Value;
 
 use super::settings::{Mode, Settings};
-use super::term::{NOBODY, NOBODY_YET};
+use super::term::{NO_PRIMARY, PRIMARY_PENDING};
 use super::{occupied, replicas};
 use crate::kind::parts;
 use crate::kind::versions::VERSION;
 use crate::model::observed::Observed;
 
-/// Takes writes for its hash slots.
+/// The role of a primary.
 pub const MASTER: &str = "master";
-/// Follows a master.
+/// The role of a replica.
 pub const REPLICA: &str = "replica";
-/// Part of the cluster's table of hash slots that this node owns.
+/// Fact: the ranges of hash slots that the node owns.
 pub const SLOTS: &str = "slots";
-/// Id of the node that this one follows; its address where there is no cluster.
+/// Fact: the node ID of a replica's primary, or its address outside a cluster.
 pub const FOLLOWS: &str = "follows";
-/// How many hash slots it owns.
+/// Fact: the number of hash slots that the node owns.
 pub const SLOT_COUNT: &str = "slot_count";
-/// Ids of all nodes that this one knows.
+/// Fact: the IDs of all nodes that the node knows.
 pub const KNOWS: &str = "knows";
-/// Hash slots that are on their way, each with the other node: `SLOT-<-ID` is taken in, `SLOT->-ID` given away, separated by
-/// commas. Absent = none.
+/// Fact: the migrating hash slots, separated by commas: `SLOT-<-ID` (importing) or `SLOT->-ID` (migrating). Absent if
+/// there are none.
 pub const OPEN: &str = "open";
-/// More are not on their way at once: the engine's own tool moves one after another.
+/// The most migrations that are recorded. `redis-cli --cluster` moves one hash slot at a time.
 const OPEN_MAX: usize = 4;
-/// `ok` or `fail`, as the node judges the whole cluster.
+/// Fact: the node's `cluster_state`, `ok` or `fail`.
 pub const STATE: &str = "state";
-/// The address that it announces.
+/// Fact: the address that the node announces.
 pub const AT: &str = "at";
-/// There while the server runs for less than [`votes_ms`].
-pub const YOUNG: &str = "young";
-/// The term that its data is of, as text; empty = of none. Absent = it did not say.
+/// Fact: the server's uptime is at most [`votes_ms`].
+pub const RECENTLY_STARTED: &str = "young";
+/// Fact: the value of the term key. Empty if the key does not exist, absent if it could not be read.
 pub const TERM: &str = "term";
-/// Its log could not be written anew without what is outdated, and grows.
-pub const GROWS: &str = "log-grows";
-/// Its memory is full, and it may not drop keys: reads go on, writes are refused.
+/// Fact: the last rewrite of the append-only file failed, so the file keeps growing.
+pub const AOF_REWRITE_FAILED: &str = "log-grows";
+/// Fact: memory is full and no keys can be evicted. Reads succeed, writes are rejected.
 pub const FULL: &str = "memory-full";
-/// It refuses writes because fewer replicas follow it than `min_replicas` asks for.
-pub const LACKS: &str = "lacks-replicas";
-/// It reads its data.
+/// Fact: writes are rejected because fewer than `min_replicas` replicas are connected.
+pub const LACKS_REPLICAS: &str = "lacks-replicas";
+/// Fact: the server is loading its data.
 pub const LOADING: &str = "loading";
-/// At least nine tenths of its connections are in use.
-pub const CROWDED: &str = "crowded";
-/// Its `maxclients`, if that is less than the spec asks for.
+/// Fact: at least 90% of the connections are in use.
+pub const CONNECTIONS_LOW: &str = "crowded";
+/// Fact: the server's `maxclients`, if it is lower than the spec's.
 pub const LIMITED: &str = "max-clients";
 /// Longest list of ranges that is kept.
 const RANGES_LEN_MAX: usize = 400;
 /// Longest text that can be a term.
 const TERM_LEN_MAX: usize = 48;
-/// Seconds of silence from its master after which a replica counts as behind.
+/// Seconds without traffic from its primary after which a replica counts as lagging.
 const SILENCE_MAX: u64 = 5;
-/// The same where its master confirms it. A script silences the master for some seconds before it is seen as occupied.
+/// The same limit where the primary confirms its replicas. A script blocks the primary for some seconds before it is
+/// reported as occupied.
 const SILENCE_CONFIRMED_MAX: u64 = 10;
 /// Redis' error prefixes for a write that belongs on another node.
 const ERRORS_WRONG_NODE: [&str; 3] = ["MOVED", "ASK", "READONLY"];
@@ -65,9 +66,9 @@ const ERROR_OOM: &str = "OOM";
 /// Redis' error prefix for a write with fewer replicas than `min-replicas-to-write`.
 const ERROR_NO_REPLICAS: &str = "NOREPLICAS";
 
-/// How long a server that won an election goes on counting its votes, in milliseconds: if it loses its next master in that
-/// time it makes itself master again, under a claim that the others do not accept, and is no candidate for long after.
-/// Seen of Redis 7.0.15; source: `clusterHandleSlaveFailover`, `auth_timeout`.
+/// How long the votes of a won election remain valid, in milliseconds. If the winner is demoted and loses its primary
+/// within that time, it promotes itself with a claim that the other nodes reject, and cannot stand for election for a
+/// long time. Observed with Redis 7.0.15; see `auth_timeout` in `clusterHandleSlaveFailover`.
 fn votes_ms(settings: &Settings) -> u64 {
     (settings.node_timeout.0 * 2).max(2_000)
 }
@@ -88,17 +89,17 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
         return seen;
     };
     let info = |field: &str| body["info"][field].as_str().unwrap_or_default();
-    // Valkey says a version of Redis beside its own, which is not its own.
+    // Valkey also reports a `redis_version`, for compatibility only.
     let version = [info("valkey_version"), info("redis_version")].into_iter().find(|text| !text.is_empty());
     seen.facts.extend(version.map(|version| (VERSION.to_owned(), version.to_owned())));
     let master = info("role") == "master";
     seen.role = Some(if master { MASTER } else { REPLICA }.to_owned());
     let uptime: u64 = info("uptime_in_seconds").parse().unwrap_or_default();
     if mode == Mode::Cluster && uptime.saturating_mul(1_000) <= votes_ms(settings) {
-        seen.facts.insert(YOUNG.to_owned(), "yes".to_owned());
+        seen.facts.insert(RECENTLY_STARTED.to_owned(), "yes".to_owned());
     }
     if info("aof_last_bgrewrite_status") == "err" {
-        seen.facts.insert(GROWS.to_owned(), "yes".to_owned());
+        seen.facts.insert(AOF_REWRITE_FAILED.to_owned(), "yes".to_owned());
     }
     connections(&mut seen, settings, &body["info"]);
     let slots = match mode {
@@ -120,8 +121,9 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
         }
         seen.writes = if slots > 0 { writes(&mut seen.facts, status) } else { None };
         let state = mode != Mode::Cluster || seen.facts.get(STATE).is_some_and(|state| state == "ok");
-        // It serves as it is told to. What helps is a new replica, which comes only while its master is ready.
-        let lacks = seen.facts.contains_key(LACKS);
+        // A primary with too few replicas counts as ready: it behaves as configured, and a replica is replaced only
+        // while its primary is ready.
+        let lacks = seen.facts.contains_key(LACKS_REPLICAS);
         seen.ready = slots > 0 && state && (lacks || seen.writes != Some(false));
         seen.caught_up = seen.ready;
         seen.detail = match (slots, state, seen.writes) {
@@ -147,7 +149,9 @@ fn replica(seen: &mut Observed, answer: &Value) {
     seen.detail = match (seen.ready, info("master_sync_in_progress")) {
         (true, _) => String::new(),
         (false, "1") => "running a full sync from its primary".to_owned(),
-        (false, _) if [NOBODY, NOBODY_YET].iter().any(|at| info("master_host") == at.to_string()) => {
+        (false, _)
+            if [NO_PRIMARY, PRIMARY_PENDING].iter().any(|at| info("master_host") == at.to_string()) =>
+        {
             "waiting to be assigned a primary".to_owned()
         }
         (false, _) => "not connected to its primary".to_owned(),
@@ -163,14 +167,14 @@ fn connections(seen: &mut Observed, settings: &Settings, info: &Value) {
     let Some(limit) = number("maxclients") else { return };
     let used = ["connected_clients", "cluster_connections"].into_iter().filter_map(number);
     if used.fold(0, u64::saturating_add) >= limit - limit / 10 {
-        seen.facts.insert(CROWDED.to_owned(), "yes".to_owned());
+        seen.facts.insert(CONNECTIONS_LOW.to_owned(), "yes".to_owned());
     }
     if settings.parameters.number("maxclients").is_some_and(|wanted| limit < wanted) {
         seen.facts.insert(LIMITED.to_owned(), limit.to_string());
     }
 }
 
-/// Takes in whom it follows and which term its data is of. It has no hash slots to own.
+/// Records the member's primary and term. Returns 1 in place of a hash slot count.
 fn replicated(seen: &mut Observed, body: &Value) -> usize {
     let master = body["info"]["master_host"].as_str().unwrap_or_default();
     if !master.is_empty() {
@@ -179,14 +183,14 @@ fn replicated(seen: &mut Observed, body: &Value) -> usize {
     let term = match &body["term"] {
         Value::Null => Some(""),
         Value::String(term) if term.len() <= TERM_LEN_MAX => Some(term.as_str()),
-        // An error, or what an application wrote there: no answer.
+        // An error, or a value that an application wrote: the term is unknown.
         _ => None,
     };
     seen.facts.extend(term.map(|term| (TERM.to_owned(), term.to_owned())));
     1
 }
 
-/// Takes in the node's own view of the cluster; the number of its hash slots.
+/// Records the node's view of the cluster, and returns the number of its hash slots.
 fn cluster(seen: &mut Observed, body: &Value) -> usize {
     let mut knows = BTreeSet::new();
     let mut open = Vec::new();
@@ -206,7 +210,7 @@ fn cluster(seen: &mut Observed, body: &Value) -> usize {
             ranges = slots.iter().filter(|range| !range.starts_with('[')).copied().collect();
             open = slots.iter().filter_map(|range| range.strip_prefix('[')?.strip_suffix(']')).collect();
         }
-        // A node in handshake has an id for the moment only.
+        // A node in handshake has only a temporary ID.
         if !has("handshake") {
             knows.insert(*id);
         }
@@ -240,18 +244,18 @@ fn range_len(range: &str) -> usize {
     }
 }
 
-/// Whether a heartbeat was written; nothing if none of the keys belongs to this member. A refusal for want of memory is an
-/// answer as it should be: what helps is an update, which waits for members that are not ready.
+/// Whether the heartbeat write succeeded, or `None` if this member owns none of the keys. An out-of-memory error counts
+/// as success: the fix is an update, which would wait for a member that is not ready.
 fn writes(facts: &mut BTreeMap<String, String>, status: &MemberStatus) -> Option<bool> {
     let answer = parts::answer(status, "write")?;
-    let Ok(Value::Object(beats)) = serde_json::from_str(&answer.body) else { return Some(false) };
+    let Ok(Value::Object(heartbeats)) = serde_json::from_str(&answer.body) else { return Some(false) };
     let fails = |beat: &Value, words: &[&str]| {
         let error = beat["error"].as_str().unwrap_or_default();
         words.iter().any(|word| error.starts_with(word))
     };
-    // A key of another shard, or of a replica: no answer about writes.
-    let own: Vec<&Value> = beats.values().filter(|beat| !fails(beat, &ERRORS_WRONG_NODE)).collect();
-    for (word, fact) in [(ERROR_OOM, FULL), (ERROR_NO_REPLICAS, LACKS)] {
+    // An error for another shard's key, or from a replica, says nothing about writability.
+    let own: Vec<&Value> = heartbeats.values().filter(|beat| !fails(beat, &ERRORS_WRONG_NODE)).collect();
+    for (word, fact) in [(ERROR_OOM, FULL), (ERROR_NO_REPLICAS, LACKS_REPLICAS)] {
         if own.iter().any(|beat| fails(beat, &[word])) {
             facts.insert(fact.to_owned(), "yes".to_owned());
         }

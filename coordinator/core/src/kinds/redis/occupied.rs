@@ -44,7 +44,7 @@ pub fn observe(seen: &mut Observed, reply: &Value) -> bool {
     true
 }
 
-/// An occupied server is what the same process was when it last answered.
+/// Keeps the last known state of an occupied server, provided that it has not restarted.
 ///
 /// Safety: a replica's data advances meanwhile, so its term is unknown and it is no candidate for a switchover.
 pub fn carry_over(last: &Observed, new: Observed) -> Observed {
@@ -70,7 +70,7 @@ fn of(member: &MemberFacts) -> Option<&str> {
     member.seen.as_ref()?.facts.get(OCCUPIED).map(String::as_str)
 }
 
-/// For either cause.
+/// Whether the member runs a long script or has no free connections.
 pub fn is_occupied(member: &MemberFacts) -> bool {
     of(member).is_some()
 }
@@ -83,12 +83,12 @@ pub fn lacks_connections(member: &MemberFacts) -> bool {
     of(member) == Some(CONNECTIONS)
 }
 
-/// Its script has kept clients out for so long that it is an outage.
+/// Whether a script has blocked clients for long enough to count as an outage.
 pub fn is_blocked(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     runs_script(member) && service.now.since(member.seen_since) >= DOWN_AFTER
 }
 
-/// Its script is not expected to end.
+/// Whether a script has run for so long that it is not expected to end.
 pub fn is_hung(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     runs_script(member) && service.now.since(member.seen_since) >= HUNG_AFTER
 }

@@ -7,8 +7,9 @@ use super::render::{admin, call, cluster_info};
 use super::settings::Settings;
 use crate::kind::{RenderContext, parts};
 
-/// Longest time that a replica may have been without its master, in whole seconds: what the master took since is on its own disk only.
-const APART_MAX: u64 = 1;
+/// The longest that the replica's link may have been down, in seconds. Writes accepted since then are only on the
+/// primary's disk.
+const LINK_DOWN_MAX: u64 = 1;
 
 /// The fields of `INFO` that describe a replica's link.
 pub fn link() -> RespCall {
@@ -29,16 +30,16 @@ pub fn down_for_at_most(seconds: u64) -> Predicate {
     Predicate::Any((0..=seconds).map(down_for).collect())
 }
 
-/// Asks the first other member of the shard to stand for election without the delays of one that has to find out. The masters vote
-/// as ever. Absent where a shard has one member.
+/// The action that makes the shard's first other member start an election without waiting for failure detection. The
+/// primaries vote as usual. `None` if the shard has one member.
 ///
-/// The guard holds while it follows this member, had everything that came, and lost the link a moment ago. Two candidates at once
-/// would take each other's votes, so nobody else is asked; another replica is elected as if nobody had helped.
+/// The guard holds if that member replicates from this one, has applied all it received, and has just lost the link.
+/// Only one member is asked, because two would split the vote. Any other replica needs a regular election.
 pub fn release(context: &RenderContext<'_>, settings: &Settings) -> Option<ReleaseSpec> {
     let me = context.me;
     let near = context.peers.iter().filter(|peer| shard_of(peer.slot) == shard_of(me.slot));
-    let heir = near.filter(|peer| peer.member != me.member).min_by_key(|peer| peer.slot)?;
-    let at = parts::address(heir, &settings.network);
+    let candidate = near.filter(|peer| peer.member != me.member).min_by_key(|peer| peer.slot)?;
+    let at = parts::address(candidate, &settings.network);
     let there = |call: RespCall| RespCall { address: Some(at), ..call };
     let accept = Predicate::All(vec![
         parts::equals("/info/role", "slave"),
@@ -46,7 +47,7 @@ pub fn release(context: &RenderContext<'_>, settings: &Settings) -> Option<Relea
         parts::equals("/info/master_host", &parts::address(me, &settings.network).to_string()),
         parts::equals("/info/master_link_status", "down"),
         parts::equals("/info/master_sync_in_progress", "0"),
-        down_for_at_most(APART_MAX),
+        down_for_at_most(LINK_DOWN_MAX),
         parts::equals("/cluster/cluster_state", "ok"),
     ]);
     let ask = |calls| admin(context.service, calls);
@@ -61,7 +62,7 @@ pub fn release(context: &RenderContext<'_>, settings: &Settings) -> Option<Relea
         },
         act: Act::Resp(ask(vec![there(call("failover", "CLUSTER FAILOVER FORCE"))])),
         timeout_ms: 2_000,
-        // Started in place it has more than a replica that lacks something.
+        // Restarted in place, the primary has more data than a lagging replica.
         hopeless_after: u32::MAX,
     })
 }

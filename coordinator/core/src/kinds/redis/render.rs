@@ -1,4 +1,4 @@
-//! A Redis member's container: files, ports, probes, actions. Decides nothing about when it starts.
+//! Renders a Redis member's container: files, ports, probes and actions.
 
 use std::collections::BTreeMap;
 
@@ -34,26 +34,26 @@ const PARAMETERS: &str = include_str!("config/parameters.sh");
 const PARAMETERS_ACTION: &str = "parameters";
 const PARAMETERS_MS: u64 = 10_000;
 pub const CONFIG_FILE: &str = "/muster/redis.conf";
-/// What is said of TLS, beside everything else: a running server is told anew.
+/// The TLS settings, in a separate file so that they can be applied to a running server.
 const TLS_CONFIG: &str = "/muster/tls.conf";
-/// The action that tells it.
+/// The action that applies the TLS settings.
 const TLS_ACTION: &str = "tls";
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 6379, gid: 6379 };
-/// The platform's own user.
+/// Muster's admin user.
 pub const ADMIN: &str = "muster-admin";
-/// The user by which a member follows another one.
+/// The replication user.
 pub const REPLICA: &str = "muster-replica";
-/// The proxies' user. It has no password, and learns how the server is and nothing else.
+/// The user of the proxies' health checks. It has no password and may run only `INFO`.
 pub const CHECK: &str = "muster-check";
-/// Longest time of the action that gives the server its users.
+/// The timeout of the action that applies the users.
 pub const USERS_MS: u64 = 10_000;
 const TLS_MS: u64 = 10_000;
 
 pub const LIMITS: Limits =
     Limits { memory_bytes: 256 * parts::MIB, cpu_millis: 0, pids: 100, shm_bytes: 16 * parts::MIB };
 
-/// Tags whose hash slots lie in the middle of each sixteenth of all: some of them belong to every shard.
+/// One hash tag from the middle of each sixteenth of the hash slots, so that heartbeats reach every shard.
 pub const TAGS: [&str; 16] =
     ["18", "249", "72", "223", "19", "2", "64", "222", "265", "34", "404", "155", "264", "22", "219", "48"];
 
@@ -62,18 +62,18 @@ pub fn secret(service: &Name, what: &str) -> String {
     format!("{service}/{what}")
 }
 
-/// Commands as the platform's own user.
+/// A request that runs commands as the admin user.
 pub fn admin(service: &Name, calls: Vec<RespCall>) -> RespAsk {
     RespAsk { port: PORT, user: ADMIN.to_owned(), secret: secret(service, "admin"), calls }
 }
 
-/// One command, its words separated by spaces; the whole answer is kept.
+/// A command with space-separated arguments, whose entire reply is kept.
 pub fn call(name: &str, words: &str) -> RespCall {
     let words = words.split(' ').map(str::to_owned).collect();
     RespCall { name: name.to_owned(), words, address: None, keep: RespKeep::Whole }
 }
 
-/// What is read of `INFO`.
+/// `INFO`, reduced to the fields needed for a single server or a cluster node.
 pub fn info() -> RespCall {
     let fields = [
         "redis_version",
@@ -91,7 +91,7 @@ pub fn info() -> RespCall {
     RespCall { keep: RespKeep::Fields(fields.map(str::to_owned).to_vec()), ..call("info", "INFO") }
 }
 
-/// What is read of `INFO` where the platform says who follows whom.
+/// `INFO`, with the address of the primary and the replication offset.
 pub fn replication() -> RespCall {
     let fields = [
         "redis_version",
@@ -109,13 +109,13 @@ pub fn replication() -> RespCall {
     RespCall { keep: RespKeep::Fields(fields.map(str::to_owned).to_vec()), ..call("info", "INFO") }
 }
 
-/// What is read of `CLUSTER INFO`.
+/// `CLUSTER INFO`, reduced to the fields that Muster needs.
 pub fn cluster_info() -> RespCall {
     let fields = ["cluster_state", "cluster_known_nodes", "cluster_slots_assigned"];
     RespCall { keep: RespKeep::Fields(fields.map(str::to_owned).to_vec()), ..call("cluster", "CLUSTER INFO") }
 }
 
-/// The table of nodes: id, address, flags, master, state of the link, hash slots.
+/// `CLUSTER NODES`, reduced to ID, address, flags, primary, link state and hash slots.
 pub fn table() -> RespCall {
     RespCall {
         keep: RespKeep::Columns { places: vec![0, 1, 2, 3, 7], rest: 8 },
@@ -123,10 +123,10 @@ pub fn table() -> RespCall {
     }
 }
 
-fn beats(mode: Mode) -> Vec<RespCall> {
+fn heartbeats(mode: Mode) -> Vec<RespCall> {
     match mode {
         Mode::Single => vec![call("beat", "SET muster:beat 1")],
-        // Counted: after a loss of power it tells which replica has more, when the servers' own positions are gone.
+        // The counter shows which replica is most advanced after a power loss, which resets the replication offsets.
         Mode::Replicated => vec![call("beat", "INCR muster:beat")],
         Mode::Cluster => TAGS.map(|tag| call(tag, &format!("SET muster:beat:{{{tag}}} 1"))).to_vec(),
     }
@@ -149,10 +149,10 @@ fn in_detail(mut call: RespCall) -> RespCall {
 }
 
 fn probes(service: &Name, settings: &Settings) -> Vec<ProbeSpec> {
-    // A position changes with every write: it is asked for when it matters.
+    // The replication offset changes with every write, so it is read only for a failover.
     let (info, others) = match settings.mode {
         Mode::Single => (info(), Vec::new()),
-        Mode::Replicated => (without_position(replication()), vec![master::said(None)]),
+        Mode::Replicated => (without_position(replication()), vec![master::get_term(None)]),
         Mode::Cluster => (info(), vec![cluster_info(), table()]),
     };
     // A script keeps the server silent until it answers `BUSY`. The first check fails only after two timeouts in a row.
@@ -163,7 +163,7 @@ fn probes(service: &Name, settings: &Settings) -> Vec<ProbeSpec> {
     let calls = std::iter::once(info).chain(others).collect();
     vec![
         parts::probe("redis", 1_000, timeout_ms, Ask::Resp(admin(service, calls))),
-        parts::probe("write", 2_000, write_timeout_ms, Ask::Resp(admin(service, beats(settings.mode)))),
+        parts::probe("write", 2_000, write_timeout_ms, Ask::Resp(admin(service, heartbeats(settings.mode)))),
     ]
 }
 
@@ -187,7 +187,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
     Rendered {
         image: settings.engine.image.clone(),
         content: None,
-        // The script ends by becoming the server: it is the first process, and nothing is in between.
+        // The script ends with `exec`, so the server is the container's first process.
         command: ["/bin/sh", "/muster/start.sh"].map(str::to_owned).to_vec(),
         first_command: None,
         env: BTreeMap::new(),
@@ -207,7 +207,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         actions: actions(settings),
         release: match settings.mode {
             Mode::Cluster => release(context, settings),
-            // Who leads there is written down by the coordinators.
+            // In these modes only the coordinators choose the primary.
             Mode::Single | Mode::Replicated => None,
         },
         system_id: None,
@@ -220,14 +220,14 @@ fn script_action(path: &str, timeout_ms: u64) -> ActionSpec {
     ActionSpec { guard: None, run: Act::Exec { argv }, timeout_ms }
 }
 
-/// Where TLS is a must, the plain port is for members, their proxies and the platform only.
+/// With `tls: required`, only members, their proxies and Muster can reach the plaintext port.
 fn client_ports(tls: Tls) -> Vec<PortSpec> {
     let plain = if tls == Tls::Required { Audience::Members } else { Audience::Network };
     let secured = (tls != Tls::None).then(|| parts::port(TLS_PORT, Audience::Network));
     std::iter::once(parts::port(PORT, plain)).chain(secured).collect()
 }
 
-/// Members talk to each other without: what crosses between hosts is encrypted by the mesh.
+/// TLS is for clients only: the mesh encrypts the members' traffic between hosts.
 fn tls_config(tls: Tls) -> String {
     match tls {
         Tls::None => "tls-port 0\n".to_owned(),
@@ -307,7 +307,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .replace("@PORT@", &PORT.to_string())
         .replace("@REPLICA_SECRET@", &secret(context.service, "replica"))
         .replace("@MAXMEMORY@", &memory.to_string())
-        // What a replica missed while it was away for a moment; the rest it copies.
+        // The backlog covers a short disconnection. After a longer one, the replica needs a full sync.
         .replace("@BACKLOG@", &(memory / 16).max(parts::MIB).to_string())
         .replace("@COPYING@", &(memory / 4).max(64 * parts::MIB).to_string())
         .replace("@EVICTION@", settings.eviction.name())
@@ -320,12 +320,13 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
     }
 }
 
-/// Memory for data: the rest of the limit is for buffers, and for the copy that a rewrite of the log works on.
+/// `maxmemory` in bytes. The rest of the limit is for buffers, and for copy-on-write during a rewrite of the
+/// append-only file.
 pub fn memory(spec: &ServiceSpec, settings: &Settings) -> u64 {
     settings.maxmemory.map_or_else(|| parts::limits(spec, &LIMITS).memory_bytes / 100 * 60, |size| size.0)
 }
 
-/// Who may do what. The user without a name is off.
+/// The ACL file. The `default` user is disabled.
 fn users(context: &RenderContext<'_>, settings: &Settings) -> String {
     let password = |what: &str| format!(">${{secret:{}}}", secret(context.service, what));
     let mut lines = vec![

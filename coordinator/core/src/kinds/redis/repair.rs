@@ -10,7 +10,7 @@ use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use serde_json::json;
 
-use super::cluster::{self, HASH_SLOTS, Node, empty_master, home, master_of, nodes};
+use super::cluster::{self, HASH_SLOTS, Node, empty_master, initial_primary, master_of, nodes};
 use super::need::{Need, Step, commands};
 use super::reason::{self, slot_name, slot_names};
 use super::settings::{Mode, Settings};
@@ -19,22 +19,22 @@ use crate::kind::{ProcedureStep, ServiceFacts, growth, parts};
 use crate::model::procedure::Procedure;
 use crate::state::command::TaskDraft;
 
-/// Masters go back to hosts of their own.
+/// The procedure that spreads the primaries across hosts.
 const SPREAD: &str = "spread";
-/// Hash slots go from shard to shard.
+/// The procedure that moves hash slots between shards.
 const RESHARD: &str = "reshard";
 /// Record: the shards that are getting their first hash slots, separated by commas.
 const FILLING: &str = "filling";
-/// Time until what a step did is seen: probes, reports and gossip.
+/// The time allowed for a step's effect to show through gossip, probes and reports.
 const SEEN_WITHIN: Millis = Millis::seconds(15);
 /// Pause after a step that was refused or failed.
 const RETRY_AFTER: Millis = Millis::seconds(2);
-/// Tries of one step.
+/// The most attempts at one step.
 const TRIES_MAX: usize = 8;
-/// Longest move of hash slots; what it did not reach is moved by the next one.
+/// The timeout of one resharding task. The next task moves the remaining hash slots.
 const RESHARD_TIMEOUT_MS: u64 = 600_000;
 
-/// The work that is due.
+/// The procedure that should start now, if any.
 pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure> {
     let need = need(service, settings, &[])?;
     if matches!(need.step, Step::Wait | Step::Leave) {
@@ -43,13 +43,14 @@ pub fn due(service: &ServiceFacts<'_>, settings: &Settings) -> Option<Procedure>
     Some(Procedure {
         name: need.procedure.to_owned(),
         why: need.status.to_string(),
-        // A drill is not over before the masters are spread; an update has members that are not current until its end.
+        // Spreading cannot wait, because a drill ends only after it. It is not due during an update, which has outdated
+        // members until its end.
         can_wait: need.procedure == RESHARD,
         arguments: Default::default(),
     })
 }
 
-/// The next step, whatever the work was called when it began.
+/// The next step, regardless of the name under which the procedure started.
 pub fn proceed(
     service: &ServiceFacts<'_>,
     settings: &Settings,
@@ -63,8 +64,8 @@ pub fn proceed(
         Step::Wait => return ProcedureStep::Wait(need.status),
         Step::Leave => return ProcedureStep::Done(need.status),
         Step::Start(members) => return ProcedureStep::Start(members),
-        Step::Succeed(last, loss) => return succession::succeed(service, settings, last, loss, answers),
-        Step::TakeUp(newest) => return succession::take_up(service, newest, answers),
+        Step::FailOver(last, loss) => return succession::fail_over(service, settings, last, loss, answers),
+        Step::AdoptTerm(newest) => return succession::adopt_term(service, newest, answers),
         Step::Task { label, task } => (label, task),
         Step::Ask { reason, remedy, label, task } => {
             let question = ProcedureStep::NeedsOperator { reason, remedy, confirms: true };
@@ -75,7 +76,7 @@ pub fn proceed(
         }
     };
     let tries: Vec<(Timestamp, &TaskOutcome)> =
-        answers.iter().filter_map(|(given, outcome)| Some((began(given, &label)?, outcome))).collect();
+        answers.iter().filter_map(|(given, outcome)| Some((start_time(given, &label)?, outcome))).collect();
     if let Some((at, outcome)) = tries.last() {
         let since = service.now.since(*at);
         let error = match outcome {
@@ -94,18 +95,18 @@ pub fn proceed(
         if since < RETRY_AFTER {
             return ProcedureStep::Wait(reason::retrying(&need.status, &error));
         }
-        master::end_hand_overs(&mut task, outcome);
+        master::abort_switchovers(&mut task, outcome);
     }
     ProcedureStep::Task { label: format!("{label} @{}", service.now.0), status: need.status, task }
 }
 
-/// When the task of this label began, if it was this one.
-pub fn began(label: &str, what: &str) -> Option<Timestamp> {
+/// Parses the start time from a task label of the form `WHAT @TIME`. `None` for the label of another task.
+pub fn start_time(label: &str, what: &str) -> Option<Timestamp> {
     let at = label.strip_prefix(what)?.strip_prefix(" @")?;
     at.parse().ok().map(Timestamp)
 }
 
-/// The first thing that is missing.
+/// The most urgent repair, if any.
 fn need(service: &ServiceFacts<'_>, settings: &Settings, answers: &[(String, TaskOutcome)]) -> Option<Need> {
     match settings.mode {
         Mode::Single => return None,
@@ -119,34 +120,34 @@ fn need(service: &ServiceFacts<'_>, settings: &Settings, answers: &[(String, Tas
     }
     let nodes = nodes(service);
     if !service.formed {
-        // Who has a master was in a cluster: one that broke before everybody was seen in agreement.
-        return making(service, settings, &nodes)
+        // A takeover can be needed here too, if the cluster broke before all members were seen to agree.
+        return create(service, settings, &nodes)
             .or_else(|| takeover::need(service, settings, &nodes, answers));
     }
     takeover::need(service, settings, &nodes, answers)
         .or_else(|| mend::need(service, settings, &nodes))
         .or_else(|| meet(service, &nodes, "join"))
         .or_else(|| follow(service, &nodes, "join"))
-        .or_else(|| note(service, &nodes))
+        .or_else(|| record_node_ids(service, &nodes))
         .or_else(|| forget(service, &nodes))
-        .or_else(|| make_room(service, settings, &nodes))
+        .or_else(|| spread_before_reshard(service, settings, &nodes))
         .or_else(|| reshard(service, settings, &nodes))
         .or_else(|| spread(service, settings, &nodes))
 }
 
-/// From empty members to a cluster. Nothing begins before all of them answer.
-fn making(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -> Option<Need> {
+/// The next step in creating a cluster from empty members, once all of them respond.
+fn create(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -> Option<Need> {
     const NAME: &str = "create";
-    if !cluster::all_there(nodes, settings) {
+    if !cluster::all_present(nodes, settings) {
         return None;
     }
     if nodes.iter().all(|node| node.knows.len() <= 1 && node.slots == 0) {
-        return Some(hand_out(service, settings, nodes));
+        return Some(assign_hash_slots(service, settings, nodes));
     }
     let covered: u32 = nodes.iter().filter(|node| node.master).map(|node| node.slots).sum();
     if covered < HASH_SLOTS && nodes.iter().all(|node| node.knows.len() <= 1) {
-        // A try that was cut off: the rest is handed out, what is taken stays.
-        return Some(hand_out(service, settings, nodes));
+        // After an interrupted attempt, keep the assigned hash slots and assign the rest.
+        return Some(assign_hash_slots(service, settings, nodes));
     }
     let wait = || Need { procedure: NAME, status: reason::awaiting_agreement(), step: Step::Wait };
     meet(service, nodes, NAME)
@@ -154,16 +155,17 @@ fn making(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -
         .or_else(|| if decide::is_formed(service, settings) { None } else { Some(wait()) })
 }
 
-/// A command for one of the members.
+/// A command addressed to this node.
 pub fn at(node: &Node<'_>, name: &str, words: &str) -> RespCall {
     RespCall { address: Some(node.at), ..render::call(&format!("{name}-{}", node.fact.slot), words) }
 }
 
-/// Hash slots in equal parts to the masters, which have neither keys nor slots; distinct epochs spare them a quarrel.
-fn hand_out(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -> Need {
+/// Assigns equal ranges of hash slots to the primaries that have neither keys nor hash slots. Distinct epochs avoid
+/// epoch collisions.
+fn assign_hash_slots(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -> Need {
     let (mut calls, mut empty, mut accept) = (Vec::new(), Vec::new(), Vec::new());
     let shards = settings.shards;
-    let wanted = |node: &&Node<'_>| node.fact.slot == home(node.shard()) && node.shard() <= shards;
+    let wanted = |node: &&Node<'_>| node.fact.slot == initial_primary(node.shard()) && node.shard() <= shards;
     for node in nodes.iter().filter(wanted).filter(|node| node.slots == 0) {
         let shard = node.shard();
         let from = (shard - 1) * HASH_SLOTS / shards;
@@ -184,40 +186,41 @@ fn hand_out(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>])
     Need::task("create", "hash slots are handed out", reason::assigning_hash_slots(), task)
 }
 
-/// Members that the others do not know, or that do not know them, are introduced by one that has hash slots.
+/// Joins members to the cluster with `CLUSTER MEET`, run on a primary that owns hash slots.
 ///
-/// Safety: one that knows strangers is of another cluster. Introducing it would make one of the two.
+/// Safety: a member that knows foreign nodes belongs to another cluster. Meeting it would merge the two.
 fn meet(service: &ServiceFacts<'_>, nodes: &[Node<'_>], procedure: &'static str) -> Option<Need> {
     let ids: BTreeSet<&str> = nodes.iter().map(|node| node.id).collect();
     let hub =
         nodes.iter().find(|n| n.leads() && n.knows.len() > 1).or_else(|| nodes.iter().find(|n| n.leads()))?;
     let known = known_ids(service, nodes);
     let apart = |node: &&Node<'_>| {
-        let stranger = node.knows.iter().any(|id| !known.contains(*id));
-        node.id != hub.id && !stranger && !(hub.knows.contains(&node.id) && node.knows.contains(&hub.id))
+        let knows_foreign = node.knows.iter().any(|id| !known.contains(*id));
+        node.id != hub.id && !knows_foreign && !(hub.knows.contains(&node.id) && node.knows.contains(&hub.id))
     };
-    let lonely: Vec<&Node<'_>> = nodes.iter().filter(apart).collect();
-    if lonely.is_empty() {
-        // Introduced, and the news is still on its way to somebody.
+    let unjoined: Vec<&Node<'_>> = nodes.iter().filter(apart).collect();
+    if unjoined.is_empty() {
+        // All have joined, but gossip may not have reached every node yet.
         let missing = nodes.iter().find(|node| !ids.iter().all(|id| node.knows.contains(id)))?;
-        let strange = missing.knows.iter().any(|id| !known.contains(*id));
+        let is_foreign = missing.knows.iter().any(|id| !known.contains(*id));
         let status = reason::awaiting_discovery(&slot_name(service, missing.fact.slot));
-        return (!strange).then_some(Need { procedure, status, step: Step::Wait });
+        return (!is_foreign).then_some(Need { procedure, status, step: Step::Wait });
     }
-    let calls = lonely.iter().map(|node| {
+    let calls = unjoined.iter().map(|node| {
         let words = format!("CLUSTER MEET {} {PORT}", node.at);
         render::call(&format!("meet-{}", node.fact.slot), &words)
     });
     let task = commands(service, hub.fact.member, None, calls.collect());
-    let label = format!("slots {} are introduced", parts::slots(lonely.iter().map(|node| node.fact)));
-    let members = slot_names(service, lonely.iter().map(|node| node.fact.slot));
+    let label = format!("slots {} are introduced", parts::slots(unjoined.iter().map(|node| node.fact)));
+    let members = slot_names(service, unjoined.iter().map(|node| node.fact.slot));
     Some(Need::task(procedure, label, reason::joining_cluster(&members), task))
 }
 
-/// Members without hash slots, and replicas of a foreign master, follow the master of their shard.
+/// Points members without hash slots, and replicas of the wrong primary, at the primary of their shard.
 fn follow(service: &ServiceFacts<'_>, nodes: &[Node<'_>], procedure: &'static str) -> Option<Need> {
     let covered: u32 = nodes.iter().filter(|node| node.leads()).map(|node| node.slots).sum();
-    // Safety: what follows a master that is gone may be the last copy of its shard, and would copy an empty one.
+    // Safety: the replica of a lost primary may hold the shard's last copy, which a sync from an empty primary would
+    // erase.
     let fresh = |node: &Node<'_>| node.follows.is_none() || covered >= HASH_SLOTS;
     let master_of = |node: &Node<'_>| {
         let empty = || empty_master(nodes, node.shard()).filter(|_| fresh(node));
@@ -235,7 +238,7 @@ fn follow(service: &ServiceFacts<'_>, nodes: &[Node<'_>], procedure: &'static st
         let master = master_of(node)?;
         Some(at(node, "follow", &format!("CLUSTER REPLICATE {}", master.id)))
     });
-    // The server itself refuses for a master with keys or hash slots.
+    // No guard is needed: the server refuses this for a primary with keys or hash slots.
     let task = commands(service, first.fact.member, None, calls.collect());
     let label = format!("slots {} follow their masters", parts::slots(lost.iter().map(|node| node.fact)));
     let members = slot_names(service, lost.iter().map(|node| node.fact.slot));
@@ -246,8 +249,8 @@ fn record_key(slot: u32) -> String {
     format!("node-{slot}")
 }
 
-/// Node ids of members outlive their hosts' silence: who is a stranger must be known then too.
-fn note(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Option<Need> {
+/// Records the members' node IDs, so that a member on an unreachable host is not mistaken for a foreign node.
+fn record_node_ids(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Option<Need> {
     nodes.iter().find_map(|node| {
         let (key, value) = (record_key(node.fact.slot), format!("{} {}", node.fact.member, node.id));
         (service.records.get(&key) != Some(&value)).then(|| {
@@ -269,10 +272,12 @@ pub fn recorded<'a>(service: &'a ServiceFacts<'_>, slot: u32, member: MemberId) 
     (number == member.to_string()).then_some(id)
 }
 
-/// Nodes that are no member any more are forgotten by all at once: a node that is left out would tell the others again.
+/// Runs `CLUSTER FORGET` for former members on all nodes at once. A node that was left out would reintroduce them by
+/// gossip.
 ///
-/// Safety: only while every hash slot has a master among the members, and every member's id is known. A master that alone forgot a
-/// replica of its own is not told when the others elect that one: both would take writes. So nobody forgets before all answer.
+/// Safety: every hash slot must have a primary among the members, and every member's ID must be known. If only a
+/// primary forgot its replica, it would not learn of that replica's election, and both would accept writes. So all
+/// nodes must respond first.
 fn forget(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Option<Need> {
     let seen = |member: MemberId| nodes.iter().any(|node| node.fact.member == member);
     let all_known =
@@ -283,9 +288,9 @@ fn forget(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Option<Need> {
     let known = known_ids(service, nodes);
     let mut calls = Vec::new();
     for node in nodes {
-        let strangers = node.knows.iter().filter(|id| !known.contains(*id));
+        let former = node.knows.iter().filter(|id| !known.contains(*id));
         calls.extend(
-            strangers
+            former
                 .enumerate()
                 .map(|(number, id)| at(node, &format!("forget{number}"), &format!("CLUSTER FORGET {id}"))),
         );
@@ -297,7 +302,7 @@ fn forget(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Option<Need> {
     })
 }
 
-/// Holds while every member answers, and each sees the cluster as whole.
+/// A guard that holds if every node responds with `cluster_state:ok`.
 fn all_agree(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Guard {
     let state = |node: &Node<'_>| RespCall {
         address: Some(node.at),
@@ -305,25 +310,25 @@ fn all_agree(service: &ServiceFacts<'_>, nodes: &[Node<'_>]) -> Guard {
         ..render::cluster_info()
     };
     let calls: Vec<RespCall> = nodes.iter().map(state).collect();
-    let whole = |call: &RespCall| Predicate::Equals {
+    let is_ok = |call: &RespCall| Predicate::Equals {
         pointer: format!("/{}/cluster_state", call.name),
         value: json!("ok"),
     };
     Guard {
         name: "all members answer, and see the cluster as whole".to_owned(),
-        accept: Predicate::All(calls.iter().map(whole).collect()),
+        accept: Predicate::All(calls.iter().map(is_ok).collect()),
         probe: Probe { timeout_ms: 5_000, ask: Ask::Resp(render::admin(service.name, calls)) },
     }
 }
 
-/// Shards that have no hash slots yet, or that were getting some when that was cut off. One that has fewer than its share for another
-/// reason was given so few by an operator.
+/// The shards that have no hash slots yet, or whose filling was interrupted. Any other uneven distribution is an
+/// operator's choice.
 fn lacking(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -> Vec<u32> {
-    // The tool leaves a hundredth more or less as it is.
+    // Allow a margin: the tool ignores an imbalance of 1%.
     let enough = HASH_SLOTS / settings.shards / 10 * 9;
     let few = |shard: u32| master_of(nodes, shard).is_none_or(|master| master.slots < enough);
-    let begun = |shard: u32| filling(service).split(',').any(|one| one.parse::<u32>() == Ok(shard));
-    let lacks = |shard: &u32| empty_master(nodes, *shard).is_some() || begun(*shard) && few(*shard);
+    let started = |shard: u32| filling(service).split(',').any(|one| one.parse::<u32>() == Ok(shard));
+    let lacks = |shard: &u32| empty_master(nodes, *shard).is_some() || started(*shard) && few(*shard);
     (1..=settings.shards).filter(lacks).collect()
 }
 
@@ -331,19 +336,19 @@ fn filling<'a>(service: &'a ServiceFacts<'_>) -> &'a str {
     service.records.get(FILLING).map_or("", String::as_str)
 }
 
-/// Hash slots go to shards that lack them, and away from shards that are no longer wanted, by the engine's own tool in the container
-/// of a master. It moves key by key, and can be cut off at any point: the next one goes on.
+/// Moves hash slots to new shards and off surplus ones with `redis-cli --cluster rebalance`, run in a primary's
+/// container. The tool moves individual keys and can be interrupted at any point; the next run continues.
 fn reshard(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -> Option<Need> {
     let wanted = cluster::numbers(settings);
     let stay = nodes.iter().filter(|node| node.leads() && wanted.contains(&node.fact.slot));
     let by = stay.min_by_key(|node| node.fact.slot)?;
-    // What stays on its way is mended first: the tool refuses to begin beside it.
+    // The tool refuses to start while a migration is open, so that is repaired first.
     if !nodes.iter().all(|node| node.ok && node.open.is_empty()) {
         return None;
     }
     let move_them = |label: String, status: Reason, arguments: &str| {
         let rebalance = format!("$tool rebalance $at --cluster-threshold 1 {arguments} --cluster-yes");
-        Some(Need::task(RESHARD, label, status, by_tool(settings, by, &rebalance)))
+        Some(Need::task(RESHARD, label, status, cluster_tool_task(settings, by, &rebalance)))
     };
     let leaving: Vec<&Node<'_>> =
         nodes.iter().filter(|node| node.leads() && !wanted.contains(&node.fact.slot)).collect();
@@ -353,9 +358,9 @@ fn reshard(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) 
         let arguments = format!("--cluster-weight {}", weights.join(" "));
         return move_them(label, reason::draining_shard(first.shard()), &arguments);
     }
-    // The tool takes every master without hash slots for a new shard, also one that is to be a replica and that no agent tells of.
-    let is_home = |node: &Node<'_>| node.leads() || node.fact.slot == home(node.shard());
-    if !cluster::all_there(nodes, settings) || !nodes.iter().all(|n| !n.master || is_home(n)) {
+    // The tool treats every empty primary as a new shard, including a future replica that no agent reports.
+    let is_home = |node: &Node<'_>| node.leads() || node.fact.slot == initial_primary(node.shard());
+    if !cluster::all_present(nodes, settings) || !nodes.iter().all(|n| !n.master || is_home(n)) {
         return None;
     }
     let lacking = lacking(service, settings, nodes);
@@ -377,22 +382,28 @@ fn reshard(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) 
     move_them(label, status, "--cluster-use-empty-masters")
 }
 
-/// Before a shard gets hash slots its master is alone on its host, where that can be had.
+/// Spreads the primaries across hosts, where possible, before a new shard gets hash slots.
 ///
-/// Safety: replicas know nothing of a hash slot on its way. Of one that is lost with both its masters, nobody finds the keys again that
-/// had been moved already.
-fn make_room(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -> Option<Need> {
+/// Safety: replicas do not know of open migrations. If source and target are lost together, the keys already moved
+/// cannot be found.
+fn spread_before_reshard(
+    service: &ServiceFacts<'_>,
+    settings: &Settings,
+    nodes: &[Node<'_>],
+) -> Option<Need> {
     let grows = !lacking(service, settings, nodes).is_empty();
     let quiet = nodes.iter().all(|node| node.ok && node.open.is_empty());
-    if grows && quiet { lead_elsewhere(service, nodes, RESHARD) } else { None }
+    if grows && quiet { move_primary(service, nodes, RESHARD) } else { None }
 }
 
-/// A script in the container of a member: `$client` asks servers, `$tool` is the engine's own for whole clusters, `$at` where it asks.
-pub fn by_tool(settings: &Settings, by: &Node<'_>, script: &str) -> Box<TaskDraft> {
+/// A task that runs a script in a member's container. `$client` is the CLI, `$tool` its `--cluster` mode, and `$at` the
+/// node to contact.
+pub fn cluster_tool_task(settings: &Settings, by: &Node<'_>, script: &str) -> Box<TaskDraft> {
     let client = settings.flavour.client();
-    // Where all know it: the tool tells the sources to send to this address, and 127.0.0.1 is themselves there.
+    // Use the announced address: the tool passes it to the source nodes, for which 127.0.0.1 would mean themselves.
     let at = by.at;
-    // One whose agent was restarted, or that took too long, works on: two that move the same hash slot could lose its keys.
+    // The lock is needed because a script outlives an agent restart or a timeout, and two that move the same hash slot
+    // could lose its keys.
     let script = format!(
         "exec 9>/tmp/at-work; flock 9\n\
          export REDISCLI_AUTH=$(cat /muster/secrets/admin)\nclient='{client} --user muster-admin --no-auth-warning'\n\
@@ -406,24 +417,24 @@ pub fn by_tool(settings: &Settings, by: &Node<'_>, script: &str) -> Box<TaskDraf
     })
 }
 
-/// Masters that piled up on a host after a failover go back to hosts of their own, once everybody is in sync.
+/// Spreads primaries that share a host after a failover, once all members are in sync.
 fn spread(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -> Option<Need> {
     let all = service.members.len() == settings.members() as usize;
     let quiet = service.members.iter().all(|member| member.current && parts::is_ready(member));
-    // A master that takes a hash slot in from one that gives its role away takes no writes at all until it is told.
+    // If the source of a migration switches over, the target rejects all writes until its migration state is restored.
     let moves = nodes.iter().any(|node| node.master && !node.open.is_empty());
-    // A replica that its master has yet to confirm may be the one that needs the fewest switchovers.
+    // A replica that its primary has yet to confirm may be the one that needs the fewest switchovers.
     if !all || !quiet || moves || !nodes.iter().all(|node| node.ok && !node.denied) {
         return None;
     }
-    lead_elsewhere(service, nodes, SPREAD)
+    move_primary(service, nodes, SPREAD)
 }
 
-/// One of two masters on a host gives its role to a replica elsewhere.
-fn lead_elsewhere(service: &ServiceFacts<'_>, nodes: &[Node<'_>], procedure: &'static str) -> Option<Need> {
+/// Performs the next switchover that spreads the primaries.
+fn move_primary(service: &ServiceFacts<'_>, nodes: &[Node<'_>], procedure: &'static str) -> Option<Need> {
     let (from, to) = cluster::move_for_spread(service, nodes)?;
-    let heir = nodes.iter().find(|node| node.fact.slot == to && !node.young())?;
-    let task = decide::promote(service, heir);
+    let candidate = nodes.iter().find(|node| node.fact.slot == to && !node.recently_started())?;
+    let task = decide::promote(service, candidate);
     let task = Box::new(TaskDraft {
         member: task.member,
         guard: task.guard,

@@ -1,4 +1,4 @@
-//! What a cluster does for a new member, and with the node of the one that left.
+//! Replacement of cluster members: the new node joins, and the old one is forgotten.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +7,21 @@ use muster_model::observed::Answer;
 use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
-use super::tests::{id, judge, node, quietly, whole, words};
+use super::tests::{healthy, id, node, unchanged, with_facts, words};
 use super::{Redis, reason};
 use crate::kind::{Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts};
 
 #[test]
 fn a_replaced_member_joins_and_the_old_one_is_forgotten_by_all() {
-    // Member 50 fills slot 12 on host 4, and has met nobody.
-    let mut members = whole();
+    // Member 50 fills slot 12 on host 4, and knows no other node.
+    let mut members = healthy();
     members[1] = node(12, 4, Ok(0));
     members[1].member = MemberId(50);
     let seen = members[1].seen.as_mut().unwrap();
     seen.system_id = Some(id(50));
     seen.ready = false;
     seen.facts.insert("knows".to_owned(), id(50));
-    judge(members.clone(), quietly, |facts| {
+    with_facts(members.clone(), unchanged, |facts| {
         let due = Redis.due(facts).unwrap();
         assert_eq!(
             (due.name.as_str(), words(&Redis.proceed(facts, &due, &[]))),
@@ -32,13 +32,13 @@ fn a_replaced_member_joins_and_the_old_one_is_forgotten_by_all() {
     for member in &mut members {
         member.seen.as_mut().unwrap().facts.insert("knows".to_owned(), all.clone());
     }
-    judge(members.clone(), quietly, |facts| {
+    with_facts(members.clone(), unchanged, |facts| {
         let step = Redis.proceed(facts, &Redis.due(facts).unwrap(), &[]);
         assert_eq!(words(&step), [format!("CLUSTER REPLICATE {}", id(11))]);
     });
     members[1].seen.as_mut().unwrap().facts.insert("follows".to_owned(), id(11));
     members[1].seen.as_mut().unwrap().role = Some("replica".to_owned());
-    judge(members.clone(), quietly, |facts| {
+    with_facts(members.clone(), unchanged, |facts| {
         let step = Redis.proceed(facts, &Redis.due(facts).unwrap(), &[]);
         assert_eq!(
             step,
@@ -48,7 +48,7 @@ fn a_replaced_member_joins_and_the_old_one_is_forgotten_by_all() {
     let noted = |records: &mut BTreeMap<String, String>| {
         records.insert("node-12".to_owned(), format!("50 {}", id(50)));
     };
-    judge(members.clone(), noted, |facts| {
+    with_facts(members.clone(), noted, |facts| {
         let step = Redis.proceed(facts, &Redis.due(facts).unwrap(), &[]);
         assert_eq!(words(&step), vec![format!("CLUSTER FORGET {}", id(12)); 6]);
         let ProcedureStep::Task { task, .. } = step else { unreachable!("words() read it") };
@@ -63,21 +63,18 @@ fn a_replaced_member_joins_and_the_old_one_is_forgotten_by_all() {
         };
         assert!(accept.holds(&all(r#"{"cluster_state":"ok"}"#)));
         assert!(!accept.holds(&all(r#"{"cluster_state":"fail"}"#)), "it sees no majority");
-        assert!(
-            !accept.holds(&all(r#"{"error":"connection refused"}"#)),
-            "it would not be told, or it alone"
-        );
+        assert!(!accept.holds(&all(r#"{"error":"connection refused"}"#)), "all nodes must forget together");
     });
-    // A member whose host is dark is none that left.
+    // A member on an unreachable host is not forgotten.
     members[5].host_up = false;
     members[5].seen = None;
-    judge(members.clone(), noted, |facts| {
+    with_facts(members.clone(), noted, |facts| {
         let step = Redis.proceed(facts, &Redis.due(facts).unwrap(), &[]);
         assert_eq!(words(&step), vec![format!("CLUSTER FORGET {}", id(12)); 5]);
     });
-    // Neither is anybody forgotten while hash slots have no master.
+    // No node is forgotten while some hash slots have no primary.
     members[2].seen.as_mut().unwrap().facts.insert("slot_count".to_owned(), "0".to_owned());
-    judge(members, noted, |facts| {
+    with_facts(members, noted, |facts| {
         assert_ne!(Redis.due(facts).map(|due| due.name), Some("forget".to_owned()));
     });
 }
@@ -86,34 +83,34 @@ fn lose(member: &mut MemberFacts) {
     (member.seen, member.missing, member.lost) = (None, true, true);
 }
 
-/// It was told as a new shard that is about to get its hash slots.
+/// It must not be mistaken for a new shard that is waiting for hash slots.
 #[test]
-fn a_shard_whose_copies_are_all_lost_is_told_as_one_without_a_master() {
-    let mut members = whole();
+fn a_shard_that_lost_all_copies_is_reported_as_having_no_primary() {
+    let mut members = healthy();
     members[0] = node(11, 4, Ok(0));
     lose(&mut members[1]);
     for seen in members.iter_mut().filter_map(|member| member.seen.as_mut()) {
         seen.facts.insert("state".to_owned(), "fail".to_owned());
     }
-    let health = judge(members, quietly, |facts| Redis.health(facts));
+    let health = with_facts(members, unchanged, |facts| Redis.health(facts));
     let told = |why| health.reasons.contains(&why);
     assert_eq!(health.word, HealthWord::Down);
     assert!(told(reason::shard_no_primary(1)) && !told(reason::shard_empty(1)), "{health:?}");
 }
 
-/// It could neither be completed without that member, nor have it replaced.
+/// Otherwise creation and replacement would wait for each other.
 #[test]
-fn a_cluster_that_lost_a_member_while_it_was_made_is_one_and_has_it_replaced() {
+fn a_member_lost_during_cluster_creation_is_replaced() {
     let unformed = |members: Vec<MemberFacts>, read: &dyn Fn(&ServiceFacts<'_>)| {
-        judge(members, quietly, |facts| read(&ServiceFacts { formed: false, ..facts.clone() }));
+        with_facts(members, unchanged, |facts| read(&ServiceFacts { formed: false, ..facts.clone() }));
     };
-    let mut members = whole();
+    let mut members = healthy();
     members[1].seen = None;
     unformed(members.clone(), &|facts| assert!(!Redis.is_formed(facts), "it may be about to come"));
     lose(&mut members[1]);
     unformed(members, &|facts| assert!(Redis.is_formed(facts)));
-    // Nobody has hash slots yet.
-    let mut fresh = whole();
+    // No hash slots are assigned yet.
+    let mut fresh = healthy();
     for member in &mut fresh {
         member.seen.as_mut().unwrap().facts.insert("slot_count".to_owned(), "0".to_owned());
     }
@@ -124,14 +121,14 @@ fn a_cluster_that_lost_a_member_while_it_was_made_is_one_and_has_it_replaced() {
     });
 }
 
-/// It was refused because others led already, and without it they never became a cluster.
+/// The other primaries already own hash slots, but cannot form a cluster without the replacement.
 #[test]
-fn a_master_that_is_lost_with_its_hash_slots_before_it_met_anybody_is_replaced() {
+fn a_primary_lost_before_joining_the_cluster_is_replaced() {
     let fresh = [(11, 1, 5_461), (12, 2, 0), (21, 3, 5_461), (22, 1, 0), (31, 2, 5_462), (32, 3, 0)];
     let mut members = fresh.map(|(slot, host, slots)| node(slot, host, Ok(slots))).to_vec();
     lose(&mut members[4]);
     let may_replace = |members: &[MemberFacts]| {
-        judge(members.to_vec(), quietly, |facts| {
+        with_facts(members.to_vec(), unchanged, |facts| {
             let facts = ServiceFacts { formed: false, ..facts.clone() };
             Redis.may_replace(&facts, MemberId(31))
         })
@@ -146,13 +143,13 @@ fn a_master_that_is_lost_with_its_hash_slots_before_it_met_anybody_is_replaced()
 }
 
 #[test]
-fn a_cluster_whose_making_was_cut_off_gets_the_rest_of_its_hash_slots() {
+fn an_interrupted_creation_assigns_the_remaining_hash_slots() {
     let alone = |slot: u32| {
         let mut member = node(slot, slot, Ok(if slot == 11 { 5_461 } else { 0 }));
         member.seen.as_mut().expect("it runs").facts.insert("knows".to_owned(), id(slot));
         member
     };
-    judge(Vec::from([11, 12, 21, 22, 31, 32].map(alone)), quietly, |facts| {
+    with_facts(Vec::from([11, 12, 21, 22, 31, 32].map(alone)), unchanged, |facts| {
         let facts = ServiceFacts { formed: false, ..facts.clone() };
         let due = Redis.due(&facts).expect("two shards have none");
         let rest = [
@@ -167,21 +164,22 @@ fn a_cluster_whose_making_was_cut_off_gets_the_rest_of_its_hash_slots() {
 
 #[test]
 fn a_new_member_of_a_shard_without_hash_slots_is_not_settled_before_it_answers() {
-    let mut members = whole();
+    let mut members = healthy();
     members.push(MemberFacts { seen: None, ..node(41, 4, Ok(0)) });
-    judge(members, quietly, |facts| assert!(!Redis.settled(facts, MemberId(41))));
+    with_facts(members, unchanged, |facts| assert!(!Redis.settled(facts, MemberId(41))));
 }
 
-/// A replica of the new shard was a master without hash slots still, its host silent: it got some, and was given up with them.
+/// A future replica on an unreachable host is still an empty primary. It could get hash slots and then be retired with
+/// them.
 #[test]
 fn a_new_shard_gets_hash_slots_only_once_its_replicas_follow() {
-    let mut members = whole();
+    let mut members = healthy();
     members.extend([node(41, 4, Ok(0)), node(42, 1, Err(41))]);
     let noted = |records: &mut BTreeMap<String, String>| {
         records.extend([41, 42].map(|slot| (format!("node-{slot}"), format!("{slot} {}", id(slot)))));
     };
     let moves = |members: &[MemberFacts]| {
-        judge(members.to_vec(), noted, |facts| {
+        with_facts(members.to_vec(), noted, |facts| {
             let facts = ServiceFacts { slots: 8, ..facts.clone() };
             let grown = r#"{"kind":"redis","network":"dbnet","shards":4}"#;
             let spec = serde_json::from_str(grown).unwrap();
@@ -200,11 +198,11 @@ fn a_new_shard_gets_hash_slots_only_once_its_replicas_follow() {
 
 #[test]
 fn a_replica_that_is_lost_before_there_is_a_cluster_does_not_wait_for_its_master() {
-    let mut members = whole();
+    let mut members = healthy();
     members[0].seen.as_mut().unwrap().ready = false;
     lose(&mut members[1]);
     let may = |formed| {
-        judge(members.clone(), quietly, |facts| {
+        with_facts(members.clone(), unchanged, |facts| {
             Redis.may_replace(&ServiceFacts { formed, ..facts.clone() }, MemberId(12)).is_ok()
         })
     };
@@ -213,20 +211,21 @@ fn a_replica_that_is_lost_before_there_is_a_cluster_does_not_wait_for_its_master
 
 #[test]
 fn a_replica_that_does_not_serve_may_be_stopped_and_no_other() {
-    let mut members = whole();
+    let mut members = healthy();
     members[1].seen.as_mut().unwrap().ready = false;
-    let may = |id| judge(members.clone(), quietly, |facts| Redis.may_stop(facts, MemberId(id)).is_ok());
+    let may =
+        |id| with_facts(members.clone(), unchanged, |facts| Redis.may_stop(facts, MemberId(id)).is_ok());
     assert!(may(12) && !may(22));
 }
 
 #[test]
 fn a_cluster_has_failed_when_most_members_say_so() {
     let word = |count: usize| {
-        let mut members = whole();
+        let mut members = healthy();
         for member in &mut members[..count] {
             member.seen.as_mut().unwrap().facts.insert("state".to_owned(), "fail".to_owned());
         }
-        judge(members, quietly, |facts| Redis.health(facts).word)
+        with_facts(members, unchanged, |facts| Redis.health(facts).word)
     };
     assert!(word(3) != HealthWord::Down && word(4) == HealthWord::Down);
 }

@@ -11,25 +11,26 @@ use super::term::{self, Term, in_sync, leader};
 use super::{PORT, master, occupied, render, replicas};
 use crate::kind::{MemberFacts, ServiceFacts, Survivability, parts};
 
-/// The master waits this long at most for the replica to have everything; then it goes on as before.
-const HAND_OVER_MS: u32 = 3_000;
-/// Before that, for replicas to say how far they are.
-const ASKED_MS: u32 = 300;
+/// How long the primary waits for the target to catch up before it abandons the switchover.
+const SWITCHOVER_MS: u32 = 3_000;
+/// How long the primary waits beforehand for the replicas to acknowledge their offsets.
+const ACK_WAIT_MS: u32 = 300;
 const TASK_TIMEOUT_MS: u64 = 8_000;
-/// A replica refuses it, which is how it should be.
-const TAKE_BACK: &str = r#"redis.pcall("SET", KEYS[1], ARGV[1]) return "OK""#;
+/// Restores the term key after a failed switchover. After a successful one the server is a replica, and the rejected
+/// write is ignored.
+const RESTORE_TERM: &str = r#"redis.pcall("SET", KEYS[1], ARGV[1]) return "OK""#;
 
 fn proxy<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a ServiceFacts<'a>> {
     service.children.get(&parts::known_name("proxy"))
 }
 
-/// Somebody takes writes, and the data says since when.
+/// Whether there is a ready primary whose data has the recorded term.
 pub fn is_formed(service: &ServiceFacts<'_>) -> bool {
     let term = term::recorded(service);
-    leader(service).is_some_and(|leader| parts::is_ready(leader) && term::said(leader) == term)
+    leader(service).is_some_and(|leader| parts::is_ready(leader) && term::reported(leader) == term)
 }
 
-/// The word of a service that exists; `reasons` tells of members that are not ready already.
+/// The health of a formed service. `reasons` already lists the members that are not ready.
 pub fn health(service: &ServiceFacts<'_>, settings: &Settings, mut reasons: Vec<Reason>) -> Health {
     let seen = service.members.iter().filter(|member| member.seen.is_some()).count();
     if seen == 0 {
@@ -47,7 +48,7 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings, mut reasons: Vec<
         reasons.push(why);
     };
     let copies = service.members.iter().filter(|m| in_sync(m, leader, settings)).count();
-    // Replicas hear nothing while a script runs, but the master acknowledges nothing either.
+    // Replicas receive nothing while a script runs, but the primary acknowledges nothing either.
     if copies == 0 && !occupied::runs_script(leader) {
         at_least(HealthWord::Critical, reason::single_copy());
     }
@@ -65,23 +66,23 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings, mut reasons: Vec<
     parts::health(word, reasons)
 }
 
-/// It does not serve only because nobody leads: a new image would not help it, and one that does not start would take away the
-/// member that could lead.
+/// Whether a member is unready only because there is no primary. A new image would not help, and a broken one would
+/// remove a failover candidate.
 pub fn waits(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     let answers = member.seen.as_ref().is_some_and(|seen| seen.running && seen.role.is_some());
     answers && leader(service).is_none()
 }
 
-/// The replica that takes the master's place: one that is up to date with an update first.
-pub fn heir(service: &ServiceFacts<'_>, settings: &Settings) -> Option<u32> {
+/// The synced replica to promote in a switchover, preferably one that has already been updated.
+pub fn candidate(service: &ServiceFacts<'_>, settings: &Settings) -> Option<u32> {
     let leader = leader(service)?;
     let fits = service.members.iter().filter(|m| in_sync(m, leader, settings));
-    fits.min_by_key(|m| (!m.current, m.slot)).map(|heir| heir.slot)
+    fits.min_by_key(|m| (!m.current, m.slot)).map(|candidate| candidate.slot)
 }
 
-/// A new member copies the master. A lost master is not replaced before another member leads.
+/// Checks that a replacement has a primary to sync from. A lost primary is replaced only after a failover.
 pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
-    // Writes may wait for just the new one.
+    // For a lost member the primary need not be ready: its writes may be waiting for this very replacement.
     let lost = service.members.iter().any(|m| m.member == member && m.lost);
     match leader(service) {
         Some(leader) if leader.member != member && (lost || parts::is_ready(leader)) => Ok(()),
@@ -89,40 +90,40 @@ pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), R
     }
 }
 
-/// The task by which the master gives its role to a replica, and waits until that one has everything.
+/// The task in which the primary waits for a replica to catch up and then switches over to it.
 pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u32>) -> Result<Task, Reason> {
     let Some(leader) = leader(service) else {
         return Err(reason::no_primary(service.name));
     };
-    let Some(slot) = to.or_else(|| heir(service, settings)) else {
+    let Some(slot) = to.or_else(|| candidate(service, settings)) else {
         return Err(reason::no_synced_replica(service.name.as_str()));
     };
-    let Some(heir) = service.members.iter().find(|m| m.slot == slot) else {
+    let Some(candidate) = service.members.iter().find(|m| m.slot == slot) else {
         return Err(reason::member_not_placed(&slot_name(service, slot)));
     };
-    if heir.member == leader.member {
+    if candidate.member == leader.member {
         return Err(reason::already_primary(&slot_name(service, slot)));
     }
-    if !in_sync(heir, leader, settings) {
+    if !in_sync(candidate, leader, settings) {
         return Err(reason::not_in_sync(&slot_name(service, slot)));
     }
-    let term = term::recorded(service).filter(|term| term::said(leader) == Some(*term));
+    let term = term::recorded(service).filter(|term| term::reported(leader) == Some(*term));
     let Some(term) = term else {
         return Err(reason::term_not_written(&slot_name(service, leader.slot)));
     };
-    Ok(hand_over(service, settings, leader, heir, term))
+    Ok(switchover_task(service, settings, leader, candidate, term))
 }
 
-fn hand_over(
+fn switchover_task(
     service: &ServiceFacts<'_>,
     settings: &Settings,
     leader: &MemberFacts,
-    heir: &MemberFacts,
+    candidate: &MemberFacts,
     term: Term,
 ) -> Task {
-    let (from, to) = (term::address(leader, settings), term::address(heir, settings));
-    let of = Some((heir.slot, to));
-    let info = |field: &str| format!("/info-{}/{field}", heir.slot);
+    let (from, to) = (term::address(leader, settings), term::address(candidate, settings));
+    let of = Some((candidate.slot, to));
+    let info = |field: &str| format!("/info-{}/{field}", candidate.slot);
     let recent = ["0", "1", "2"].map(|seconds| parts::equals(info("master_last_io_seconds_ago"), seconds));
     let accept = vec![
         master::is_role("master", None),
@@ -131,27 +132,28 @@ fn hand_over(
         parts::equals(info("master_host"), &from.to_string()),
         parts::equals(info("master_link_status"), "up"),
         parts::equals(info("master_sync_in_progress"), "0"),
-        parts::equals(format!("/term-{}", heir.slot), &term.to_string()),
+        parts::equals(format!("/term-{}", candidate.slot), &term.to_string()),
         Predicate::Any(recent.to_vec()),
     ];
-    let calls = vec![master::role(None), master::said(None), master::role(of), master::said(of)];
-    let name = format!("{}/{} follows its master without lag", service.name, heir.slot);
+    let calls = vec![master::role(None), master::get_term(None), master::role(of), master::get_term(of)];
+    let name = format!("{}/{} follows its master without lag", service.name, candidate.slot);
     let guard = master::guard(service, name, calls, accept);
-    // Safety: the heir takes writes before its own term is recorded. Both have it in their data, so that it is the heir who leads
-    // again if both are started anew in that time.
-    let given = master::set_term(Term { member: heir.member, ..term });
-    // Replicas tell once a second how far they are, and while it holds writes the master does not ask: asked just before, and after
-    // the last write of ours, the hand-over begins at once.
+    // Safety: the target accepts writes before its own term is recorded. The data of both members names it, so that it
+    // is promoted again if both restart in that window.
+    let given = master::set_term(Term { member: candidate.member, ..term });
+    // Replicas acknowledge their offsets once a second, and the primary does not request them while writes are paused.
+    // A `WAIT` after Muster's last write lets the switchover start at once.
     let others = service.members.len().saturating_sub(1);
-    let asked = render::call("asked", &format!("WAIT {others} {ASKED_MS}"));
-    let failover = render::call("failover", &format!("FAILOVER TO {to} {PORT} TIMEOUT {HAND_OVER_MS}"));
-    // Held like all writes until the hand-over has ended; then it takes the word back where it came to nothing.
-    let words = ["EVAL", TAKE_BACK, "1", term::KEY, &term.to_string()].map(str::to_owned).to_vec();
+    let wait = render::call("asked", &format!("WAIT {others} {ACK_WAIT_MS}"));
+    let failover = render::call("failover", &format!("FAILOVER TO {to} {PORT} TIMEOUT {SWITCHOVER_MS}"));
+    // Like any write, this blocks until the switchover ends. It then restores the term if the switchover failed.
+    let words = ["EVAL", RESTORE_TERM, "1", term::KEY, &term.to_string()].map(str::to_owned).to_vec();
     let back = RespCall { words, ..render::call("back", "EVAL") };
-    // A proxy that was loaded anew leaves open sessions where they are, unwatched: here they would be refused every write.
+    // A reloaded proxy no longer monitors its old sessions. They would stay on the demoted member, where every write
+    // fails.
     let leave = settings.users.iter();
     let leave = leave.map(|user| render::call(&format!("leave-{user}"), &format!("CLIENT KILL USER {user}")));
-    let calls = [given, asked, failover, back].into_iter().chain(leave).collect();
+    let calls = [given, wait, failover, back].into_iter().chain(leave).collect();
     Task {
         id: muster_model::ids::TaskId(0),
         member: leader.member,
@@ -163,10 +165,10 @@ fn hand_over(
 
 /// Why the loss of the primary's host would stop writes despite `failover: automatic`.
 fn blocks_failover(service: &ServiceFacts<'_>, settings: &Settings, master: &MemberFacts) -> Option<String> {
-    let family = || service.members.iter().chain(service.children.values().flat_map(|child| &child.members));
+    let group = || service.members.iter().chain(service.children.values().flat_map(|child| &child.members));
     // When several hosts or a zone are lost together, their members are given one host id.
     let is_lost = |m: &&MemberFacts| m.host_name != master.host_name && (m.host == master.host || !m.host_up);
-    if let Some(other) = family().find(is_lost) {
+    if let Some(other) = group().find(is_lost) {
         return Some(format!("host {} could not confirm the fence", other.host_name));
     }
     let is_candidate = |m: &&MemberFacts| {
@@ -197,7 +199,7 @@ pub fn remark(name: &Name, settings: &Settings) -> String {
 
 pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Survivability {
     let mut result = Survivability::default();
-    // Before anybody leads: the one that will first.
+    // Without a primary, assume the initial one.
     let master = leader(service).or_else(|| service.members.first());
     let mut stop = |host: &HostId, why: &str, reads: bool| {
         result.stops_writes.entry(host.clone()).or_insert_with(|| why.to_owned());

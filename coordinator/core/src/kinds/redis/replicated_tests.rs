@@ -1,4 +1,4 @@
-//! Golden files and decisions of the mode `replicated`: one term, one master, and nobody else without a confirmed stop.
+//! Golden files and decisions of `mode: replicated`: one primary per term, and no failover without a confirmed stop.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ fn members_and_proxies_are_rendered_as_the_golden_files_say() {
     );
 }
 
-/// An update to another major version went on after the first member.
+/// Without the version, an update to another major version would continue past the first member.
 #[test]
 fn its_probe_asks_for_the_version() {
     let rendered = owner_of(SPEC).render(0);
@@ -56,7 +56,7 @@ fn its_probe_asks_for_the_version() {
 }
 
 #[test]
-fn settings_and_ways_in_are_judged() {
+fn settings_are_validated_and_endpoints_use_the_proxies() {
     refused(r#"{"kind":"redis","mode":"replicated","shards":3}"#, "shards");
     refused(r#"{"kind":"redis","mode":"replicated","node_timeout":"2s"}"#, "node_timeout");
     refused(r#"{"kind":"redis","mode":"replicated","min_replicas":2}"#, "min_replicas");
@@ -88,15 +88,19 @@ fn a_term_is_read_and_an_error_is_not_taken_for_lost_data() {
         &json!({"error": "READONLY"}),
     );
     assert!(!alone.ready && alone.facts["term"].is_empty() && alone.detail.contains("assigned"), "{alone:?}");
-    let loads = seen(
+    let is_loading = seen(
         &[("role", "slave"), ("loading", "1"), ("master_host", "127.0.0.1")],
         &json!({"error": "LOADING Redis is loading the dataset in memory"}),
         &json!({"error": "LOADING"}),
     );
-    assert!(!loads.facts.contains_key("term") && loads.facts.contains_key("loading"), "{loads:?}");
+    assert!(
+        !is_loading.facts.contains_key("term") && is_loading.facts.contains_key("loading"),
+        "{is_loading:?}"
+    );
 }
 
-/// Member `slot` follows the one in slot `of`, or nobody (0), or is a master (itself); its data is of this term.
+/// A member with this term that replicates from slot `of`. It is unassigned if `of` is 0, and a primary if `of` is its
+/// own slot.
 fn node(slot: u32, of: u32, term: &str) -> MemberFacts {
     let leads = slot == of;
     let mut fact = member(slot, if leads { "master" } else { "replica" }, of != 0);
@@ -109,11 +113,11 @@ fn node(slot: u32, of: u32, term: &str) -> MemberFacts {
     fact
 }
 
-fn whole() -> Vec<MemberFacts> {
+fn healthy() -> Vec<MemberFacts> {
     vec![node(1, 1, "4 1"), node(2, 1, "4 1"), node(3, 1, "4 1")]
 }
 
-fn dark(mut member: MemberFacts) -> MemberFacts {
+fn host_down(mut member: MemberFacts) -> MemberFacts {
     member.host_up = false;
     member.seen = None;
     member
@@ -133,11 +137,11 @@ fn halted(mut member: MemberFacts) -> MemberFacts {
 }
 
 fn lost(member: &MemberFacts) -> Option<Loss> {
-    judge(vec![member.clone()], "4 1", |service| Loss::of(service, member).err().flatten())
+    with_facts(vec![member.clone()], "4 1", |service| Loss::of(service, member).err().flatten())
 }
 
 #[test]
-fn a_master_counts_as_halted_only_by_an_agent_that_knows_of_the_order() {
+fn a_primary_is_halted_only_once_its_agent_confirms_the_stop() {
     let master = node(1, 1, "4 1");
     assert_eq!(lost(&master), None);
     assert_eq!(lost(&halted(master.clone())), Some(Loss::Halted));
@@ -149,7 +153,7 @@ fn a_master_counts_as_halted_only_by_an_agent_that_knows_of_the_order() {
     assert_eq!(lost(&unmade), Some(Loss::Ended), "no container is there, and none can be made");
 }
 
-fn judge<T>(members: Vec<MemberFacts>, record: &str, read: impl Fn(&ServiceFacts<'_>) -> T) -> T {
+fn with_facts<T>(members: Vec<MemberFacts>, record: &str, read: impl Fn(&ServiceFacts<'_>) -> T) -> T {
     let (service, spec): (Name, _) = (name("cache"), spec(SPEC));
     let records = BTreeMap::from([("master".to_owned(), record.to_owned())]);
     read(&ServiceFacts { slots: 3, records: &records, ..facts(&service, &spec, members) })
@@ -171,13 +175,13 @@ fn task(step: &ProcedureStep) -> (MemberId, Vec<String>) {
     (task.member, resp.calls.iter().map(|call| call.words.join(" ")).collect())
 }
 
-/// On the disk before it is acknowledged: power lost in that second left three servers of which none could lead.
+/// The commands that write a term durably, so that a power loss cannot leave all members ineligible for promotion.
 fn written(term: &str) -> Vec<String> {
     let set = format!("SET muster:master {term}");
     ["CONFIG SET appendfsync always", &set, "CONFIG SET appendfsync everysec"].map(str::to_owned).to_vec()
 }
 
-/// The same by one that takes no writes before it.
+/// The commands that promote a member and write its term.
 fn leads(term: &str) -> Vec<String> {
     let mut words = written(term);
     words.insert(1, "REPLICAOF NO ONE".to_owned());
@@ -188,7 +192,7 @@ fn recorded(value: &str) -> ProcedureStep {
     ProcedureStep::Record { key: "master".to_owned(), value: value.to_owned() }
 }
 
-/// Of those without a term nobody has any key.
+/// The result of reading the offsets, in which members without a term have no keys.
 fn positions(at: u64, offsets: &[(u32, &str, u64)]) -> (String, TaskOutcome) {
     let mut answer: serde_json::Map<String, Value> =
         [1, 2, 3].map(|slot| (format!("keys-{slot}"), json!({}))).into_iter().collect();
@@ -202,17 +206,17 @@ fn positions(at: u64, offsets: &[(u32, &str, u64)]) -> (String, TaskOutcome) {
     (format!("positions @{at}"), TaskOutcome::Done { answer: Value::Object(answer).to_string() })
 }
 
-/// The same with the heartbeats in each one's data.
-fn with_beats(told: (String, TaskOutcome), beats: &[(u32, &str)]) -> (String, TaskOutcome) {
+/// Adds heartbeat counters to a result of [`positions`].
+fn with_beats(told: (String, TaskOutcome), heartbeats: &[(u32, &str)]) -> (String, TaskOutcome) {
     let (label, TaskOutcome::Done { answer }) = told else { panic!("{told:?}") };
     let mut answer: Value = serde_json::from_str(&answer).unwrap();
-    for (slot, count) in beats {
+    for (slot, count) in heartbeats {
         answer[format!("beat-{slot}")] = json!(count);
     }
     (label, TaskOutcome::Done { answer: answer.to_string() })
 }
 
-/// The same where members without a term have keys.
+/// Adds keys for these slots to a result of [`positions`].
 fn with_keys(told: (String, TaskOutcome), slots: &[u32]) -> (String, TaskOutcome) {
     let (label, TaskOutcome::Done { answer }) = told else { panic!("{told:?}") };
     let mut answer: Value = serde_json::from_str(&answer).unwrap();
@@ -222,8 +226,8 @@ fn with_keys(told: (String, TaskOutcome), slots: &[u32]) -> (String, TaskOutcome
     (label, TaskOutcome::Done { answer: answer.to_string() })
 }
 
-/// An operator's word for what the procedure asks after these answers.
-fn word(facts: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> (String, TaskOutcome) {
+/// An operator's confirmation of the question that follows these answers.
+fn confirmation(facts: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> (String, TaskOutcome) {
     let ProcedureStep::NeedsOperator { reason, .. } = step(facts, answers) else {
         panic!("{:?}", step(facts, answers))
     };
@@ -231,7 +235,7 @@ fn word(facts: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> (String,
 }
 
 #[test]
-fn it_is_made_in_steps_and_then_nothing_is_due() {
+fn the_service_is_created_in_steps() {
     let fresh = vec![node(1, 0, ""), node(2, 0, ""), node(3, 0, "")];
     let unformed = |members: Vec<MemberFacts>, record: Option<&str>, read: &dyn Fn(&ServiceFacts<'_>)| {
         let (service, spec) = (name("cache"), spec(SPEC));
@@ -243,7 +247,7 @@ fn it_is_made_in_steps_and_then_nothing_is_due() {
         assert_eq!(Redis.due(facts), None, "not before all are there");
     });
     unformed(fresh.clone(), None, &|facts| assert_eq!(step(facts, &[]), recorded("1 1")));
-    // The spec was changed to fewer before anybody led, and who is too many has not left yet.
+    // The service was scaled down before its first term, and the surplus member is still present.
     let mut more = fresh.clone();
     more.push(node(4, 0, ""));
     unformed(more.clone(), None, &|facts| assert_eq!(step(facts, &[]), recorded("1 1")));
@@ -262,17 +266,17 @@ fn it_is_made_in_steps_and_then_nothing_is_due() {
     unformed(linked, Some("1 1"), &|facts| {
         assert_eq!(task(&step(facts, &[])), (MemberId(1), written("1 1")));
     });
-    judge(whole(), "4 1", |facts| {
+    with_facts(healthy(), "4 1", |facts| {
         assert_eq!(Redis.due(facts), None);
         assert!(Redis.is_formed(facts));
         assert_eq!(Redis.health(facts).word, HealthWord::Healthy);
     });
 }
 
-/// The host of the fourth was lost before anybody led, the spec was changed to three, and nobody ever did.
+/// The fourth member's host is lost before the first term, and the service is then scaled down to three.
 #[test]
-fn a_member_that_is_no_longer_wanted_and_never_answered_keeps_nobody_from_leading() {
-    let goes_on = |third: MemberFacts, fourth: MemberFacts| {
+fn a_surplus_member_that_never_responded_does_not_block_creation() {
+    let proceeds = |third: MemberFacts, fourth: MemberFacts| {
         let (service, spec) = (name("cache"), spec(SPEC));
         let members = vec![node(1, 0, ""), node(2, 0, ""), third, fourth];
         let facts = ServiceFacts { slots: 3, formed: false, ..facts(&service, &spec, members) };
@@ -281,27 +285,27 @@ fn a_member_that_is_no_longer_wanted_and_never_answered_keeps_nobody_from_leadin
         leaves
     };
     let empty = |slot: u32| node(slot, 0, "");
-    assert!(goes_on(empty(3), dark(empty(4))));
-    assert!(goes_on(empty(3), ended(empty(4))));
-    assert!(!goes_on(dark(empty(3)), empty(4)), "one of those that stay");
-    let served = MemberFacts { had_data: true, ..dark(empty(4)) };
-    assert!(!goes_on(empty(3), served), "it may have what others wrote");
+    assert!(proceeds(empty(3), host_down(empty(4))));
+    assert!(proceeds(empty(3), ended(empty(4))));
+    assert!(!proceeds(host_down(empty(3)), empty(4)), "one of those that stay");
+    let served = MemberFacts { had_data: true, ..host_down(empty(4)) };
+    assert!(!proceeds(empty(3), served), "it may have what others wrote");
     let mut unread = empty(4);
     unread.seen.as_mut().unwrap().facts.remove("term");
-    assert!(!goes_on(empty(3), unread), "it answers, and is about to say what it has");
-    let led = whole().into_iter().chain([dark(empty(4))]).collect();
-    judge(led, "4 1", |facts| assert_eq!(Redis.may_retire(facts, MemberId(4)), Ok(())));
-    judge(vec![empty(1), empty(2), empty(3), dark(empty(4))], "1 1", |facts| {
+    assert!(!proceeds(empty(3), unread), "it answers, and is about to say what it has");
+    let led = healthy().into_iter().chain([host_down(empty(4))]).collect();
+    with_facts(led, "4 1", |facts| assert_eq!(Redis.may_retire(facts, MemberId(4)), Ok(())));
+    with_facts(vec![empty(1), empty(2), empty(3), host_down(empty(4))], "1 1", |facts| {
         let facts = ServiceFacts { formed: false, ..facts.clone() };
         assert!(Redis.may_retire(&facts, MemberId(4)).is_err(), "somebody may have been told to lead");
     });
 }
 
-/// It took writes for seconds without a word of its term in its data. Everybody lost power; nobody knew of a newer term than the one
-/// before, and that one's master led again, by its own start script and without those writes.
+/// Otherwise, after a power loss on all hosts, no member would know of the new term. The previous primary's start
+/// script would resume the old one, without those writes.
 #[test]
 fn a_master_takes_no_write_before_its_term_is_in_its_data() {
-    let members = vec![dark(node(1, 1, "4 1")), node(2, 0, "4 1"), node(3, 0, "4 1")];
+    let members = vec![host_down(node(1, 1, "4 1")), node(2, 0, "4 1"), node(3, 0, "4 1")];
     let told = |spec: &str| {
         let (service, spec) = (name("cache"), crate::kinds::golden::spec(spec));
         let records = BTreeMap::from([("master".to_owned(), "5 2".to_owned())]);
@@ -311,7 +315,7 @@ fn a_master_takes_no_write_before_its_term_is_in_its_data() {
         ))
     };
     assert_eq!(told(SPEC), (MemberId(2), leads("5 2")));
-    // Nobody follows it yet, and the term does not wait for that: clients' writes would come at the same moment.
+    // The term is written without waiting for replicas, because it would then race with client writes.
     let spec = SPEC.replace("}", r#","min_replicas":1}"#);
     let words = told(&spec).1.join(", ");
     let order = "min-replicas-to-write 0, REPLICAOF NO ONE, SET muster:master 5 2, CONFIG SET min-replicas-to-write 1";
@@ -319,10 +323,10 @@ fn a_master_takes_no_write_before_its_term_is_in_its_data() {
 }
 
 #[test]
-fn a_master_that_was_restarted_leads_again_with_its_data_and_only_with_it() {
-    let mut members = whole();
+fn a_restarted_primary_is_promoted_again_only_with_its_data() {
+    let mut members = healthy();
     members[0] = node(1, 0, "4 1");
-    judge(members.clone(), "4 1", |facts| {
+    with_facts(members.clone(), "4 1", |facts| {
         assert_eq!(due(facts).name, "lead");
         assert_eq!(Redis.health(facts).word, HealthWord::Down);
         let step = step(facts, &[]);
@@ -332,30 +336,30 @@ fn a_master_that_was_restarted_leads_again_with_its_data_and_only_with_it() {
         assert!(accept.contains("4 1"), "the data is read again just before: {accept}");
         assert!(
             accept.contains("master_link_status") && accept.contains("down"),
-            "nobody takes writes meanwhile whom it follows: {accept}"
+            "it must not be linked to a running primary: {accept}"
         );
     });
-    // Its disk came back empty: it would empty the others.
+    // Its disk came back empty, so promoting it would empty the replicas.
     members[0] = node(1, 0, "");
-    judge(members.clone(), "4 1", |facts| {
+    with_facts(members.clone(), "4 1", |facts| {
         assert_eq!(due(facts).name, "promote");
         let (_, words) = task(&step(facts, &[]));
-        assert!(words.iter().all(|word| !word.contains("REPLICAOF")), "{words:?}");
+        assert!(words.iter().all(|call| !call.contains("REPLICAOF")), "{words:?}");
         let told = positions(facts.now.0, &[(2, "4 1", 90), (3, "4 1", 120)]);
         assert_eq!(step(facts, &[told]), recorded("5 3"), "the one that has read most");
         let restarted = positions(facts.now.0, &[(2, "4 1", 30), (3, "4 1", 0)]);
         let told = with_beats(restarted.clone(), &[(2, "40"), (3, "52")]);
         assert_eq!(step(facts, &[told]), recorded("5 3"), "its place in the stream is gone, its data is not");
         let equal = with_beats(restarted, &[(2, "52"), (3, "52")]);
-        assert_eq!(step(facts, &[equal]), recorded("5 2"), "within a heartbeat the stream tells");
+        assert_eq!(step(facts, &[equal]), recorded("5 2"), "the offset breaks the tie");
     });
 }
 
 #[test]
-fn a_master_that_ended_is_given_time_then_stopped_and_only_then_followed() {
-    let mut members = whole();
+fn an_exited_primary_gets_a_grace_period_and_is_stopped_before_failover() {
+    let mut members = healthy();
     members[0] = ended(node(1, 1, "4 1"));
-    judge(members.clone(), "4 1", |facts| {
+    with_facts(members.clone(), "4 1", |facts| {
         let (by, _) = task(&step(facts, &[]));
         assert_eq!(by, MemberId(2));
         let told = [positions(facts.now.0, &[(2, "4 1", 90), (3, "4 1", 80)])];
@@ -364,7 +368,7 @@ fn a_master_that_ended_is_given_time_then_stopped_and_only_then_followed() {
         assert_eq!(step(&later, &told), ProcedureStep::Stop(vec![MemberId(1)]));
     });
     members[0] = halted(node(1, 1, "4 1"));
-    judge(members.clone(), "4 1", |facts| {
+    with_facts(members.clone(), "4 1", |facts| {
         let old = positions(facts.now.0 - 6_000, &[(2, "4 1", 90), (3, "4 1", 80)]);
         assert!(
             matches!(step(facts, std::slice::from_ref(&old)), ProcedureStep::Task { .. }),
@@ -373,46 +377,46 @@ fn a_master_that_ended_is_given_time_then_stopped_and_only_then_followed() {
         let fresh = positions(facts.now.0 - 1_000, &[(2, "4 1", 90), (3, "4 1", 80)]);
         assert_eq!(step(facts, &[old, fresh]), recorded("5 2"));
     });
-    // The next term: it is told, the others follow, the term is written, the old one runs again.
-    judge(members.clone(), "5 2", |facts| {
+    // The next term: promote, attach the replicas, write the term, and restart the old primary.
+    with_facts(members.clone(), "5 2", |facts| {
         assert_eq!(task(&step(facts, &[])), (MemberId(2), leads("5 2")));
     });
     members[1] = node(2, 2, "4 1");
-    judge(members.clone(), "5 2", |facts| {
+    with_facts(members.clone(), "5 2", |facts| {
         assert_eq!(task(&step(facts, &[])).1, ["REPLICAOF 172.31.10.2 6379"]);
     });
     members[2] = node(3, 2, "4 1");
-    judge(members.clone(), "5 2", |facts| {
+    with_facts(members.clone(), "5 2", |facts| {
         assert_eq!(task(&step(facts, &[])), (MemberId(2), written("5 2")));
     });
     members[1] = node(2, 2, "5 2");
-    judge(members, "5 2", |facts| assert_eq!(step(facts, &[]), ProcedureStep::Start(vec![MemberId(1)])));
+    with_facts(members, "5 2", |facts| assert_eq!(step(facts, &[]), ProcedureStep::Start(vec![MemberId(1)])));
 }
 
 #[test]
-fn positions_count_from_the_masters_end_on_and_only_if_everybody_told_theirs() {
-    let mut members = whole();
+fn offsets_count_only_if_complete_and_read_after_the_primary_stopped() {
+    let mut members = healthy();
     members[0] = halted(node(1, 1, "4 1"));
     let early = positions(7_500, &[(2, "4 1", 90), (3, "4 1", 80)]);
     let partly = positions(8_500, &[(2, "4 1", 90)]);
     let all = positions(8_500, &[(2, "4 1", 90), (3, "4 1", 95)]);
-    judge(members, "4 1", |facts| {
-        // The master took writes after that question, and they may be at the other replica.
+    with_facts(members, "4 1", |facts| {
+        // The primary accepted writes after that read, which may have reached the other replica.
         let later = ServiceFacts { now: Timestamp(12_000), ..facts.clone() };
         assert!(matches!(step(&later, std::slice::from_ref(&early)), ProcedureStep::Task { .. }));
-        // Answers travel for seconds now and then: they were asked for again and again, and none counted.
+        // Results can take seconds to arrive and must still count, or the read would repeat forever.
         assert_eq!(step(&later, &[early.clone(), all.clone()]), recorded("5 3"));
-        // One that was no heir yet when the others were asked may be ahead of them.
+        // A member that was not yet a candidate at the time of the read may be ahead of the others.
         assert!(matches!(step(&later, &[early.clone(), partly.clone()]), ProcedureStep::Task { .. }));
     });
 }
 
 #[test]
-fn a_host_that_is_silent_proves_nothing_and_an_operators_word_does() {
-    let mut members = whole();
-    members[0] = dark(node(1, 1, "4 1"));
+fn failover_from_an_unreachable_host_requires_confirmation() {
+    let mut members = healthy();
+    members[0] = host_down(node(1, 1, "4 1"));
     let told = |facts: &ServiceFacts<'_>| positions(facts.now.0, &[(2, "4 1", 90), (3, "4 1", 80)]);
-    judge(members.clone(), "4 1", |facts| {
+    with_facts(members.clone(), "4 1", |facts| {
         let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = step(facts, &[told(facts)])
         else {
             panic!("{:?}", step(facts, &[]))
@@ -427,7 +431,7 @@ fn a_host_that_is_silent_proves_nothing_and_an_operators_word_does() {
             matches!(step(&much_later, &[told(facts)]), ProcedureStep::NeedsOperator { .. }),
             "time proves nothing"
         );
-        assert_eq!(step(facts, &[word(facts, &[]), told(facts)]), recorded("5 2"));
+        assert_eq!(step(facts, &[confirmation(facts, &[]), told(facts)]), recorded("5 2"));
         let of_something_else =
             (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: "no space".to_owned() });
         assert!(matches!(
@@ -438,88 +442,89 @@ fn a_host_that_is_silent_proves_nothing_and_an_operators_word_does() {
     });
     // It returned meanwhile.
     members[0] = node(1, 1, "4 1");
-    judge(members.clone(), "4 1", |facts| assert!(matches!(step(facts, &[]), ProcedureStep::Done(_))));
+    with_facts(members.clone(), "4 1", |facts| assert!(matches!(step(facts, &[]), ProcedureStep::Done(_))));
     // A replica that cannot be read may be ahead of the others.
     members[0] = node(1, 0, "");
-    members[2] = dark(node(3, 1, "4 1"));
-    judge(members, "4 1", |facts| {
+    members[2] = host_down(node(3, 1, "4 1"));
+    with_facts(members, "4 1", |facts| {
         let only = positions(facts.now.0, &[(2, "4 1", 90)]);
         assert!(matches!(step(facts, std::slice::from_ref(&only)), ProcedureStep::NeedsOperator { .. }));
-        assert_eq!(step(facts, &[word(facts, std::slice::from_ref(&only)), only]), recorded("5 2"));
+        assert_eq!(step(facts, &[confirmation(facts, std::slice::from_ref(&only)), only]), recorded("5 2"));
     });
 }
 
-/// A host came back between the record of the next term and the word to its master, whose start script found all as it was.
+/// Otherwise an old primary that returns between the recording of the next term and the promotion would resume its
+/// term.
 #[test]
-fn replicas_leave_a_master_that_only_an_operator_called_off_before_another_one_is_recorded() {
-    let members = vec![dark(node(1, 1, "4 1")), node(2, 1, "4 1"), node(3, 1, "4 1")];
-    judge(members, "4 1", |facts| {
+fn replicas_detach_from_an_unreachable_primary_before_the_next_term() {
+    let members = vec![host_down(node(1, 1, "4 1")), node(2, 1, "4 1"), node(3, 1, "4 1")];
+    with_facts(members, "4 1", |facts| {
         let leaves = "REPLICAOF 127.0.0.2 1";
         let asks = ["INFO", "GET muster:master", "GET muster:beat"];
         let each = [&[leaves], &asks[..]].concat();
         assert_eq!(
-            task(&step(facts, &[word(facts, &[])])),
+            task(&step(facts, &[confirmation(facts, &[])])),
             (MemberId(2), [each.clone(), each].concat().iter().map(|words| (*words).to_owned()).collect())
         );
     });
-    // Here its agent answers for it, and may have it back within seconds: they stay with it.
+    // Its agent is reachable and may restart it within seconds, so the replicas stay attached.
     let members = vec![ended(node(1, 1, "4 1")), node(2, 1, "4 1"), node(3, 1, "4 1")];
-    judge(members, "4 1", |facts| {
+    with_facts(members, "4 1", |facts| {
         let (_, words) = task(&step(facts, &[]));
         assert!(words.iter().all(|words| !words.starts_with("REPLICAOF")), "{words:?}");
     });
-    // It came back first: it leads again, and has its replicas back.
+    // It returned before the next term was recorded, and is promoted again.
     let mut members = vec![node(1, 0, "4 1"), node(2, 0, "4 1"), node(3, 0, "4 1")];
-    for heir in &mut members[1..] {
-        heir.seen.as_mut().unwrap().facts.insert("follows".to_owned(), "127.0.0.2".to_owned());
+    for candidate in &mut members[1..] {
+        candidate.seen.as_mut().unwrap().facts.insert("follows".to_owned(), "127.0.0.2".to_owned());
     }
-    judge(members.clone(), "4 1", |facts| {
+    with_facts(members.clone(), "4 1", |facts| {
         assert_eq!(task(&step(facts, &[])), (MemberId(1), leads("4 1")));
     });
-    // It came back too late: the one that was chosen leads.
-    judge(members, "5 2", |facts| {
+    // It returned too late, so the chosen member is promoted.
+    with_facts(members, "5 2", |facts| {
         assert_eq!(task(&step(facts, &[])), (MemberId(2), leads("5 2")));
     });
 }
 
-/// The role was given away, the term of that hand-over recorded, and all lost power before it was written. The one that was chosen
-/// next waited for data of that term for ever.
+/// All hosts lose power after a switchover's term is recorded, but before it is written. The next primary must not wait
+/// for data of that term.
 #[test]
-fn a_term_that_nobody_wrote_keeps_nobody_from_leading() {
-    let members = vec![node(1, 0, "4 1"), node(2, 0, "4 1"), dark(node(3, 3, "4 1"))];
-    judge(members.clone(), "5 3", |facts| {
+fn an_unwritten_term_does_not_block_promotion() {
+    let members = vec![node(1, 0, "4 1"), node(2, 0, "4 1"), host_down(node(3, 3, "4 1"))];
+    with_facts(members.clone(), "5 3", |facts| {
         let told = positions(facts.now.0, &[(1, "4 1", 90), (2, "4 1", 80)]);
-        assert_eq!(step(facts, &[word(facts, &[]), told]), recorded("6 1 4"));
+        assert_eq!(step(facts, &[confirmation(facts, &[]), told]), recorded("6 1 4"));
     });
-    judge(members.clone(), "6 1 4", |facts| {
+    with_facts(members.clone(), "6 1 4", |facts| {
         assert_eq!(task(&step(facts, &[])), (MemberId(1), leads("6 1")));
     });
     let mut older = members;
     older[0] = node(1, 0, "3 1");
-    judge(older, "6 1 4", |facts| assert!(matches!(step(facts, &[]), ProcedureStep::Wait(_))));
+    with_facts(older, "6 1 4", |facts| assert!(matches!(step(facts, &[]), ProcedureStep::Wait(_))));
 }
 
 #[test]
-fn nobody_is_asked_about_a_replica_that_says_that_it_has_nothing() {
+fn an_empty_replica_needs_no_confirmation() {
     let members = vec![halted(node(1, 1, "4 1")), node(2, 1, "4 1"), node(3, 0, "")];
-    judge(members, "4 1", |facts| {
+    with_facts(members, "4 1", |facts| {
         let told = positions(facts.now.0, &[(2, "4 1", 90)]);
         assert_eq!(step(facts, &[told]), recorded("5 2"));
     });
 }
 
 #[test]
-fn a_word_about_one_member_is_none_about_another() {
-    let members = vec![dark(node(1, 1, "4 1")), node(2, 1, "4 1"), dark(node(3, 1, "4 1"))];
-    judge(members, "4 1", |facts| {
+fn a_confirmation_applies_to_one_member_only() {
+    let members = vec![host_down(node(1, 1, "4 1")), node(2, 1, "4 1"), host_down(node(3, 1, "4 1"))];
+    with_facts(members, "4 1", |facts| {
         let told = positions(facts.now.0, &[(2, "4 1", 90)]);
-        let first = word(facts, std::slice::from_ref(&told));
+        let first = confirmation(facts, std::slice::from_ref(&told));
         let answers = [first.clone(), told.clone()];
         let ProcedureStep::NeedsOperator { reason, .. } = step(facts, &answers) else {
             panic!("{:?}", step(facts, &answers))
         };
         assert_eq!(reason, reason::replica_unresponsive("cache/3 on host-3"));
-        let second = word(facts, &answers);
+        let second = confirmation(facts, &answers);
         assert_eq!(step(facts, &[first, second, told]), recorded("5 2"));
     });
 }
@@ -532,66 +537,67 @@ fn questions_before_old_data_is_promoted() -> [Reason; 3] {
     ]
 }
 
-/// It was away while two others led, and both were lost for good when it was back. It waited for ever for somebody who could lead.
+/// The replica missed two terms, and both other members are permanently lost.
 #[test]
-fn the_last_replica_leads_with_old_data_on_an_operators_word() {
+fn promoting_outdated_data_requires_confirmation() {
     let old = || node(3, 0, "4 1");
-    let members = vec![dark(node(1, 1, "6 1")), dark(node(2, 1, "6 1")), old()];
-    judge(members.clone(), "6 1", |facts| {
+    let members = vec![host_down(node(1, 1, "6 1")), host_down(node(2, 1, "6 1")), old()];
+    with_facts(members.clone(), "6 1", |facts| {
         let mut answers = vec![positions(facts.now.0, &[(3, "4 1", 70)])];
         for question in questions_before_old_data_is_promoted() {
-            let answer = word(facts, &answers);
+            let answer = confirmation(facts, &answers);
             assert_eq!(answer.1, TaskOutcome::Done { answer: question.identity() });
             answers.push(answer);
         }
         assert_eq!(step(facts, &answers), recorded("7 3 4"));
     });
-    judge(members, "7 3 4", |facts| assert_eq!(task(&step(facts, &[])), (MemberId(3), leads("7 3"))));
-    // Another one is back in time.
-    judge(vec![dark(node(1, 1, "6 1")), node(2, 0, "6 1"), old()], "6 1", |facts| {
+    with_facts(members, "7 3 4", |facts| assert_eq!(task(&step(facts, &[])), (MemberId(3), leads("7 3"))));
+    // Another member returns in time.
+    with_facts(vec![host_down(node(1, 1, "6 1")), node(2, 0, "6 1"), old()], "6 1", |facts| {
         let told = positions(facts.now.0, &[(2, "6 1", 90), (3, "4 1", 70)]);
-        assert_eq!(step(facts, &[word(facts, &[]), told]), recorded("7 2"));
+        assert_eq!(step(facts, &[confirmation(facts, &[]), told]), recorded("7 2"));
     });
-    // The master's own data is there: it only has to run again.
-    judge(vec![halted(node(1, 1, "6 1")), dark(node(2, 1, "6 1")), old()], "6 1", |facts| {
+    // The primary still has its data, and only needs to restart.
+    with_facts(vec![halted(node(1, 1, "6 1")), host_down(node(2, 1, "6 1")), old()], "6 1", |facts| {
         assert!(matches!(step(facts, &[]), ProcedureStep::Wait(_)), "{:?}", step(facts, &[]));
     });
 }
 
-/// It read its data for minutes and said no term meanwhile: to continue made the one with old data master.
+/// A member can load its data for minutes without reporting a term. A confirmation must not promote outdated data
+/// meanwhile.
 #[test]
-fn nobody_leads_with_old_data_while_a_member_is_about_to_say_what_it_has() {
+fn outdated_data_is_not_promoted_while_a_member_is_about_to_report() {
     let next = |second: MemberFacts, answers: &[(String, TaskOutcome)]| {
-        judge(vec![dark(node(1, 1, "6 1")), second, node(3, 0, "4 1")], "6 1", |facts| {
+        with_facts(vec![host_down(node(1, 1, "6 1")), second, node(3, 0, "4 1")], "6 1", |facts| {
             step(&ServiceFacts { now: Timestamp(400_000), ..facts.clone() }, answers)
         })
     };
     let mut answers = vec![positions(400_000, &[(3, "4 1", 70)])];
     for question in questions_before_old_data_is_promoted() {
-        let asked = next(dark(node(2, 1, "6 1")), &answers);
+        let asked = next(host_down(node(2, 1, "6 1")), &answers);
         let ProcedureStep::NeedsOperator { reason, .. } = asked else { panic!("{asked:?}") };
         assert_eq!(reason, question);
         answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
     }
-    let mut loads = node(2, 0, "6 1");
-    let said = &mut loads.seen.as_mut().expect("it runs").facts;
-    said.remove("term");
-    said.insert("loading".to_owned(), "yes".to_owned());
+    let mut is_loading = node(2, 0, "6 1");
+    let reported = &mut is_loading.seen.as_mut().expect("it runs").facts;
+    reported.remove("term");
+    reported.insert("loading".to_owned(), "yes".to_owned());
     let unseen = |since| MemberFacts { seen: None, host_since: Timestamp(since), ..node(2, 0, "6 1") };
-    for comes in [loads, unseen(380_000)] {
-        // Also the question is taken back that was not answered yet.
+    for will_report_soon in [is_loading, unseen(380_000)] {
+        // An unanswered question is withdrawn too.
         for answers in [&answers[..], &answers[..3]] {
-            let step = next(comes.clone(), answers);
+            let step = next(will_report_soon.clone(), answers);
             assert!(matches!(step, ProcedureStep::Wait(_)), "{step:?}");
         }
     }
-    assert_eq!(next(unseen(0), &answers), recorded("7 3 4"), "its host is back for long, and it is not");
+    assert_eq!(next(unseen(0), &answers), recorded("7 3 4"), "its host returned long ago without it");
 }
 
 #[test]
 fn an_old_master_that_returns_with_its_old_term_is_made_a_replica() {
     let members = vec![node(1, 1, "4 1"), node(2, 2, "5 2"), node(3, 2, "5 2")];
-    judge(members, "5 2", |facts| {
+    with_facts(members, "5 2", |facts| {
         assert_eq!(term::leader(facts).map(|leader| leader.slot), Some(2));
         let due = due(facts);
         assert_eq!((due.name.as_str(), due.why.as_str()), ("depose", reason::demoting("cache/1").text()));
@@ -600,19 +606,19 @@ fn an_old_master_that_returns_with_its_old_term_is_made_a_replica() {
     });
 }
 
-/// The old master has not said yet that it follows.
+/// The old primary has not reported its demotion yet.
 #[test]
 fn a_member_that_was_just_given_the_role_keeps_it() {
     let members = vec![node(1, 1, "4 1"), node(2, 1, "4 1"), node(3, 3, "4 1")];
-    judge(members, "4 1", |facts| assert_eq!(Redis.due(facts), None));
+    with_facts(members, "4 1", |facts| assert_eq!(Redis.due(facts), None));
 }
 
 #[test]
 fn a_term_is_written_only_by_a_master_that_takes_writes() {
     let is_written = |change: &dyn Fn(&mut Observed)| {
-        let mut members = whole();
+        let mut members = healthy();
         change(members[0].seen.as_mut().expect("it runs"));
-        judge(members, "5 1", |facts| Redis.due(facts).is_some())
+        with_facts(members, "5 1", |facts| Redis.due(facts).is_some())
     };
     assert!(is_written(&|_| ()));
     assert!(!is_written(&|seen| seen.writes = Some(false)));
@@ -620,14 +626,14 @@ fn a_term_is_written_only_by_a_master_that_takes_writes() {
 }
 
 #[test]
-fn a_replica_that_reads_its_data_is_told_only_afterwards_whom_to_follow() {
-    let mut members = whole();
+fn a_replica_is_attached_only_after_loading_its_data() {
+    let mut members = healthy();
     members[2] = node(3, 0, "4 1");
-    judge(members.clone(), "4 1", |facts| assert_eq!(due(facts).name, "follow"));
-    let said = &mut members[2].seen.as_mut().expect("it runs").facts;
-    said.remove("term");
-    said.insert("loading".to_owned(), "yes".to_owned());
-    judge(members, "4 1", |facts| assert_eq!(Redis.due(facts), None));
+    with_facts(members.clone(), "4 1", |facts| assert_eq!(due(facts).name, "follow"));
+    let reported = &mut members[2].seen.as_mut().expect("it runs").facts;
+    reported.remove("term");
+    reported.insert("loading".to_owned(), "yes".to_owned());
+    with_facts(members, "4 1", |facts| assert_eq!(Redis.due(facts), None));
 }
 
 #[test]
@@ -658,16 +664,16 @@ fn a_replica_without_a_link_says_whether_it_was_told_whom_to_follow() {
 
 #[test]
 fn a_replica_of_another_replica_cannot_take_the_masters_place() {
-    judge(vec![node(1, 1, "4 1"), node(2, 3, "4 1"), node(3, 1, "4 1")], "4 1", |facts| {
+    with_facts(vec![node(1, 1, "4 1"), node(2, 3, "4 1"), node(3, 1, "4 1")], "4 1", |facts| {
         assert_eq!(Redis.switchover(facts, Some(2)).unwrap_err(), reason::not_in_sync("cache/2"));
         assert!(Redis.switchover(facts, Some(3)).is_ok());
     });
 }
 
-/// [`whole`] behind two proxies, of which these serve.
+/// [`healthy`] behind two proxies with the given readiness.
 fn behind<T>(serve: [bool; 2], read: impl Fn(&ServiceFacts<'_>) -> T) -> T {
     let proxy = name("cache-proxy");
-    judge(whole(), "4 1", |service| {
+    with_facts(healthy(), "4 1", |service| {
         let proxies = (1..).zip(serve).map(|(slot, ready)| member(slot, "", ready)).collect();
         let mut service = service.clone();
         service.children.insert(name("proxy"), facts(&proxy, service.spec, proxies));
@@ -676,11 +682,11 @@ fn behind<T>(serve: [bool; 2], read: impl Fn(&ServiceFacts<'_>) -> T) -> T {
 }
 
 #[test]
-fn proxies_that_do_not_serve_are_told() {
-    let word = |serve| behind(serve, |facts| Redis.health(facts).word);
-    assert_eq!(word([true, true]), HealthWord::Healthy);
-    assert_eq!(word([true, false]), HealthWord::Degraded);
-    assert_eq!(word([false, false]), HealthWord::Down);
+fn unready_proxies_lower_the_health() {
+    let health = |serve| behind(serve, |facts| Redis.health(facts).word);
+    assert_eq!(health([true, true]), HealthWord::Healthy);
+    assert_eq!(health([true, false]), HealthWord::Degraded);
+    assert_eq!(health([false, false]), HealthWord::Down);
 }
 
 #[test]
@@ -689,7 +695,7 @@ fn nobody_reads_once_the_host_of_the_last_proxy_is_lost() {
     assert_eq!((stops([true, true]), stops([true, false])), (0, 1));
 }
 
-/// Its data was destroyed before anybody had seen that the service was formed.
+/// Its data is destroyed before the service is recorded as formed.
 #[test]
 fn a_first_master_that_lost_its_data_does_not_lead_once_others_have_it() {
     let (service, spec) = (name("cache"), spec(SPEC));
@@ -702,15 +708,16 @@ fn a_first_master_that_lost_its_data_does_not_lead_once_others_have_it() {
 }
 
 #[test]
-fn an_update_takes_replicas_first_and_the_master_after_it_gave_its_role_away() {
-    let mut members = whole();
+fn an_update_takes_replicas_first_and_the_primary_after_a_switchover() {
+    let mut members = healthy();
     members.iter_mut().for_each(|member| member.current = false);
-    let next = |members: &[MemberFacts]| judge(members.to_vec(), "4 1", |facts| Redis.next_update(facts));
+    let next =
+        |members: &[MemberFacts]| with_facts(members.to_vec(), "4 1", |facts| Redis.next_update(facts));
     assert_eq!(next(&members), UpdateStep::Recreate(MemberId(2)));
     members[1].current = true;
     members[2].current = true;
     assert_eq!(next(&members), UpdateStep::Switch { from: MemberId(1), to: MemberId(2) });
-    judge(whole(), "4 1", |facts| {
+    with_facts(healthy(), "4 1", |facts| {
         assert!(Redis.may_stop(facts, MemberId(1)).is_err());
         assert!(Redis.may_stop(facts, MemberId(2)).is_ok());
         assert!(Redis.may_retire(facts, MemberId(1)).is_err());
@@ -722,35 +729,36 @@ fn an_update_takes_replicas_first_and_the_master_after_it_gave_its_role_away() {
     });
 }
 
-/// Only its host's agent was away. It left because fewer replicas were wanted, another one led unasked, and both took writes.
+/// Only its agent may be down. If a scale-down removed it, a failover would need no confirmation and cause a split
+/// brain.
 #[test]
-fn a_master_that_is_not_seen_stays_a_member_until_another_one_leads() {
-    let mut members = vec![node(1, 3, "4 3"), node(2, 3, "4 3"), dark(node(3, 3, "4 3"))];
-    judge(members.clone(), "4 3", |facts| {
+fn an_unreachable_primary_is_not_retired_before_failover() {
+    let mut members = vec![node(1, 3, "4 3"), node(2, 3, "4 3"), host_down(node(3, 3, "4 3"))];
+    with_facts(members.clone(), "4 3", |facts| {
         assert!(Redis.may_retire(facts, MemberId(3)).is_err());
         assert!(matches!(step(facts, &[]), ProcedureStep::NeedsOperator { .. }));
     });
     members[0] = node(1, 1, "5 1");
     members[1] = node(2, 1, "5 1");
-    judge(members, "5 1", |facts| assert_eq!(Redis.may_retire(facts, MemberId(3)), Ok(())));
+    with_facts(members, "5 1", |facts| assert_eq!(Redis.may_retire(facts, MemberId(3)), Ok(())));
 }
 
-/// An update put an image that does not start at the only member with data, while that one waited for the word to lead.
+/// Otherwise an update could give a broken image to the only member with data while it awaits promotion.
 #[test]
-fn while_nobody_leads_an_update_takes_nobody_that_answers_and_waits_for_nobody_that_cannot() {
+fn without_a_primary_an_update_recreates_only_unresponsive_members() {
     let old = |members: Vec<MemberFacts>| members.into_iter().map(|m| MemberFacts { current: false, ..m });
     let members: Vec<MemberFacts> = old(vec![node(1, 0, "1 1"), node(2, 0, ""), node(3, 0, "")]).collect();
-    judge(members.clone(), "1 1", |facts| {
+    with_facts(members.clone(), "1 1", |facts| {
         assert!(matches!(Redis.next_update(facts), UpdateStep::Wait(_)), "{:?}", Redis.next_update(facts));
         assert_eq!(task(&step(facts, &[])), (MemberId(1), leads("1 1")));
     });
-    // It got such an image all the same. Nobody else can lead, and the next image is not held up by that.
+    // It got a broken image anyway. The lack of a candidate must not block the next update.
     let mut hung = members;
     hung[0].seen = Some(Observed { running: true, ..Observed::default() });
-    judge(hung.clone(), "1 1", |facts| {
+    with_facts(hung.clone(), "1 1", |facts| {
         assert_eq!(Redis.due(facts), None);
         assert_eq!(Redis.next_update(facts), UpdateStep::Recreate(MemberId(1)));
     });
     hung[1] = node(2, 1, "1 1");
-    judge(hung, "1 1", |facts| assert_eq!(due(facts).name, "promote", "this one can"));
+    with_facts(hung, "1 1", |facts| assert_eq!(due(facts).name, "promote", "this one can"));
 }

@@ -1,4 +1,4 @@
-//! Hash slots that go to new shards, and away from those that leave.
+//! Resharding: filling new shards and draining surplus ones.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use muster_model::plan::TaskKind;
 use muster_model::view::HealthWord;
 
 use super::settings::Settings;
-use super::tests::{CLUSTER, id, node, records, whole, with};
+use super::tests::{CLUSTER, healthy, id, node, records, with};
 use super::{Redis, reason};
 use crate::kind::{Kind, MemberFacts, ProcedureStep, Procedures, ServiceFacts};
 use crate::kinds::golden::{name, spec};
 
-/// All know each other, and are recorded.
+/// Makes all nodes know each other, and returns the records of their IDs.
 fn introduce(members: &mut [MemberFacts]) -> BTreeMap<String, String> {
     let knows: Vec<String> = members.iter().map(|member| id(member.slot)).collect();
     let mut records = records();
@@ -24,8 +24,8 @@ fn introduce(members: &mut [MemberFacts]) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn no_hash_slot_is_on_its_way_between_two_masters_of_one_host() {
-    let mut members = whole();
+fn no_hash_slot_migrates_between_primaries_on_one_host() {
+    let mut members = healthy();
     members[0] = node(11, 1, Err(12));
     members[1] = node(12, 4, Ok(5_461));
     members.extend([node(41, 4, Ok(0)), node(42, 1, Err(41))]);
@@ -62,7 +62,7 @@ fn a_new_shard_gets_hash_slots_and_one_that_goes_gives_them_away() {
             other => panic!("{other:?}"),
         }
     };
-    let mut members = whole();
+    let mut members = healthy();
     members.extend([node(41, 4, Ok(0)), node(42, 1, Err(41))]);
     let knows = [11, 12, 21, 22, 31, 32, 41, 42].map(id).join(",");
     for member in &mut members {
@@ -83,12 +83,12 @@ fn a_new_shard_gets_hash_slots_and_one_that_goes_gives_them_away() {
     assert!(!away.contains("127.0.0.1"), "a source that moves a key there waits for itself: {away}");
 }
 
-/// It was taken for done with a fiftieth of its hash slots.
+/// A shard with a small part of its share must not count as filled.
 #[test]
-fn a_new_shard_gets_the_rest_after_a_move_that_was_cut_off_and_an_operators_own_shares_stay() {
+fn interrupted_resharding_resumes_and_a_manual_distribution_is_kept() {
     let (service, spec) = (name("cache"), spec(r#"{"kind":"redis","network":"dbnet","shards":4}"#));
     let next = |has: u32, filling: &str| {
-        let mut members = whole();
+        let mut members = healthy();
         members[4] = node(31, 2, Ok(5_462 - has));
         members.extend([node(41, 4, Ok(has)), node(42, 1, Err(41))]);
         let mut records = introduce(&mut members);
@@ -110,10 +110,10 @@ fn a_new_shard_gets_the_rest_after_a_move_that_was_cut_off_and_an_operators_own_
 }
 
 #[test]
-fn hash_slots_begin_to_move_only_while_none_is_on_its_way_and_all_see_the_cluster_as_whole() {
+fn resharding_starts_only_in_a_healthy_cluster_without_open_migrations() {
     let (service, spec) = (name("cache"), spec(r#"{"kind":"redis","network":"dbnet","shards":4}"#));
     let moves = |fact: &str, says: String| {
-        let mut members = whole();
+        let mut members = healthy();
         members.extend([node(41, 4, Ok(0)), node(42, 1, Err(41))]);
         let records = introduce(&mut members);
         members[0].seen.as_mut().expect("it runs").facts.insert(fact.to_owned(), says);

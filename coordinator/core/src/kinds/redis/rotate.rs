@@ -1,4 +1,5 @@
-//! How a Redis service takes new passwords: a user may have two, so every member accepts both until all accept the new one.
+//! Password rotation. A Redis user can have two passwords, so the old one stays valid until every member accepts the
+//! new one.
 
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, RespAsk, RespCall, TaskKind, next_secret};
 use muster_model::reason::Reason;
@@ -33,15 +34,16 @@ fn user(what: &str) -> &str {
     }
 }
 
-/// The certificate is none: members read it anew by themselves.
+/// The secrets other than the certificate, which members reload automatically.
 fn passwords(secrets: &[String]) -> Vec<&String> {
     secrets.iter().filter(|name| what(name) != tls::WHAT).collect()
 }
 
-/// All members accept the new ones before the first of them logs in with one.
+/// Tasks that add the new passwords on all members before any member logs in with one.
 ///
-/// Safety: nobody is told here to log in at its master with a password that is in no file yet. A change that ended before it was the
-/// present one would leave that member locked out of the next master. It is told with its users, once that is in its files.
+/// Safety: `masterauth` is not changed here, because the new password is in no file yet. If the rotation were
+/// abandoned, the member would be locked out of the next primary. It changes together with the users, once the files
+/// have the password.
 pub fn introduce(service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
     let calls = |(at, name): (usize, &String)| {
         let password = format!(">${{secret:{}}}", next_secret(name));
@@ -49,14 +51,14 @@ pub fn introduce(service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String,
         RespCall { name: at.to_string(), words, ..render::call("", "") }
     };
     let accept: Vec<RespCall> = passwords(secrets).into_iter().enumerate().map(calls).collect();
-    let told = service.members.iter().filter(|_| !accept.is_empty()).map(|member| {
+    let tasks = service.members.iter().filter(|_| !accept.is_empty()).map(|member| {
         let what = TaskKind::Act { act: Act::Resp(render::admin(service.name, accept.clone())) };
         let task = TaskDraft { member: member.member, guard: None, what, timeout_ms: TIMEOUT_MS };
-        // One that started again since has read its old file: it is told once more.
+        // A restarted member has read its old file. The start time in the label makes the task run again.
         let started = member.seen.as_ref().and_then(|seen| seen.started_at).unwrap_or_default();
         (format!("{}/{} accepts the new passwords @{}", service.name, member.slot, started.0), task)
     });
-    told.collect()
+    tasks.collect()
 }
 
 pub fn enforce(service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
@@ -67,7 +69,7 @@ pub fn enforce(service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, T
         render::admin(service.name, vec![RespCall { words, ..render::call("masterauth", "") }])
     });
     let only = |member: &crate::kind::MemberFacts| {
-        // What an earlier version rendered for the action tells users only.
+        // The `users` action rendered by earlier versions does not set `masterauth`.
         let login = login.clone().map(|ask| {
             let what = TaskKind::Act { act: Act::Resp(ask) };
             let task = TaskDraft { member: member.member, guard: None, what, timeout_ms: TIMEOUT_MS };

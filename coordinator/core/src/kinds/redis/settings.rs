@@ -23,10 +23,10 @@ use crate::kinds::haproxy;
 /// The user if the spec names none.
 const DEFAULT_USER: &str = "app";
 const USERS_MAX: usize = 50;
-/// What agents report of a cluster's table of nodes fits for so many.
+/// The size of the largest cluster, chosen so that its node table fits in an agent's report.
 pub const MEMBERS_MAX: u32 = 24;
 const NODE_TIMEOUT: Millis = Millis::seconds(5);
-/// Older ones send a client of a cluster that came over TLS to the other members' plain ports.
+/// The first version whose cluster redirects TLS clients to TLS ports.
 const REDIRECTS_TLS: [u32; 2] = [7, 2];
 /// The server's own default for `maxclients`.
 const MAX_CLIENTS: u32 = 10_000;
@@ -128,7 +128,7 @@ pub enum Eviction {
 }
 
 impl Eviction {
-    /// As the server calls it.
+    /// The value of `maxmemory-policy`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Noeviction => "noeviction",
@@ -143,28 +143,28 @@ impl Eviction {
     }
 }
 
-/// The settings.
+/// The parsed settings of a `redis` service.
 pub struct Settings {
     pub mode: Mode,
     pub flavour: Flavour,
-    /// Masters of a cluster.
+    /// The number of primaries.
     pub shards: u32,
-    /// Replicas of each master.
+    /// The number of replicas of each primary.
     pub replicas: u32,
     pub network: Name,
     pub defaults: Defaults,
     pub engine: Engine,
     /// Image of the proxy child.
     pub proxy_image: String,
-    /// Silence after which the others vote for another master.
+    /// How long a cluster's primary may be unreachable before an election.
     pub node_timeout: Millis,
-    /// A master with fewer replicas in sync refuses writes.
+    /// A primary with fewer replicas in sync rejects writes.
     pub min_replicas: u32,
     pub failover: FailoverPolicy,
     /// Memory for data; absent = a share of the member's limit.
     pub maxmemory: Option<Size>,
     pub eviction: Eviction,
-    /// TLS of clients.
+    /// The TLS mode for client connections.
     pub tls: Tls,
     /// The port for clients outside the platform.
     pub publish: Option<Publish>,
@@ -172,29 +172,29 @@ pub struct Settings {
     pub metrics: Option<Metrics>,
     pub parameters: Parameters,
     pub users: Vec<String>,
-    /// Of the users that the spec lists; the others are ordinary ones.
+    /// The rights of the users that the spec lists. Other users have the default rights.
     pub rights: BTreeMap<String, Rights>,
 }
 
 impl Settings {
-    /// Of a spec that was accepted.
+    /// The cached settings of a validated spec.
     pub fn of(spec: &ServiceSpec) -> &Self {
         spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
-    /// With every mistake.
+    /// Parses the settings, and returns them with all validation errors.
     pub fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let settings = Self::from_fields(&mut fields, platform);
         (settings, fields.finish())
     }
 
-    /// The port that the members themselves publish: with proxies, those do.
+    /// The port that the members themselves publish. In a replicated service the proxies publish it.
     pub fn own_publish(&self) -> Option<&Publish> {
         self.publish.as_ref().filter(|_| self.mode == Mode::Single)
     }
 
-    /// Asks for every setting that there is.
+    /// Reads every setting. The schema is derived from these reads.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let mode = fields.get("mode", "use single, replicated or cluster").unwrap_or(Mode::Cluster);
         let flavour = fields.get("flavour", "use redis or valkey").unwrap_or(Flavour::Redis);
@@ -322,7 +322,7 @@ impl Settings {
         self.parameters.get("appendfsync").unwrap_or("everysec")
     }
 
-    /// A cluster whose redirects would lead clients away from TLS.
+    /// Whether this is a cluster that would redirect TLS clients to plaintext ports.
     pub fn lacks_tls(&self) -> bool {
         self.mode == Mode::Cluster && !redirects_with_tls(self.flavour, &self.engine)
     }
@@ -332,7 +332,7 @@ impl Settings {
         self.parameters.get("maxclients").and_then(|count| count.parse().ok()).unwrap_or(MAX_CLIENTS)
     }
 
-    /// Members in all.
+    /// The total number of members.
     pub const fn members(&self) -> u32 {
         self.shards * (1 + self.replicas)
     }
@@ -354,14 +354,14 @@ fn refuse_other_modes(fields: &mut Fields<'_>, mode: Mode) {
     }
 }
 
-/// Whether the servers of a cluster tell each client the ports of its own kind.
+/// Whether a cluster of this server redirects TLS clients to TLS ports.
 fn redirects_with_tls(flavour: Flavour, engine: &Engine) -> bool {
     let known = engine.version.map(|version| version.image);
     let is_recent = |image: &str| versions::is_at_least(image, &REDIRECTS_TLS);
     flavour == Flavour::Valkey || is_recent(&engine.image) || known.is_some_and(is_recent)
 }
 
-/// Where redirects would lead astray there is none, unless it is asked for: then that is a mistake.
+/// Reads `tls`. For a cluster that cannot redirect TLS clients it defaults to `none`, and any other value is an error.
 fn read_tls(fields: &mut Fields<'_>, mode: Mode, flavour: Flavour, engine: &Engine) -> Tls {
     let written = fields.has("tls");
     let wanted = tls::setting(fields);

@@ -7,48 +7,48 @@ use muster_model::plan::{Act, TaskKind};
 use muster_model::time::{Millis, Timestamp};
 use serde_json::Value;
 
-use super::repair::began;
+use super::repair::start_time;
 use super::settings::Settings;
-use super::term::{self, KEY, NOBODY_YET, RECORD, Term};
+use super::term::{self, KEY, PRIMARY_PENDING, RECORD, Term};
 use super::{fencing, master, occupied, reason, render};
 use crate::kind::defaults::Defaults;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 use crate::state::command::TaskDraft;
 
-/// A container that ended is usually running again by then.
-const PATIENCE: Millis = Millis::seconds(4);
-/// The same for one that runs and does not answer.
-const PATIENCE_HUNG: Millis = Millis::seconds(15);
+/// The time within which an exited container usually runs again.
+const GRACE: Millis = Millis::seconds(4);
+/// The grace period for a server that runs but does not respond.
+const GRACE_HUNG: Millis = Millis::seconds(15);
 /// The health check of `defaults: 2` takes 2 s longer to report a silent server.
-const PATIENCE_HUNG_V2: Millis = Millis::seconds(13);
-/// Positions older than this are asked for again, and those that were asked for before the master was known to be gone.
+const GRACE_HUNG_V2: Millis = Millis::seconds(13);
+/// Offsets are read again if they are older than this, or predate the loss of the primary.
 const FRESH: Millis = Millis::seconds(30);
-/// Pause after an answer that says nothing.
+/// The pause after an attempt that returned no usable offsets.
 const RETRY_AFTER: Millis = Millis::seconds(3);
-const ASKS_MAX: usize = 8;
+const ATTEMPTS_MAX: usize = 8;
 const TASK_TIMEOUT_MS: u64 = 5_000;
 /// The stored label of the task that reads the replication offsets.
 const POSITIONS: &str = "positions";
 
-/// How a master was lost.
+/// How a primary was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// It runs without its data, as a replica: it takes no writes.
+    /// It runs without its data, as a replica, and accepts no writes.
     Emptied,
     /// Its agent confirms that it is stopped and stays so, or that its data is gone.
     Halted,
-    /// Its agent answers and it does not run; it may be started again at any time.
+    /// Its agent reports that it is not running. It may restart at any time.
     Ended,
-    /// It runs and does not answer.
+    /// It runs but does not respond.
     Hung,
     /// Its host is unreachable, or it is fenced and has not restarted yet: it may take writes.
     Silent,
-    /// It is no member any more: an operator said so.
+    /// An operator has removed it from the service.
     Gone,
 }
 
 impl Loss {
-    /// How this member was lost; `Err(None)` = nothing can be said yet.
+    /// How this member was lost: `Ok` if it was not, `Err(None)` if that is not known yet.
     pub fn of(service: &ServiceFacts<'_>, member: &MemberFacts) -> Result<(), Option<Self>> {
         if !member.host_up || member.fenced {
             return Err(Some(Self::Silent));
@@ -65,19 +65,19 @@ impl Loss {
             _ if occupied::is_hung(service, member) => Err(Some(Self::Hung)),
             _ if occupied::is_occupied(member) => Err(None),
             None => Err(Some(Self::Hung)),
-            Some(_) if term::is_written(service) && term::has_none(member) => Err(Some(Self::Emptied)),
+            Some(_) if term::is_written(service) && term::is_missing(member) => Err(Some(Self::Emptied)),
             Some(_) => Ok(()),
         }
     }
 
-    /// Only an operator's word says that it does not run.
+    /// Whether no agent can keep the old primary stopped.
     const fn is_unbound(self) -> bool {
         matches!(self, Self::Silent | Self::Gone)
     }
 }
 
-/// The next step towards another master than that of the last term.
-pub fn succeed(
+/// The next step of a failover from the primary of the last term.
+pub fn fail_over(
     service: &ServiceFacts<'_>,
     settings: &Settings,
     last: Term,
@@ -92,87 +92,93 @@ pub fn succeed(
             return if fencing::is_expected(service, settings, old) { wait() } else { question };
         }
     }
-    let nameless: Vec<&MemberFacts> = service.members.iter().filter(|m| term::has_none(m)).collect();
-    let known = nameless.iter().all(|m| has_keys(m, answers).is_some());
-    let (mut named, forgetful) = (heirs(service, last), forgetful(service, last, answers));
-    // Old data is better than none, but not than the master's own on a host that answers, nor than what one has that just comes back.
+    let without_term: Vec<&MemberFacts> = service.members.iter().filter(|m| term::is_missing(m)).collect();
+    let known = without_term.iter().all(|m| has_keys(m, answers).is_some());
+    let (mut with_term, unmarked_candidates) =
+        (candidates(service, last), unmarked_candidates(service, last, answers));
+    // Fall back to outdated data only if the primary's data is not on a reachable host, and no member is about to
+    // report.
     let is_there = old.is_some_and(|old| old.host_up && !old.lost) && loss != Loss::Emptied;
-    let may_come = is_there || service.members.iter().any(|m| master::comes(service, m));
-    if named.is_empty() && known && forgetful.is_empty() && !may_come {
-        named = service.members.iter().filter(|m| term::said(m).is_some()).collect();
+    let may_come = is_there || service.members.iter().any(|m| master::will_report_soon(service, m));
+    if with_term.is_empty() && known && unmarked_candidates.is_empty() && !may_come {
+        with_term = service.members.iter().filter(|m| term::reported(m).is_some()).collect();
     }
-    let all: Vec<&MemberFacts> = named.iter().chain(&nameless).copied().collect();
-    let heirs = if forgetful.is_empty() { &named } else { &forgetful };
-    let Some(first) = all.first().filter(|_| !known || !heirs.is_empty()) else {
+    let all: Vec<&MemberFacts> = with_term.iter().chain(&without_term).copied().collect();
+    let candidates = if unmarked_candidates.is_empty() { &with_term } else { &unmarked_candidates };
+    let Some(first) = all.first().filter(|_| !known || !candidates.is_empty()) else {
         return ProcedureStep::Wait(reason::no_candidate(service.name));
     };
-    // Operators are not asked before it is known whether that is of any use.
-    let early = !known && (loss == Loss::Emptied || heirs.is_empty());
+    // Check for keys first, so that an operator is not asked needlessly.
+    let early = !known && (loss == Loss::Emptied || candidates.is_empty());
     let others = service.members.iter().filter(|m| m.member != last.member);
-    for unread in others.filter(|m| !early && term::is_unread(m)) {
+    for unread in others.filter(|m| !early && term::is_unreported(m)) {
         let question = ask_about_replica(service, unread);
         if !question.is_answered(answers) {
             return question;
         }
     }
-    let asked: Vec<(Timestamp, &TaskOutcome)> =
-        answers.iter().filter_map(|(label, outcome)| Some((began(label, POSITIONS)?, outcome))).collect();
-    let answered = asked.last().map(|(_, outcome)| *outcome);
-    let ask = || ask_positions(service, settings, loss, first, &all, answered);
-    let Some((begun, _)) = asked.first() else { return ask() };
-    let best = newest(answers).and_then(|(_, told)| furthest(heirs, told));
-    let question = best.and_then(|best| doubt(service, last, best));
+    let attempts: Vec<(Timestamp, &TaskOutcome)> = answers
+        .iter()
+        .filter_map(|(label, outcome)| Some((start_time(label, POSITIONS)?, outcome)))
+        .collect();
+    let answered = attempts.last().map(|(_, outcome)| *outcome);
+    let ask = || read_offsets(service, settings, loss, first, &all, answered);
+    let Some((started, _)) = attempts.first() else { return ask() };
+    let best = newest(answers).and_then(|(_, result)| most_advanced(candidates, result));
+    let question = best.and_then(|best| data_question(service, last, best));
     if let Some(question) = question.filter(|question| !question.is_answered(answers)) {
         return question;
     }
-    if let (Some(old), Some(patience)) = (old, patience(settings, loss)) {
-        if service.now.since(*begun) < patience {
+    if let (Some(old), Some(grace)) = (old, grace(settings, loss)) {
+        if service.now.since(*started) < grace {
             return ProcedureStep::Wait(reason::awaiting_primary(&reason::slot_name(service, old.slot)));
         }
         return ProcedureStep::Stop(vec![old.member]);
     }
-    let told = match asked.last() {
+    let result = match attempts.last() {
         Some((at, TaskOutcome::Done { answer })) if known && is_fresh(service, *at, loss, old) => {
-            furthest(heirs, answer)
+            most_advanced(candidates, answer)
         }
         _ => None,
     };
-    if let Some(heir) = told {
-        let value = last.next(heir);
+    if let Some(candidate) = result {
+        let value = last.next(candidate);
         return ProcedureStep::Record { key: RECORD.to_owned(), value };
     }
     // Offsets that were read before the host was lost are no failed attempt.
     let is_attempt = |at: Timestamp| old.is_none_or(|old| !old.fenced || at >= old.host_since);
-    match asked.last() {
+    match attempts.last() {
         Some((at, _)) if service.now.since(*at) < RETRY_AFTER && is_attempt(*at) => {
             ProcedureStep::Wait(reason::retrying_offsets())
         }
-        _ if asked.len() >= ASKS_MAX => {
+        _ if attempts.len() >= ATTEMPTS_MAX => {
             ProcedureStep::stuck(service.name.as_str(), first.slot, reason::offsets_unavailable(service.name))
         }
         _ => ask(),
     }
 }
 
-/// What members said when they told their positions last, and when they were asked.
+/// The start time and result of the last successful read of the offsets.
 fn newest(answers: &[(String, TaskOutcome)]) -> Option<(Timestamp, &str)> {
     answers.iter().rev().find_map(|(label, outcome)| match outcome {
-        TaskOutcome::Done { answer } => Some((began(label, POSITIONS)?, answer.as_str())),
+        TaskOutcome::Done { answer } => Some((start_time(label, POSITIONS)?, answer.as_str())),
         _ => None,
     })
 }
 
-/// Whether a member whose data is of no term has keys all the same: then somebody deleted the one that tells of it. Absent = it was not
-/// asked since it started.
+/// Whether a member without a term has other keys, which means that the term key was deleted. `None` if it has a term,
+/// or has not been checked since it started.
 pub fn has_keys(member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Option<bool> {
-    let (_, told) = newest(answers).filter(|(at, _)| term::has_none(member) && *at >= member.runs_since)?;
-    let told: Value = serde_json::from_str(told).ok()?;
-    told.get(format!("keys-{}", member.slot))?.as_object().map(|keys| !keys.is_empty())
+    let (_, result) =
+        newest(answers).filter(|(at, _)| term::is_missing(member) && *at >= member.runs_since)?;
+    let result: Value = serde_json::from_str(result).ok()?;
+    result.get(format!("keys-{}", member.slot))?.as_object().map(|keys| !keys.is_empty())
 }
 
-/// Those with keys, and without the one that tells of their term. Whoever still has that one did not hear that it was deleted, and may lack
-/// all that came after. The master of the last term has most, and leads also where nobody has any key at all.
-pub fn forgetful<'a>(
+/// The candidates that have keys but no term key. They take precedence: a member that still has that key missed its
+/// deletion, and may lack all later writes. If the last primary is among them, it is the most advanced and the only
+/// candidate. It is also chosen if all members are empty.
+pub fn unmarked_candidates<'a>(
     service: &'a ServiceFacts<'_>,
     last: Term,
     answers: &[(String, TaskOutcome)],
@@ -187,21 +193,26 @@ pub fn forgetful<'a>(
     led.map_or(found, |led| vec![led])
 }
 
-/// Records the newest term that the data is of; all else follows from that.
+/// Records the newest term found in the data. The usual repairs then apply.
 ///
-/// Safety: who cannot be read may lead in a newer one, and a master that is no member here may run on.
-pub fn take_up(service: &ServiceFacts<'_>, last: Term, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
-    let unread = service.members.iter().filter(|m| term::is_unread(m));
+/// Safety: an unresponsive member may be the primary of a newer term, and a primary that is not in the state may still
+/// run. Both need an operator's confirmation.
+pub fn adopt_term(
+    service: &ServiceFacts<'_>,
+    last: Term,
+    answers: &[(String, TaskOutcome)],
+) -> ProcedureStep {
+    let unread = service.members.iter().filter(|m| term::is_unreported(m));
     let unread = unread.map(|member| ask_about_primary(service, member));
     let is_known = service.members.iter().any(|m| m.member == last.member);
-    let stranger = (!is_known).then(|| ask_about_stranger(service, last.member));
-    match unread.chain(stranger).find(|question| !question.is_answered(answers)) {
+    let unknown = (!is_known).then(|| ask_about_unknown_primary(service, last.member));
+    match unread.chain(unknown).find(|question| !question.is_answered(answers)) {
         Some(question) => question,
         None => ProcedureStep::Record { key: RECORD.to_owned(), value: last.to_string() },
     }
 }
 
-/// Safety: a master that took writes after the question may have given them to one replica only.
+/// Safety: offsets must be read after the primary was lost, because later writes may have reached one replica only.
 fn is_fresh(service: &ServiceFacts<'_>, at: Timestamp, loss: Loss, old: Option<&MemberFacts>) -> bool {
     let gone_since = old.map_or(Timestamp(0), |old| match loss {
         Loss::Silent => old.host_since,
@@ -210,25 +221,25 @@ fn is_fresh(service: &ServiceFacts<'_>, at: Timestamp, loss: Loss, old: Option<&
     at >= gone_since && service.now.since(at) < FRESH
 }
 
-/// Time for a member that its agent can start again.
-fn patience(settings: &Settings, loss: Loss) -> Option<Millis> {
+/// How long to wait for a primary that its agent can restart.
+fn grace(settings: &Settings, loss: Loss) -> Option<Millis> {
     match loss {
-        Loss::Ended => Some(PATIENCE),
-        Loss::Hung if settings.defaults >= Defaults::V2 => Some(PATIENCE_HUNG_V2),
-        Loss::Hung => Some(PATIENCE_HUNG),
+        Loss::Ended => Some(GRACE),
+        Loss::Hung if settings.defaults >= Defaults::V2 => Some(GRACE_HUNG_V2),
+        Loss::Hung => Some(GRACE_HUNG),
         Loss::Emptied | Loss::Halted | Loss::Silent | Loss::Gone => None,
     }
 }
 
-/// Those that could lead now in the place of the last term's master.
-pub fn heirs<'a>(service: &'a ServiceFacts<'_>, last: Term) -> Vec<&'a MemberFacts> {
+/// The members that could now replace the primary of the last term.
+pub fn candidates<'a>(service: &'a ServiceFacts<'_>, last: Term) -> Vec<&'a MemberFacts> {
     let others = service.members.iter().filter(|m| m.member != last.member);
-    others.filter(|m| could_lead(service, m)).collect()
+    others.filter(|m| is_promotable(service, m)).collect()
 }
 
-/// It runs, and its data is of the last term, or of the one before.
-fn could_lead(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
-    !term::loads(member) && term::is_recent(service, member)
+/// Whether the member has loaded its data, and that data is recent.
+fn is_promotable(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    !term::is_loading(member) && term::is_recent(service, member)
 }
 
 /// An unresponsive member may be a primary that still accepts writes.
@@ -257,7 +268,7 @@ fn ask_about_replica(service: &ServiceFacts<'_>, member: &MemberFacts) -> Proced
     }
 }
 
-fn ask_about_stranger(service: &ServiceFacts<'_>, member: MemberId) -> ProcedureStep {
+fn ask_about_unknown_primary(service: &ServiceFacts<'_>, member: MemberId) -> ProcedureStep {
     ProcedureStep::NeedsOperator {
         reason: reason::last_primary_unknown(member, service.name),
         remedy: "`muster status` shows the host where it was found; make sure that it is powered off, then confirm to promote \
@@ -267,15 +278,17 @@ fn ask_about_stranger(service: &ServiceFacts<'_>, member: MemberId) -> Procedure
     }
 }
 
-/// What only an operator can decide about the data with which this one would lead.
-fn doubt(service: &ServiceFacts<'_>, last: Term, heir: &MemberFacts) -> Option<ProcedureStep> {
-    match term::said(heir) {
-        None => Some(ask_about_keys(service, heir)),
-        Some(own) => (!term::is_recent(service, heir)).then(|| ask_about_age(service, last, own, heir)),
+/// The confirmation needed to promote a candidate whose data is outdated or of unknown age.
+fn data_question(service: &ServiceFacts<'_>, last: Term, candidate: &MemberFacts) -> Option<ProcedureStep> {
+    match term::reported(candidate) {
+        None => Some(ask_about_keys(service, candidate)),
+        Some(own) => {
+            (!term::is_recent(service, candidate)).then(|| ask_about_age(service, last, own, candidate))
+        }
     }
 }
 
-/// It was away while others led, and nobody is left who has what they wrote.
+/// The candidate missed later terms, and no member with their writes is left.
 fn ask_about_age(service: &ServiceFacts<'_>, last: Term, own: Term, member: &MemberFacts) -> ProcedureStep {
     let who = parts::title(service, member);
     ProcedureStep::NeedsOperator {
@@ -288,7 +301,7 @@ fn ask_about_age(service: &ServiceFacts<'_>, last: Term, own: Term, member: &Mem
     }
 }
 
-/// Nothing tells how old its data is. Only who uses the keys can say whether they are the newest.
+/// The age of the candidate's data is unknown. Only its users can tell whether the keys are the newest.
 fn ask_about_keys(service: &ServiceFacts<'_>, member: &MemberFacts) -> ProcedureStep {
     let (who, host) = (parts::title(service, member), &member.host_name);
     ProcedureStep::NeedsOperator {
@@ -301,10 +314,12 @@ fn ask_about_keys(service: &ServiceFacts<'_>, member: &MemberFacts) -> Procedure
     }
 }
 
-/// Asks how far each is. Where no agent keeps the old master stopped, it may come back at any moment: they leave it first.
+/// The task that reads the members' offsets. If no agent keeps the old primary stopped, it may return at any moment, so
+/// they are detached from it first.
 ///
-/// Safety: it takes up its term by itself only while everybody follows it or nobody; that ends before a new term is recorded.
-fn ask_positions(
+/// Safety: its start script resumes its term only while all members replicate from it or are unassigned. Detaching ends
+/// that before a new term is recorded.
+fn read_offsets(
     service: &ServiceFacts<'_>,
     settings: &Settings,
     loss: Loss,
@@ -313,11 +328,11 @@ fn ask_positions(
     last: Option<&TaskOutcome>,
 ) -> ProcedureStep {
     let of = |m: &&MemberFacts| Some((m.slot, term::address(m, settings)));
-    let leave = |m: &&MemberFacts| loss.is_unbound().then(|| master::replica_of(NOBODY_YET, of(m)));
+    let leave = |m: &&MemberFacts| loss.is_unbound().then(|| master::replica_of(PRIMARY_PENDING, of(m)));
     let calls = members.iter().flat_map(|m| {
-        let asked = [master::role(of(m)), master::said(of(m)), master::beats(of(m))];
-        let keys = term::has_none(m).then(|| master::keys(settings, of(m)));
-        leave(m).into_iter().chain(asked).chain(keys)
+        let attempts = [master::role(of(m)), master::get_term(of(m)), master::heartbeats(of(m))];
+        let keys = term::is_missing(m).then(|| master::keys(settings, of(m)));
+        leave(m).into_iter().chain(attempts).chain(keys)
     });
     let calls = calls.collect();
     let mut task = TaskDraft {
@@ -327,31 +342,31 @@ fn ask_positions(
         timeout_ms: TASK_TIMEOUT_MS,
     };
     if let Some(last) = last {
-        master::end_hand_overs(&mut task, last);
+        master::abort_switchovers(&mut task, last);
     }
     let label = format!("{POSITIONS} @{}", service.now.0);
     ProcedureStep::Task { label, status: reason::reading_offsets(), task: Box::new(task) }
 }
 
-/// The one whose data is of the newest term and, in it, has read most of the old master's writes: by the heartbeats among
-/// them, which outlive a restart, then by the position in the stream, which does not.
-fn furthest<'a>(heirs: &[&'a MemberFacts], answer: &str) -> Option<&'a MemberFacts> {
+/// The most advanced candidate: by term, then by the heartbeat counter, which survives a restart, then by the
+/// replication offset, which does not.
+fn most_advanced<'a>(candidates: &[&'a MemberFacts], answer: &str) -> Option<&'a MemberFacts> {
     let answer: Value = serde_json::from_str(answer).ok()?;
     let position = |m: &MemberFacts| {
         let info = &answer[format!("info-{}", m.slot)];
-        let said = || answer[format!("term-{}", m.slot)].as_str().and_then(Term::parse);
-        let epoch = if term::has_none(m) { 0 } else { said()?.epoch };
+        let reported = || answer[format!("term-{}", m.slot)].as_str().and_then(Term::parse);
+        let epoch = if term::is_missing(m) { 0 } else { reported()?.epoch };
         let offset: u64 = info["slave_repl_offset"].as_str()?.parse().ok()?;
-        let beats: u64 = match &answer[format!("beat-{}", m.slot)] {
+        let heartbeats: u64 = match &answer[format!("beat-{}", m.slot)] {
             Value::Null => 0,
-            told => told.as_str()?.parse().ok()?,
+            result => result.as_str()?.parse().ok()?,
         };
-        (info["role"] == "slave").then_some((epoch, beats, offset))
+        (info["role"] == "slave").then_some((epoch, heartbeats, offset))
     };
-    // One that came after the question, or did not answer, may be ahead of all others.
-    let known: Option<Vec<_>> = heirs.iter().map(|m| Some((position(m)?, *m))).collect();
+    // A candidate that appeared after the read, or did not respond, may be ahead of all others.
+    let known: Option<Vec<_>> = candidates.iter().map(|m| Some((position(m)?, *m))).collect();
     known?
         .into_iter()
         .max_by_key(|(position, m)| (*position, std::cmp::Reverse(m.slot)))
-        .map(|(_, heir)| heir)
+        .map(|(_, candidate)| candidate)
 }

@@ -15,12 +15,12 @@ use crate::kind::{MemberFacts, ServiceFacts, parts};
 use crate::state::command::TaskDraft;
 
 const NAME: &str = "takeover";
-/// An election that can succeed has done so by then, whatever the node timeout.
+/// The fixed part of the time allowed for a regular election.
 const ELECTED_WITHIN: Millis = Millis::seconds(30);
-/// And this many node timeouts on top.
+/// The number of node timeouts added to [`ELECTED_WITHIN`].
 const TIMEOUTS: u64 = 4;
 
-/// The first shard that nobody leads and nobody will be elected for.
+/// The next step for the first shard that has no primary and cannot elect one.
 pub fn need(
     service: &ServiceFacts<'_>,
     settings: &Settings,
@@ -35,32 +35,32 @@ pub fn need(
         nodes.iter().filter(|node| is_orphan(service, settings, nodes, node)).collect();
     let shard = orphans.first()?.shard();
     orphans.retain(|node| node.shard() == shard);
-    let heir = match orphans.as_slice() {
+    let candidate = match orphans.as_slice() {
         [only] => only,
         several => match furthest(several, shard, answers) {
-            Some(heir) => heir,
+            Some(candidate) => candidate,
             None => return Some(ask_offsets(service, shard, several)),
         },
     };
-    let status = reason::taking_over_shard(&reason::slot_name(service, heir.fact.slot));
-    let label = format!("slot {} leads its shard without a vote", heir.fact.slot);
-    let (reason, remedy) = question(service, settings, heir, orphans.len());
+    let status = reason::taking_over_shard(&reason::slot_name(service, candidate.fact.slot));
+    let label = format!("slot {} leads its shard without a vote", candidate.fact.slot);
+    let (reason, remedy) = question(service, settings, candidate, orphans.len());
     Some(Need {
         procedure: NAME,
         status,
-        step: Step::Ask { reason, remedy, label, task: take_over(service, heir) },
+        step: Step::Ask { reason, remedy, label, task: take_over(service, candidate) },
     })
 }
 
-/// A replica whose master cannot come back by itself, in a shard that nobody leads.
+/// Whether this is a replica in a shard without a primary, whose old primary will not return automatically.
 ///
-/// Safety: a master whose host answers may run again at any moment, and one whose host is dark for a moment is about to be
-/// elected around, or to be back.
+/// Safety: a primary on a reachable host may restart at any moment. One whose host has only just become unreachable is
+/// about to return or to be replaced by an election.
 fn is_orphan(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>], node: &Node<'_>) -> bool {
     let Some(old) = node.follows.filter(|_| !node.master) else { return false };
     let is_old = |m: &MemberFacts| match repair::recorded(service, m.slot, m.member) {
         Some(id) => id == old,
-        None => could_be_it(nodes, node, m),
+        None => may_be_old_primary(nodes, node, m),
     };
     let mut masters = service.members.iter().filter(|m| is_old(m));
     let runs = nodes.iter().any(|other| other.id == old);
@@ -71,20 +71,21 @@ fn is_orphan(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]
         && masters.all(|master| is_gone(service, settings, master))
 }
 
-/// Nobody knows which node this member is, and it is of the first ones of the same shard: it may be the master that is missed.
-fn could_be_it(nodes: &[Node<'_>], node: &Node<'_>, member: &MemberFacts) -> bool {
+/// Whether a member with an unknown node ID may be the missing primary: it is an unresponsive initial member of the
+/// same shard.
+fn may_be_old_primary(nodes: &[Node<'_>], node: &Node<'_>, member: &MemberFacts) -> bool {
     let seen = nodes.iter().any(|other| other.fact.member == member.member);
     shard_of(member.slot) == node.shard() && !member.joins_existing && !seen
 }
 
-/// Its host is dark, it has no data to start with, or it runs and says nothing: an emptied master waits like that until somebody
-/// else was elected, and where nobody can be it waits for ever.
+/// Whether the primary's host is unreachable, it has no data to start with, or it runs without responding. An emptied
+/// primary does the last until a successor is elected, which may never happen.
 fn is_gone(service: &ServiceFacts<'_>, settings: &Settings, master: &MemberFacts) -> bool {
-    let patience = Millis(ELECTED_WITHIN.0 + TIMEOUTS * settings.node_timeout.0);
-    let dark = !master.host_up && service.now.since(master.host_since) >= patience;
+    let grace = Millis(ELECTED_WITHIN.0 + TIMEOUTS * settings.node_timeout.0);
+    let host_down = !master.host_up && service.now.since(master.host_since) >= grace;
     let silent = master.seen.as_ref().is_some_and(|seen| seen.running && seen.role.is_none());
-    let hung = silent && !occupied::is_occupied(master) && service.now.since(master.seen_since) >= patience;
-    dark || hung || master.missing
+    let hung = silent && !occupied::is_occupied(master) && service.now.since(master.seen_since) >= grace;
+    host_down || hung || master.missing
 }
 
 fn ask_offsets(service: &ServiceFacts<'_>, shard: u32, orphans: &[&Node<'_>]) -> Need {
@@ -114,7 +115,7 @@ fn offsets_label(shard: u32) -> String {
     format!("the replicas of shard {shard} tell how far they are")
 }
 
-/// The replica that has read most of its master's writes.
+/// The most advanced replica, according to the last read of the shard's offsets.
 fn furthest<'n, 'a>(
     orphans: &[&'n Node<'a>],
     shard: u32,
@@ -122,7 +123,7 @@ fn furthest<'n, 'a>(
 ) -> Option<&'n Node<'a>> {
     let what = offsets_label(shard);
     let answer = answers.iter().rev().find_map(|(label, outcome)| match outcome {
-        TaskOutcome::Done { answer } if repair::began(label, &what).is_some() => Some(answer),
+        TaskOutcome::Done { answer } if repair::start_time(label, &what).is_some() => Some(answer),
         _ => None,
     })?;
     most_advanced(orphans, answer)
@@ -130,26 +131,29 @@ fn furthest<'n, 'a>(
 
 /// The replica with the highest offset; absent unless all have reported one.
 pub fn most_advanced<'n, 'a>(orphans: &[&'n Node<'a>], answer: &str) -> Option<&'n Node<'a>> {
-    let told: Value = serde_json::from_str(answer).ok()?;
+    let reply: Value = serde_json::from_str(answer).ok()?;
     let offset = |node: &Node<'_>| -> Option<u64> {
-        told[format!("info-{}", node.fact.slot)]["slave_repl_offset"].as_str()?.parse().ok()
+        reply[format!("info-{}", node.fact.slot)]["slave_repl_offset"].as_str()?.parse().ok()
     };
     let known: Option<Vec<(u64, &Node<'_>)>> = orphans.iter().map(|n| Some((offset(n)?, *n))).collect();
-    known?.into_iter().max_by_key(|(at, node)| (*at, std::cmp::Reverse(node.fact.slot))).map(|(_, heir)| heir)
+    known?
+        .into_iter()
+        .max_by_key(|(at, node)| (*at, std::cmp::Reverse(node.fact.slot)))
+        .map(|(_, candidate)| candidate)
 }
 
 fn question(
     service: &ServiceFacts<'_>,
     settings: &Settings,
-    heir: &Node<'_>,
+    candidate: &Node<'_>,
     replicas: usize,
 ) -> (Reason, String) {
-    let (shard, name) = (heir.shard(), service.name);
-    let who = parts::title(service, heir.fact);
+    let (shard, name) = (candidate.shard(), service.name);
+    let who = parts::title(service, candidate.fact);
     let others: Vec<String> = service
         .members
         .iter()
-        .filter(|m| shard_of(m.slot) == shard && m.member != heir.fact.member && !parts::is_ready(m))
+        .filter(|m| shard_of(m.slot) == shard && m.member != candidate.fact.member && !parts::is_ready(m))
         .filter(|m| is_gone(service, settings, m))
         .map(|m| parts::title(service, m))
         .collect();
@@ -169,8 +173,8 @@ fn question(
     (why, remedy)
 }
 
-fn take_over(service: &ServiceFacts<'_>, heir: &Node<'_>) -> Box<TaskDraft> {
-    let name = format!("{}/{} is a replica without a master", service.name, heir.fact.slot);
+fn take_over(service: &ServiceFacts<'_>, candidate: &Node<'_>) -> Box<TaskDraft> {
+    let name = format!("{}/{} is a replica without a master", service.name, candidate.fact.slot);
     let ask = Ask::Resp(render::admin(service.name, vec![render::replication()]));
     let accept = Predicate::All(vec![
         parts::equals("/info/role", "slave"),
@@ -178,7 +182,7 @@ fn take_over(service: &ServiceFacts<'_>, heir: &Node<'_>) -> Box<TaskDraft> {
     ]);
     let call = render::call("takeover", "CLUSTER FAILOVER TAKEOVER");
     Box::new(TaskDraft {
-        member: heir.fact.member,
+        member: candidate.fact.member,
         guard: Some(Guard { name, probe: Probe { timeout_ms: 2_000, ask }, accept }),
         what: TaskKind::Act { act: Act::Resp(render::admin(service.name, vec![call])) },
         timeout_ms: 5_000,

@@ -33,7 +33,7 @@ fn scene(json: &str, peers: Vec<crate::kind::Peer>) -> Scene {
     }
 }
 
-fn six() -> Vec<crate::kind::Peer> {
+pub(super) fn six() -> Vec<crate::kind::Peer> {
     [(11, 17), (12, 33), (21, 49), (22, 18), (31, 34), (32, 50)]
         .map(|(slot, last)| peer(slot, slot.into(), last))
         .to_vec()
@@ -58,7 +58,7 @@ fn a_changed_peer_needs_no_new_container() {
     assert_eq!(before.container_hash(), after.container_hash());
 }
 
-/// It was told with a password that was in no file yet, and stayed locked out where that never became the present one.
+/// A `masterauth` that is in no file would lock the replica out if the rotation were abandoned.
 #[test]
 fn a_running_server_logs_in_at_its_master_as_its_file_says() {
     let rendered = scene(CLUSTER, six()).render(0);
@@ -69,7 +69,7 @@ fn a_running_server_logs_in_at_its_master_as_its_file_says() {
 }
 
 #[test]
-fn settings_are_judged() {
+fn invalid_settings_are_refused() {
     for (json, path) in [
         (r#"{"kind":"redis","shards":2}"#, "shards"),
         (r#"{"kind":"redis","shards":12,"replicas":3}"#, "shards"),
@@ -116,7 +116,7 @@ pub(super) fn id(slot: u32) -> String {
     format!("{slot:040x}")
 }
 
-fn report(slot: u32, flags: &str, follows: &str, slots: &[&str], beats: &Value) -> Observed {
+fn report(slot: u32, flags: &str, follows: &str, slots: &[&str], heartbeats: &Value) -> Observed {
     let mut line =
         vec![id(slot), format!("172.31.20.{slot}:6379@16379"), format!("myself,{flags}"), follows.to_owned()];
     line.push("connected".to_owned());
@@ -132,18 +132,18 @@ fn report(slot: u32, flags: &str, follows: &str, slots: &[&str], beats: &Value) 
         "nodes": [line, other, strange],
     });
     let status =
-        running("cache", slot, slot.into(), &[("redis", true, redis), ("write", false, beats.clone())]);
+        running("cache", slot, slot.into(), &[("redis", true, redis), ("write", false, heartbeats.clone())]);
     observe::interpret(Settings::of(&spec(CLUSTER)), &status)
 }
 
 #[test]
-fn roles_slots_and_acquaintances_are_read() {
-    let beats = json!({"a": "OK", "b": {"error": "MOVED 12182 10.0.0.1:6379"}});
-    let master = report(11, "master", "-", &["0-99", "200", "[300->-abc]"], &beats);
+fn roles_hash_slots_and_known_nodes_are_parsed() {
+    let heartbeats = json!({"a": "OK", "b": {"error": "MOVED 12182 10.0.0.1:6379"}});
+    let master = report(11, "master", "-", &["0-99", "200", "[300->-abc]"], &heartbeats);
     assert_eq!((master.role.as_deref(), master.ready, master.writes), (Some("master"), true, Some(true)));
     assert_eq!(master.system_id, Some(id(11)));
     assert_eq!(master.facts["slot_count"], "101");
-    assert_eq!(master.facts["knows"], format!("{},{}", id(11), id(99)), "a node in handshake is nobody yet");
+    assert_eq!(master.facts["knows"], format!("{},{}", id(11), id(99)), "a node in handshake is ignored");
     assert_eq!(master.facts["open"], "300->-abc");
     let refused = json!({"a": {"error": "MISCONF Errors writing to the AOF file"}});
     let stuck = report(11, "master", "-", &["0-99"], &refused);
@@ -160,7 +160,7 @@ fn a_range_that_ends_before_it_begins_has_no_hash_slots() {
     assert_eq!(master.facts["slot_count"], "1");
 }
 
-/// A member of a cluster on a host; `of` = the slot that it follows, or the hash slots that it owns.
+/// A cluster member. `of` is `Ok` with its hash slot count, or `Err` with the slot of its primary.
 pub(super) fn node(slot: u32, host: u32, of: Result<u32, u32>) -> MemberFacts {
     let mut facts = BTreeMap::from([
         ("at".to_owned(), format!("172.31.20.{slot}")),
@@ -210,8 +210,8 @@ pub(super) fn node(slot: u32, host: u32, of: Result<u32, u32>) -> MemberFacts {
     }
 }
 
-/// Three hosts, one master and one replica on each.
-pub(super) fn whole() -> Vec<MemberFacts> {
+/// Three hosts, with one primary and one replica on each.
+pub(super) fn healthy() -> Vec<MemberFacts> {
     vec![
         node(11, 1, Ok(5_461)),
         node(12, 2, Err(11)),
@@ -222,9 +222,9 @@ pub(super) fn whole() -> Vec<MemberFacts> {
     ]
 }
 
-/// As [`whole`] after the loss of host 1 and its return: shard 1 is led from host 2.
+/// [`healthy`] after host 1 failed and returned: the primary of shard 1 is on host 2.
 fn skewed() -> Vec<MemberFacts> {
-    let mut members = whole();
+    let mut members = healthy();
     members[0] = node(11, 1, Err(12));
     members[1] = node(12, 2, Ok(5_461));
     members
@@ -246,7 +246,7 @@ pub(super) fn with<'a>(
     ServiceFacts { slots: 6, records, ..facts(service, spec, members) }
 }
 
-pub(super) fn judge<T>(
+pub(super) fn with_facts<T>(
     members: Vec<MemberFacts>,
     change: impl Fn(&mut BTreeMap<String, String>),
     read: impl Fn(&ServiceFacts<'_>) -> T,
@@ -257,43 +257,43 @@ pub(super) fn judge<T>(
     read(&with(&service, &spec, members, &records))
 }
 
-pub(super) fn quietly(_: &mut BTreeMap<String, String>) {}
+pub(super) fn unchanged(_: &mut BTreeMap<String, String>) {}
 
 #[test]
-fn health_tells_of_piled_up_masters_and_of_shards_on_one_host() {
-    let word = |members: Vec<MemberFacts>| judge(members, quietly, |facts| Redis.health(facts));
-    assert_eq!(word(whole()).word, HealthWord::Healthy);
+fn health_reports_colocated_primaries_and_single_copy_shards() {
+    let word = |members: Vec<MemberFacts>| with_facts(members, unchanged, |facts| Redis.health(facts));
+    assert_eq!(word(healthy()).word, HealthWord::Healthy);
     let piled = word(skewed());
     assert_eq!(piled.word, HealthWord::Critical);
     assert!(piled.reasons.contains(&reason::quorum_on_one_host("host-2", 2, 3)), "{piled:?}");
-    let mut alone = whole();
+    let mut alone = healthy();
     alone[1].seen.as_mut().unwrap().ready = false;
     assert_eq!(word(alone).word, HealthWord::Critical);
-    let mut headless = whole();
+    let mut headless = healthy();
     headless[0].host_up = false;
     headless[0].seen = None;
     assert_eq!(word(headless).word, HealthWord::Down);
 }
 
 #[test]
-fn a_log_that_only_grows_is_told() {
+fn a_failed_aof_rewrite_is_reported() {
     let redis = json!({ "info": { "role": "master", "aof_last_bgrewrite_status": "err" } });
     let status = running("cache", 1, 1, &[("redis", true, redis)]);
     let seen = observe::interpret(Settings::of(&spec(CLUSTER)), &status);
-    let mut members = whole();
+    let mut members = healthy();
     members[0]
         .seen
         .as_mut()
         .unwrap()
         .facts
-        .extend(seen.facts.into_iter().filter(|(key, _)| key == observe::GROWS));
-    let health = judge(members, quietly, |facts| Redis.health(facts));
+        .extend(seen.facts.into_iter().filter(|(key, _)| key == observe::AOF_REWRITE_FAILED));
+    let health = with_facts(members, unchanged, |facts| Redis.health(facts));
     assert_eq!(health.word, HealthWord::Degraded);
     assert!(health.reasons[0].code() == "redis-aof-rewrite-failed", "{health:?}");
 }
 
 #[test]
-fn a_full_master_is_told_and_can_be_given_more() {
+fn a_primary_out_of_memory_is_reported_and_stays_ready() {
     let redis = json!({ "info": { "role": "master" } });
     let error = json!({ "error": "OOM command not allowed when used memory > 'maxmemory'." });
     let status = |beat: Value| {
@@ -308,28 +308,27 @@ fn a_full_master_is_told_and_can_be_given_more() {
     );
     let other = observe::interpret(settings, &status(json!({ "error": "MISCONF no disk" })));
     assert!(!other.ready && !other.facts.contains_key(observe::FULL));
-    let mut members = whole();
+    let mut members = healthy();
     members[0].seen.as_mut().unwrap().facts.extend(full.facts);
-    let health = judge(members, quietly, |facts| Redis.health(facts));
+    let health = with_facts(members, unchanged, |facts| Redis.health(facts));
     assert!(
         health.word == HealthWord::Critical && health.reasons[0].code() == "redis-out-of-memory",
         "{health:?}"
     );
 }
 
-/// A master with `min_replicas` counted as not ready while its replica was away, and only beside a ready master is one replaced: the
-/// shard took no writes any more once a replica's host was lost for good.
+/// A replica is replaced only while its primary is ready, so `min_replicas` must not make the primary unready.
 #[test]
-fn a_master_that_lacks_replicas_is_told_and_given_new_ones() {
+fn too_few_replicas_are_reported_and_can_be_replaced() {
     let refused = json!({"a": {"error": "NOREPLICAS Not enough good replicas to write."}});
     let lacks = report(11, "master", "-", &["0-5460"], &refused);
     assert_eq!((lacks.ready, lacks.writes), (true, Some(false)), "{lacks:?}");
-    let mut members = whole();
+    let mut members = healthy();
     let master = members[0].seen.as_mut().unwrap();
     (master.ready, master.writes) = (lacks.ready, lacks.writes);
-    master.facts.extend(lacks.facts.into_iter().filter(|(key, _)| key == observe::LACKS));
+    master.facts.extend(lacks.facts.into_iter().filter(|(key, _)| key == observe::LACKS_REPLICAS));
     (members[1].seen, members[1].host_up) = (None, false);
-    judge(members, quietly, |facts| {
+    with_facts(members, unchanged, |facts| {
         let health = Redis.health(facts);
         assert_eq!(health.word, HealthWord::Down);
         assert!(health.reasons.iter().any(|why| why.code() == "redis-too-few-replicas"), "{health:?}");
@@ -337,25 +336,29 @@ fn a_master_that_lacks_replicas_is_told_and_given_new_ones() {
     });
 }
 
-/// The list was cut, nobody was seen any more, and so the nodes of a lost host stayed on it.
+/// A truncated table cannot be parsed, so the nodes of a lost host would never be removed from it.
 #[test]
-fn what_members_of_the_largest_cluster_tell_is_not_cut() {
+fn the_node_table_of_the_largest_cluster_is_not_truncated() {
     let row = |number: u32| {
         let at = format!("172.31.200.{}:6379@16379", 100 + number);
         json!([id(number), at, "slave,fail", id(1), "disconnected"])
     };
-    // Of three hosts two were lost, one after the other, and their members made anew.
+    // Two of three hosts were lost in turn, and their members replaced.
     let nodes = super::settings::MEMBERS_MAX / 3 * 5;
-    let said = json!({ "nodes": (0..nodes).map(row).collect::<Vec<_>>() }).to_string();
-    assert!(said.len() * 2 < ANSWER_LEN_MAX, "{} bytes, and as much for hash slots in pieces", said.len());
+    let reported = json!({ "nodes": (0..nodes).map(row).collect::<Vec<_>>() }).to_string();
+    assert!(
+        reported.len() * 2 < ANSWER_LEN_MAX,
+        "{} bytes, and as much for hash slots in pieces",
+        reported.len()
+    );
 }
 
 #[test]
-fn replicas_stay_until_the_hash_slots_are_where_they_stay() {
-    judge(whole(), quietly, |facts| assert!(Redis.may_retire(facts, MemberId(32)).is_ok()));
-    let mut headless = whole();
+fn replicas_are_retired_only_once_the_remaining_shards_own_all_hash_slots() {
+    with_facts(healthy(), unchanged, |facts| assert!(Redis.may_retire(facts, MemberId(32)).is_ok()));
+    let mut headless = healthy();
     headless[0].seen = None;
-    judge(headless, quietly, |facts| assert!(Redis.may_retire(facts, MemberId(32)).is_err()));
+    with_facts(headless, unchanged, |facts| assert!(Redis.may_retire(facts, MemberId(32)).is_err()));
 }
 
 #[test]
@@ -364,41 +367,43 @@ fn masters_spread_again_unless_an_operator_chose() {
         ProcedureStep::Task { task, .. } => (task.member, task.guard.is_some()),
         other => panic!("{other:?}"),
     };
-    judge(whole(), quietly, |facts| assert_eq!(Redis.due(facts), None));
-    judge(skewed(), quietly, |facts| {
+    with_facts(healthy(), unchanged, |facts| assert_eq!(Redis.due(facts), None));
+    with_facts(skewed(), unchanged, |facts| {
         let due = Redis.due(facts).unwrap();
         assert_eq!(due.name, "spread");
         assert_eq!(task(&Redis.proceed(facts, &due, &[])), (MemberId(11), true));
     });
     let choice =
         |records: &mut BTreeMap<String, String>| drop(records.insert("master-1".to_owned(), "12".to_owned()));
-    // The other master on that host moves instead; the one where its replica is makes room first.
-    judge(skewed(), choice, |facts| {
+    // The host's other primary moves instead, after the primary on its replica's host has moved.
+    with_facts(skewed(), choice, |facts| {
         let due = Redis.due(facts).unwrap();
         assert_eq!(task(&Redis.proceed(facts, &due, &[])), (MemberId(22), true));
     });
     let mut room = skewed();
     (room[2], room[3]) = (node(21, 3, Err(22)), node(22, 1, Ok(5_461)));
-    judge(room, choice, |facts| {
+    with_facts(room, choice, |facts| {
         let due = Redis.due(facts).unwrap();
         assert_eq!(task(&Redis.proceed(facts, &due, &[])), (MemberId(32), true));
     });
     let mut behind = skewed();
     behind[0].seen.as_mut().unwrap().ready = false;
-    judge(behind, quietly, |facts| assert_eq!(Redis.due(facts), None, "not before everybody is in sync"));
+    with_facts(behind, unchanged, |facts| {
+        assert_eq!(Redis.due(facts), None, "not before everybody is in sync")
+    });
     let mut young = skewed();
     young[0].seen.as_mut().unwrap().facts.insert("young".to_owned(), "yes".to_owned());
-    judge(young, quietly, |facts| {
+    with_facts(young, unchanged, |facts| {
         assert_eq!(Redis.due(facts), None, "not while an election's votes still count");
     });
-    judge(moving("300-<-", 12), quietly, |facts| {
-        assert_eq!(Redis.due(facts), None, "whoever takes a hash slot in is told of its master first");
+    with_facts(moving("300-<-", 12), unchanged, |facts| {
+        assert_eq!(Redis.due(facts), None, "not during a hash slot migration");
     });
 }
 
 #[test]
-fn a_try_is_given_time_and_then_an_operator_is_asked() {
-    judge(skewed(), quietly, |facts| {
+fn a_step_is_retried_and_then_needs_an_operator() {
+    with_facts(skewed(), unchanged, |facts| {
         let due = Redis.due(facts).unwrap();
         let ProcedureStep::Task { label, .. } = Redis.proceed(facts, &due, &[]) else { panic!("no task") };
         let done = TaskOutcome::Done { answer: String::new() };
@@ -426,8 +431,8 @@ pub(super) fn words(step: &ProcedureStep) -> Vec<String> {
 }
 
 #[test]
-fn a_cluster_is_made_in_steps() {
-    let mut members = whole();
+fn a_cluster_is_created_in_steps() {
+    let mut members = healthy();
     for member in &mut members {
         let seen = member.seen.as_mut().unwrap();
         seen.role = Some("master".to_owned());
@@ -437,7 +442,7 @@ fn a_cluster_is_made_in_steps() {
         seen.facts.remove("follows");
     }
     let unformed = |members: &[MemberFacts], read: &dyn Fn(&ServiceFacts<'_>)| {
-        judge(
+        with_facts(
             members.to_vec(),
             |records| records.clear(),
             |facts| {
@@ -477,9 +482,10 @@ fn a_cluster_is_made_in_steps() {
 
 #[test]
 fn an_update_takes_replicas_first_and_moves_each_master_before() {
-    let mut members = whole();
+    let mut members = healthy();
     members.iter_mut().for_each(|member| member.current = false);
-    let step = |members: &[MemberFacts]| judge(members.to_vec(), quietly, |facts| Redis.next_update(facts));
+    let step =
+        |members: &[MemberFacts]| with_facts(members.to_vec(), unchanged, |facts| Redis.next_update(facts));
     assert_eq!(step(&members), UpdateStep::Recreate(MemberId(12)));
     members[1].current = true;
     members[1].seen.as_mut().unwrap().ready = false;
@@ -488,7 +494,7 @@ fn an_update_takes_replicas_first_and_moves_each_master_before() {
     members[3].current = true;
     members[5].current = true;
     assert_eq!(step(&members), UpdateStep::Switch { from: MemberId(11), to: MemberId(12) });
-    judge(whole(), quietly, |facts| {
+    with_facts(healthy(), unchanged, |facts| {
         assert!(Redis.may_stop(facts, MemberId(11)).unwrap_err().text().contains("--to 12"));
         assert!(Redis.may_stop(facts, MemberId(12)).is_ok());
         assert!(Redis.switchover(facts, None).unwrap_err().text().contains("--to 12 (shard 1)"));
@@ -499,7 +505,8 @@ fn an_update_takes_replicas_first_and_moves_each_master_before() {
 
 #[test]
 fn a_switchover_accepts_the_silence_between_two_pings_of_an_idle_primary() {
-    let guard = judge(whole(), quietly, |facts| Redis.switchover(facts, Some(12)).unwrap().guard.unwrap());
+    let guard =
+        with_facts(healthy(), unchanged, |facts| Redis.switchover(facts, Some(12)).unwrap().guard.unwrap());
     let accepts = |silence: &str| {
         let info = json!({ "role": "slave", "master_link_status": "up", "master_sync_in_progress": "0",
             "master_last_io_seconds_ago": silence });
@@ -509,29 +516,29 @@ fn a_switchover_accepts_the_silence_between_two_pings_of_an_idle_primary() {
     assert_eq!(["0", "2", "3", "-1"].map(accepts), [true, true, false, false]);
 }
 
-/// On hosts one that was cut off took writes for 7 s, where 5 s were promised.
+/// With a node timeout of 5 s, a partitioned primary can accept writes for about 7 s.
 #[test]
-fn a_master_that_is_cut_off_is_said_to_take_writes_for_one_and_a_half_timeouts() {
-    let said = judge(whole(), quietly, |facts| Redis.survivability(facts).may_lose);
-    assert!(said.ends_with("(up to 7.5s)"), "{said}");
+fn the_stated_loss_in_a_partition_is_one_and_a_half_node_timeouts() {
+    let reported = with_facts(healthy(), unchanged, |facts| Redis.survivability(facts).may_lose);
+    assert!(reported.ends_with("(up to 7.5s)"), "{reported}");
 }
 
 #[test]
-fn what_a_host_takes_along_is_computed_from_the_placement() {
+fn survivability_is_computed_from_the_placement() {
     let losses = |members: Vec<MemberFacts>| {
-        judge(members, quietly, |facts| {
+        with_facts(members, unchanged, |facts| {
             Redis.survivability(facts).stops_writes.into_keys().collect::<Vec<_>>()
         })
     };
     let host = |number: u32| HostId::new(format!("{number:016x}")).unwrap();
-    assert_eq!(losses(whole()), []);
+    assert_eq!(losses(healthy()), []);
     assert_eq!(losses(skewed()), [host(2)]);
-    let mut pair = whole();
+    let mut pair = healthy();
     pair[1].host = host(1);
     assert_eq!(losses(pair), [host(1)]);
 }
 
-/// The master in slot 21 has a hash slot on its way: what it says, and with which node. Slot 12 leads the first shard instead of 11.
+/// [`skewed`], where slot 21 reports a migration in the direction `way` with the node of slot `with`.
 fn moving(way: &str, with: u32) -> Vec<MemberFacts> {
     let mut members = skewed();
     let facts = &mut members[2].seen.as_mut().unwrap().facts;
@@ -541,7 +548,7 @@ fn moving(way: &str, with: u32) -> Vec<MemberFacts> {
 
 /// The work that is due, with its first commands, after a minute without a change.
 fn quiet_work(members: &[MemberFacts]) -> (String, String) {
-    judge(members.to_vec(), quietly, |facts| {
+    with_facts(members.to_vec(), unchanged, |facts| {
         let facts = ServiceFacts { now: Timestamp(60_000), ..facts.clone() };
         let Some(due) = Redis.due(&facts) else { return Default::default() };
         match Redis.proceed(&facts, &due, &[]) {
@@ -551,9 +558,9 @@ fn quiet_work(members: &[MemberFacts]) -> (String, String) {
     })
 }
 
-/// The elected one knew nothing of the move: it said that it has no such keys, or the other one sent clients to a server that was gone.
+/// A newly elected primary does not know of the migration, so keys seem missing or redirects go to a dead node.
 #[test]
-fn both_masters_of_a_hash_slot_on_its_way_are_told_of_each_other_after_one_was_elected() {
+fn migration_state_is_restored_on_both_primaries_after_an_election() {
     let lines = |way: &str, from: u32, to: u32| {
         let mut members = moving(way, 11);
         members[0].seen = None;
@@ -570,26 +577,26 @@ fn both_masters_of_a_hash_slot_on_its_way_are_told_of_each_other_after_one_was_e
 }
 
 #[test]
-fn a_hash_slot_that_stays_on_its_way_is_mended_once_nobody_works_on_it_and_all_are_there() {
+fn a_stalled_migration_is_repaired_once_all_members_respond() {
     let members = moving("300-<-", 12);
     let (name, script) = quiet_work(&members);
     let once = script.find("once 300 172.31.20.12 172.31.20.21");
     assert!(name == "mend-slots" && once.is_some() && once < script.find("$tool fix $at"), "{script}");
-    let is_mended = |members: &[MemberFacts]| quiet_work(members).0 == "mend-slots";
-    assert!(!is_mended(&whole()), "none is on its way");
+    let is_repaired = |members: &[MemberFacts]| quiet_work(members).0 == "mend-slots";
+    assert!(!is_repaired(&healthy()), "no migration is open");
     let mut busy = members.clone();
     busy[2].seen_since = Timestamp(1);
-    assert!(!is_mended(&busy), "another hash slot was moved a moment ago");
+    assert!(!is_repaired(&busy), "another hash slot was moved a moment ago");
     let mut away = members.clone();
     away[0].seen = None;
-    assert!(!is_mended(&away), "the tool works only once all are there");
+    assert!(!is_repaired(&away), "the tool works only once all are there");
     let mut uncovered = members;
     uncovered[1].seen.as_mut().unwrap().facts.insert("slot_count".to_owned(), "5460".to_owned());
-    assert!(!is_mended(&uncovered), "the tool would give a slot without a master away");
+    assert!(!is_repaired(&uncovered), "the tool would give a slot without a master away");
 }
 
 #[test]
-fn keys_of_a_hash_slot_that_is_mended_are_looked_for_at_the_other_masters_too() {
+fn a_migration_repair_checks_the_other_primaries_for_keys() {
     let (_, script) = quiet_work(&moving("300-<-", 12));
     let third = format!("stray 300 {} 172.31.20.12 172.31.20.21 172.31.20.31", id(12));
     assert!(script.contains(&third), "{script}");
@@ -597,10 +604,10 @@ fn keys_of_a_hash_slot_that_is_mended_are_looked_for_at_the_other_masters_too() 
 
 #[test]
 fn a_replica_of_a_shard_that_goes_stays_until_the_hash_slots_are_gone() {
-    let mut members = whole();
+    let mut members = healthy();
     members.extend([node(41, 4, Ok(4_095)), node(42, 1, Err(41))]);
     let may = |members: &[MemberFacts], member: u64| {
-        judge(members.to_vec(), quietly, |facts| Redis.may_retire(facts, MemberId(member)))
+        with_facts(members.to_vec(), unchanged, |facts| Redis.may_retire(facts, MemberId(member)))
     };
     assert_eq!(may(&members, 42), Err(reason::shard_has_hash_slots(4)));
     assert!(may(&members, 41).is_err());
@@ -608,12 +615,12 @@ fn a_replica_of_a_shard_that_goes_stays_until_the_hash_slots_are_gone() {
     assert!(may(&members, 42).is_ok() && may(&members, 41).is_ok());
 }
 
-/// Host 1 has been down for `dark` seconds; slot 12 was started again and waits for its master, slot 11.
-fn orphaned(dark: u64) -> Vec<MemberFacts> {
-    let mut members = whole();
+/// Host 1 has been down for `down_for` seconds. Slot 12 has restarted and waits for its primary, slot 11.
+fn orphaned(down_for: u64) -> Vec<MemberFacts> {
+    let mut members = healthy();
     for member in members.iter_mut().filter(|m| m.slot == 11 || m.slot == 22) {
         (member.host_up, member.seen) = (false, None);
-        member.host_since = Timestamp(10_000_u64.saturating_sub(dark * 1_000));
+        member.host_since = Timestamp(10_000_u64.saturating_sub(down_for * 1_000));
     }
     for member in members.iter_mut() {
         let Some(seen) = member.seen.as_mut() else { continue };
@@ -624,14 +631,14 @@ fn orphaned(dark: u64) -> Vec<MemberFacts> {
 }
 
 fn repaired(members: Vec<MemberFacts>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
-    judge(members, quietly, |service| {
+    with_facts(members, unchanged, |service| {
         let service = ServiceFacts { now: Timestamp(100_000), ..service.clone() };
         super::repair::proceed(&service, Settings::of(service.spec), answers)
     })
 }
 
 #[test]
-fn a_shard_without_a_master_that_elects_nobody_is_taken_over_on_an_operators_word_only() {
+fn a_takeover_without_an_election_requires_confirmation() {
     let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } = repaired(orphaned(0), &[]) else {
         panic!()
     };
@@ -640,10 +647,11 @@ fn a_shard_without_a_master_that_elects_nobody_is_taken_over_on_an_operators_wor
         "{reason}"
     );
     assert!(remedy.contains("TAKEOVER"), "{remedy}");
-    let said = |what: &str| vec![(OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: what.to_owned() })];
-    let other = repaired(orphaned(0), &said("something else"));
+    let reported =
+        |what: &str| vec![(OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: what.to_owned() })];
+    let other = repaired(orphaned(0), &reported("something else"));
     assert!(matches!(other, ProcedureStep::NeedsOperator { .. }), "{other:?}");
-    let step = repaired(orphaned(0), &said(&reason.identity()));
+    let step = repaired(orphaned(0), &reported(&reason.identity()));
     assert_eq!(words(&step), ["CLUSTER FAILOVER TAKEOVER"]);
     let ProcedureStep::Task { task, .. } = step else { panic!() };
     assert_eq!(task.member, MemberId(12));
@@ -656,14 +664,14 @@ fn a_master_that_could_come_back_is_not_asked_about() {
         |members: Vec<MemberFacts>| matches!(repaired(members, &[]), ProcedureStep::NeedsOperator { .. });
     let mut brief = orphaned(0);
     brief[0].host_since = Timestamp(70_000);
-    assert!(!is_asked(brief), "it is dark for a moment only");
+    assert!(!is_asked(brief), "its host has only just failed");
     let mut back = orphaned(0);
     back[0].host_up = true;
     assert!(!is_asked(back), "its agent answers: it may start it again");
     let mut lost = orphaned(0);
     (lost[0].host_up, lost[0].missing) = (true, true);
     assert!(is_asked(lost), "its agent says that it cannot");
-    // An emptied master waits until somebody else was elected, and nobody can be: its agent sees it run and say nothing.
+    // An emptied primary runs without responding while it waits for an election that cannot succeed.
     let mut waits = orphaned(0);
     waits[0].host_up = true;
     waits[0].seen = Some(Observed { running: true, ..Observed::default() });
@@ -673,16 +681,15 @@ fn a_master_that_could_come_back_is_not_asked_about() {
     let mut linked = orphaned(0);
     linked[1].seen.as_mut().unwrap().ready = true;
     assert!(!is_asked(linked), "its master was just there");
-    assert!(!is_asked(whole()));
+    assert!(!is_asked(healthy()));
 }
 
-/// Its id was not recorded when its host went dark: it was taken for one that is no member any more, at once, and the question
-/// did not say whose host must be off.
+/// Treating it as a former member would skip the grace period, and the question would not name its host.
 #[test]
-fn a_master_that_was_never_recorded_is_no_stranger() {
+fn a_primary_without_a_recorded_node_id_still_counts_as_a_member() {
     let unrecorded = |members: Vec<MemberFacts>| {
         let forget = |records: &mut BTreeMap<String, String>| drop(records.remove("node-11"));
-        judge(members, forget, |service| {
+        with_facts(members, forget, |service| {
             let service = ServiceFacts { now: Timestamp(100_000), ..service.clone() };
             super::repair::proceed(&service, Settings::of(service.spec), &[])
         })
@@ -690,7 +697,7 @@ fn a_master_that_was_never_recorded_is_no_stranger() {
     let mut brief = orphaned(0);
     brief[0].host_since = Timestamp(70_000);
     let step = unrecorded(brief.clone());
-    assert!(!matches!(step, ProcedureStep::NeedsOperator { .. }), "it is dark for a moment only: {step:?}");
+    assert!(!matches!(step, ProcedureStep::NeedsOperator { .. }), "its host has only just failed: {step:?}");
     brief[0].joins_existing = true;
     let step = unrecorded(brief);
     assert!(matches!(step, ProcedureStep::NeedsOperator { .. }), "it never was the master: {step:?}");
@@ -699,7 +706,7 @@ fn a_master_that_was_never_recorded_is_no_stranger() {
 }
 
 #[test]
-fn of_several_replicas_the_furthest_is_asked_about() {
+fn the_most_advanced_replica_is_proposed_for_takeover() {
     let mut members = orphaned(0);
     let mut third = members[1].clone();
     (third.slot, third.member, third.host_name) = (13, MemberId(13), name("host-3"));
@@ -734,9 +741,9 @@ fn the_last_copy_of_a_shard_never_follows_an_empty_master() {
     assert!(reason.text().contains("cache/12"), "{reason}");
 }
 
-/// [`whole`], and a fourth shard that has no hash slots.
+/// [`healthy`], and a fourth shard that has no hash slots.
 fn with_an_idle_shard() -> Vec<MemberFacts> {
-    let mut members = whole();
+    let mut members = healthy();
     for slot in [41, 42] {
         let mut idle = node(slot, slot, Ok(0));
         idle.seen.as_mut().unwrap().ready = false;
@@ -749,9 +756,10 @@ fn with_an_idle_shard() -> Vec<MemberFacts> {
 fn nothing_waits_for_a_shard_without_hash_slots() {
     let mut members = with_an_idle_shard();
     members[1].current = false;
-    let step = |members: &[MemberFacts]| judge(members.to_vec(), quietly, |facts| Redis.next_update(facts));
+    let step =
+        |members: &[MemberFacts]| with_facts(members.to_vec(), unchanged, |facts| Redis.next_update(facts));
     assert_eq!(step(&members), UpdateStep::Recreate(MemberId(12)), "it leaves once the update is over");
-    judge(members.clone(), quietly, |facts| {
+    with_facts(members.clone(), unchanged, |facts| {
         assert!(Redis.may_stop(facts, MemberId(12)).is_ok());
         assert!(Redis.settled(facts, MemberId(41)), "it serves as much as it can");
     });
@@ -759,14 +767,14 @@ fn nothing_waits_for_a_shard_without_hash_slots() {
     silent[6].seen = None;
     assert!(matches!(step(&silent), UpdateStep::Wait(_)), "what it has is not known");
     members[0].seen.as_mut().unwrap().facts.insert("slot_count".to_owned(), "5000".to_owned());
-    assert!(matches!(step(&members), UpdateStep::Wait(_)), "some hash slots are nobody's");
-    judge(members, quietly, |facts| assert!(!Redis.settled(facts, MemberId(41))));
+    assert!(matches!(step(&members), UpdateStep::Wait(_)), "some hash slots are uncovered");
+    with_facts(members, unchanged, |facts| assert!(!Redis.settled(facts, MemberId(41))));
 }
 
 #[test]
-fn a_cluster_whose_shards_change_while_it_is_made_is_made_all_the_same() {
+fn cluster_creation_tolerates_a_change_of_shards() {
     let unformed = |members: Vec<MemberFacts>, read: &dyn Fn(&ServiceFacts<'_>)| {
-        judge(members, quietly, |facts| read(&ServiceFacts { formed: false, ..facts.clone() }));
+        with_facts(members, unchanged, |facts| read(&ServiceFacts { formed: false, ..facts.clone() }));
     };
     unformed(with_an_idle_shard(), &|facts| assert!(Redis.is_formed(facts)));
     let mut lacking = with_an_idle_shard();

@@ -1,4 +1,4 @@
-//! TLS of a Redis service's clients: who offers it, on which ports, and that a change restarts nothing.
+//! Client TLS: which services offer it, on which ports, and that a change needs no restart.
 
 use muster_model::network::Audience;
 
@@ -37,7 +37,7 @@ fn audiences(scene: &Scene) -> Vec<(u16, Audience)> {
 }
 
 #[test]
-fn a_change_is_told_to_the_running_server_and_a_must_closes_the_plain_port() {
+fn a_tls_change_needs_no_restart_and_required_closes_the_plain_port() {
     let scenes = ["none", "optional", "required"].map(|tls| owner_of(&with(REPLICATED, tls)));
     let hashes = scenes.each_ref().map(|scene| scene.render(0).container_hash());
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");

@@ -60,7 +60,7 @@ pub fn lists(names: &str, command: &str) -> bool {
     names.split(' ').any(|name| name == command)
 }
 
-/// Why a command is never granted; absent if nothing speaks against it.
+/// Why a command is never granted, or `None` if it is not forbidden.
 pub fn refusal(command: &str) -> Option<&'static str> {
     if [GRANTABLE, SINCE_7_2, VALKEY_8].iter().any(|names| lists(names, command)) {
         return None;

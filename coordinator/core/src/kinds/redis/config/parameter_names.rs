@@ -4,7 +4,8 @@ use crate::kind::parts::MIB;
 
 const INT_MAX: u64 = i32::MAX as u64;
 const SIZE_MAX: u64 = 1 << 40;
-/// Muster takes a server for hung if it does not even answer `BUSY` soon after this time.
+/// The largest `busy-reply-threshold`. A server that does not even reply `BUSY` soon after this time is considered
+/// hung.
 pub const BUSY_AFTER_MAX: u64 = 5_000;
 
 /// The values of a parameter.

@@ -58,7 +58,7 @@ impl Parameters {
         self.live.get(name).or_else(at_start).map(String::as_str)
     }
 
-    /// The same for a number or a size in bytes.
+    /// Like [`Self::get`], for a number or a size in bytes.
     pub fn number(&self, name: &str) -> Option<u64> {
         self.get(name)?.parse().ok()
     }
@@ -97,7 +97,8 @@ fn refusal(message: &str, help: &str) -> Refusal {
     (message.to_owned(), help.to_owned())
 }
 
-/// The server in an operator's image checks all but those that Muster relies on.
+/// The restart-only parameters that Muster validates. With a custom image, the server checks all but those that Muster
+/// relies on.
 fn known_at_start(engine: &Engine) -> impl Iterator<Item = (&'static str, Values)> {
     let ours = engine.is_ours;
     let newer = ours && engine.version.is_none_or(|version| version.name != "7.0");
@@ -127,7 +128,7 @@ fn unknown(name: &str, engine: &Engine) -> Refusal {
     )
 }
 
-/// One line into which no agent fills a secret.
+/// The value as one line of text. `${` is rejected so that the agent cannot substitute a secret into it.
 fn text(value: &Value) -> Result<String, Refusal> {
     let is_plain = |text: &str| {
         text.len() <= VALUE_LEN_MAX && !text.chars().any(char::is_control) && !text.contains("${")

@@ -9,7 +9,8 @@ use crate::kinds::redis::settings::Flavour;
 const ENTRIES_MAX: usize = 50;
 const ENTRY_LEN_MAX: usize = 200;
 
-/// All that neither changes the server nor looks at other clients, and what cluster clients ask.
+/// The default rules: commands that neither change the server nor inspect other clients, plus those that cluster
+/// clients need.
 const ORDINARY: &str = "+@all -@admin -@dangerous +info +keys +sort +role +cluster|slots +cluster|shards \
                         +cluster|nodes +cluster|info +cluster|myid +cluster|keyslot +cluster|countkeysinslot";
 /// What job queues, dashboards and migration tools need in addition.
@@ -73,7 +74,7 @@ fn patterns(sign: char, listed: Option<&[String]>) -> Vec<String> {
     }
 }
 
-/// A list of texts, each as `check` returns it.
+/// Reads a list of strings, validating and normalizing each with `check`.
 fn entries(
     user: &mut Fields<'_>,
     key: &'static str,
@@ -95,7 +96,8 @@ fn entries(
     Some(accepted)
 }
 
-/// One word of an ACL rule, in a file and on the input of `redis-cli`, into which no agent fills a secret.
+/// Validates a pattern. It must be one token both in the ACL file and as input to `redis-cli`, and must not reference a
+/// secret.
 fn pattern(written: &str) -> Result<String, (String, String)> {
     let allowed = |c: char| c.is_ascii_graphic() && !"\"'\\()".contains(c);
     if (1..=ENTRY_LEN_MAX).contains(&written.len()) && written.chars().all(allowed) && !written.contains("${")

@@ -17,7 +17,7 @@ fn with<T>(json: &str, members: Vec<MemberFacts>, record: &str, read: impl Fn(&S
 }
 
 fn after_loss(fenced: bool) -> Vec<MemberFacts> {
-    let old = MemberFacts { fenced, host_since: Timestamp(9_000), ..dark(node(1, 1, "4 1")) };
+    let old = MemberFacts { fenced, host_since: Timestamp(9_000), ..host_down(node(1, 1, "4 1")) };
     vec![old, node(2, 1, "4 1"), node(3, 1, "4 1")]
 }
 
@@ -43,13 +43,13 @@ fn a_host_is_fenced_only_where_the_loss_is_bounded() {
         })
     };
     let synced = "172.31.10.2";
-    assert_eq!(verdict(SPEC, whole(), synced, false), None, "it is opt-in");
-    assert_eq!(verdict(AUTOMATIC, whole(), synced, false), Some(Ok(())));
+    assert_eq!(verdict(SPEC, healthy(), synced, false), None, "it is opt-in");
+    assert_eq!(verdict(AUTOMATIC, healthy(), synced, false), Some(Ok(())));
     let unbounded = reason::clients_beside_primary("cache/1 on host-1");
-    assert_eq!(verdict(AUTOMATIC, whole(), synced, true), Some(Err(unbounded)));
-    assert_eq!(verdict(&bounded(), whole(), synced, true), Some(Ok(())));
-    assert_eq!(verdict(AUTOMATIC, whole(), "", false), Some(Err(reason::no_synced_replica("cache/1"))));
-    let mut silent = whole();
+    assert_eq!(verdict(AUTOMATIC, healthy(), synced, true), Some(Err(unbounded)));
+    assert_eq!(verdict(&bounded(), healthy(), synced, true), Some(Ok(())));
+    assert_eq!(verdict(AUTOMATIC, healthy(), "", false), Some(Err(reason::no_synced_replica("cache/1"))));
+    let mut silent = healthy();
     silent[2] = ended(node(3, 1, "4 1"));
     let unanswered = reason::replica_not_responding("cache/3 on host-3");
     assert_eq!(verdict(AUTOMATIC, silent, synced, false), Some(Err(unanswered)));
@@ -82,7 +82,7 @@ fn behind_a_fence_no_step_waits() {
 
 #[test]
 fn an_old_primary_that_restarts_early_cannot_resume_its_term() {
-    let members = vec![node(1, 0, "4 1"), node(2, 0, "4 1"), dark(node(3, 0, "4 1"))];
+    let members = vec![node(1, 0, "4 1"), node(2, 0, "4 1"), host_down(node(3, 0, "4 1"))];
     with(AUTOMATIC, members, "5 3", |service| {
         assert_eq!(task(&step(service, &[])), (MemberId(1), vec!["REPLICAOF 127.0.0.2 1".to_owned()]));
     });
@@ -91,14 +91,14 @@ fn an_old_primary_that_restarts_early_cannot_resume_its_term() {
 #[test]
 fn survivability_follows_the_conditions() {
     let of = |json: &str, members| with(json, members, "4 1", |service| Redis.survivability(service));
-    let host = whole()[0].host.clone();
-    assert!(of(SPEC, whole()).needs_word.contains(&host));
-    let free = of(AUTOMATIC, whole());
+    let host = healthy()[0].host.clone();
+    assert!(of(SPEC, healthy()).needs_word.contains(&host));
+    let free = of(AUTOMATIC, healthy());
     assert!(free.stops_writes.is_empty() && free.needs_word_with_clients.contains_key(&host), "{free:?}");
-    let limited = of(&bounded(), whole());
+    let limited = of(&bounded(), healthy());
     assert!(limited.stops_writes.is_empty() && limited.needs_word_with_clients.is_empty(), "{limited:?}");
     assert!(limited.may_lose.contains("for up to 7 s"), "{limited:?}");
-    let mut degraded = whole();
-    degraded[2] = dark(node(3, 1, "4 1"));
+    let mut degraded = healthy();
+    degraded[2] = host_down(node(3, 1, "4 1"));
     assert!(of(AUTOMATIC, degraded).needs_word.contains(&host));
 }
