@@ -330,9 +330,9 @@ fn read_offsets(
     let of = |m: &&MemberFacts| Some((m.slot, term::address(m, settings)));
     let leave = |m: &&MemberFacts| loss.is_unbound().then(|| master::replica_of(PRIMARY_PENDING, of(m)));
     let calls = members.iter().flat_map(|m| {
-        let attempts = [master::role(of(m)), master::get_term(of(m)), master::heartbeats(of(m))];
+        let reads = [master::role(of(m)), master::get_term(of(m)), master::heartbeats(of(m))];
         let keys = term::is_missing(m).then(|| master::keys(settings, of(m)));
-        leave(m).into_iter().chain(attempts).chain(keys)
+        leave(m).into_iter().chain(reads).chain(keys)
     });
     let calls = calls.collect();
     let mut task = TaskDraft {
