@@ -17,8 +17,8 @@ use muster_runtime::keys::NodeKey;
 
 use crate::container::runtime::fake::Fake;
 use crate::container::status::{ContainerPhase, ContainerStatus};
-use crate::control::identity_dir::{IdentityDir, Link, Record};
-use crate::state::shared::{Ours, Shared};
+use crate::shared::{Ours, Shared};
+use crate::state::identity_dir::{IdentityDir, Link, Record};
 use crate::storage::files::Files;
 
 pub const PLATFORM: &str = "platform-id";

@@ -1,10 +1,10 @@
 //! The agent: runs the containers of one host and reports their health. It knows no kind of service.
 //!
-//! The decisions are pure, so that the simulator can run them: `state::{host, persistent}`,
-//! `reconcile::{diff, restart, release, report}` and `storage::volume_check`.
+//! The modules are layers, whose order is in `docs/development/code-layout.md`. The simulator runs [`decide`], which is pure.
 
 pub mod container;
 pub mod control;
+pub mod decide;
 pub mod doctor;
 pub mod faults;
 pub mod images;
@@ -12,6 +12,7 @@ pub mod lifecycle;
 pub mod network;
 pub mod probes;
 pub mod reconcile;
+pub mod shared;
 pub mod state;
 pub mod storage;
 pub mod telemetry;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use futures::FutureExt;
-use muster_agent::control::bundle;
 use muster_agent::control::enroll::{self, JoinOptions};
 use muster_agent::doctor::{self, DoctorArgs};
 use muster_agent::lifecycle::run::{Settings, run};
 use muster_agent::lifecycle::uninstall::{self, UninstallArgs};
 use muster_agent::network::dns::sockets;
+use muster_agent::state::bundle;
 use muster_agent::telemetry::traces::relay;
 use muster_model::spec::Span;
 use muster_runtime::config::EXIT_USAGE;

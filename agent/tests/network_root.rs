@@ -16,7 +16,8 @@ use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use muster_agent::network::engine::{EngineError, EngineNetwork, NetworkEngine};
+use muster_agent::container::runtime::networks::{EngineError, EngineNetwork, NetworkEngine};
+use muster_agent::decide::network_problem::Problem;
 use muster_agent::network::{Network, gone};
 use muster_model::ids::Name;
 use muster_model::network::{HostNetwork, NetworkPlan, PortRule, Protocol};
@@ -235,7 +236,7 @@ fn net(name: &str, base: [u8; 4]) -> NetworkPlan {
     }
 }
 
-fn codes(problems: &[muster_agent::network::Problem]) -> Vec<&'static str> {
+fn codes(problems: &[Problem]) -> Vec<&'static str> {
     problems.iter().map(|problem| problem.code).collect()
 }
 

@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 
 use muster_agent::container::runtime::docker::DockerEngine;
 use muster_agent::probes::action;
-use muster_agent::probes::request::{self, Target};
+use muster_agent::probes::request;
+use muster_agent::shared::target::Target;
 use muster_core::kind::{Kind, MemberFacts, Peer, ProcedureStep, Procedures, RenderContext, ServiceFacts};
 use muster_core::kinds::kind;
 use muster_core::model::observed::Observed;

@@ -9,7 +9,7 @@ use muster_model::plan::Rendered;
 
 use crate::container::launcher::{self, protocol};
 use crate::container::profile::DEFAULT_TMPFS;
-use crate::storage::files::SecretMap;
+use crate::container::secrets::SecretMap;
 
 // Strings of other software, in lower case. The first three are those of strerror(3).
 const EROFS: &str = "read-only file system";

@@ -2,7 +2,7 @@
 
 use muster_model::observed::{FAILURE_LINES_MAX, printable, printable_line};
 
-use crate::storage::files::SecretMap;
+use crate::container::secrets::SecretMap;
 
 /// Shown in place of a secret.
 const HIDDEN: &str = "***";

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use muster_model::image::pin::PlannedImage;
-use muster_model::plan::{HostPlan, MemberPlan};
+use muster_model::plan::{HostPlan, MemberPlan, hash_of};
 
+use crate::container::dns::file_of_names;
 use crate::container::runtime::{Bind, Deviations, LABEL_PLATFORM, NewContainer};
 use crate::container::status::{ContainerPhase, ContainerStatus, Setup, container_name};
-use crate::network::dns::file_of_names;
-use crate::storage::files::{MOUNT, single_name};
 
 /// Member number.
 pub const LABEL_MEMBER: &str = "muster.member";
@@ -177,6 +176,15 @@ fn mounts(member: &MemberPlan, places: &Places) -> Vec<Bind> {
     });
     mounts.extend(volumes);
     mounts
+}
+
+/// The directory inside that all reloadable files share.
+pub const MOUNT: &str = "/muster/";
+
+/// The name under `at/` of a file that is mounted by itself.
+#[must_use]
+pub fn single_name(path: &str) -> String {
+    hash_of(&path)
 }
 
 #[cfg(test)]

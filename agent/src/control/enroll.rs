@@ -9,8 +9,7 @@ use anyhow::{Context, bail, ensure};
 use muster_model::ids::{HostId, Name};
 use muster_model::time::Timestamp;
 use muster_proto::identity::identity_client::IdentityClient;
-use muster_proto::identity::{HelloRequest, JoinReply, JoinRequest};
-use muster_proto::{PROTOCOL_MAX, PROTOCOL_MIN};
+use muster_proto::identity::{JoinReply, JoinRequest};
 use muster_runtime::clock::SystemClock;
 use muster_runtime::dial::{self, Endpoints};
 use muster_runtime::keys::NodeKey;
@@ -21,7 +20,8 @@ use muster_runtime::token::{JoinToken, TokenKind};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::control::identity_dir::{Coordinator, IdentityDir, Record, mesh_key, mesh_key_path};
+use crate::shared::handshake::hello;
+use crate::state::identity_dir::{Coordinator, IdentityDir, Record, mesh_key, mesh_key_path};
 use crate::state::store::Store;
 use crate::storage::volumes::Volumes;
 
@@ -161,18 +161,6 @@ fn is_cut_off(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) && dial::unreachable(status).is_none()
 }
 
-/// The first call on every connection.
-#[must_use]
-pub fn hello() -> HelloRequest {
-    HelloRequest {
-        protocol_min: PROTOCOL_MIN,
-        protocol_max: PROTOCOL_MAX,
-        features: Vec::new(),
-        program: concat!("muster-agent ", env!("CARGO_PKG_VERSION")).to_owned(),
-        checks: None,
-    }
-}
-
 /// A status in words for people: who could not be reached, or what the coordinator said.
 fn readable(status: Status) -> anyhow::Error {
     match dial::unreachable(&status) {
@@ -207,7 +195,7 @@ fn own_address(coordinators: &[String]) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use muster_proto::identity::identity_server::{Identity, IdentityServer};
-    use muster_proto::identity::{HelloReply, RenewReply, RenewRequest};
+    use muster_proto::identity::{HelloReply, HelloRequest, RenewReply, RenewRequest};
     use muster_runtime::access::{Access, AccessTable, Revocations, Rule};
     use muster_runtime::audit::LogAudit;
     use muster_runtime::ca::{Ca, LEAF_LIFE};

@@ -15,9 +15,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::container::runtime::{Input, Output, Program, Size};
-use crate::control::identity_dir::Link;
-use crate::control::side_channel;
-use crate::state::shared::Shared;
+use crate::shared::{Shared, side_channel};
+use crate::state::identity_dir::Link;
 
 /// Programs at the same time.
 const PROGRAMS_MAX: usize = 8;

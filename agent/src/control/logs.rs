@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::container::runtime::LogRange;
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 use crate::telemetry::logs::query::Search;
 
 /// Readers at the same time.

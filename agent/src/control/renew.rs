@@ -12,8 +12,8 @@ use muster_runtime::rpc;
 use muster_runtime::tasks::TaskGroup;
 use muster_runtime::tls::Credentials;
 
-use crate::control::enroll::hello;
-use crate::control::identity_dir::{Coordinator, Link};
+use crate::shared::handshake::hello;
+use crate::state::identity_dir::{Coordinator, Link};
 
 /// Longest sleep, because the wall clock can be set while we sleep.
 const LOOK: Duration = Duration::from_secs(1);

@@ -28,17 +28,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Streaming};
 
-use crate::control::enroll::hello;
+use crate::container::secrets::SecretMap;
 use crate::control::exec::ExecSessions;
-use crate::control::identity_dir::{Coordinator, Link};
 use crate::control::logs::Readers;
 use crate::control::silent_coordinators::{SilentHosts, is_worth_trying};
 use crate::control::tunnel::Tunnels;
+use crate::decide::down_hosts::DownHost;
 use crate::images::queries::Queries;
-use crate::network::reset::tracker::DownHost;
+use crate::shared::handshake::hello;
+use crate::shared::{Shared, UpdateError};
+use crate::state::identity_dir::{Coordinator, Link};
 use crate::state::persistent::Accepted;
-use crate::state::shared::{Shared, UpdateError};
-use crate::storage::files::SecretMap;
 
 /// Beats come at this interval unless the coordinator asks for another one.
 const BEAT: Duration = Duration::from_millis(500);

@@ -8,9 +8,9 @@ use std::time::Duration;
 use muster_model::time::Millis;
 use muster_runtime::dial::{self, Endpoints};
 
-use crate::control::identity_dir::Link;
-use crate::network::reset::silence::DECISIVE;
-use crate::state::shared::Shared;
+use crate::decide::silence::DECISIVE;
+use crate::shared::Shared;
+use crate::state::identity_dir::Link;
 
 /// Longest wait for a silent host that another coordinator still names as the leader.
 const PROBE: Duration = Duration::from_millis(400);

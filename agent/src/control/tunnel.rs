@@ -17,9 +17,8 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::control::identity_dir::Link;
-use crate::control::side_channel;
-use crate::state::shared::Shared;
+use crate::shared::{Shared, side_channel};
+use crate::state::identity_dir::Link;
 
 /// Connections of all tunnels on this host.
 const HOST_CONNECTIONS_MAX: usize = 2 * CONNECTIONS_MAX;

@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::finding::Finding;
+use crate::container::runtime::networks::EngineNetwork;
 use crate::network::command::run;
-use crate::network::engine::EngineNetwork;
 use crate::network::filter::Ruleset;
 use crate::network::names::DEVICE;
 use crate::network::routes::{self, Route};

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use super::finding::Finding;
 use crate::network::bridges::interface_exists;
 use crate::network::command::{CommandError, run};
-use crate::network::{device, key, names::DEVICE};
+use crate::network::names::DEVICE;
+use crate::network::{device, key};
+use crate::state::mesh_key;
 
 /// A device of this name is made and removed at once, to learn whether the kernel can.
 const PROBE: &str = "mu-doctor";
@@ -46,7 +48,7 @@ async fn wireguard(gotatun: Option<PathBuf>) -> Finding {
 /// Sets a throwaway key the way the agent sets the real one, which a security module can deny.
 async fn probe_key() -> Finding {
     let check = "wireguard";
-    let private = match key::generate() {
+    let private = match mesh_key::generate() {
         Ok(private) => private,
         Err(error) => {
             return Finding::fail(

@@ -20,8 +20,8 @@ use muster_model::spec::{DEFAULT_NETWORKS, MeshSpec};
 pub use self::finding::{Finding, Verdict};
 
 use crate::container::runtime::docker_facts;
+use crate::container::runtime::networks::EngineNetwork;
 use crate::network::command::run as run_program;
-use crate::network::engine::EngineNetwork;
 
 /// How the findings are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -10,12 +10,12 @@ use muster_model::plan::{HOST_FAULT_DELAY, HostFault, HostPlan};
 use muster_model::time::Millis;
 use muster_runtime::tasks::TaskGroup;
 
-use crate::faults::active::{ActiveFault, FaultKind, LASTS_MAX};
 use crate::faults::freezer;
 use crate::faults::units::{self, Daemon};
 use crate::network::dark;
 use crate::probes::action::NotDone;
-use crate::state::shared::{Shared, pause};
+use crate::shared::{Shared, pause};
+use crate::state::faults::{ActiveFault, FaultKind, LASTS_MAX};
 
 /// Between two looks; a fault outlasts its time by at most this much.
 const LOOK: Duration = Duration::from_millis(500);

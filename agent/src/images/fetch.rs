@@ -12,8 +12,8 @@ use muster_runtime::spool::Spool;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::control::identity_dir::Link;
-use crate::control::side_channel;
+use crate::shared::side_channel;
+use crate::state::identity_dir::Link;
 
 /// Attempts at one part before it is left to the next offer.
 const ATTEMPTS: u32 = 5;

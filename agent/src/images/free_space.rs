@@ -5,7 +5,7 @@ use std::path::Path;
 
 use muster_runtime::spool::room as on_disk;
 
-use super::engine::ImageStore;
+use crate::container::runtime::images::ImageStore;
 
 /// The containerd store keeps the archive's layers and the unpacked files, which are larger if the layers are compressed.
 const fn stored_size(store: &ImageStore, archive: u64) -> u64 {

@@ -13,16 +13,16 @@ use muster_proto::agents::ImageOffer;
 use muster_runtime::spool::Spool;
 use muster_runtime::tasks::TaskGroup;
 
-use super::contents::Contents;
-use super::engine::{EngineImage, ImageEngine};
 use super::fetch::{FetchError, Line};
 use super::free_space::room;
-use super::index::{Idle, ImageIndex};
 use super::receive;
+use crate::container::image_contents::Contents;
+use crate::container::image_index::{Idle, ImageIndex};
 use crate::container::runtime::EngineError;
-use crate::control::identity_dir::Link;
-use crate::reconcile::diff::{StepKind, may_stop};
-use crate::state::shared::{Shared, pause};
+use crate::container::runtime::images::{EngineImage, ImageEngine};
+use crate::decide::diff::{StepKind, may_stop};
+use crate::shared::{Shared, pause};
+use crate::state::identity_dir::Link;
 
 /// Between two looks at what is here.
 const PERIOD: Duration = Duration::from_secs(15);

@@ -10,10 +10,10 @@ use muster_model::time::Timestamp;
 use super::*;
 use crate::container::runtime::Call;
 use crate::container::runtime::docker::DockerEngine;
+use crate::container::runtime::images::ImageStore;
+use crate::container::secrets::SecretMap;
+use crate::decide::diff::Step;
 use crate::fixtures;
-use crate::images::engine::ImageStore;
-use crate::reconcile::diff::Step;
-use crate::storage::files::SecretMap;
 
 fn offer(names: &[&str]) -> ImageOffer {
     ImageOffer {

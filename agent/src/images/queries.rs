@@ -11,10 +11,10 @@ use muster_runtime::tasks::{OnError, TaskGroup};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::contents::Contents;
 use super::fetch::Line;
-use crate::control::identity_dir::Link;
-use crate::state::shared::Shared;
+use crate::container::image_contents::Contents;
+use crate::shared::Shared;
+use crate::state::identity_dir::Link;
 
 /// Bytes of a response in one message, so that heartbeats are not held back.
 const CHUNK_MAX: usize = 16 * 1024;

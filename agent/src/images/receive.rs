@@ -10,9 +10,9 @@ use muster_proto::agents::{ImageBuild, ImageOffer};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::contents::Contents;
-use super::engine::ImageEngine as _;
 use super::fetch::{FetchError, Line};
+use crate::container::image_contents::Contents;
+use crate::container::runtime::images::ImageEngine as _;
 
 /// Largest table of contents in an archive, in bytes.
 const TABLE_MAX: u64 = 1 << 20;

@@ -15,9 +15,9 @@ use muster_model::image::pin::{
 use muster_runtime::tasks::TaskGroup;
 use tokio::time::Instant;
 
-use super::contents::Contents;
-use super::engine::ImageEngine as _;
-use crate::state::shared::{Shared, pause};
+use crate::container::image_contents::Contents;
+use crate::container::runtime::images::ImageEngine as _;
+use crate::shared::{Shared, pause};
 
 /// Pulls at the same time.
 const PULLS: usize = 2;

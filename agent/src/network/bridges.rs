@@ -5,10 +5,11 @@ use std::path::Path;
 
 use muster_model::network::NetworkPlan;
 
-use super::engine::{EngineNetwork, NetworkEngine, wanted};
+use super::engine::wanted;
 use super::names;
-use super::problem::Problem;
 use super::routes::{Route, overlap};
+use crate::container::runtime::networks::{EngineNetwork, NetworkEngine};
+use crate::decide::network_problem::Problem;
 
 /// Whether the kernel has an interface of this name.
 #[must_use]

@@ -9,8 +9,8 @@ use tokio::sync::OnceCell;
 use super::command::{CommandError, run};
 use super::filter::Segment;
 use super::names::DEVICE;
-use super::problem::Problem;
 use super::scrape_port;
+use crate::decide::network_problem::Problem;
 
 const CHAIN: &str = "MUSTER-FWD";
 const JUMP: &str = "-A DOCKER-USER -j MUSTER-FWD";

@@ -1,55 +1,14 @@
-//! What the network needs of the Docker Engine, and which networks it must have there. No call is made here.
-
-use std::collections::BTreeMap;
-use std::future::Future;
-use std::net::Ipv4Addr;
+//! The Docker networks that a plan requires. Pure.
 
 use ipnet::Ipv4Net;
 use muster_model::network::NetworkPlan;
 
-use super::names::{DEVICE, bridge, engine_network};
+use super::names::{DEVICE, bridge};
 use crate::container::runtime::LABEL_PLATFORM;
-
-const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
+use crate::container::runtime::networks::{BRIDGE_NAME, EngineNetwork, engine_network};
 
 /// Prefix length of the part of a block from which the engine itself may choose addresses.
 const TAIL_LEN: u8 = 30;
-
-/// Why the engine did not do it.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct EngineError(pub String);
-
-/// A network as the engine has it, or should have it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EngineNetwork {
-    /// The engine's id; empty before it is made.
-    pub id: String,
-    /// Its name.
-    pub name: String,
-    /// Its driver.
-    pub driver: String,
-    /// Its labels.
-    pub labels: BTreeMap<String, String>,
-    /// Its subnets.
-    pub subnets: Vec<Ipv4Net>,
-    /// The bridge's address.
-    pub gateway: Option<Ipv4Addr>,
-    /// Where the engine may choose addresses by itself.
-    pub range: Option<Ipv4Net>,
-    /// Options of the driver.
-    pub options: BTreeMap<String, String>,
-}
-
-/// The part of the Docker Engine that deals with networks. Every call has a deadline.
-pub trait NetworkEngine: Send + Sync {
-    /// All networks, foreign ones too.
-    fn networks(&self) -> impl Future<Output = Result<Vec<EngineNetwork>, EngineError>> + Send;
-    /// Makes one.
-    fn create_network(&self, wanted: &EngineNetwork) -> impl Future<Output = Result<(), EngineError>> + Send;
-    /// Removes one; the engine refuses while containers use it.
-    fn remove_network(&self, id: &str) -> impl Future<Output = Result<(), EngineError>> + Send;
-}
 
 /// How a network of the plan must look in the engine; an error is one sentence for the operator.
 pub fn wanted(plan: &NetworkPlan, platform: &str) -> Result<EngineNetwork, String> {
@@ -83,41 +42,6 @@ pub fn wanted(plan: &NetworkPlan, platform: &str) -> Result<EngineNetwork, Strin
 /// The last /30 of a block: a container that somebody starts by hand cannot take the address of a stopped member.
 fn tail(block: Ipv4Net) -> Ipv4Net {
     Ipv4Net::new(block.broadcast(), TAIL_LEN.max(block.prefix_len())).map_or(block, |net| net.trunc())
-}
-
-impl EngineNetwork {
-    /// The platform that it belongs to.
-    #[must_use]
-    pub fn platform(&self) -> Option<&str> {
-        self.labels.get(LABEL_PLATFORM).map(String::as_str)
-    }
-
-    /// Its bridge.
-    #[must_use]
-    pub fn bridge(&self) -> Option<&str> {
-        self.options.get(BRIDGE_NAME).map(String::as_str)
-    }
-
-    /// What of an existing network differs from what is wanted and cannot be changed; empty = nothing.
-    ///
-    /// The range is not compared: it belongs to the last block at the time when the network was made.
-    #[must_use]
-    pub fn differences(&self, wanted: &Self) -> Vec<String> {
-        let mut found = Vec::new();
-        let mut compare = |what: &str, have: String, want: String| {
-            if have != want {
-                found.push(format!("{what} is {have}, must be {want}"));
-            }
-        };
-        compare("driver", self.driver.clone(), wanted.driver.clone());
-        compare("subnet", format!("{:?}", self.subnets), format!("{:?}", wanted.subnets));
-        compare("gateway", format!("{:?}", self.gateway), format!("{:?}", wanted.gateway));
-        for (key, want) in &wanted.options {
-            let have = self.options.get(key).map_or("not set", String::as_str);
-            compare(key, have.to_owned(), want.clone());
-        }
-        found
-    }
 }
 
 #[cfg(test)]

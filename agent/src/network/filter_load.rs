@@ -2,8 +2,8 @@
 
 use super::command::{CommandError, run};
 use super::filter::{BRIDGE_RESETS, Ruleset};
-use super::problem::Problem;
 use super::sysctl;
+use crate::decide::network_problem::Problem;
 
 /// What was loaded, and what the kernel said of it right afterwards.
 #[derive(Debug, Default)]

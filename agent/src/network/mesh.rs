@@ -13,8 +13,9 @@ use muster_runtime::secret::Secret;
 use serde::Deserialize;
 
 use super::command::{CommandError, run};
-use super::key;
 use super::names::DEVICE;
+use crate::network::key;
+use crate::state::mesh_key;
 
 /// Seconds between keep-alives; below the usual 30 s of a NAT's memory.
 const KEEPALIVE_S: &str = "25";
@@ -46,7 +47,7 @@ pub async fn ensure(mesh: &Mesh, key_file: &Path, written: &mut Endpoints) -> Re
     }
     written.0 = mesh.peers.iter().map(|peer| (peer.public_key.clone(), peer.endpoint)).collect();
     ensure_link(mesh).await?;
-    Ok(key::public(private.expose().as_bytes()).unwrap_or_default())
+    Ok(mesh_key::public(private.expose().as_bytes()).unwrap_or_default())
 }
 
 /// Whether the device still has this public key, and the port and peers of the plan.
@@ -65,7 +66,7 @@ async fn read_key(file: &Path) -> Result<Secret<String>, CommandError> {
         message: format!("{}: {message}", file.display()),
     };
     let text = Secret::new(tokio::fs::read_to_string(file).await.map_err(|error| failed(error.to_string()))?);
-    match key::public(text.expose().as_bytes()) {
+    match mesh_key::public(text.expose().as_bytes()) {
         Some(_) => Ok(text),
         None => Err(failed("not a WireGuard key".to_owned())),
     }
@@ -146,7 +147,7 @@ impl Device {
     /// Compares public keys. The kernel reports the private key clamped, so an unclamped key file never matches it, and
     /// setting the key again ends every session.
     fn has_key(&self, private: &Secret<String>) -> bool {
-        key::public(private.expose().as_bytes()).is_some_and(|public| public == self.public_key)
+        mesh_key::public(private.expose().as_bytes()).is_some_and(|public| public == self.public_key)
     }
 
     /// Arguments of one `wg set` per peer that differs, removals first so that their addresses are free.
@@ -340,7 +341,7 @@ mod tests {
         let file = Secret::new("dwdtCnMYpX08FsFyUbJmRd9ML4frwJkqsXf7pR25LCo=\n".to_owned());
         let kernel = "cAdtCnMYpX08FsFyUbJmRd9ML4frwJkqsXf7pR25LGo=\thSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo=\t51820\toff";
         assert!(Device::parse(kernel).has_key(&file));
-        assert!(!Device::parse(kernel).has_key(&key::generate().unwrap()));
+        assert!(!Device::parse(kernel).has_key(&mesh_key::generate().unwrap()));
         assert!(!Device::parse("(none)\t(none)\t0\toff").has_key(&file));
     }
 

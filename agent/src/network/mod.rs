@@ -22,7 +22,6 @@ pub(crate) mod dark;
 pub(crate) mod dead;
 pub mod device;
 pub mod dns;
-pub(crate) mod egress;
 pub mod engine;
 pub(crate) mod filter;
 mod filter_load;
@@ -32,7 +31,6 @@ pub(crate) mod key;
 pub mod links;
 mod mesh;
 pub mod names;
-mod problem;
 mod raw;
 pub mod reset;
 pub(crate) mod routes;
@@ -49,16 +47,16 @@ use muster_model::network::{HostNetwork, Mesh, NetworkPlan};
 use muster_model::spec::Egress;
 
 pub(crate) use self::chain::forget as forget_chain;
-pub use self::problem::{Problem, Stops};
 pub(crate) use self::raw::{exists as raw_chain_exists, forget as forget_raw_chain};
 
 use self::bridges::{Seen, interface_exists};
-use self::engine::{EngineNetwork, NetworkEngine};
 use self::filter::{Ruleset, Segment};
 use self::filter_load::Filter;
 use self::names::DEVICE;
 use self::routes::Route;
 use self::watch::Watch;
+use crate::container::runtime::networks::{EngineNetwork, NetworkEngine};
+use crate::decide::network_problem::Problem;
 
 /// Interval of the checks for what the kernel sends no notification about.
 const POLL: Duration = Duration::from_secs(5);

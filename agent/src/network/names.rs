@@ -23,12 +23,6 @@ pub fn bridge(network: &Name) -> String {
     format!("mu-{}-{hash}", &network.as_str()[..PREFIX_LEN])
 }
 
-/// The network as the Docker Engine knows it.
-#[must_use]
-pub fn engine_network(network: &Name) -> String {
-    format!("muster-{network}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

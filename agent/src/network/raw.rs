@@ -7,7 +7,7 @@
 use super::command::{CommandError, run};
 use super::filter::Segment;
 use super::names::DEVICE;
-use super::problem::Problem;
+use crate::decide::network_problem::Problem;
 
 const CHAIN: &str = "MUSTER-RAW";
 const JUMP: &str = "PREROUTING -j MUSTER-RAW";

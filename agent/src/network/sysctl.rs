@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::command::run;
-use super::problem::Problem;
+use crate::decide::network_problem::Problem;
 
 const BRIDGED: &str = "net/bridge/bridge-nf-call-iptables";
 

@@ -6,7 +6,8 @@ use muster_model::plan::{Act, ActionSpec, Ask, Probe, ReleaseSpec};
 use muster_model::time::Millis;
 
 use crate::container::runtime::ContainerRuntime;
-use crate::probes::request::{self, Target, deadline, etcd};
+use crate::probes::request::{self, deadline, etcd};
+use crate::shared::target::Target;
 
 /// Why something was not done.
 #[derive(Debug, Clone, PartialEq, Eq)]

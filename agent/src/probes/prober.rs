@@ -17,7 +17,7 @@ use muster_runtime::tasks::TaskGroup;
 use tokio::time::Instant;
 
 use crate::probes::{request, setup};
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 
 /// Shortest interval that a plan can ask for.
 const SHORTEST: Duration = Duration::from_millis(100);

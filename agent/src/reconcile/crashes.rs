@@ -14,19 +14,19 @@ use muster_runtime::tasks::{OnError, TaskGroup};
 use crate::container::hints::{self, Crash};
 use crate::container::last_lines;
 use crate::container::status::{ContainerPhase, ContainerStatus};
-use crate::reconcile::restart::{HEALTHY_AFTER, Phase};
-use crate::state::shared::{Shared, State};
+use crate::decide::restart::{HEALTHY_AFTER, Phase};
+use crate::shared::{Shared, State};
 
-/// Lines that are read: enough to get past what a supervisor says after its server's error.
+/// Lines that are read: enough to get past a supervisor's output after its server's error.
 const LINES: u32 = 200;
 /// Lines that are examined for a hint: enough to get past a stack trace.
 const HINT_LINES: usize = 40;
 const BYTES_MAX: usize = 256 << 10;
 const DEADLINE: Duration = Duration::from_secs(10);
-/// The exit code after SIGKILL, about which a log says nothing.
+/// The exit code after SIGKILL, which a log cannot explain.
 const KILLED: i64 = 137;
-/// Between two examinations of a running container.
-const AGAIN: Millis = Millis(10_000);
+/// Time between two examinations of a running container.
+const EXAMINE_PERIOD: Millis = Millis(10_000);
 
 /// Examines each failure that is due.
 pub fn examine(shared: &Arc<Shared>, group: &TaskGroup) {
@@ -80,7 +80,7 @@ fn due(state: &mut State, now: Timestamp) -> Vec<(ContainerStatus, i64)> {
                 // A master process that runs as root, such as nginx or s6, outlives the workers that it cannot start.
                 let for_hint = !failing.is_empty() && root && memory.next_examination <= now;
                 if for_hint {
-                    memory.next_examination = now.after(AGAIN);
+                    memory.next_examination = now.after(EXAMINE_PERIOD);
                 }
                 if memory.failures.running(now, checks) || for_hint {
                     failed.push((container.clone(), 0));
@@ -92,7 +92,8 @@ fn due(state: &mut State, now: Timestamp) -> Vec<(ContainerStatus, i64)> {
     failed
 }
 
-/// Those of the failing probes that show a fault. Beside other probes, a program may only be asking for a rare condition.
+/// The failing probes that indicate a fault. An exec probe counts only if it is the member's first probe: a later one
+/// may merely test for a rare condition.
 fn health_checks(member: &MemberPlan, failing: &BTreeSet<String>) -> BTreeSet<String> {
     let probes = member.rendered.probes.iter().enumerate();
     let checks = probes.filter(|(index, spec)| *index == 0 || !matches!(spec.probe.ask, Ask::Exec { .. }));
@@ -112,7 +113,7 @@ async fn read(shared: &Shared, container: &ContainerStatus, code: i64) {
             let Ok(part) = part else { return };
             log.extend_from_slice(&part);
             if let Some(surplus) = log.len().checked_sub(BYTES_MAX) {
-                // What is left of a line could be the end of a secret.
+                // A partial line is dropped, because it could begin with the end of a secret.
                 let rest = log[surplus..].iter().position(|byte| *byte == b'\n');
                 log.drain(..rest.map_or(log.len(), |rest| surplus + rest));
             }

@@ -11,17 +11,17 @@ use crate::container::host_mounts::Protection;
 use crate::container::image_reader::ImageReader;
 use crate::container::runtime::{Bind, NewContainer};
 use crate::container::{launcher, options, profile, user};
-use crate::reconcile::steps::Stopped;
-use crate::state::shared::Shared;
+use crate::reconcile::step_error::StepError;
+use crate::shared::Shared;
 use crate::storage::files::FilesError;
 
-/// The definition of a new container, with everything in place that it mounts.
+/// Prepares everything that a new container mounts, and returns its definition.
 pub(super) async fn for_create(
     shared: &Shared,
     plan: &Arc<HostPlan>,
     member: &MemberPlan,
     first: bool,
-) -> Result<NewContainer, Stopped> {
+) -> Result<NewContainer, StepError> {
     let mut wanted = profile::container(plan, member, &shared.places(member.member), first);
     if !member.rendered.options.is_default() {
         let image = shared.runtime.image_config(&wanted.image).await?;
@@ -36,19 +36,19 @@ pub(super) async fn for_create(
     Ok(wanted)
 }
 
-/// Puts everything in place for the start of the member's existing container.
+/// Prepares the host for the start of the member's existing container.
 pub(super) async fn for_start(
     shared: &Shared,
     plan: &Arc<HostPlan>,
     member: &MemberPlan,
-) -> Result<(), Stopped> {
+) -> Result<(), StepError> {
     let user = shared.state().host.user(member).unwrap_or(member.rendered.user);
     // Docker resolves their paths again at every start.
     host_mounts(shared, member).await?;
     provide(shared, plan, member, user).await
 }
 
-async fn host_mounts(shared: &Shared, member: &MemberPlan) -> Result<Vec<Bind>, Stopped> {
+async fn host_mounts(shared: &Shared, member: &MemberPlan) -> Result<Vec<Bind>, StepError> {
     let mounts = member.rendered.options.host_mounts.clone();
     if mounts.is_empty() {
         return Ok(Vec::new());
@@ -64,7 +64,7 @@ async fn host_mounts(shared: &Shared, member: &MemberPlan) -> Result<Vec<Bind>, 
     resolved.await.unwrap_or_else(|error| Err(error.to_string())).map_err(setup)
 }
 
-async fn look_up(shared: &Shared, container: &NewContainer, spec: &str) -> Result<UserIds, Stopped> {
+async fn look_up(shared: &Shared, container: &NewContainer, spec: &str) -> Result<UserIds, StepError> {
     let reader = ImageReader::open(shared.runtime.as_ref(), container).await?;
     let (passwd, group) = (reader.text("/etc/passwd").await, reader.text("/etc/group").await);
     reader.close().await;
@@ -76,8 +76,8 @@ async fn provide(
     plan: &Arc<HostPlan>,
     member: &MemberPlan,
     user: UserIds,
-) -> Result<(), Stopped> {
-    shared.volumes.inherit(plan, member).map_err(Stopped::Refused)?;
+) -> Result<(), StepError> {
+    shared.volumes.inherit(plan, member).map_err(StepError::Refused)?;
     let (known, lent) = {
         let state = shared.state();
         let lent = state.host.memory.values().any(|memory| memory.setup.lenders.contains(&member.member));
@@ -86,11 +86,11 @@ async fn provide(
     for volume in shared.volumes.to_seed(plan, member, known.as_ref(), lent) {
         seed(shared, plan, member, volume, user).await?;
     }
-    let lost = |found: String| Stopped::Refused(Refusal::VolumeLost { found });
+    let lost = |found: String| StepError::Refused(Refusal::VolumeLost { found });
     shared.volumes.prepare_as(plan, member, user, known.as_ref()).map_err(lost)?;
     for volume in &member.rendered.options.shared_volumes {
         if let Some(why) = shared.volumes.unavailable(plan, volume) {
-            return Err(Stopped::Refused(why));
+            return Err(StepError::Refused(why));
         }
         let failed = |error| setup(format!("cannot share volume {}: {error}", volume.volume));
         shared.volumes.admit(member, user, volume).map_err(failed)?;
@@ -112,7 +112,7 @@ async fn seed(
     member: &MemberPlan,
     volume: VolumeSpec,
     user: UserIds,
-) -> Result<(), Stopped> {
+) -> Result<(), StepError> {
     let name = volume.name.clone();
     let failed = |error: String| setup(format!("cannot fill volume {name} from the image: {error}"));
     let mut archive = shared.volumes.spool().map_err(|error| failed(error.to_string()))?;
@@ -126,12 +126,12 @@ async fn seed(
     filled.unwrap_or_else(|error| Err(error.to_string())).map_err(failed)
 }
 
-fn setup(problem: String) -> Stopped {
-    Stopped::Refused(Refusal::Setup { problem })
+fn setup(problem: String) -> StepError {
+    StepError::Refused(Refusal::Setup { problem })
 }
 
-fn files(error: FilesError) -> Stopped {
-    Stopped::Refused(match error {
+fn files(error: FilesError) -> StepError {
+    StepError::Refused(match error {
         FilesError::SecretMissing(name) => Refusal::SecretMissing { name },
         FilesError::Variable { .. } => Refusal::Setup { problem: error.to_string() },
         other => Refusal::Engine { message: other.to_string() },

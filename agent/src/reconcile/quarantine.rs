@@ -1,4 +1,5 @@
-//! Reports what the quarantine holds, and deletes what the plan says. It has its own task, because both can take minutes.
+//! Reports the quarantined directories, and deletes those that the plan names. It has its own task, because both can
+//! take minutes.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -10,8 +11,8 @@ use muster_model::plan::{HostPlan, QUARANTINED_MAX, Quarantined};
 use muster_runtime::simulated;
 use muster_runtime::tasks::TaskGroup;
 
-use crate::reconcile::diff::may_stop;
-use crate::state::shared::Shared;
+use crate::decide::diff::may_stop;
+use crate::shared::Shared;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Periods between two rounds while the quarantine is empty, the plan stays the same and no step ends.

@@ -10,56 +10,43 @@ use muster_runtime::simulated;
 
 use crate::container::runtime::EngineError;
 use crate::container::{last_lines, profile};
+use crate::decide::diff::{Step, StepKind};
+use crate::decide::host::Outcome;
 use crate::network;
 use crate::probes::action::{self, NotDone};
 use crate::probes::request;
-use crate::reconcile::diff::{Step, StepKind};
 use crate::reconcile::provision;
-use crate::state::host::Outcome;
-use crate::state::shared::Shared;
+use crate::reconcile::step_error::StepError;
+use crate::shared::Shared;
 
-/// Why a step stopped half-way.
-pub(super) enum Stopped {
-    Engine(EngineError),
-    Refused(Refusal),
-    /// The plan has moved on.
-    Outdated,
-}
-
-impl From<EngineError> for Stopped {
-    fn from(error: EngineError) -> Self {
-        Self::Engine(error)
-    }
-}
-
-/// Carries out a step and says how it ended.
-pub async fn carry_out(shared: &Shared, step: &Step) -> Outcome {
+/// Executes a step and returns its outcome.
+pub async fn execute(shared: &Shared, step: &Step) -> Outcome {
     let span = shared.trace_step(step);
     let outcome = outcome_of(step, attempt(shared, step).await);
     shared.traces.end_step(span, &outcome);
     outcome
 }
 
-fn outcome_of(step: &Step, attempted: Result<Outcome, Stopped>) -> Outcome {
+fn outcome_of(step: &Step, attempted: Result<Outcome, StepError>) -> Outcome {
     match attempted {
         Ok(outcome) => outcome,
-        Err(Stopped::Engine(EngineError::NotAnswering(_)) | Stopped::Outdated) => Outcome::Unknown,
-        // Somebody took it away under our hands: the next list tells, and it was no failed start.
-        Err(Stopped::Engine(EngineError::Gone(_))) if !matches!(step.kind, StepKind::Create { .. }) => {
+        Err(StepError::Engine(EngineError::NotAnswering(_)) | StepError::Outdated) => Outcome::Unknown,
+        // The container was removed concurrently. That is not a failed start, and the next listing shows it.
+        Err(StepError::Engine(EngineError::Gone(_))) if !matches!(step.kind, StepKind::Create { .. }) => {
             Outcome::Unknown
         }
-        Err(Stopped::Engine(EngineError::Refused(message) | EngineError::Gone(message))) => {
+        Err(StepError::Engine(EngineError::Refused(message) | EngineError::Gone(message))) => {
             tracing::warn!(member = %step.member, step = ?step.kind, message, "Docker rejected the request");
             Outcome::Failed(Refusal::Engine { message })
         }
-        Err(Stopped::Refused(why)) => {
+        Err(StepError::Refused(why)) => {
             tracing::warn!(member = %step.member, step = ?step.kind, ?why, "step failed");
             Outcome::Failed(why)
         }
     }
 }
 
-/// Says meanwhile that it starts: its name server and OTLP endpoint should be there before its program.
+/// Starts a container, and announces that first so that its DNS server and OTLP endpoint can be ready before its process.
 async fn start(shared: &Shared, member: MemberId, container: &str) -> Result<(), EngineError> {
     shared.state().starting.insert(container.to_owned(), member);
     shared.start_wake.notify_one();
@@ -69,10 +56,10 @@ async fn start(shared: &Shared, member: MemberId, container: &str) -> Result<(),
     started
 }
 
-async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
+async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, StepError> {
     let runtime = shared.runtime.as_ref();
     let container = step.container.as_deref().unwrap_or_default();
-    let planned = || shared.planned(step.member).ok_or(Stopped::Outdated);
+    let planned = || shared.planned(step.member).ok_or(StepError::Outdated);
     match &step.kind {
         StepKind::Create { first } => {
             let (plan, member) = planned()?;
@@ -83,15 +70,15 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
         StepKind::Start => {
             let (plan, member) = planned()?;
             Box::pin(provision::for_start(shared, &plan, &member)).await?;
-            answer_for(shared, &member, false).await;
+            set_reject_rule(shared, &member, false).await;
             start(shared, step.member, container).await?;
         }
         StepKind::Stop { why } => {
-            if let Some(guard) = guard_that_fails(shared, step).await {
+            if let Some(guard) = failing_guard(shared, step).await {
                 return Ok(Outcome::Guarded(guard));
             }
             tracing::info!(member = %step.member, why, "stopping");
-            // A member that left the plan is stopped with the usual patience.
+            // A member that has left the plan gets the default signal and timeout.
             let stop = planned().map(|(_, member)| member.rendered.stop).unwrap_or_else(|_| default_stop());
             runtime.stop(container, &stop).await?;
         }
@@ -108,7 +95,7 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
         StepKind::Release { anyway } => {
             let (_, member) = planned()?;
             let Some(release) = &member.rendered.release else { return Ok(Outcome::Released(false)) };
-            answer_for(shared, &member, true).await;
+            set_reject_rule(shared, &member, true).await;
             let done = action::release(runtime, &shared.target(step.member), release, *anyway).await;
             tracing::info!(member = %step.member, anyway, ?done, "release action finished");
             return Ok(Outcome::Released(done.is_ok()));
@@ -117,19 +104,19 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, Stopped> {
             let (now, volumes) = (shared.clock.now(), &shared.volumes);
             let discard =
                 shared.state().host.ledger.plan.as_ref().is_some_and(|p| p.discard.contains(&step.member));
-            // Millions of files take minutes, in which beats and restarts must go on.
+            // Millions of files take minutes, during which heartbeats and restarts must continue.
             let gone = simulated::in_place(|| match discard {
                 true => volumes.delete(step.member),
                 false => volumes.put_aside(step.member, now),
             });
-            gone.map_err(|message| Stopped::Refused(Refusal::Engine { message }))?;
+            gone.map_err(|message| StepError::Refused(Refusal::Engine { message }))?;
         }
         StepKind::Wait { .. } => {}
     }
     Ok(Outcome::Done)
 }
 
-/// Runs the actions that changed files ask for. False if one failed.
+/// Runs the reload actions of changed files. Returns false if one failed.
 async fn reload(shared: &Shared, member: &MemberPlan, actions: &BTreeSet<String>) -> bool {
     let (id, mut failed, mut first) = (member.member, BTreeSet::new(), None);
     for name in actions {
@@ -149,13 +136,13 @@ async fn reload(shared: &Shared, member: &MemberPlan, actions: &BTreeSet<String>
     failed.is_empty()
 }
 
-/// The name of the member's guard, if it does not hold at this moment.
-async fn guard_that_fails(shared: &Shared, step: &Step) -> Option<String> {
+/// Evaluates the member's guard, and returns its name if it fails.
+async fn failing_guard(shared: &Shared, step: &Step) -> Option<String> {
     let (_, member) = shared.planned(step.member)?;
     let guard = member.asked()?;
     match request::check(shared.runtime.as_ref(), &shared.target(step.member), guard).await {
         Ok(()) => {
-            // From here on it is being stopped.
+            // From here on, the member must not be reported as running.
             shared.state().host.memory.entry(step.member).or_default().untouched = false;
             shared.changed.notify_one();
             None
@@ -167,8 +154,9 @@ async fn guard_that_fails(shared: &Shared, step: &Step) -> Option<String> {
     }
 }
 
-/// While a member that hands over is gone, its peers are refused at its address instead of waiting for an answer.
-async fn answer_for(shared: &Shared, member: &MemberPlan, gone: bool) {
+/// Adds or removes the rule that rejects connections to a stopped member with a release action, so that its peers fail
+/// immediately instead of timing out.
+async fn set_reject_rule(shared: &Shared, member: &MemberPlan, gone: bool) {
     if member.rendered.release.is_none() || !shared.refuse_gone.load(Ordering::Relaxed) {
         return;
     }

@@ -17,75 +17,75 @@ use crate::container::runtime::{ContainerRuntime, NewContainer};
 use crate::faults::injector;
 use crate::probes::action::{self, NotDone};
 use crate::probes::request::{self, cut, deadline};
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 use crate::storage::disk::Disk;
 
-/// After its own limit a task has this long to clear away what it made.
-const CLEARING: Duration = Duration::from_secs(30);
-/// Longest hold that a drill can ask for.
+/// Time for a task to clean up after its own timeout.
+const CLEANUP_GRACE: Duration = Duration::from_secs(30);
+/// Longest restart delay that a drill can request.
 const HOLD_MAX: Millis = Millis(600_000);
 
-/// Begins every task whose member has none under way.
+/// Starts the next task of each member that has none in progress.
 pub async fn start_due(shared: &Arc<Shared>, group: &TaskGroup) {
-    let mut begun: Vec<Task> = Vec::new();
+    let mut started: Vec<Task> = Vec::new();
     {
         let mut state = shared.state();
         let planned = state.host.plan().map(|plan| plan.tasks.clone()).unwrap_or_default();
         for task in planned {
             let member = task.member;
             let exclusive = exclusive(&task.what);
-            let taken =
+            let is_busy =
                 state.tasks_under_way.contains(&member) || (exclusive && state.host.busy.contains(&member));
-            if !taken && state.host.ledger.begin_task(task.id) {
+            if !is_busy && state.host.ledger.begin_task(task.id) {
                 state.tasks_under_way.insert(member);
                 if exclusive {
                     state.host.busy.insert(member);
                 }
-                begun.push(task);
+                started.push(task);
             }
         }
     }
-    if begun.is_empty() {
+    if started.is_empty() {
         return;
     }
     if let Err(error) = shared.persist().await {
-        // Not recorded, so not begun.
+        // A task that is not recorded must not run.
         tracing::error!(error, "cannot write the agent state; no task is started");
         let mut state = shared.state();
-        for task in &begun {
+        for task in &started {
             state.host.ledger.tasks.remove(&task.id);
             release_member(&mut state, task);
         }
         return;
     }
-    for task in begun {
+    for task in started {
         let shared = Arc::clone(shared);
         group.spawn("task", OnError::Log, async move {
-            finish(&shared, task).await;
+            run_task(&shared, task).await;
             Ok::<_, Infallible>(())
         });
     }
 }
 
-/// Tasks during which the member gets no step.
+/// Whether the member gets no step while this task runs.
 const fn exclusive(what: &TaskKind) -> bool {
     matches!(what, TaskKind::OneShot { apart: false, .. } | TaskKind::Kill { .. } | TaskKind::KillHost { .. })
 }
 
-fn release_member(state: &mut crate::state::shared::State, task: &Task) {
+fn release_member(state: &mut crate::shared::State, task: &Task) {
     state.tasks_under_way.remove(&task.member);
     if exclusive(&task.what) {
         state.host.busy.remove(&task.member);
     }
 }
 
-async fn finish(shared: &Shared, task: Task) {
-    // What is under way ends by its own limit first, and clears away what it made.
-    let limit = deadline(task.timeout_ms) + CLEARING;
+async fn run_task(shared: &Shared, task: Task) {
+    // The task's own timeout expires first, so that it can clean up.
+    let limit = deadline(task.timeout_ms) + CLEANUP_GRACE;
     let outcome = match tokio::time::timeout(limit, attempt(shared, &task)).await {
         Ok(Ok(answer)) => TaskOutcome::Done { answer: cut(answer) },
         Ok(Err(NotDone::Refused(why))) => TaskOutcome::Refused { why: cut(why) },
-        // Operations quote it.
+        // Operations display this text, so secrets are removed.
         Ok(Err(NotDone::Failed(why))) => {
             TaskOutcome::Failed { why: cut(without_secrets(&why, &shared.state().secrets)) }
         }
@@ -105,14 +105,14 @@ async fn finish(shared: &Shared, task: Task) {
     shared.wake.notify_one();
 }
 
-/// The member's plan, once the pinned image of a one-shot container is here. Its lookup or pull may have only just begun.
+/// Waits for the pinned image of a one-shot container, whose lookup or pull may have just started, and returns the member's plan.
 async fn with_image(
     shared: &Shared,
     id: MemberId,
     image: Option<&str>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(Arc<HostPlan>, MemberPlan), NotDone> {
-    let give_up = tokio::time::Instant::now() + patience;
+    let expires = tokio::time::Instant::now() + timeout;
     loop {
         let (plan, member) =
             shared.planned(id).ok_or_else(|| NotDone::Failed("no such member".to_owned()))?;
@@ -127,7 +127,7 @@ async fn with_image(
         if let Content::Unresolved { problem: Some(problem) } = &pinned.content {
             return Err(NotDone::Failed(format!("image {}: {problem}", pinned.image)));
         }
-        if tokio::time::Instant::now() >= give_up {
+        if tokio::time::Instant::now() >= expires {
             return Err(NotDone::Failed(format!("image {} is not on this host yet", pinned.image)));
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
@@ -170,7 +170,7 @@ async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
             if *apart {
                 profile::set_apart(&mut wanted, &member);
             }
-            once(runtime, &wanted, task.id, limit).await
+            run_one_shot(runtime, &wanted, task.id, limit).await
         }
         TaskKind::ReadFile { volume, path } => {
             shared.volumes.read_file(task.member, volume, path).map_err(NotDone::Failed)
@@ -189,8 +189,8 @@ async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
     }
 }
 
-/// Its output, if it ended well.
-async fn once(
+/// Runs a one-shot container, and returns its output if it exits with 0.
+async fn run_one_shot(
     runtime: &dyn ContainerRuntime,
     wanted: &NewContainer,
     id: TaskId,
@@ -202,7 +202,7 @@ async fn once(
     if ended.code == 0 { Ok(output) } else { Err(NotDone::Failed(format!("{}: {output}", ended.code))) }
 }
 
-// Safety of this order: the hold comes first, or the restart could win.
+// Safety of this order: the hold is set before the signal, or the worker could restart the member first.
 async fn kill(shared: &Shared, member: MemberId, hold: Millis) -> Result<String, NotDone> {
     if !running(shared, member) {
         return Err(NotDone::Refused("the member is not running".to_owned()));
@@ -214,7 +214,7 @@ async fn kill(shared: &Shared, member: MemberId, hold: Millis) -> Result<String,
     }
     let container = shared.target(member).container.unwrap_or_default();
     if let Err(error) = shared.runtime.signal(&container, "SIGKILL").await {
-        // What it dies of now is no drill.
+        // The kill failed, so a later crash is real and its restart must not be delayed.
         shared.state().host.memory.entry(member).or_default().held_until = None;
         return Err(NotDone::Failed(error.to_string()));
     }

@@ -9,25 +9,28 @@ use futures::future::{BoxFuture, join};
 use muster_model::network::HostNetwork;
 use muster_runtime::tasks::TaskGroup;
 
-use crate::network::engine::NetworkEngine;
-use crate::network::{Network, Problem, Stops, egress, reset};
-use crate::state::shared::{Shared, pause};
+use crate::container::runtime::networks::NetworkEngine;
+use crate::decide::egress;
+use crate::decide::network_problem::{Problem, Stops};
+use crate::network::{Network, reset};
+use crate::shared::{Shared, pause};
 use crate::storage::disk::Disk;
 
 /// Interval of the passes while something changes or is wrong: flushed rules are back well within 10 s.
 const PERIOD: Duration = Duration::from_secs(5);
 /// Interval of the passes while nothing is known to have changed.
-const PERIOD_AT_REST: Duration = Duration::from_secs(120);
-/// Longest time that one look may take.
-const LIMIT: Duration = Duration::from_secs(60);
+const IDLE_PERIOD: Duration = Duration::from_secs(120);
+/// Timeout of one pass.
+const PASS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Operators see it only if this machine gets the session after all.
-const APART: &str = "another machine connected with this host's identity; this machine stays out of the mesh and starts \
+/// The condition of a rejected machine. Operators see it only if this machine later obtains the session.
+const ISOLATED: &str = "another machine connected with this host's identity; this machine stays out of the mesh and starts \
      no member until its session has been stable for several seconds";
 
-/// Whatever brings the host's network to the plan.
+/// Applies a plan to the host's network.
 pub trait NetworkKeeper: Send {
-    /// Brings it there, with these addresses of closed networks let out; what is wrong afterwards.
+    /// Applies the plan and returns the remaining problems. `let_out` lists the addresses in closed networks that are
+    /// allowed egress.
     fn ensure<'a>(
         &'a mut self,
         plan: &'a HostNetwork,
@@ -48,7 +51,7 @@ pub trait NetworkKeeper: Send {
         Box::pin(async {})
     }
 
-    /// Waits until the host may differ from the plan that it has reached. By default it always may.
+    /// Waits until the host may have drifted from the applied plan. The default returns immediately.
     fn drift<'a>(&'a self, _plan: &'a HostNetwork) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
@@ -76,7 +79,7 @@ impl<E: NetworkEngine> NetworkKeeper for Network<E> {
     }
 }
 
-/// Runs until the group is cancelled.
+/// Reconciles the network until the group is cancelled.
 ///
 /// # Errors
 /// Never.
@@ -90,20 +93,20 @@ pub async fn keep_network(
     let mut let_out_before = Vec::new();
     while !token.is_cancelled() {
         let plan = shared.state().host.plan().map(|plan| (plan.network.clone(), egress::let_out(plan)));
-        let apart = *turned_away.borrow_and_update();
+        let isolated = *turned_away.borrow_and_update();
         let round = async {
             let Some((plan, let_out)) = plan else { return pause(PERIOD, &shared.network_wake).await };
             let keeper = keeper.as_mut();
-            let same_exits = std::mem::replace(&mut let_out_before, let_out.clone()) == let_out;
-            let fenced = !apart && fence(&shared, keeper, &plan, &let_out).await;
-            if fenced && same_exits && record_fence(&shared, &plan) {
+            let same_egress = std::mem::replace(&mut let_out_before, let_out.clone()) == let_out;
+            let fenced = !isolated && fence(&shared, keeper, &plan, &let_out).await;
+            if fenced && same_egress && record_fence(&shared, &plan) {
                 // The full pass can wait: a failover needs the CPU now.
                 return pause(PERIOD, &shared.network_wake).await;
             }
-            if !ensure(&shared, keeper, plan.clone(), &let_out, apart).await {
+            if !ensure(&shared, keeper, plan.clone(), &let_out, isolated).await {
                 return pause(PERIOD, &shared.network_wake).await;
             }
-            let drift = tokio::time::timeout(PERIOD_AT_REST, keeper.drift(&plan));
+            let drift = tokio::time::timeout(IDLE_PERIOD, keeper.drift(&plan));
             tokio::select! {
                 biased;
                 () = shared.network_wake.notified() => {}
@@ -113,7 +116,7 @@ pub async fn keep_network(
         tokio::select! {
             biased;
             () = token.cancelled() => {}
-            // Also in the middle of a look: a clone's first one would end in the mesh.
+            // This also interrupts a pass: otherwise the first pass of a cloned machine would join the mesh.
             _ = turned_away.changed() => {}
             () = round => {}
         }
@@ -121,8 +124,8 @@ pub async fn keep_network(
     Ok(())
 }
 
-/// Puts newly refused addresses into effect ahead of the rest of the plan, because a failover waits for them. Returns
-/// whether there were any, and they are confirmed.
+/// Fences off new addresses ahead of the rest of the plan, because a failover waits for that. Returns true if there
+/// were any and they are now confirmed.
 async fn fence(
     shared: &Shared,
     keeper: &mut dyn NetworkKeeper,
@@ -138,7 +141,7 @@ async fn fence(
     true
 }
 
-/// Records the plan as reached if it differs only in `shut_out` from one that was reached without a problem.
+/// Records the plan as applied if it differs only in `shut_out` from one that was applied without a problem.
 fn record_fence(shared: &Shared, plan: &HostNetwork) -> bool {
     let mut state = shared.state();
     let Some((done, problems)) = &mut state.network else { return false };
@@ -168,44 +171,44 @@ async fn confirm(shared: &Shared, keeper: &mut dyn NetworkKeeper, refused: Vec<I
     }
 }
 
-/// One full pass. Returns whether it found nothing wrong.
+/// Runs one full pass. Returns true if it found no problem.
 ///
-/// A machine that is turned away stays `apart`. With the host's key it would draw the host's packets to itself, and its
-/// members would speak to the others under the names of the host's own.
+/// A machine whose session the leader rejects as a duplicate stays `isolated` from the mesh. With the host's key it
+/// would attract the host's traffic, and its members would impersonate those of the host.
 async fn ensure(
     shared: &Shared,
     keeper: &mut dyn NetworkKeeper,
     plan: HostNetwork,
     let_out: &[Ipv4Addr],
-    apart: bool,
+    isolated: bool,
 ) -> bool {
-    let alone = apart.then(|| HostNetwork { mesh: None, ..plan.clone() });
-    let look = keeper.ensure(alone.as_ref().unwrap_or(&plan), let_out);
-    let Ok(mut problems) = tokio::time::timeout(LIMIT, look).await else {
+    let without_mesh = isolated.then(|| HostNetwork { mesh: None, ..plan.clone() });
+    let pass = keeper.ensure(without_mesh.as_ref().unwrap_or(&plan), let_out);
+    let Ok(mut problems) = tokio::time::timeout(PASS_TIMEOUT, pass).await else {
         tracing::warn!("network check timed out");
         return false;
     };
-    if apart {
-        problems.push(Problem { code: "turned-away", text: APART.to_owned(), stops: Stops::Everything });
+    if isolated {
+        problems.push(Problem { code: "turned-away", text: ISOLATED.to_owned(), stops: Stops::Everything });
     }
     confirm(shared, keeper, refused(&plan, &problems)).await;
     let (intact, conditions) = (problems.is_empty(), problems.iter().map(Problem::condition).collect());
-    let news = {
+    let changed = {
         let mut state = shared.state();
         let now = Some((plan, problems));
-        let news = state.network != now;
+        let changed = state.network != now;
         state.network = now;
-        news
+        changed
     };
     shared.say("network", conditions);
-    if news {
+    if changed {
         shared.wake.notify_one();
         shared.changed.notify_one();
     }
     intact
 }
 
-/// Addresses that the filter refuses now. Said only once it is so: others rely on it.
+/// The addresses that are fenced off. They are reported only while the firewall rules are loaded, because failovers rely on it.
 fn refused(plan: &HostNetwork, problems: &[Problem]) -> Vec<Ipv4Addr> {
     if is_filtered(problems) { plan.shut_out.clone() } else { Vec::new() }
 }
@@ -214,7 +217,7 @@ fn is_filtered(problems: &[Problem]) -> bool {
     !problems.iter().any(|problem| problem.stops == Stops::Everything)
 }
 
-/// Watches the disk, runs until the group is cancelled.
+/// Monitors disk usage until the group is cancelled.
 ///
 /// # Errors
 /// Never.
@@ -301,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_said_to_be_refused_while_the_filter_is_not_loaded() {
+    fn no_address_is_reported_as_fenced_while_the_filter_is_not_loaded() {
         let plan = HostNetwork { shut_out: vec![Ipv4Addr::new(172, 31, 30, 18)], ..HostNetwork::default() };
         let problem = |stops| Problem { code: "x", text: String::new(), stops };
         assert_eq!(refused(&plan, &[problem(Stops::Nothing)]), plan.shut_out);

@@ -17,25 +17,25 @@ use tokio::time::Instant;
 use crate::container::options::check_capabilities;
 use crate::container::runtime::{Change, EngineError};
 use crate::container::status::{ContainerPhase, ContainerStatus};
-use crate::network::{Problem, Stops};
-use crate::reconcile::diff::{Gates, Step, StepKind};
-use crate::reconcile::steps::carry_out;
+use crate::decide::diff::{Gates, Step, StepKind};
+use crate::decide::host::Outcome;
+use crate::decide::network_problem::{Problem, Stops};
+use crate::reconcile::steps::execute;
 use crate::reconcile::{crashes, tasks};
-use crate::state::host::Outcome;
-use crate::state::shared::{Shared, State};
+use crate::shared::{Shared, State};
 use crate::storage::files::FilesError;
 
-/// Longest time between two looks: what somebody removed or edited is put right well within 10 s.
+/// Longest time between two rounds, so that manual removals and edits are repaired well within 10 s.
 const PERIOD: Duration = Duration::from_secs(4);
 /// Longest time between two inspections of all containers and images, in case Docker's event about one was lost.
 const INSPECT_PERIOD: Duration = Duration::from_secs(60);
-/// Between two looks at an engine that does not answer.
-const SILENT_PERIOD: Duration = Duration::from_secs(1);
+/// Time between two rounds while Docker does not respond.
+const UNRESPONSIVE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs until the group is cancelled.
 ///
 /// # Errors
-/// Never: whatever goes wrong is said and tried again.
+/// Never: failures are reported and retried.
 pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
     let token = group.token();
     let (mut depth, mut inspect_at) = (Depth::Inspect, Instant::now());
@@ -76,7 +76,7 @@ fn is_same_members(shared: &Shared, before: Option<&HostPlan>) -> bool {
     plans.is_some_and(|(plan, before)| plan.generation != before.generation && plan.members == before.members)
 }
 
-/// Hears what the engine says: rings the bells, and acts on a death at once. Connects again when the engine went away.
+/// Follows Docker's events: wakes the affected tasks, and handles container exits immediately. Reconnects when the stream ends.
 ///
 /// # Errors
 /// Never.
@@ -86,7 +86,7 @@ pub async fn watch_engine(shared: Arc<Shared>, group: TaskGroup) -> Result<(), I
         let follow = async {
             let mut changes = shared.runtime.changes();
             while let Some(change) = changes.next().await {
-                let news = match change {
+                let should_wake = match change {
                     Change::Died { container, code } => !died(&shared, &group, &container, code).await,
                     Change::OutOfMemory { container } => {
                         crashes::out_of_memory(&shared, &container);
@@ -96,16 +96,16 @@ pub async fn watch_engine(shared: Arc<Shared>, group: TaskGroup) -> Result<(), I
                         shared.network_wake.notify_one();
                         true
                     }
-                    // Most often a step of ours, which rings when it ends. Whatever else it was shows
-                    // then, or within `PERIOD`.
+                    // While a step runs, it is the likely cause, and it wakes the worker when it ends. Any other change
+                    // is noticed then, or within `PERIOD`.
                     Change::Container => shared.state().host.busy.is_empty(),
                 };
-                if news {
+                if should_wake {
                     shared.wake.notify_one();
                 }
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
-            // What happened while we were away shows in a full list.
+            // A full listing reveals the events that were missed.
             shared.wake.notify_one();
         };
         token.run_until_cancelled(follow).await;
@@ -113,14 +113,14 @@ pub async fn watch_engine(shared: Arc<Shared>, group: TaskGroup) -> Result<(), I
     Ok(())
 }
 
-/// A death that the engine confirmed: what follows from it does not wait until the engine has cleaned up.
-/// True = a step of that member is under way, and rings when it ends: until then a look tells nothing.
+/// Handles a container exit that Docker reported, without waiting for Docker's cleanup. Returns true if the member now
+/// has a step in progress: that wakes the worker when it ends, and an earlier round would be useless.
 pub async fn died(shared: &Arc<Shared>, group: &TaskGroup, container: &str, code: i64) -> bool {
     let (member, seen, gates, turn) = {
         let mut state = shared.state();
-        // Where a step ended since the last look, that one shows others as they were: a member that was just started would be taken
-        // for one that crashed, and give its role away while it runs. The next look is under way. Whoever has
-        // its next step under way already is left alone in any case: one that takes long to start holds up no other.
+        // If a step has ended since the last listing, the listing is stale: a member that was just started would appear
+        // to have crashed, and release its role while running. The next round handles the exit instead. Busy members
+        // get no step in any case, so they are ignored here and a slow start blocks no other member.
         if state.unsure().any(|member| !state.host.busy.contains(&member)) {
             return false;
         }
@@ -137,25 +137,25 @@ pub async fn died(shared: &Arc<Shared>, group: &TaskGroup, container: &str, code
     launch(shared, group, decided).await && follows
 }
 
-/// One look, and the steps that follow from it; how long until the next.
+/// Inspects the containers and starts the resulting steps. Returns the time until the next round.
 pub async fn round(shared: &Arc<Shared>, group: &TaskGroup) -> Duration {
     round_at(shared, group, Depth::Inspect).await
 }
 
 async fn round_at(shared: &Arc<Shared>, group: &TaskGroup, depth: Depth) -> Duration {
     let turn = shared.state().turns;
-    let (seen, images) = match look(shared, depth).await {
+    let (seen, images) = match inventory(shared, depth).await {
         Ok(found) => found,
         Err(error) => {
-            note_engine(shared, Err(&error));
+            record_engine_status(shared, Err(&error));
             let members: Vec<MemberId> = shared.state().host.ledger.volumes.keys().copied().collect();
             for member in members {
                 shared.record_data(member).await;
             }
-            return SILENT_PERIOD;
+            return UNRESPONSIVE_PERIOD;
         }
     };
-    note_engine(shared, Ok(()));
+    record_engine_status(shared, Ok(()));
     let Some(plan) = shared.state().host.ledger.plan.clone() else {
         let mut state = shared.state();
         state.seen = seen;
@@ -169,25 +169,25 @@ async fn round_at(shared: &Arc<Shared>, group: &TaskGroup, depth: Depth) -> Dura
     let Some(decided) = decide(shared, turn, seen, gates, now) else { return Duration::ZERO };
     shared.state().looked = Some(turn);
     if !launch(shared, group, decided).await {
-        return SILENT_PERIOD;
+        return UNRESPONSIVE_PERIOD;
     }
     tasks::start_due(shared, group).await;
     until_next(&shared.state(), now)
 }
 
-/// Starts the steps that were decided on; false = the ledger cannot be written, so nothing was begun that it must know of.
+/// Spawns the selected steps. Returns false if the agent state cannot be written; steps that must be recorded are then dropped.
 async fn launch(shared: &Arc<Shared>, group: &TaskGroup, mut decided: Decided) -> bool {
     shared.changed.notify_one();
-    say_refusals(shared, &decided.steps);
+    report_refusals(shared, &decided.steps);
     crashes::examine(shared, group);
     let written = if decided.persist { shared.persist().await } else { Ok(()) };
     if let Err(error) = &written {
         abandon(shared, &mut decided, error);
     }
-    for step in decided.begun {
+    for step in decided.to_run {
         let worker = Arc::clone(shared);
         group.spawn("step", OnError::Log, async move {
-            take(&worker, &step).await;
+            run_steps(&worker, &step).await;
             Ok::<_, Infallible>(())
         });
     }
@@ -197,7 +197,7 @@ async fn launch(shared: &Arc<Shared>, group: &TaskGroup, mut decided: Decided) -
 /// Containers and images.
 type Inventory = (Vec<ContainerStatus>, BTreeSet<String>);
 
-/// The last inventory, if no step is under way, waits, or has ended since it was taken.
+/// The last inventory, if no step is in progress, is waiting, or has ended since it was taken.
 fn settled_inventory(shared: &Shared) -> Option<Inventory> {
     let state = shared.state();
     let is_current = state.host.plan().is_some() && state.looked == Some(state.turns);
@@ -205,7 +205,7 @@ fn settled_inventory(shared: &Shared) -> Option<Inventory> {
     is_settled.then(|| (state.seen.clone(), state.gates.images.clone()))
 }
 
-async fn look(shared: &Shared, depth: Depth) -> Result<Inventory, EngineError> {
+async fn inventory(shared: &Shared, depth: Depth) -> Result<Inventory, EngineError> {
     if depth == Depth::Compare
         && let Some((seen, images)) = settled_inventory(shared)
         && shared.runtime.is_unchanged(&shared.acting_platform(), &seen).await?
@@ -221,17 +221,17 @@ async fn look(shared: &Shared, depth: Depth) -> Result<Inventory, EngineError> {
     Ok((shared.runtime.list(&shared.acting_platform()).await?, images))
 }
 
-fn note_engine(shared: &Shared, answered: Result<(), &EngineError>) {
+fn record_engine_status(shared: &Shared, response: Result<(), &EngineError>) {
     let mut state = shared.state();
-    state.looked = state.looked.filter(|_| answered.is_ok());
-    if state.engine.answering != answered.is_ok() {
+    state.looked = state.looked.filter(|_| response.is_ok());
+    if state.engine.answering != response.is_ok() {
         let since = shared.clock.now();
         let version = state.engine.version.clone();
-        state.engine = EngineStatus { answering: answered.is_ok(), since, version };
+        state.engine = EngineStatus { answering: response.is_ok(), since, version };
     }
     let since = state.engine.since;
     drop(state);
-    let conditions = answered.err().map(|error| {
+    let conditions = response.err().map(|error| {
         tracing::warn!(%error, "Docker did not respond");
         Condition {
             code: "engine-not-answering".to_owned(),
@@ -245,7 +245,7 @@ fn note_engine(shared: &Shared, answered: Result<(), &EngineError>) {
     shared.say("engine", conditions.into_iter().collect());
 }
 
-/// For people.
+/// Formats a time for a message.
 fn utc(at: Timestamp) -> String {
     let seconds = i64::try_from(at.0 / 1000).unwrap_or(i64::MAX);
     let at = time::OffsetDateTime::from_unix_timestamp(seconds).ok();
@@ -255,7 +255,7 @@ fn utc(at: Timestamp) -> String {
     )
 }
 
-/// What must be there before a start; repairs files on the way.
+/// Evaluates the preconditions for starts, and repairs rendered files while doing so.
 fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTreeSet<String>) -> Gates {
     let (busy, known, secrets, network, disk_full) = {
         let state = shared.state();
@@ -350,7 +350,7 @@ fn option_gates(shared: &Shared, plan: &HostPlan, gates: &mut Gates) {
     }
 }
 
-/// Why a member's networks or port rules are not in place; `network` is what the network task did last.
+/// Why a member's networks or port rules are not in place. `network` is the result of the network task's last pass.
 fn network_problem(
     network: Option<&(HostNetwork, Vec<Problem>)>,
     plan: &HostPlan,
@@ -368,22 +368,23 @@ fn network_problem(
     }
 }
 
-/// What follows from a look.
+/// The steps that a round has selected.
 struct Decided {
-    /// All steps, waits too.
+    /// All steps, including waits.
     steps: Vec<Step>,
-    /// Those that were begun.
-    begun: Vec<Step>,
-    /// The ledger must be written before they are carried out.
+    /// The steps to execute; their members are marked as busy.
+    to_run: Vec<Step>,
+    /// The agent state must be written before they are executed.
     persist: bool,
-    /// Members of which the ledger knows something only by these steps.
-    noted: BTreeSet<MemberId>,
+    /// Members whose steps changed the persistent state.
+    recorded: BTreeSet<MemberId>,
 }
 
-/// Takes the look in, and begins the steps. Absent = the look is old: it began before the turn that was the last one.
+/// Records a container listing and selects the steps. Returns `None` if the listing is stale, because a step ended or a
+/// container exited after it was requested.
 ///
-/// Safety: an old look can show a container that was just started as stopped. Taken for a crash, its member would be
-/// released, or started twice.
+/// Safety: a stale listing can show a container that was just started as stopped. That would count as a crash, and the
+/// member would be released or started twice.
 fn decide(
     shared: &Shared,
     turn: u64,
@@ -397,15 +398,15 @@ fn decide(
     }
     let mut persist = state.host.observe(now, &seen) || !state.data_written;
     let steps = state.host.steps(now, &seen, &gates);
-    let begun: Vec<Step> =
+    let to_run: Vec<Step> =
         steps.iter().filter(|step| !matches!(step.kind, StepKind::Wait { .. })).cloned().collect();
-    let mut noted = BTreeSet::new();
-    for step in &begun {
+    let mut recorded = BTreeSet::new();
+    for step in &to_run {
         if state.host.begin(step) {
-            noted.insert(step.member);
+            recorded.insert(step.member);
         }
     }
-    persist |= !noted.is_empty();
+    persist |= !recorded.is_empty();
     state.data_written = true;
     let running: BTreeSet<MemberId> = seen.iter().filter(|c| c.running()).map(|c| c.member).collect();
     state.probes.retain(|(member, _), _| running.contains(member));
@@ -414,23 +415,23 @@ fn decide(
     state.gates = gates;
     state.steps.clone_from(&steps);
     state.seen = seen;
-    Some(Decided { steps, begun, persist, noted })
+    Some(Decided { steps, to_run, persist, recorded })
 }
 
-/// The ledger could not be written. What ran before comes back all the same, or a full disk would keep a whole host down after a
-/// reboot; nothing else may be done.
+/// Drops steps after the agent state could not be written. Only releases and restarts of members that ran before
+/// remain: otherwise a full disk would keep the whole host down after a reboot.
 fn abandon(shared: &Shared, decided: &mut Decided, error: &str) {
     tracing::error!(error, "cannot write the agent state; only members that ran before are started");
     let mut state = shared.state();
     state.data_written = false;
-    let noted = &decided.noted;
-    decided.begun.retain(|step| {
+    let recorded = &decided.recorded;
+    decided.to_run.retain(|step| {
         let again = matches!(step.kind, StepKind::Start | StepKind::Release { .. });
-        if again && !noted.contains(&step.member) {
+        if again && !recorded.contains(&step.member) {
             return true;
         }
         if step.kind == StepKind::Start {
-            // So that the next try is the first one, too.
+            // The next attempt must count as the first start again.
             state.host.ledger.started.remove(&step.member);
         }
         state.host.busy.remove(&step.member);
@@ -438,25 +439,25 @@ fn abandon(shared: &Shared, decided: &mut Decided, error: &str) {
     });
 }
 
-/// A step, and those that follow from it without a look.
-async fn take(shared: &Arc<Shared>, step: &Step) {
+/// Executes a step and those that follow it without a new listing.
+async fn run_steps(shared: &Arc<Shared>, step: &Step) {
     let mut next = Some(step.clone());
     while let Some(step) = next {
-        next = carry_on(shared, &step).await;
+        next = run_step(shared, &step).await;
     }
 }
 
-/// Carries out one step; the one that follows, begun and written down.
-async fn carry_on(shared: &Arc<Shared>, step: &Step) -> Option<Step> {
+/// Executes one step. Returns the step that follows it, which is already recorded.
+async fn run_step(shared: &Arc<Shared>, step: &Step) -> Option<Step> {
     tracing::info!(member = %step.member, kind = ?step.kind, "starting step");
-    let outcome = carry_out(shared, step).await;
-    let mut decided = ended(shared, step, &outcome);
+    let outcome = execute(shared, step).await;
+    let mut decided = record_outcome(shared, step, &outcome);
     if decided.persist
         && let Err(error) = shared.persist().await
     {
         abandon(shared, &mut decided, &error);
     }
-    let next = decided.begun.pop();
+    let next = decided.to_run.pop();
     if next.is_some() {
         return next;
     }
@@ -470,9 +471,9 @@ async fn carry_on(shared: &Arc<Shared>, step: &Step) -> Option<Step> {
     None
 }
 
-/// Takes in how a step ended. A container that was just made is started at once: a look waits until the
-/// engine is done with all others, and is in vain when another step ends meanwhile.
-fn ended(shared: &Shared, step: &Step, outcome: &Outcome) -> Decided {
+/// Records the outcome of a step. A new container is started immediately, because a listing would wait for Docker's
+/// work on all other containers, and be discarded if another step ended meanwhile.
+fn record_outcome(shared: &Shared, step: &Step, outcome: &Outcome) -> Decided {
     let mut state = shared.state();
     let now = shared.clock.now();
     state.turns += 1;
@@ -482,40 +483,42 @@ fn ended(shared: &Shared, step: &Step, outcome: &Outcome) -> Decided {
     }
     let persist = state.host.finish(now, step, outcome.clone());
     let start = match outcome {
-        Outcome::Made(made) => start_of(&state, now, made),
+        Outcome::Made(created) => start_of(&state, now, created),
         _ => None,
     };
-    let mut noted = BTreeSet::new();
+    let mut recorded = BTreeSet::new();
     if let Some(start) = &start
         && state.host.begin(start)
     {
-        noted.insert(start.member);
+        recorded.insert(start.member);
     }
-    let persist = persist || !noted.is_empty();
-    Decided { steps: Vec::new(), begun: start.into_iter().collect(), persist, noted }
+    let persist = persist || !recorded.is_empty();
+    Decided { steps: Vec::new(), to_run: start.into_iter().collect(), persist, recorded }
 }
 
-/// The start of a container that was made a moment ago, if that is what `diff` asks for now. Nobody else
-/// knows of it yet, so the engine need not be asked.
-fn start_of(state: &State, now: Timestamp, made: &ContainerStatus) -> Option<Step> {
-    let (plan, member) = (state.host.plan()?, state.host.member(made.member)?);
-    // The gates of the last look say nothing of the networks of a member that had a step under way.
+/// The start step of a container that was just created, if `diff` selects one. Nothing else knows the container yet, so
+/// Docker need not be queried.
+fn start_of(state: &State, now: Timestamp, created: &ContainerStatus) -> Option<Step> {
+    let (plan, member) = (state.host.plan()?, state.host.member(created.member)?);
+    // The last round's gates omit the networks of members that were busy.
     if network_problem(state.network.as_ref(), plan, member).is_some() {
         return None;
     }
-    let steps = state.host.steps(now, std::slice::from_ref(made), &state.gates);
-    steps.into_iter().find(|step| step.kind == StepKind::Start && step.container.as_ref() == Some(&made.id))
+    let steps = state.host.steps(now, std::slice::from_ref(created), &state.gates);
+    steps
+        .into_iter()
+        .find(|step| step.kind == StepKind::Start && step.container.as_ref() == Some(&created.id))
 }
 
-/// Refusals that an operator can do something about.
-fn say_refusals(shared: &Shared, steps: &[Step]) {
-    let mut said = BTreeMap::new();
+/// Reports as host conditions the refusals that an operator can fix.
+fn report_refusals(shared: &Shared, steps: &[Step]) {
+    let mut conditions = BTreeMap::new();
     for step in steps {
         let StepKind::Wait { why } = &step.kind else { continue };
         let (code, text) = match why {
             // The member's status has the progress or the cause.
             Refusal::ImageMissing { detail, .. } if !detail.is_empty() => continue,
-            // An archive has no digests: only a registry gives an image under such a name.
+            // An archive has no digests, so only a registry can provide an image with such a name.
             Refusal::ImageMissing { image, .. } if image.contains("@sha256:") => (
                 "image-missing",
                 format!("image {image} is not on this host; run `docker pull {image}` on it"),
@@ -544,12 +547,12 @@ fn say_refusals(shared: &Shared, steps: &[Step]) {
             | Refusal::Setup { .. }
             | Refusal::Engine { .. } => continue,
         };
-        said.insert(text.clone(), Condition { code: code.to_owned(), text });
+        conditions.insert(text.clone(), Condition { code: code.to_owned(), text });
     }
-    shared.say("members", said.into_values().collect());
+    shared.say("members", conditions.into_values().collect());
 }
 
-/// How long until something is due by itself.
+/// The time until the next back-off, hold or retry expires, at most `PERIOD`.
 fn until_next(state: &State, now: Timestamp) -> Duration {
     let due = state.host.memory.values().flat_map(|memory| {
         let refused = memory.refused.as_ref().map(|(_, at)| *at);

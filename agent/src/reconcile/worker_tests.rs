@@ -1,4 +1,4 @@
-//! Tests of the worker with an engine in memory: a fault at every call, crashes, hands of others, a frozen engine.
+//! Tests of the worker against a fake Docker: failed calls, crashes, external changes and an unresponsive daemon.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt;
@@ -17,12 +17,13 @@ use muster_runtime::secret::Secret;
 use super::*;
 use crate::container::profile;
 use crate::container::runtime::fake::Fake;
+use crate::container::secrets::SecretMap;
 use crate::container::status::ContainerPhase;
 use crate::fixtures::{self, PLATFORM};
 use crate::probes::prober;
 use crate::reconcile::upkeep::{NetworkKeeper, keep_network};
-use crate::state::shared::Ours;
-use crate::storage::files::{Files, SecretMap};
+use crate::shared::Ours;
+use crate::storage::files::Files;
 
 const M: MemberId = MemberId(1);
 
@@ -41,7 +42,7 @@ impl World {
         Self { dir, engine, shared, group: TaskGroup::new() }
     }
 
-    /// With one member, which runs.
+    /// A world with one running member.
     async fn running() -> Self {
         let world = Self::new();
         world.accept(1, vec![world.member()]).await;
@@ -67,21 +68,21 @@ impl World {
         self.shared.state().network = Some((network, Vec::new()));
     }
 
-    /// Rounds until nothing is under way and the last one began nothing, but no waiting for time to pass.
+    /// Runs enough rounds to converge, without waiting for timers.
     async fn settle(&self) {
         for _ in 0..40 {
-            self.look_once().await;
+            self.run_round().await;
         }
     }
 
-    /// One look, and all that follows from it.
-    async fn look_once(&self) {
+    /// Runs one round and waits for its steps.
+    async fn run_round(&self) {
         round(&self.shared, &self.group).await;
-        self.rest().await;
+        self.until_idle().await;
     }
 
-    /// Until nothing is under way.
-    async fn rest(&self) {
+    /// Waits until no step or task is in progress.
+    async fn until_idle(&self) {
         while !self.group.running().is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -113,7 +114,7 @@ fn open_as(platform: &str, dir: &std::path::Path, engine: &Arc<Fake>) -> Arc<Sha
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_starts_crashes_and_comes_back() {
+async fn a_member_starts_crashes_and_restarts() {
     let world = World::running().await;
     let (id, _) = world.only();
     assert!(matches!(world.state(), ContainerState::Running { .. }));
@@ -150,7 +151,7 @@ async fn a_fault_at_any_call_only_delays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_adopted_host_keeps_its_members_plan_and_secrets_and_says_so() {
+async fn an_adopted_host_keeps_and_reports_its_members_with_their_plan_and_secrets() {
     let mut world = World::new();
     world.accept(7, vec![world.member()]).await;
     world.settle().await;
@@ -158,7 +159,7 @@ async fn an_adopted_host_keeps_its_members_plan_and_secrets_and_says_so() {
     let stored = |file: &str| std::fs::read(world.dir.path().join(file)).unwrap();
     let plan = stored("plan.json");
 
-    // As after `join --adopt`: the same state, the id of another platform, an agent that begins anew.
+    // As after `join --adopt`: a new agent process with the same state and the id of another platform.
     world.shared = open_as("rebuilt", world.dir.path(), &world.engine);
     let offered = HostPlan { platform: "rebuilt".to_owned(), ..fixtures::plan(1, vec![]) };
     for offered in [offered.clone(), HostPlan { members: vec![world.member()], ..offered }] {
@@ -167,7 +168,7 @@ async fn an_adopted_host_keeps_its_members_plan_and_secrets_and_says_so() {
     }
     world.shared.state().network = Some((fixtures::plan(7, vec![]).network, Vec::new()));
     world.settle().await;
-    assert_eq!(world.engine.containers(), before, "neither restarted nor made again");
+    assert_eq!(world.engine.containers(), before, "neither restarted nor re-created");
     assert_eq!(stored("plan.json"), plan);
 
     let report = world.shared.report();
@@ -176,7 +177,7 @@ async fn an_adopted_host_keeps_its_members_plan_and_secrets_and_says_so() {
     assert!(found.text.contains("not in the spec: web/1;"), "{found:?}");
     assert_eq!(world.shared.acting_platform(), PLATFORM);
 
-    // It still looks after them, with their secrets.
+    // The agent still supervises the members, with their secrets.
     let (id, _) = world.only();
     world.engine.exit(&id, 1);
     world.settle().await;
@@ -184,7 +185,7 @@ async fn an_adopted_host_keeps_its_members_plan_and_secrets_and_says_so() {
     assert!(world.shared.state().secrets.contains_key("web/key"));
 }
 
-/// `exec` inside a container of the engine in memory ends with code 0.
+/// A guard that expects this exit code. In the fake Docker, `exec` exits with 0.
 fn guard(code: i32) -> Guard {
     let ask = Ask::Exec { argv: vec!["ask".to_owned()] };
     Guard {
@@ -195,7 +196,7 @@ fn guard(code: i32) -> Guard {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guard_that_does_not_hold_keeps_a_member_running_until_it_holds() {
+async fn a_failing_guard_keeps_a_member_running() {
     let world = World::running().await;
     let (id, _) = world.only();
     let mut changed = world.member();
@@ -207,15 +208,15 @@ async fn a_guard_that_does_not_hold_keeps_a_member_running_until_it_holds() {
     let status = world.shared.report().members.remove(0);
     assert_eq!(status.refused.as_deref(), Some("redirected to the leader"));
     assert!(matches!(status.state, ContainerState::Running { .. }), "{status:?}");
-    // To be crashed is nobody's decision.
+    // The guard does not apply to a container that has crashed.
     world.engine.exit(&id, 1);
     world.settle().await;
-    assert_ne!(world.only().0, id, "a stopped one is made anew without a question");
+    assert_ne!(world.only().0, id, "a stopped container is re-created without the guard");
     assert_eq!(world.shared.report().members[0].refused, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_is_to_stay_stopped_is_asked_for_too_unless_the_plan_says_otherwise() {
+async fn a_planned_stop_is_guarded_unless_the_plan_skips_the_guard() {
     let world = World::running().await;
     let mut stopped = world.member();
     (stopped.run, stopped.guard) = (Run::Stopped, Some(guard(1)));
@@ -231,7 +232,7 @@ async fn one_that_is_to_stay_stopped_is_asked_for_too_unless_the_plan_says_other
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guard_that_holds_lets_the_step_through() {
+async fn a_passing_guard_allows_the_step() {
     let world = World::running().await;
     let (id, _) = world.only();
     let mut restarted = world.member();
@@ -242,7 +243,7 @@ async fn a_guard_that_holds_lets_the_step_through() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_engine_is_a_condition_and_nothing_else() {
+async fn an_unresponsive_docker_only_raises_a_condition() {
     let world = World::running().await;
     let before = world.engine.calls().len();
     world.engine.freeze(true);
@@ -252,9 +253,9 @@ async fn a_silent_engine_is_a_condition_and_nothing_else() {
     assert_eq!(report.members[0].state, ContainerState::Unknown);
     assert!(report.conditions.iter().any(|c| c.code == "engine-not-answering"));
     world.engine.freeze(false);
-    note_engine(&world.shared, Ok(()));
-    // With an empty list of containers it would be the word that members on their way out are gone.
-    assert!(!world.shared.report().engine.answering, "it answers, but its list was not read yet");
+    record_engine_status(&world.shared, Ok(()));
+    // A responding Docker with an empty container list would confirm that retiring members are gone.
+    assert!(!world.shared.report().engine.answering, "Docker responds, but was not listed yet");
     world.settle().await;
     let report = world.shared.report();
     assert!(report.engine.answering && report.conditions.is_empty(), "{report:?}");
@@ -313,7 +314,7 @@ async fn assert_emptied_volume_is_refused(world: World) {
 async fn data_is_recorded_while_docker_does_not_respond() {
     let world = with_new_data(Vec::new()).await;
     world.engine.freeze(true);
-    world.look_once().await;
+    world.run_round().await;
     world.engine.freeze(false);
     assert_emptied_volume_is_refused(world).await;
 }
@@ -355,7 +356,7 @@ async fn lost_data_is_never_replaced_by_an_empty_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_leaves_the_plan_goes_and_its_data_is_kept() {
+async fn a_member_that_leaves_the_plan_is_removed_and_its_data_is_kept() {
     let world = World::new();
     let mut member = world.member();
     member.rendered.volumes.push(fixtures::data_volume());
@@ -434,7 +435,7 @@ async fn a_task_that_a_crash_interrupted_is_not_done_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_image_is_said_with_its_remedy() {
+async fn a_missing_image_is_reported_with_a_hint() {
     let world = World::new();
     let mut member = world.member();
     member.rendered.image = "muster/none:1".to_owned();
@@ -447,7 +448,7 @@ async fn a_missing_image_is_said_with_its_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_runs_is_kept_while_its_successor_cannot_be_made_and_that_is_said() {
+async fn a_container_keeps_running_while_its_replacement_is_reported_as_blocked() {
     let world = World::running().await;
     let (id, _) = world.only();
     let mut member = world.member();
@@ -466,7 +467,7 @@ async fn what_runs_is_kept_while_its_successor_cannot_be_made_and_that_is_said()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_plan_is_refused_and_said() {
+async fn a_foreign_plan_is_refused_and_reported() {
     let world = World::new();
     world.accept(5, vec![]).await;
     let other = fixtures::plan(5, vec![world.member()]);
@@ -477,83 +478,83 @@ async fn a_foreign_plan_is_refused_and_said() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_death_is_acted_on_before_the_engine_has_cleaned_up() {
+async fn an_exit_is_handled_before_docker_has_cleaned_up() {
     let world = World::running().await;
     let (id, _) = world.only();
     let before = world.engine.calls().len();
-    // The list still says that it runs.
-    assert!(died(&world.shared, &world.group, &id, 137).await, "its start rings when it ends");
+    // The listing still shows the container as running.
+    assert!(died(&world.shared, &world.group, &id, 137).await, "its start wakes the worker");
     assert!(!died(&world.shared, &world.group, "foreign", 1).await);
-    world.rest().await;
+    world.until_idle().await;
     assert_eq!(world.engine.calls()[before..], [format!("start {id}")]);
     world.settle().await;
     assert_eq!(world.engine.calls().len(), before + 1);
     assert_eq!(world.shared.report().members[0].restarts, 1);
 }
 
-/// A member that was just started would be taken for one that crashed, and its leading role given away while it runs.
+/// Otherwise a member that was just started would appear to have crashed, and release its primary role while running.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_death_decides_nothing_where_a_step_ended_since_the_last_look() {
+async fn an_exit_selects_no_step_while_the_listing_is_stale() {
     let world = World::running().await;
     let (id, _) = world.only();
     let before = world.engine.calls().len();
     let start = Step { member: world.member().member, container: None, kind: StepKind::Start };
-    ended(&world.shared, &start, &Outcome::Done);
+    record_outcome(&world.shared, &start, &Outcome::Done);
     died(&world.shared, &world.group, &id, 137).await;
     assert!(world.group.running().is_empty());
     assert_eq!(world.engine.calls().len(), before);
 }
 
-/// The start follows its making without a look, and can take seconds.
+/// A start follows the creation without a new listing, and can take seconds.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_death_is_acted_on_while_another_member_is_being_started() {
+async fn an_exit_is_handled_while_another_member_is_starting() {
     let world = World::running().await;
     let (id, _) = world.only();
     let before = world.engine.calls().len();
     let other = Step { member: MemberId(2), container: None, kind: StepKind::Start };
-    ended(&world.shared, &other, &Outcome::Done);
+    record_outcome(&world.shared, &other, &Outcome::Done);
     world.shared.state().host.begin(&other);
     assert!(died(&world.shared, &world.group, &id, 137).await);
-    world.rest().await;
+    world.until_idle().await;
     assert_eq!(world.engine.calls()[before..], [format!("start {id}")]);
 }
 
-/// Otherwise a stop that is ordered just then would be confirmed by what was there before the start.
+/// Otherwise a listing from before the start would confirm a stop that is requested at that moment.
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_said_of_a_member_before_a_look_that_began_after_its_last_step() {
+async fn a_member_is_unknown_until_a_listing_after_its_last_step() {
     let world = World::new();
     world.accept(1, vec![world.member()]).await;
-    assert_eq!(world.state(), ContainerState::Unknown, "the engine was not looked at yet");
-    note_engine(&world.shared, Ok(()));
-    assert_eq!(world.state(), ContainerState::Unknown, "it answers, but its list was not read yet");
+    assert_eq!(world.state(), ContainerState::Unknown, "Docker was not queried yet");
+    record_engine_status(&world.shared, Ok(()));
+    assert_eq!(world.state(), ContainerState::Unknown, "Docker responds, but was not listed yet");
     world.settle().await;
     assert!(matches!(world.state(), ContainerState::Running { .. }));
     let (id, _) = world.only();
     died(&world.shared, &world.group, &id, 137).await;
-    world.rest().await;
-    assert_eq!(world.state(), ContainerState::Unknown, "it was started after the look");
+    world.until_idle().await;
+    assert_eq!(world.state(), ContainerState::Unknown, "it was started after the listing");
     world.settle().await;
     assert!(matches!(world.state(), ContainerState::Running { .. }));
 }
 
-/// Found on a loaded machine: a replica more changed the certificate of all members, and while each read it anew the
-/// service was told to be down and another master was about to be chosen.
+/// Adding a replica changes the certificate of all members. If they were not reported as running during the reload, the
+/// service would appear down and could fail over.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_reads_its_files_anew_runs_all_the_while() {
+async fn a_member_is_reported_as_running_during_a_reload() {
     let world = World::running().await;
     let step = |kind| Step { member: M, container: Some(world.only().0), kind };
     let reload = step(StepKind::Reload { actions: ["tls".to_owned()].into() });
     world.shared.state().host.begin(&reload);
     assert!(matches!(world.state(), ContainerState::Running { .. }), "{:?}", world.state());
-    take(&world.shared, &reload).await;
-    assert!(matches!(world.state(), ContainerState::Running { .. }), "no look is needed to know");
+    run_steps(&world.shared, &reload).await;
+    assert!(matches!(world.state(), ContainerState::Running { .. }), "no listing is needed");
     world.shared.state().host.begin(&step(StepKind::Stop { why: "a test" }));
     assert_eq!(world.state(), ContainerState::Unknown);
 }
 
-/// The file is as it should be then, so nothing else tells that the member has not read it.
+/// The file is already up to date then, so its content does not show that a reload is pending.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_file_is_read_although_the_agent_ended_before_it_said_so() {
+async fn a_pending_reload_survives_a_restart_of_the_agent() {
     let world = World::new();
     let mut member = world.member();
     let run = Act::Exec { argv: vec!["reload".to_owned()] };
@@ -578,9 +579,9 @@ async fn a_changed_file_is_read_although_the_agent_ended_before_it_said_so() {
     assert_eq!(reloads(&next), 1);
 }
 
-/// An extension that could not be made kept Patroni from ever reading a new certificate.
+/// For example, an extension that cannot be created must not keep Patroni from loading a new certificate.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_action_that_fails_keeps_no_other_one_back() {
+async fn a_failed_action_does_not_block_the_others() {
     let world = World::new();
     let mut member = world.member();
     for name in ["converge", "reload"] {
@@ -601,16 +602,16 @@ async fn an_action_that_fails_keeps_no_other_one_back() {
     let due = || world.shared.files.sync(&member, &SecretMap::new()).unwrap();
     let kind = StepKind::Reload { actions: due() };
     world.engine.fail_at(0);
-    take(&world.shared, &Step { member: M, container: Some(world.only().0), kind }).await;
+    run_steps(&world.shared, &Step { member: M, container: Some(world.only().0), kind }).await;
     let calls = world.engine.calls();
     assert!(calls.iter().any(|call| call.ends_with(" reload")), "{calls:?}");
     assert_eq!(due(), ["converge".to_owned()].into(), "it alone is tried again");
 }
 
-/// Found on a loaded machine: the list was asked for before the start and read after it, the member was taken for
-/// crashed, released while it ran, and its peers were refused.
+/// Under load, a listing can be requested before a start and arrive after it. The member would appear to have crashed:
+/// it would be released while running, and connections to it rejected.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_look_from_before_a_step_ended_decides_nothing() {
+async fn a_listing_from_before_a_step_ended_is_discarded() {
     let world = World::running().await;
     let before = world.shared.state().turns;
     let mut old = world.shared.state().seen.clone();
@@ -622,12 +623,12 @@ async fn a_look_from_before_a_step_ended_decides_nothing() {
     assert!(matches!(world.state(), ContainerState::Running { .. }));
     let fresh = world.shared.state().turns;
     let decided = decide(&world.shared, fresh, old, gates, now).unwrap();
-    assert_eq!(decided.begun.len(), 1, "{:?}", decided.steps);
+    assert_eq!(decided.to_run.len(), 1, "{:?}", decided.steps);
 }
 
-/// A reboot with a full disk would have kept even what needs none of it down.
+/// Otherwise a reboot with a full disk would keep down even members that need no disk space.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_ran_before_comes_back_although_the_ledger_cannot_be_written() {
+async fn members_that_ran_before_restart_although_the_state_cannot_be_written() {
     let world = World::running().await;
     let (id, _) = world.only();
     let ledger = world.dir.path().join("ledger.json");
@@ -645,14 +646,15 @@ async fn what_ran_before_comes_back_although_the_ledger_cannot_be_written() {
     world.settle().await;
     let running =
         || world.engine.containers().values().filter(|(_, now)| *now != ContainerPhase::Created).count();
-    assert_eq!(running(), 1, "one that never ran must be written down first");
+    assert_eq!(running(), 1, "one that never ran must be recorded first");
     std::fs::remove_dir(&ledger).unwrap();
     std::fs::write(&ledger, kept).unwrap();
     world.settle().await;
     assert_eq!(running(), 2);
 }
 
-/// A full disk took the small ledger and not the plan; the agent that was started anew did the tasks of the plan before again.
+/// A nearly full disk can accept the small agent state but not the plan. A restarted agent must not repeat the tasks of
+/// the previous plan then.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_is_not_done_again_because_the_next_plan_could_not_be_stored() {
     let world = World::running().await;
@@ -675,30 +677,30 @@ async fn a_task_is_not_done_again_because_the_next_plan_could_not_be_stored() {
     assert_eq!(again.engine.calls().iter().filter(|call| call.ends_with("once")).count(), 1);
 }
 
-/// On a loaded machine five members waited two seconds for a look after all five were made.
+/// Under load, a listing can delay the start of new containers by seconds.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_that_was_made_is_started_without_another_look() {
+async fn a_new_container_is_started_without_another_listing() {
     let world = World::new();
     world.accept(1, vec![world.member()]).await;
     world.engine.fail_at(0);
-    world.look_once().await;
+    world.run_round().await;
     tokio::time::sleep(Duration::from_millis(600)).await;
     let before = world.engine.calls().len();
-    world.look_once().await;
+    world.run_round().await;
     let (id, state) = world.only();
     assert!(matches!(state, ContainerPhase::Running { .. }), "{:?}", world.engine.calls());
     assert_eq!(world.engine.calls()[before + 1..], [format!("start {id}")], "it is not thrown away first");
-    assert_eq!(world.state(), ContainerState::Unknown, "whether it still runs is told by a look");
+    assert_eq!(world.state(), ContainerState::Unknown, "only a listing shows whether it runs");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_that_was_made_is_not_started_before_that_is_written_down() {
+async fn a_new_container_is_not_started_before_the_start_is_recorded() {
     let world = World::new();
     world.accept(1, vec![world.member()]).await;
     let ledger = world.dir.path().join("ledger.json");
     std::fs::remove_file(&ledger).unwrap();
     std::fs::create_dir(&ledger).unwrap();
-    world.look_once().await;
+    world.run_round().await;
     assert_eq!(world.only().1, ContainerPhase::Created);
     std::fs::remove_dir(&ledger).unwrap();
     world.settle().await;
@@ -706,7 +708,7 @@ async fn a_container_that_was_made_is_not_started_before_that_is_written_down() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_that_was_made_is_not_started_while_its_networks_are_set_up() {
+async fn a_new_container_is_not_started_while_its_networks_are_set_up() {
     let world = World::new();
     let member = world.member();
     world.accept(1, vec![member.clone()]).await;
@@ -717,11 +719,11 @@ async fn a_container_that_was_made_is_not_started_while_its_networks_are_set_up(
     world.shared.state().gates.images.insert(member.rendered.image);
     for (network, follows) in [(None, 0), (Some(Default::default()), 1)] {
         world.shared.state().network = network;
-        assert_eq!(ended(&world.shared, &step, &made).begun.len(), follows);
+        assert_eq!(record_outcome(&world.shared, &step, &made).to_run.len(), follows);
     }
 }
 
-/// Tells of each look whether it was asked for a mesh.
+/// Sends, for each pass, whether its plan has a mesh.
 struct Meshes(tokio::sync::mpsc::UnboundedSender<bool>);
 
 impl NetworkKeeper for Meshes {
@@ -732,7 +734,7 @@ impl NetworkKeeper for Meshes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clone_that_is_turned_away_leaves_the_mesh_and_starts_nothing() {
+async fn a_rejected_clone_leaves_the_mesh_and_starts_nothing() {
     let world = World::new();
     let mut plan = fixtures::plan(1, vec![world.member()]);
     let (address, subnet) = ([10, 99, 0, 1].into(), "10.99.0.0/24".parse().unwrap());
@@ -759,9 +761,9 @@ async fn a_clone_that_is_turned_away_leaves_the_mesh_and_starts_nothing() {
     keepers.token().cancel();
 }
 
-/// Each pass of the network task starts a dozen programs.
+/// Each pass of the network task starts a dozen processes.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_that_changes_nothing_of_the_network_does_not_wake_its_keeper() {
+async fn a_plan_with_an_unchanged_network_does_not_wake_the_network_task() {
     let world = World::new();
     let rung = async || {
         let bell = world.shared.network_wake.notified();
@@ -773,7 +775,7 @@ async fn a_plan_that_changes_nothing_of_the_network_does_not_wake_its_keeper() {
     assert!(!rung().await);
     world.shared.state().network = None;
     world.accept(3, Vec::new()).await;
-    assert!(rung().await, "it was not brought about");
+    assert!(rung().await, "it was not applied");
     let mut other = fixtures::plan(4, Vec::new());
     other.network.shut_out.push([172, 30, 0, 9].into());
     world.accept_plan(other).await;

@@ -1,7 +1,10 @@
-//! What the agent knows about its host, in memory and on disk.
+//! What the agent stores on disk: its identity, the host plan, secrets, and the record of what it has done.
 
-pub mod host;
+pub mod bundle;
+pub mod faults;
+pub mod identity_dir;
+pub(crate) mod mesh_key;
 pub mod persistent;
+pub mod runs;
 pub mod secrets;
-pub mod shared;
 pub mod store;

@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_model::ids::{Generation, HostId, MemberId, Name, Slot, TaskId};
+use muster_model::ids::{Generation, HostId, MemberId, TaskId};
 use muster_model::network::{HostNetwork, MeshPeer};
 use muster_model::observed::{TaskAnswer, TaskOutcome};
 use muster_model::plan::{HostPlan, MemberPlan, hash_of};
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::active::ActiveFault;
-use crate::reconcile::runs::RunRecord;
+use crate::state::faults::ActiveFault;
+use crate::state::runs::RunRecord;
+use crate::storage::known_volumes::KnownVolumes;
 
 /// Of this program.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -51,20 +52,6 @@ pub struct PersistentState {
     /// Drills' faults that are to be undone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<ActiveFault>,
-}
-
-/// The data directories of one member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KnownVolumes {
-    /// Whose they are.
-    pub slot: Slot,
-    /// Those that were made here.
-    pub made: BTreeSet<Name>,
-    /// Those in which data was seen: from then on, empty means lost.
-    pub with_data: BTreeSet<Name>,
-    /// The engine's own system id, once known.
-    #[serde(default)]
-    pub system_id: Option<String>,
 }
 
 /// A task that was begun. Written before anything is done.

@@ -9,7 +9,7 @@ use muster_runtime::seal::{SealError, SealKey};
 use muster_runtime::secret::Secret;
 use muster_runtime::state_dir::{self, PRIVATE, StateError};
 
-use crate::storage::files::SecretMap;
+use crate::container::secrets::SecretMap;
 
 const KEY: &str = "seal.key";
 const FILE: &str = "secrets.sealed";

@@ -10,31 +10,27 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Component, Path, PathBuf};
 
 use muster_model::ids::MemberId;
-use muster_model::plan::{FileSpec, MemberPlan, OnChange, UserIds, hash_of};
+use muster_model::plan::{FileSpec, MemberPlan, OnChange, UserIds};
 use muster_runtime::secret::Secret;
 use muster_runtime::state_dir::{self, PRIVATE, StateError};
 
 use crate::container::launcher;
+use crate::container::profile::{MOUNT, single_name};
+use crate::container::secrets::{SecretMap, fill_in};
 use crate::container::user::can_switch;
-
-/// The directory inside that all reloadable files share.
-pub const MOUNT: &str = "/muster/";
 
 /// All files of one member together, in bytes.
 const MEMBER_MAX: usize = 4 << 20;
+/// Linux's limit for one `NAME=VALUE` entry with its NUL byte (`MAX_ARG_STRLEN`).
+const ENTRY_MAX: usize = 128 << 10;
 /// The memory file system that we make where there is none.
 const TMPFS_BYTES: u64 = 256 << 20;
-
-const OPENING: &str = "${secret:";
 
 /// Beside what a member's container gets to see: names of the actions that are due because files have changed.
 const DUE: &str = "due";
 
 /// Also beside it: the variables for the launcher.
 const VARIABLES: &str = "env";
-
-/// Secrets by full name.
-pub type SecretMap = BTreeMap<String, Secret<Vec<u8>>>;
 
 /// Why files cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -125,7 +121,7 @@ impl Files {
         secrets: &SecretMap,
     ) -> Result<BTreeSet<String>, FilesError> {
         let mut wanted = Vec::new();
-        let mut total = launcher::encode(&member.rendered.options.secret_env, secrets)?.expose().len();
+        let mut total = encode_variables(&member.rendered.options.secret_env, secrets)?.expose().len();
         for file in member.files() {
             let content = fill_in(&file.content, secrets).map_err(FilesError::SecretMissing)?;
             total += content.expose().len();
@@ -185,7 +181,7 @@ impl Files {
         user: UserIds,
         secrets: &SecretMap,
     ) -> Result<(), FilesError> {
-        let content = launcher::encode(&member.rendered.options.secret_env, secrets)?;
+        let content = encode_variables(&member.rendered.options.secret_env, secrets)?;
         let path = self.variables(member.member);
         write(&path, content.expose(), 0o400, user, true).map_err(at(&path))
     }
@@ -234,29 +230,32 @@ impl Files {
 /// `TMPFS_MAGIC` of statfs(2).
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
-/// The name under `at/` of a file that is mounted by itself.
-#[must_use]
-pub fn single_name(path: &str) -> String {
-    hash_of(&path)
-}
-
-/// The text with every `${secret:NAME}` replaced.
+/// The content of [`launcher::protocol::ENV_FILE`].
 ///
 /// # Errors
-/// The name of the first secret that is not there.
-pub fn fill_in(text: &str, secrets: &SecretMap) -> Result<Secret<Vec<u8>>, String> {
-    let mut parts = text.split(OPENING);
-    let mut filled = Secret::new(parts.next().unwrap_or_default().as_bytes().to_vec());
-    for part in parts {
-        let Some((name, rest)) = part.split_once('}') else {
-            // No end: it was no reference.
-            filled = Secret::new([filled.expose(), OPENING.as_bytes(), part.as_bytes()].concat());
-            continue;
-        };
-        let secret = secrets.get(name).ok_or_else(|| name.to_owned())?;
-        filled = Secret::new([filled.expose(), secret.expose().as_slice(), rest.as_bytes()].concat());
+/// A secret is missing, or a variable cannot be passed to a program.
+fn encode_variables(
+    variables: &BTreeMap<String, String>,
+    secrets: &SecretMap,
+) -> Result<Secret<Vec<u8>>, FilesError> {
+    let mut entries = Vec::new();
+    for (name, template) in variables {
+        let invalid = |problem| FilesError::Variable { name: name.escape_debug().to_string(), problem };
+        let value = fill_in(template, secrets).map_err(FilesError::SecretMissing)?;
+        if name.is_empty() || name.contains(['=', '\0']) {
+            return Err(invalid("has an invalid name"));
+        }
+        if value.expose().contains(&0) {
+            return Err(invalid("contains a NUL byte; pass binary secrets as files, with `secrets`"));
+        }
+        let entry = Secret::new([name.as_bytes(), b"=", value.expose(), b"\0"].concat());
+        if entry.expose().len() > ENTRY_MAX {
+            return Err(invalid("is longer than 128 KiB; pass large secrets as files, with `secrets`"));
+        }
+        entries.push(entry);
     }
-    Ok(filled)
+    let entries: Vec<&[u8]> = entries.iter().map(|entry| entry.expose().as_slice()).collect();
+    Ok(Secret::new(entries.concat()))
 }
 
 fn note(noted: &Path, due: &BTreeSet<String>) -> Result<(), StateError> {
@@ -410,5 +409,29 @@ mod tests {
             plan.rendered.files = vec![file(path, "x", OnChange::None)];
             assert!(matches!(files.sync(&plan, &secrets()), Err(FilesError::Path(_))), "{path}");
         }
+    }
+
+    fn encoded(name: &str, value: &[u8]) -> Result<Vec<u8>, String> {
+        let secrets = SecretMap::from([("key".to_owned(), Secret::new(value.to_vec()))]);
+        let variables = BTreeMap::from([(name.to_owned(), "<${secret:key}>".to_owned())]);
+        encode_variables(&variables, &secrets)
+            .map(|file| file.expose().clone())
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn values_are_kept_byte_for_byte() {
+        assert_eq!(encoded("A", b"x=\"y\"\n\xff${secret:key}").unwrap(), b"A=<x=\"y\"\n\xff${secret:key}>\0");
+    }
+
+    #[test]
+    fn unusable_variables_are_named_without_their_value() {
+        let error = encoded("KEY", b"hunter2\0B=injected").unwrap_err();
+        assert!(
+            error.starts_with("variable KEY contains a NUL byte") && !error.contains("hunter2"),
+            "{error}"
+        );
+        assert!(encoded("KEY", &vec![b'x'; ENTRY_MAX]).unwrap_err().contains("128 KiB"));
+        assert!(encoded("A=B", b"x").unwrap_err().contains("invalid name"));
     }
 }

@@ -3,6 +3,7 @@
 pub mod disk;
 pub mod encryption;
 pub mod files;
+pub mod known_volumes;
 mod unpack;
 pub mod volume_check;
 pub mod volumes;

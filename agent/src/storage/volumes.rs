@@ -19,7 +19,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
 use crate::container::profile::data_dir;
 use crate::container::user::can_switch;
-use crate::state::persistent::KnownVolumes;
+use crate::storage::known_volumes::KnownVolumes;
 use crate::storage::volume_check::{Expected, Found, Marker, Verdict, judge};
 
 const MARKER: &str = "marker.json";

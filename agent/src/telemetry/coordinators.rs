@@ -14,7 +14,7 @@ use muster_runtime::rpc;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::control::identity_dir::Link;
+use crate::state::identity_dir::Link;
 
 const PAGE_WITHIN: Duration = Duration::from_secs(5);
 /// Longer than a coordinator waits for a batch.

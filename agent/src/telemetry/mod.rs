@@ -22,8 +22,8 @@ use muster_runtime::tasks::{OnError, TaskGroup};
 use tokio::sync::watch;
 
 use self::coordinators::Coordinators;
-use crate::control::identity_dir::Link;
-use crate::state::shared::Shared;
+use crate::shared::Shared;
+use crate::state::identity_dir::Link;
 
 /// What every part works with.
 #[derive(Clone)]

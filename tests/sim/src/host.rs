@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_agent::container::status::{ContainerPhase, ContainerStatus, container_name};
-use muster_agent::reconcile::diff::{Gates, Step, StepKind};
-use muster_agent::state::host::{Host as Agent, Outcome};
+use muster_agent::decide::diff::{Gates, Step, StepKind};
+use muster_agent::decide::host::{Host as Agent, Outcome};
 use muster_agent::state::persistent::PersistentState;
 use muster_model::ids::{BootId, HostId, MemberId};
 use muster_model::plan::{HostPlan, MemberPlan};

@@ -305,7 +305,7 @@ impl World {
         let probes = |member: MemberId| self.engines.probes(&self.hosts, at, member, now);
         let seen = engine.then_some(list.as_slice());
         let members = host.agent.plan().map(|plan| {
-            muster_agent::reconcile::report::status(plan, seen, &host.agent.facts(&gates), &steps, &probes)
+            muster_agent::decide::report::status(plan, seen, &host.agent.facts(&gates), &steps, &probes)
         });
         let members = members.unwrap_or_default();
         let good = |status: &&MemberStatus| status.probes.iter().any(|probe| probe.answer.ok);

@@ -1,4 +1,4 @@
-//! Design rules: the direction of imports in the core, and unique reason codes.
+//! Design rules: the direction of imports in the core and the agent, and unique reason codes.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,24 @@ pub const CORE_LAYERS: &[&str] = &[
     "query",
 ];
 
+/// The modules of `muster-agent`. Each may import only those before it.
+pub const AGENT_LAYERS: &[&str] = &[
+    "container",
+    "storage",
+    "state",
+    "decide",
+    "shared",
+    "network",
+    "probes",
+    "faults",
+    "images",
+    "telemetry",
+    "reconcile",
+    "control",
+    "doctor",
+    "lifecycle",
+];
+
 /// The code of a file before its test module, without comments. Empty for a file of tests.
 #[must_use]
 pub fn product_code(path: &str, text: &str) -> String {
@@ -33,12 +51,12 @@ pub fn product_code(path: &str, text: &str) -> String {
     lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
-/// Imports against [`CORE_LAYERS`] in a file whose path is relative to the core's `src`.
+/// Imports against the order of `layers` in a file whose path is relative to its crate's `src`.
 #[must_use]
-pub fn upward_imports(path: &str, code: &str) -> Vec<String> {
-    let layer = |name: &str| CORE_LAYERS.iter().position(|layer| *layer == name);
+pub fn upward_imports(layers: &[&str], path: &str, code: &str) -> Vec<String> {
+    let layer = |name: &str| layers.iter().position(|layer| *layer == name);
     let Some((module, below)) = path.split_once('/') else { return Vec::new() };
-    let Some(own) = layer(module) else { return vec![format!("{path}: `{module}` is not in CORE_LAYERS")] };
+    let Some(own) = layer(module) else { return vec![format!("{path}: `{module}` is not a listed layer")] };
     let depth = 1 + below.matches('/').count() + usize::from(!below.ends_with("mod.rs"));
     let roots = ["crate::".to_owned(), "super::".repeat(depth)];
     let paths = roots.iter().flat_map(|root| code.split(root.as_str()).skip(1));
@@ -82,12 +100,22 @@ mod tests {
         crate::sources(&folder).unwrap().into_iter().map(read).filter(|(_, code)| !code.is_empty()).collect()
     }
 
+    fn assert_layered(folder: &str, layers: &[&str]) {
+        let files = product(folder);
+        assert!(files.len() > 100);
+        let wrong: Vec<String> =
+            files.iter().flat_map(|(path, code)| upward_imports(layers, path, code)).collect();
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
     #[test]
     fn the_core_imports_only_downwards() {
-        let files = product("coordinator/core/src");
-        assert!(files.len() > 100);
-        let wrong: Vec<String> = files.iter().flat_map(|(path, code)| upward_imports(path, code)).collect();
-        assert!(wrong.is_empty(), "{wrong:#?}");
+        assert_layered("coordinator/core/src", CORE_LAYERS);
+    }
+
+    #[test]
+    fn the_agent_imports_only_downwards() {
+        assert_layered("agent/src", AGENT_LAYERS);
     }
 
     #[test]
@@ -101,9 +129,9 @@ mod tests {
     #[test]
     fn the_rules_catch_violations() {
         for import in ["use crate::kinds::kind;", "use crate::{model, query};", "super::super::plan::of()"] {
-            assert_eq!(upward_imports("state/member.rs", import).len(), 1, "{import}");
+            assert_eq!(upward_imports(CORE_LAYERS, "state/member.rs", import).len(), 1, "{import}");
         }
-        assert_eq!(upward_imports("query/view.rs", "use crate::{kinds, state};"), [""; 0]);
+        assert_eq!(upward_imports(CORE_LAYERS, "query/view.rs", "use crate::{kinds, state};"), [""; 0]);
         assert_eq!(bad_codes(["a-b", "c", "c", "D_e"].into_iter()), ["D_e", "c"]);
     }
 }

@@ -3,18 +3,16 @@
 //! bollard sends no version prefix whatever is negotiated, so fields may be missing: everything is read as optional.
 
 use std::collections::{BTreeMap, HashMap};
-use std::future::Future;
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::container::LogOutput;
-use bollard::errors::Error;
 use bollard::exec::{CreateExecOptions, StartExecOptions, StartExecResults};
 use bollard::models::{
     ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum,
-    EndpointIpamConfig, EndpointSettings, EventMessage, EventMessageTypeEnum, NetworkConnectRequest,
+    EndpointSettings, EventMessage, EventMessageTypeEnum, NetworkConnectRequest,
 };
 use bollard::query_parameters::{
     CreateContainerOptions, EventsOptions, InspectContainerOptions, KillContainerOptions,
@@ -31,9 +29,12 @@ use muster_model::time::Timestamp;
 use tokio::sync::mpsc;
 
 use super::docker_archive::archive;
+use super::docker_errors::{refused, within};
 use super::docker_logs::{self, LogEntry, LogRange};
 use super::docker_networks::DockerNetworks;
 use super::docker_program::{converse, kill};
+use super::networks::engine_network;
+use super::networks::{EngineError as NetworkError, EngineNetwork, NetworkEngine};
 use super::{
     Call, Change, ContainerRuntime, EngineError, Exited, ImageConfig, Input, LABEL_PLATFORM, NewContainer,
     Output, Program,
@@ -43,9 +44,8 @@ use crate::container::profile::{
     LABEL_FIRST, LABEL_HASH, LABEL_IMAGE, LABEL_MEMBER, LABEL_RESTARTS, LABEL_REVISION,
 };
 use crate::container::profile::{LABEL_SLOT, LABEL_TASK};
-use crate::container::runtime::docker_body::{body, engine_network};
+use crate::container::runtime::docker_body::{body, endpoint};
 use crate::container::status::{ContainerPhase, ContainerStatus, Setup};
-use crate::network::engine::{EngineError as NetworkError, EngineNetwork, NetworkEngine};
 
 /// Oldest API that has all we ask for.
 const API_MIN: (usize, usize) = (1, 41);
@@ -444,42 +444,6 @@ fn kind_of(event: &EventMessage) -> Change {
     let network = event.typ == Some(EventMessageTypeEnum::NETWORK);
     if network && event.action.as_deref() == Some("destroy") { Change::Network } else { Change::Container }
 }
-
-/// Endpoint of a fixed address.
-pub(super) fn endpoint(address: Ipv4Addr) -> EndpointSettings {
-    let ipam =
-        EndpointIpamConfig { ipv4_address: Some(address.to_string()), ..EndpointIpamConfig::default() };
-    EndpointSettings { ipam_config: Some(ipam), ..EndpointSettings::default() }
-}
-
-pub(super) async fn within<T>(
-    deadline: Duration,
-    call: impl Future<Output = Result<T, Error>>,
-) -> Result<T, EngineError> {
-    match tokio::time::timeout(deadline, call).await {
-        Ok(answer) => answer.map_err(refused),
-        Err(_) => Err(EngineError::NotAnswering(format!("no response within {deadline:?}"))),
-    }
-}
-
-pub(super) fn refused(error: Error) -> EngineError {
-    match error {
-        // A missing image or network is a 404 too, and no reason to look again at the container.
-        Error::DockerResponseServerError { status_code: 404 | 409, message }
-            if [MISSING, LEAVING].iter().any(|words| message.contains(words)) =>
-        {
-            EngineError::Gone(message)
-        }
-        Error::DockerResponseServerError { message, .. } => EngineError::Refused(message),
-        Error::DockerStreamError { error } => EngineError::Refused(error),
-        other => EngineError::NotAnswering(other.to_string()),
-    }
-}
-
-/// In Docker's error for a container that does not exist.
-const MISSING: &str = "No such container";
-/// In Docker's error for a container that is being removed.
-const LEAVING: &str = "marked for removal";
 
 const fn gone(error: &EngineError) -> bool {
     matches!(error, EngineError::Gone(_))

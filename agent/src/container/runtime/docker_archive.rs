@@ -9,7 +9,7 @@ use bollard::query_parameters::DownloadFromContainerOptions;
 use futures::StreamExt;
 
 use super::EngineError;
-use super::docker::refused;
+use super::docker_errors::refused;
 
 /// Longest pause in the transfer. The whole has no deadline, because a directory can have any size.
 const STALL: Duration = Duration::from_secs(60);

@@ -1,22 +1,23 @@
 //! The hardened profile in Docker's words: an allow-list. What is not set here cannot be asked for by a plan.
 
 use std::collections::HashMap;
+use std::net::Ipv4Addr;
 
 use bollard::models::{
-    ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount, MountBindOptions,
-    MountBindOptionsPropagationEnum, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig,
-    NetworkingConfig, PortBinding, PortMap, ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
+    ContainerCreateBody, EndpointIpamConfig, EndpointSettings, HostConfig, HostConfigLogConfig, Mount,
+    MountBindOptions, MountBindOptionsPropagationEnum, MountType, MountVolumeOptions,
+    MountVolumeOptionsDriverConfig, NetworkingConfig, PortBinding, PortMap, ResourcesUlimits, RestartPolicy,
+    RestartPolicyNameEnum,
 };
 use muster_model::ids::Name;
 use muster_model::network::Protocol;
 use muster_model::plan::Ulimit;
 
-use super::docker::endpoint;
 use super::docker_resolvers::resolvers;
+use super::networks::engine_network;
 use super::{Bind, NewContainer};
 use crate::container::open_files;
 use crate::container::user::can_switch;
-pub(super) use crate::network::names::engine_network;
 
 /// The request that makes the container of `image`, as resolved by the engine's list.
 pub(super) fn body(container: &NewContainer, image: String) -> ContainerCreateBody {
@@ -161,4 +162,11 @@ fn port_key(port: u16, protocol: Protocol) -> String {
         Protocol::Tcp => format!("{port}/tcp"),
         Protocol::Udp => format!("{port}/udp"),
     }
+}
+
+/// Endpoint of a fixed address.
+pub(super) fn endpoint(address: Ipv4Addr) -> EndpointSettings {
+    let ipam =
+        EndpointIpamConfig { ipv4_address: Some(address.to_string()), ..EndpointIpamConfig::default() };
+    EndpointSettings { ipam_config: Some(ipam), ..EndpointSettings::default() }
 }

@@ -19,7 +19,8 @@ use muster_proto::agents::ImageBuild;
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::io::ReaderStream;
 
-use super::docker::{DockerEngine, refused, within};
+use super::docker::DockerEngine;
+use super::docker_errors::{refused, within};
 use super::{EngineError, LABEL_PLATFORM};
 use crate::container::profile::{LABEL_IMAGE, LABEL_MEMBER, LABEL_TASK};
 

@@ -6,7 +6,7 @@ use bollard::Docker;
 use ipnet::Ipv4Net;
 
 use super::docker_networks::DockerNetworks;
-use crate::network::engine::{EngineNetwork, NetworkEngine};
+use super::networks::{EngineNetwork, NetworkEngine};
 
 /// Longest time for all questions.
 const DEADLINE: Duration = Duration::from_secs(10);

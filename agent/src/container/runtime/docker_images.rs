@@ -12,10 +12,11 @@ use bollard::query_parameters::{
 use futures::TryStreamExt as _;
 use tokio_util::io::ReaderStream;
 
-use super::docker::{DockerEngine, refused, within};
+use super::docker::DockerEngine;
+use super::docker_errors::{refused, within};
+use super::images::{EngineImage, ImageEngine, ImageStore};
 use super::{Call, EngineError};
 use crate::container::profile::LABEL_IMAGE;
-use crate::images::engine::{EngineImage, ImageEngine, ImageStore};
 
 /// Starts the line with which Docker's containerd store reports a failed load.
 const UNPACK_FAILED: &str = "Error unpacking image";
@@ -134,7 +135,7 @@ fn read(image: ImageSummary) -> EngineImage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::images::names::listed;
+    use crate::container::image_names::listed;
 
     #[test]
     fn an_image_that_was_pulled_by_its_digest_has_the_name_that_a_plan_gives_it() {

@@ -9,7 +9,7 @@ use bollard::query_parameters::{ListContainersOptions, RemoveContainerOptions};
 
 use super::LABEL_PLATFORM;
 use super::docker_networks::DockerNetworks;
-use crate::network::engine::{EngineNetwork, NetworkEngine};
+use super::networks::{EngineNetwork, NetworkEngine};
 
 /// Longest time for one call: a container that is killed may have much to write.
 const DEADLINE: Duration = Duration::from_secs(60);

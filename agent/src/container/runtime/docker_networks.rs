@@ -7,7 +7,7 @@ use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{Ipam, IpamConfig, Network, NetworkCreateRequest};
 
-use crate::network::engine::{EngineError, EngineNetwork, NetworkEngine};
+use super::networks::{EngineError, EngineNetwork, NetworkEngine};
 
 /// Longest time for a list. The packet filter waits for it, and has to be back within 10 s of a flush, also where the engine
 /// hangs.

@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::docker::{refused, within};
+use super::docker_errors::{refused, within};
 use super::{EngineError, Input, Output, Program, Size};
 
 /// For each question about it.

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::network::dns::ADDRESS;
+use crate::container::dns::ADDRESS;
 
 const SETTINGS: &str = "/etc/docker/daemon.json";
 const HOST: &str = "/etc/resolv.conf";

@@ -4,6 +4,7 @@ pub mod docker;
 mod docker_archive;
 mod docker_body;
 mod docker_content;
+mod docker_errors;
 pub mod docker_facts;
 mod docker_images;
 pub mod docker_leftovers;
@@ -13,6 +14,8 @@ mod docker_program;
 mod docker_resolvers;
 #[cfg(any(test, feature = "fake-engine"))]
 pub mod fake;
+pub mod images;
+pub mod networks;
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -9,7 +9,7 @@ use muster_runtime::clock::SystemClock;
 use muster_runtime::{dial, rpc};
 use tonic::{Code, Status};
 
-use crate::control::identity_dir::IdentityDir;
+use crate::state::identity_dir::IdentityDir;
 
 /// What is known.
 #[derive(Debug, Clone, PartialEq, Eq)]

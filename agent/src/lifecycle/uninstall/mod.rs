@@ -12,9 +12,9 @@ use muster_runtime::state_dir::{StateDir, StateError};
 
 use self::membership::{Membership, membership};
 use crate::container::runtime::docker_leftovers::Leftovers;
+use crate::container::runtime::networks::EngineNetwork;
 use crate::network::bridges::interface_exists;
 use crate::network::command::run as command;
-use crate::network::engine::EngineNetwork;
 use crate::network::names::DEVICE;
 use crate::network::{forget_chain, forget_raw_chain, raw_chain_exists, routes};
 

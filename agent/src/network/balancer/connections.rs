@@ -8,7 +8,7 @@ use muster_runtime::simulated;
 
 use super::conntrack::{self, Flow};
 use crate::network::command::run;
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 
 /// Connections named in one call of `ss`.
 const BATCH: usize = 100;

@@ -33,7 +33,7 @@ use self::health::{Health, checked};
 use self::probe::Answer;
 use self::table::Table;
 use super::command::CommandError;
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 
 /// Shortest time between two rounds of health checks.
 const PERIOD: Duration = Duration::from_millis(250);

@@ -19,22 +19,17 @@ pub mod sockets;
 mod zone;
 
 use std::convert::Infallible;
-use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use muster_model::observed::Condition;
 use muster_model::plan::{HostPlan, MemberPlan};
 use muster_runtime::tasks::TaskGroup;
 
-pub(crate) use self::zone::file_of_names;
-
 use self::sockets::Sockets;
 use self::zone::Zone;
 use super::inside::{self, Client, Namespace, Serving};
-use crate::state::shared::Shared;
-
-/// Where a member finds us, beside Docker's own resolver at 127.0.0.11.
-pub(crate) const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 12), 53);
+use crate::container::dns::file_of_names;
+use crate::shared::Shared;
 
 /// The name server of each member that has names.
 struct Dns {

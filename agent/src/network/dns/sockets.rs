@@ -3,7 +3,7 @@
 use rustix::net::SocketType;
 use tokio::net::{TcpListener, UdpSocket};
 
-use super::ADDRESS;
+use crate::container::dns::ADDRESS;
 use crate::network::inside::{Namespace, sockets};
 
 /// The hidden subcommand that calls [`hand_over`].

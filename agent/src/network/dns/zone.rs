@@ -3,13 +3,10 @@
 use std::net::Ipv4Addr;
 
 use muster_model::ids::MemberId;
-use muster_model::plan::{HostPlan, MemberPlan};
+use muster_model::plan::HostPlan;
 
-use super::ADDRESS;
-use crate::network::egress::may_leave;
-
-/// In a plan, this file holds the path of the one with the member's names.
-const POINTER: &str = "/muster/names";
+use crate::container::dns::file_of_names;
+use crate::decide::egress::may_leave;
 
 /// What one member is told.
 #[derive(Debug, Clone, Copy)]
@@ -20,14 +17,6 @@ pub struct Zone<'a> {
     pub domain: &'a str,
     /// The member may ask other name servers.
     pub leaves: bool,
-}
-
-/// The text of a member's names. Absent if it has none, or is a name server itself and needs the port.
-pub fn file_of_names(member: &MemberPlan) -> Option<&str> {
-    let rendered = &member.rendered;
-    let text = |path: &str| Some(member.files().find(|file| file.path == path)?.content.as_str());
-    let port_is_free = rendered.ports.iter().all(|port| port.port != ADDRESS.port());
-    text(text(POINTER)?.trim_end()).filter(|_| port_is_free)
 }
 
 impl<'a> Zone<'a> {
@@ -54,10 +43,11 @@ impl<'a> Zone<'a> {
 #[cfg(test)]
 mod tests {
     use muster_model::network::{Audience, NetworkPlan, Protocol};
-    use muster_model::plan::{FileSpec, OnChange, PortSpec};
+    use muster_model::plan::{FileSpec, MemberPlan, OnChange, PortSpec};
     use muster_model::spec::Egress;
 
     use super::*;
+    use crate::container::dns::POINTER;
     use crate::fixtures::{member, name, plan};
 
     fn with_files(number: u64, files: &[(&str, &str)]) -> MemberPlan {

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 pub(crate) use self::namespace::Namespace;
-use crate::state::shared::{Shared, pause};
+use crate::shared::{Shared, pause};
 
 /// Between two checks.
 const PERIOD: Duration = Duration::from_secs(1);

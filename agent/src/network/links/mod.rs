@@ -18,7 +18,7 @@ use self::round::{Question, Round};
 use crate::network::command::run as command;
 use crate::network::names::DEVICE;
 use crate::network::reset::echo::Echo;
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 
 /// Between two rounds.
 const PERIOD: Duration = Duration::from_secs(5);

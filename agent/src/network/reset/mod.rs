@@ -2,8 +2,6 @@
 //! and unreachable from here are rejected and closed, so that clients do not wait for it. Promotes nothing.
 
 pub(crate) mod echo;
-pub(crate) mod silence;
-pub(crate) mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -14,13 +12,13 @@ use std::time::Duration;
 use muster_model::ids::HostId;
 use muster_model::observed::Condition;
 use muster_runtime::tasks::TaskGroup;
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::echo::Echo;
-use self::silence::{Requests, Silences};
+use crate::decide::silence::{Requests, Silences};
 use crate::network::{balancer, dead};
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 
 /// Between two questions to each host.
 const ASK_EVERY: Duration = Duration::from_millis(250);
@@ -32,25 +30,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 /// Refusals in the kernel are renewed this often; they end there by themselves when this agent is gone.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
-
-/// What this task shares with the others.
-#[derive(Debug, Default)]
-pub struct Peers {
-    /// The hosts that do not respond to ping. Receivers are woken only if the leader must learn of it immediately.
-    pub silences: watch::Sender<Silences>,
-    /// Addresses that are rejected, and whose connections have been closed since. Locked while that is being done.
-    closed: Mutex<BTreeSet<Ipv4Addr>>,
-}
-
-impl Peers {
-    fn publish(&self, now: Silences) {
-        self.silences.send_if_modified(|known| {
-            let urgent = silence::is_urgent(known, &now);
-            *known = now;
-            urgent
-        });
-    }
-}
 
 /// Closes the members' connections to addresses that the firewall has just fenced off.
 ///

@@ -12,8 +12,9 @@ use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use super::etcd::{post, read_prefix, value_of};
-use super::{Target, http};
+use super::http;
 use crate::probes::action::NotDone;
+use crate::shared::target::Target;
 
 /// A member that has lost its leader holds a request for seconds, so requests are short and repeated.
 const ATTEMPT: Duration = Duration::from_millis(500);

@@ -17,8 +17,8 @@ use muster_runtime::net;
 use muster_runtime::secret::Secret;
 use serde_json::{Map, Value};
 
-use super::Target;
-use crate::storage::files::fill_in;
+use crate::container::secrets::fill_in;
+use crate::shared::target::Target;
 
 /// Longest body that is read; a guard may look further than what is reported.
 const BODY_MAX: usize = 256 * 1024;

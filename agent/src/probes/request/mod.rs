@@ -10,55 +10,20 @@ mod s3_heal;
 mod s3_users;
 mod sql;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use muster_model::observed::Answer;
-use muster_model::plan::{ANSWER_LEN_MAX, Ask, Guard, Probe, previous_secret};
+use muster_model::plan::{ANSWER_LEN_MAX, Ask, Guard, Probe};
 use muster_runtime::net;
-use muster_runtime::secret::Secret;
 
-use crate::container::launcher;
 use crate::container::runtime::ContainerRuntime;
-use crate::storage::files::SecretMap;
+use crate::shared::target::Target;
 
 /// Longest deadline that a plan can give.
 const LONGEST: Duration = Duration::from_secs(600);
 
 /// After its limit a program has this long to be killed.
 const CLEARING: Duration = Duration::from_secs(1);
-
-/// Whom a question is about.
-#[derive(Clone)]
-pub struct Target {
-    /// The member's own first address.
-    pub address: Option<Ipv4Addr>,
-    /// Its container, if there is one.
-    pub container: Option<String>,
-    /// The container has the launcher.
-    pub launcher: bool,
-    /// Secrets that questions refer to.
-    pub secrets: Arc<SecretMap>,
-}
-
-impl Target {
-    /// The arguments that run `argv` in the container with all of its variables.
-    #[must_use]
-    pub fn command(&self, argv: &[String]) -> Vec<String> {
-        if self.launcher { launcher::wrap(argv) } else { argv.to_vec() }
-    }
-
-    pub(super) fn at(&self, other: Option<Ipv4Addr>, port: u16) -> Result<SocketAddr, String> {
-        let address = other.or(self.address).ok_or("the member has no address")?;
-        Ok(SocketAddr::new(IpAddr::V4(address), port))
-    }
-
-    /// What a secret was before, while a server may not have been given the present one yet.
-    fn previous(&self, name: &str) -> Option<&Secret<Vec<u8>>> {
-        self.secrets.get(&previous_secret(name))
-    }
-}
 
 /// Milliseconds of a plan as a deadline.
 #[must_use]

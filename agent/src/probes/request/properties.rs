@@ -2,6 +2,8 @@
 //! panic.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use muster_model::plan::{

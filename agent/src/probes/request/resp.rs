@@ -14,8 +14,8 @@ use redis::{AsyncConnectionConfig, RedisConnectionInfo, RedisError, Value};
 use serde_json::{Map, json};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
-use super::Target;
-use crate::storage::files::{SecretMap, fill_in};
+use crate::container::secrets::{SecretMap, fill_in};
+use crate::shared::target::Target;
 
 /// Longest part of a server's error that is kept, in characters.
 const ERROR_MAX: usize = 200;

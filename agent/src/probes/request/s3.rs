@@ -9,7 +9,8 @@ use muster_runtime::clock::SystemClock;
 use serde_json::{Value, json};
 
 use super::s3_caller::Caller;
-use super::{Target, s3_heal, s3_users};
+use super::{s3_heal, s3_users};
+use crate::shared::target::Target;
 
 /// Names of canaries that one agent uses in turn: what a failed one leaves behind is overwritten, never piled up.
 const CANARIES: u8 = 16;

@@ -16,8 +16,8 @@ use muster_model::plan::S3Ask;
 use muster_runtime::clock::SystemClock;
 use muster_runtime::secret::Secret;
 
-use super::Target;
 use super::http::send;
+use crate::shared::target::Target;
 
 /// What servers say that were told no region.
 const REGION: &str = "us-east-1";

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
-use crate::storage::files::SecretMap;
+use crate::container::secrets::SecretMap;
 
 /// What the server wants to read as the time of a mapping; it keeps it and decides nothing by it.
 const UPDATED_AT: &str = "2026-01-01T00:00:00Z";

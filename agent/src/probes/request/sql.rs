@@ -9,7 +9,7 @@ use muster_runtime::secret::Secret;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
-use super::Target;
+use crate::shared::target::Target;
 
 /// Asks; the first row comes back as a JSON array of texts.
 pub(super) async fn ask(target: &Target, ask: &SqlAsk, limit: Duration) -> Result<Answer, String> {

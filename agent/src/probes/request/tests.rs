@@ -1,8 +1,10 @@
 //! Tests of probe requests against small servers on loopback.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 
-use muster_model::plan::{HttpAsk, Predicate, RespAsk, RespCall, RespKeep};
+use muster_model::plan::{HttpAsk, Predicate, RespAsk, RespCall, RespKeep, previous_secret};
 use muster_runtime::net::Listener;
 use muster_runtime::secret::Secret;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -12,7 +12,8 @@ use muster_runtime::secret::Secret;
 use serde_json::Value;
 
 use super::objects::with_secrets;
-use crate::probes::request::{Target, http::send};
+use crate::probes::request::http::send;
+use crate::shared::target::Target;
 
 /// Creating a realm takes Keycloak some seconds of CPU time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);

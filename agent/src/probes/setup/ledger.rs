@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::Saved;
 use super::api::{Api, encode};
 use super::objects::{fill_path, merge, resolve};
-use crate::storage::files::SecretMap;
+use crate::container::secrets::SecretMap;
 
 const SEPARATOR: &str = ",";
 

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 use self::api::{Api, form};
 use self::ledger::Ledger;
 use self::objects::{covers, fill_path, fill_word, merge, resolve};
-use super::request::Target;
+use crate::shared::target::Target;
 
 /// The ids of objects, by the names under which steps saved them.
 type Saved = BTreeMap<String, String>;

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::Saved;
 use super::api::encode;
-use crate::storage::files::{SecretMap, fill_in};
+use crate::container::secrets::{SecretMap, fill_in};
 
 /// Whether `present` has every field of `wanted`. Lists are compared without their order, and a field that is absent
 /// counts as empty, because servers store both that way.

@@ -9,9 +9,9 @@ use muster_model::ids::MemberId;
 use muster_model::plan::{Ask, MemberPlan, ProbeSpec, SetupAsk, digest_of};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use crate::container::secrets::SecretMap;
 use crate::probes::{prober, request};
-use crate::state::shared::Shared;
-use crate::storage::files::SecretMap;
+use crate::shared::Shared;
 
 const LOOK: Duration = Duration::from_millis(500);
 /// The first and the longest pause after a failure.

@@ -11,7 +11,7 @@ use muster_runtime::state_dir::{self, PRIVATE};
 
 use super::{Volumes, create_data_dir, expected, remove};
 use crate::container::profile::data_dir;
-use crate::state::persistent::KnownVolumes;
+use crate::storage::known_volumes::KnownVolumes;
 use crate::storage::unpack::unpack;
 use crate::storage::volume_check::{Found, Verdict, judge};
 

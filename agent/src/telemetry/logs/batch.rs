@@ -7,7 +7,7 @@ use bytes::Bytes;
 use muster_model::ids::{MemberId, Slot};
 use serde::Serialize;
 
-use super::cursor::{Line, Position};
+use crate::shared::log_cursor::{Line, Position};
 
 /// A request is sent once it has this size. One more chunk keeps it far below Loki's limit of 4 MB.
 const FULL: usize = 128 << 10;

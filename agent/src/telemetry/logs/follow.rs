@@ -12,10 +12,10 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::batch::{Chunk, Labels};
-use super::cursor::{Cursor, Line, Position};
-use super::progress::{Source, size_of_entry};
 use crate::container::runtime::{EngineError, LogEntry, LogRange};
-use crate::state::shared::Shared;
+use crate::shared::Shared;
+use crate::shared::log_cursor::{Cursor, Line, Position};
+use crate::shared::log_progress::{Source, size_of_entry};
 
 /// Members take turns in chunks of this size.
 const CHUNK: usize = 16 << 10;

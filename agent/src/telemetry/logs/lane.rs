@@ -19,7 +19,7 @@ use super::Counters;
 use super::batch::{Batch, Chunk, Labels};
 use super::follow::Follower;
 use crate::probes::request::http::send;
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 
 /// How long lines wait for others to share their request.
 const LINGER: Duration = Duration::from_secs(1);

@@ -1,10 +1,8 @@
 //! Sends the logs of this host's members, and of Muster itself, to the platform's log store.
 
 mod batch;
-mod cursor;
 mod follow;
 mod lane;
-mod progress;
 pub mod query;
 mod removed;
 #[cfg(test)]
@@ -25,13 +23,12 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::DropGuard;
 
 use self::batch::{Chunk, Labels};
-use self::cursor::Line;
 use self::lane::{Lane, Target};
-pub use self::progress::LogProgress;
-use self::progress::{Positions, Source};
 pub use self::removed::keep_last_lines;
 use super::{Context, Inbox};
-use crate::state::shared::Shared;
+use crate::shared::Shared;
+use crate::shared::log_cursor::Line;
+use crate::shared::log_progress::{self, Positions, Source};
 
 /// The `service` label of Muster's own lines.
 const AGENT: &str = "muster-agent";
@@ -90,7 +87,7 @@ pub async fn run(
         let shipper = shipper.get_or_insert_with(|| {
             OWN.start();
             tracing::info!(service = %wanted.service, "sending logs to the log store");
-            let file = context.state.join(progress::FILE);
+            let file = context.state.join(log_progress::FILE);
             Shipper::new(Arc::clone(&context.shared), Arc::clone(&labels), counters.clone(), file)
         });
         shipper.follow_plan(&wanted, &context.group);
@@ -137,7 +134,7 @@ struct Shipper {
 
 impl Shipper {
     fn new(shared: Arc<Shared>, labels: Arc<Labels>, counters: Counters, file: PathBuf) -> Self {
-        let saved = progress::load(&file);
+        let saved = log_progress::load(&file);
         shared.logs.lock().positions.clone_from(&saved);
         Self { shared, labels, counters, lanes: Vec::new(), file, saved }
     }
@@ -192,7 +189,7 @@ impl Shipper {
         };
         let Some(positions) = positions else { return };
         let file = self.file.clone();
-        let written = simulated::blocking(move || progress::save(&file, &positions).then_some(positions));
+        let written = simulated::blocking(move || log_progress::save(&file, &positions).then_some(positions));
         if let Ok(Some(positions)) = written.await {
             self.saved = positions;
         }
@@ -204,7 +201,7 @@ impl Drop for Shipper {
         self.lanes.clear();
         let positions = std::mem::take(&mut *self.shared.logs.lock()).positions;
         if positions != self.saved {
-            progress::save(&self.file, &positions);
+            log_progress::save(&self.file, &positions);
         }
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 
-use super::progress::{Removed, size_of_entry};
 use crate::container::runtime::LogRange;
-use crate::state::shared::Shared;
+use crate::shared::Shared;
+use crate::shared::log_progress::{Removed, size_of_entry};
 
 const LINES: u32 = 1000;
 const BYTES_MAX: usize = 256 << 10;

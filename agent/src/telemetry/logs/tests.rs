@@ -23,7 +23,7 @@ use crate::container::runtime::LogEntry;
 use crate::container::runtime::fake::Fake;
 use crate::container::status::{ContainerPhase, ContainerStatus};
 use crate::fixtures;
-use crate::state::shared::Ours;
+use crate::shared::Ours;
 use crate::storage::files::Files;
 
 pub fn own_labels() -> Labels {
@@ -126,7 +126,7 @@ impl Host {
     }
 
     fn ship(&self, dir: &Path) -> Shipper {
-        let (shared, file) = (Arc::clone(&self.shared), dir.join(progress::FILE));
+        let (shared, file) = (Arc::clone(&self.shared), dir.join(log_progress::FILE));
         let mut shipper = Shipper::new(shared, own_labels().into(), self.counters.clone(), file);
         shipper.follow_plan(&self.plan, &TaskGroup::new());
         shipper

@@ -4,7 +4,7 @@ use muster_runtime::metrics::{Page, flag};
 use muster_runtime::simulated;
 
 use super::usage::Cgroups;
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 use crate::storage::disk::Disk;
 use crate::telemetry::Context;
 

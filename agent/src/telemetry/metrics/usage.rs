@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use crate::container::status::ContainerStatus;
-use crate::state::shared::Shared;
+use crate::shared::Shared;
 
 const ROOT: &str = "/sys/fs/cgroup";
 /// How long one scrape waits for Docker in all. Containers that are left out appear in a later scrape.

@@ -2,7 +2,6 @@
 //! containers.
 
 mod export;
-mod recorder;
 pub mod relay;
 
 use std::convert::Infallible;
@@ -10,7 +9,6 @@ use std::convert::Infallible;
 use muster_model::plan::TracesPlan;
 use tokio::sync::watch;
 
-pub use self::recorder::Recorder;
 use super::{Context, Inbox};
 use crate::network::inside;
 

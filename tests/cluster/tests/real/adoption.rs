@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use muster_agent::control::enroll::{JoinOptions, join};
-use muster_agent::control::identity_dir::IdentityDir;
+use muster_agent::state::identity_dir::IdentityDir;
 use muster_cluster_tests::agent::Agent;
 use muster_cluster_tests::cluster::Cluster;
 use muster_cluster_tests::wait::{bounded, until};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use muster_agent::reconcile::diff::{Step, StepKind};
+use muster_agent::decide::diff::{Step, StepKind};
 use muster_model::ids::MemberId;
 use muster_model::plan::{Act, Ask, Guard, HttpAsk};
 use serde_json::{Map, Value};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_agent::reconcile::diff::Gates;
+use muster_agent::decide::diff::Gates;
 use muster_model::ids::MemberId;
 use muster_model::observed::Refusal;
 use muster_model::plan::{MemberPlan, Quarantined};

@@ -1,32 +1,32 @@
 //! Decides whether a stopped primary releases its role before it is started again. Pure.
 //!
-//! Called only once the engine has confirmed the stop: that is the caller's duty, and `diff` keeps it.
+//! The caller, `diff`, must ensure that Docker has confirmed the stop.
 
 use muster_model::plan::ReleaseSpec;
 
-/// What was done about one stop of a member.
+/// The release attempts that followed one stop of a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Episode {
-    /// The guard was asked.
+    /// The guard was evaluated.
     pub asked: bool,
-    /// It was released without the guard, because restarts in place were hopeless.
+    /// The guard was skipped, because too many restarts had failed.
     pub forced: bool,
     /// The release took effect.
     pub released: bool,
 }
 
-/// What comes next for a stopped member.
+/// The next action for a stopped member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
-    /// Ask the guard; if it holds, release.
+    /// Evaluate the guard, and release if it passes.
     AskGuard,
-    /// Release although the guard does not hold.
+    /// Release without the guard.
     ReleaseAnyway,
-    /// Start it again in place.
+    /// Restart the member on this host.
     Restart,
 }
 
-/// Decides after a confirmed stop; `failed_restarts` = restarts in place that failed since the first stop.
+/// Selects the action after a confirmed stop. `failed_restarts` counts from the first stop.
 #[must_use]
 pub const fn decide(spec: Option<&ReleaseSpec>, episode: Episode, failed_restarts: u32) -> Decision {
     let Some(spec) = spec else { return Decision::Restart };
@@ -45,7 +45,7 @@ mod tests {
     use crate::fixtures::release as spec;
 
     #[test]
-    fn the_guard_is_asked_once_per_stop() {
+    fn the_guard_is_evaluated_once_per_stop() {
         let spec = spec();
         assert_eq!(decide(Some(&spec), Episode::default(), 0), Decision::AskGuard);
         let asked = Episode { asked: true, ..Episode::default() };
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_guard_only_hopeless_restarts_release_and_only_once() {
+    fn a_release_is_forced_once_after_too_many_failed_restarts() {
         let spec = spec();
         let asked = Episode { asked: true, ..Episode::default() };
         assert_eq!(decide(Some(&spec), asked, 2), Decision::Restart);

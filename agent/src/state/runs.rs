@@ -14,11 +14,11 @@ pub struct RunRecord {
     pub number: u64,
     /// The container hash.
     pub hash: String,
-    /// How far it is.
+    /// The progress of this run.
     pub state: RunState,
 }
 
-/// How far a run is.
+/// The progress of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunState {
@@ -37,7 +37,7 @@ impl RunRecord {
         Self { number: member.restarts, hash: member.container_hash().to_owned(), state: RunState::Started }
     }
 
-    /// The record after a look at the member's container.
+    /// The record, updated from the observed state of the member's container.
     #[must_use]
     pub fn observed(known: Option<&Self>, container: Option<&ContainerStatus>) -> Option<Self> {
         let same =
@@ -55,7 +55,7 @@ impl RunRecord {
         }
     }
 
-    /// The record after Docker refused the start. Only a fault of the program ends the run; other starts are repeated.
+    /// The record after Docker refused the start. Only an error in the command ends the run; other starts are retried.
     #[must_use]
     pub fn refused(self, cause: Option<CrashCause>) -> Option<Self> {
         let code = match cause? {
@@ -72,7 +72,7 @@ impl RunRecord {
         self.number >= member.restarts && self.hash == member.container_hash()
     }
 
-    /// For the report, once it has ended.
+    /// The result for the report, once the run has ended.
     #[must_use]
     pub fn finished(&self) -> Option<FinishedRun> {
         let code = match self.state {

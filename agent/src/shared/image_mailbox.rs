@@ -8,8 +8,8 @@ use muster_model::image::{HeldImage, IMAGE_MAX, IMAGE_NAMES_MAX, is_digest, is_i
 use muster_proto::agents::ImageOffer;
 use tokio::sync::Notify;
 
-use super::contents::Contents;
-use super::names::listed;
+use crate::container::image_contents::Contents;
+use crate::container::image_names::listed;
 
 /// Offers that wait; others are made again by the coordinator.
 const OFFERS_MAX: usize = 16;

@@ -13,7 +13,7 @@ use muster_runtime::state_dir::{self, PRIVATE, StateError};
 use muster_runtime::tls::{Credentials, PinnedKeys, Tls, Trust};
 use serde::{Deserialize, Serialize};
 
-use crate::network::key;
+use crate::state::mesh_key;
 
 const FORMAT: u32 = 1;
 
@@ -250,10 +250,10 @@ impl Link {
 pub fn mesh_key(state: &Path) -> anyhow::Result<String> {
     let path = mesh_key_path(state);
     if !path.exists() {
-        state_dir::write_atomic(&path, key::generate()?.expose().as_bytes(), PRIVATE)?;
+        state_dir::write_atomic(&path, mesh_key::generate()?.expose().as_bytes(), PRIVATE)?;
     }
     let text = state_dir::read_private(&path)?;
-    key::public(text.expose())
+    mesh_key::public(text.expose())
         .ok_or_else(|| anyhow::anyhow!("{} does not contain a WireGuard key", path.display()))
 }
 

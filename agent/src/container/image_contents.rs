@@ -8,11 +8,11 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use muster_model::image::query::{Inventory, LocalImage, MemberImage, NamedImage};
 use muster_runtime::spool::Spool;
 
-use super::engine::{EngineImage, ImageEngine as _};
-use super::index::ImageIndex;
-use super::names::listed;
+use crate::container::image_index::ImageIndex;
+use crate::container::image_names::listed;
 use crate::container::runtime::EngineError;
 use crate::container::runtime::docker::DockerEngine;
+use crate::container::runtime::images::{EngineImage, ImageEngine as _};
 
 /// Images that are inspected at the same time.
 const INSPECTIONS: usize = 4;

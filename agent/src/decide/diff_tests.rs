@@ -1,12 +1,12 @@
-//! Tests of `diff`: one table-like test for each promise.
+//! Tests of `diff`, one for each guarantee.
 
 use muster_model::ids::Revision;
 use muster_model::plan::{FileSpec, OnChange};
 
 use super::*;
+use crate::decide::release::Episode;
 use crate::fixtures::{data_volume, member, name, plan, release};
-use crate::reconcile::release::Episode;
-use crate::state::persistent::KnownVolumes;
+use crate::storage::known_volumes::KnownVolumes;
 
 #[derive(Default)]
 struct World {
@@ -60,7 +60,7 @@ const RUNNING: ContainerPhase = ContainerPhase::Running { since: Timestamp(1) };
 const EXITED: ContainerPhase = ContainerPhase::Stopped { code: 137 };
 
 #[test]
-fn from_nothing_to_running_and_then_nothing_more() {
+fn a_new_member_is_created_and_started_and_then_needs_no_step() {
     let world = World::ready();
     let plan = plan(1, vec![member(1)]);
     let mine = &plan.members[0];
@@ -70,7 +70,7 @@ fn from_nothing_to_running_and_then_nothing_more() {
 }
 
 #[test]
-fn each_thing_that_is_missing_is_named() {
+fn each_unmet_precondition_is_named() {
     let plan = plan(1, vec![member(1)]);
     let why = |change: fn(&mut Gates)| {
         let mut world = World::ready();
@@ -91,7 +91,7 @@ fn each_thing_that_is_missing_is_named() {
 }
 
 #[test]
-fn a_full_disk_does_not_keep_down_what_ran_before() {
+fn a_full_disk_does_not_block_members_that_ran_before() {
     let mut world = World::ready().crashed(Episode::default(), 1);
     world.gates.disk_full = true;
     let plan = plan(1, vec![member(1)]);
@@ -99,7 +99,7 @@ fn a_full_disk_does_not_keep_down_what_ran_before() {
 }
 
 #[test]
-fn a_changed_member_is_stopped_removed_and_made_again_but_not_for_a_missing_image() {
+fn a_changed_member_is_recreated_unless_its_image_is_missing() {
     let mut world = World::ready();
     let mut plan = plan(1, vec![member(1)]);
     let old = seen(&plan.members[0], RUNNING);
@@ -111,7 +111,7 @@ fn a_changed_member_is_stopped_removed_and_made_again_but_not_for_a_missing_imag
 }
 
 #[test]
-fn a_restart_asked_for_is_done_once() {
+fn a_requested_restart_happens_once() {
     let world = World::ready();
     let mut plan = plan(1, vec![member(1)]);
     let old = seen(&plan.members[0], RUNNING);
@@ -134,7 +134,7 @@ fn an_additive_plan_stops_and_removes_nothing() {
 }
 
 #[test]
-fn a_plan_that_was_only_found_on_the_disk_starts_what_is_down_and_stops_nothing() {
+fn an_unconfirmed_plan_starts_stopped_members_and_stops_none() {
     let mut world = World::ready();
     world.ledger.resume(NOW);
     let old = plan(1, vec![member(1)]);
@@ -142,7 +142,7 @@ fn a_plan_that_was_only_found_on_the_disk_starts_what_is_down_and_stops_nothing(
     newer.rendered.command.push("more".to_owned());
     let stray = seen(&member(2), RUNNING);
     assert_eq!(world.steps(&old, &[seen(&newer, RUNNING), stray.clone()]), []);
-    // Neither one as it was meant nor a newer one stays down while no coordinator answers.
+    // Without a coordinator, a container is started whether it matches the stored plan or is newer.
     assert_eq!(world.steps(&old, &[seen(&newer, EXITED)]), [StepKind::Start]);
     assert_eq!(world.steps(&old, &[seen(&old.members[0], EXITED)]), [StepKind::Start]);
     let problem = Some(Refusal::Engine { message: "its network is gone".to_owned() });
@@ -160,9 +160,9 @@ fn a_plan_that_was_only_found_on_the_disk_starts_what_is_down_and_stops_nothing(
     assert!(matches!(steps[..], [StepKind::Stop { .. }, StepKind::Stop { .. }]), "{steps:?}");
 }
 
-/// Seed 6725: an agent's directory was put back from before its member had data, and the data was gone.
+/// The agent's state was restored from before the member had data, and the data is gone (simulator seed 6725).
 #[test]
-fn a_plan_that_was_only_found_on_the_disk_starts_nothing_on_an_empty_directory() {
+fn an_unconfirmed_plan_starts_nothing_on_an_empty_directory() {
     let mut world = World::ready();
     world.ledger.resume(NOW);
     let old = plan(1, vec![member(1)]);
@@ -175,7 +175,7 @@ fn a_plan_that_was_only_found_on_the_disk_starts_nothing_on_an_empty_directory()
 }
 
 #[test]
-fn what_is_not_in_the_plan_goes_and_its_data_is_put_aside_only_then() {
+fn an_unplanned_member_is_removed_before_its_data_is_quarantined() {
     let mut world = World::ready();
     let plan = plan(1, vec![]);
     let stray = seen(&member(2), RUNNING);
@@ -267,7 +267,7 @@ fn a_lost_network_is_joined_again_and_a_reload_follows_its_file() {
 }
 
 #[test]
-fn a_copy_of_a_member_is_removed_first() {
+fn a_duplicate_container_is_removed_first() {
     let world = World::ready();
     let mut plan = plan(1, vec![member(1)]);
     plan.members[0].rendered.volumes.push(data_volume());
@@ -280,7 +280,7 @@ fn a_copy_of_a_member_is_removed_first() {
 }
 
 #[test]
-fn a_guard_that_did_not_hold_is_asked_again_once_its_time_has_come() {
+fn a_failed_guard_is_retried_after_its_delay() {
     let mut world = World::ready();
     let mut plan = plan(1, vec![member(1)]);
     let old = [seen(&plan.members[0], RUNNING)];
@@ -294,7 +294,7 @@ fn a_guard_that_did_not_hold_is_asked_again_once_its_time_has_come() {
 }
 
 #[test]
-fn an_image_is_there_under_the_name_that_the_engine_lists() {
+fn an_image_is_found_under_the_name_that_docker_lists() {
     let mut plan = plan(1, vec![member(1)]);
     plan.members[0].rendered.image = "docker.io/muster/busybox:1.35".to_owned();
     assert_eq!(World::ready().steps(&plan, &[]), [StepKind::Create { first: false }]);

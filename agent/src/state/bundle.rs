@@ -10,7 +10,7 @@ use muster_model::ids::Name;
 use muster_runtime::host_bundle::HostBundle;
 use muster_runtime::state_dir::{PRIVATE, read_text, write_atomic};
 
-use crate::control::identity_dir::IdentityDir;
+use crate::state::identity_dir::IdentityDir;
 use crate::state::secrets::SecretStore;
 use crate::state::store::Store;
 
@@ -72,8 +72,8 @@ mod tests {
     use muster_runtime::secret::Secret;
 
     use super::*;
-    use crate::control::identity_dir::Record;
-    use crate::storage::files::SecretMap;
+    use crate::container::secrets::SecretMap;
+    use crate::state::identity_dir::Record;
 
     #[test]
     fn a_bundle_holds_what_the_host_knows_and_is_for_root_alone() {

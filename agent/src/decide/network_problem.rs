@@ -29,7 +29,7 @@ pub enum Stops {
 
 impl Problem {
     /// Something that is only said.
-    pub(super) fn note(code: &'static str, text: impl Into<String>) -> Self {
+    pub(crate) fn note(code: &'static str, text: impl Into<String>) -> Self {
         Self { code, text: text.into(), stops: Stops::Nothing }
     }
 
@@ -39,12 +39,12 @@ impl Problem {
     }
 
     /// Something that keeps the members of a network from starting.
-    pub(super) fn network(code: &'static str, network: &Name, text: impl Into<String>) -> Self {
+    pub(crate) fn network(code: &'static str, network: &Name, text: impl Into<String>) -> Self {
         Self { code, text: text.into(), stops: Stops::Network(network.clone()) }
     }
 
     /// Something that keeps every member from starting.
-    pub(super) fn everything(code: &'static str, text: impl Into<String>) -> Self {
+    pub(crate) fn everything(code: &'static str, text: impl Into<String>) -> Self {
         Self { code, text: text.into(), stops: Stops::Everything }
     }
 

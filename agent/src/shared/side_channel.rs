@@ -8,8 +8,8 @@ use muster_runtime::{dial, rpc};
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::control::enroll::hello;
-use crate::control::identity_dir::Link;
+use crate::shared::handshake::hello;
+use crate::state::identity_dir::Link;
 
 /// To the coordinator that led last.
 ///

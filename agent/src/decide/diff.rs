@@ -10,18 +10,18 @@ use muster_model::observed::Refusal;
 use muster_model::plan::{HostPlan, MemberPlan, Run};
 use muster_model::time::Timestamp;
 
+use crate::container::image_names::listed;
 use crate::container::status::{ContainerPhase, ContainerStatus, container_name};
-use crate::images::names::listed;
-use crate::reconcile::release::{self, Decision};
-use crate::reconcile::restart::{Memory, Phase};
+use crate::decide::release::{self, Decision};
+use crate::decide::restart::{Memory, Phase};
 use crate::state::persistent::PersistentState;
 
 /// One step for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// The member.
+    /// The member that the step acts on.
     pub member: MemberId,
-    /// Its container, by the engine's id; absent = there is none.
+    /// Docker's id of the member's container, if it has one.
     pub container: Option<String>,
     /// What to do.
     pub kind: StepKind,
@@ -30,47 +30,47 @@ pub struct Step {
 /// What one step does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StepKind {
-    /// Make the container.
+    /// Create the container.
     Create {
-        /// With the variant of the command for the first start.
+        /// Use `first_command`, the command for the first start.
         first: bool,
     },
-    /// Start it.
+    /// Start the container.
     Start,
-    /// Stop it, politely.
+    /// Stop the container gracefully.
     Stop {
-        /// For messages.
+        /// The reason, for the log.
         why: &'static str,
     },
-    /// Take the stopped container away. Its data stays.
+    /// Remove the stopped container. Its data is kept.
     Remove,
-    /// Put it into a network that it has lost.
+    /// Reconnect the container to a network that it was detached from.
     Attach {
-        /// The network.
+        /// The network's name.
         network: Name,
-        /// Its fixed address.
+        /// The member's fixed address in it.
         address: Ipv4Addr,
     },
-    /// Carry out the named actions, because files have changed.
+    /// Run reload actions, because files have changed.
     Reload {
-        /// Their names.
+        /// The names of the actions.
         actions: BTreeSet<String>,
     },
-    /// Hand over after a confirmed stop.
+    /// Release the primary role after a confirmed stop.
     Release {
-        /// Without asking the guard.
+        /// Skip the guard.
         anyway: bool,
     },
-    /// Move the data of a member that is no longer in the plan aside, or delete it where the plan says so.
+    /// Quarantine the data of a member that has left the plan, or delete it if the plan requests that.
     Quarantine,
-    /// Nothing now, for this reason.
+    /// Do nothing in this round.
     Wait {
-        /// Why.
+        /// What blocks the member.
         why: Refusal,
     },
 }
 
-/// What must be there before a container is made or started; looked up freshly for each round.
+/// The preconditions for creating or starting a container, evaluated in each round.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Gates {
     /// Images on the host: tags, `name@sha256:...` of those that came from a registry, and `name@recipe` labels.
@@ -79,9 +79,9 @@ pub struct Gates {
     pub image_progress: BTreeMap<String, String>,
     /// Members with a secret that has not arrived, and its name.
     pub secrets_missing: BTreeMap<MemberId, String>,
-    /// Members whose data is not what it was, and what was found.
+    /// Members whose data is missing or was replaced, and what was found instead.
     pub volumes_lost: BTreeMap<MemberId, String>,
-    /// Members that keep data, and have none here.
+    /// Stateful members that have no data on this host.
     pub volumes_empty: BTreeSet<MemberId>,
     /// Members whose networks or port rules are not in place, and what is wrong.
     pub network: BTreeMap<MemberId, String>,
@@ -93,21 +93,20 @@ pub struct Gates {
     pub disk_full: bool,
 }
 
-/// Everything but plan and containers that a round depends on.
+/// The inputs of a round other than the plan and the containers.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
-    /// By member; absent = nothing remembered.
+    /// The in-memory state of each member that has any.
     pub memory: &'a BTreeMap<MemberId, Memory>,
-    /// What outlives the agent.
+    /// The state that survives a restart of the agent.
     pub ledger: &'a PersistentState,
-    /// What must be there.
+    /// The preconditions for starts.
     pub gates: &'a Gates,
-    /// Members with a step or an exclusive task under way: they get none.
+    /// Members with a step or an exclusive task in progress. They get no new step.
     pub busy: &'a BTreeSet<MemberId>,
 }
 
-/// The next steps. `seen` must be the engine's complete and confirmed list: without an answer of the engine there is
-/// no round.
+/// Selects the next steps. `seen` must be a complete list from Docker: no round runs while Docker does not respond.
 #[must_use]
 pub fn diff(plan: &HostPlan, seen: &[ContainerStatus], facts: &Facts<'_>, now: Timestamp) -> Vec<Step> {
     let mut steps = Vec::new();
@@ -126,12 +125,12 @@ pub fn diff(plan: &HostPlan, seen: &[ContainerStatus], facts: &Facts<'_>, now: T
     steps
 }
 
-/// Whether the plan is reason enough to stop what runs: one that was only found on the disk may be an old one.
+/// Whether the plan may stop running containers. A plan read from disk may be outdated until a coordinator confirms it.
 pub(crate) const fn may_stop(plan: &HostPlan, ledger: &PersistentState) -> bool {
     !plan.additive_only && !ledger.unconfirmed
 }
 
-/// Steps for what is here and not in the plan.
+/// Steps that remove the containers and volumes of members that are not in the plan.
 fn strays(
     planned: &BTreeSet<MemberId>,
     seen: &[ContainerStatus],
@@ -146,7 +145,7 @@ fn strays(
         if planned.contains(&member) || facts.busy.contains(&member) {
             continue;
         }
-        if let Some(kind) = away(container, "not in the host plan")
+        if let Some(kind) = removal_step(container, "not in the host plan")
             && !(kind == StepKind::Remove && stays(&member))
         {
             steps.insert(member, Step { member, container: Some(container.id.clone()), kind });
@@ -169,8 +168,8 @@ fn is_lent(member: MemberId, seen: &[ContainerStatus], facts: &Facts<'_>) -> boo
     running.chain(starting).any(|setup| setup.lenders.contains(&member))
 }
 
-/// The step that brings a container nearer to being gone.
-fn away(container: &ContainerStatus, why: &'static str) -> Option<StepKind> {
+/// The next step towards removing a container.
+fn removal_step(container: &ContainerStatus, why: &'static str) -> Option<StepKind> {
     match container.state {
         ContainerPhase::Running { .. } => Some(StepKind::Stop { why }),
         ContainerPhase::Created | ContainerPhase::Stopped { .. } => Some(StepKind::Remove),
@@ -184,17 +183,17 @@ type Next = Option<(Option<String>, StepKind)>;
 struct Round<'a> {
     plan: &'a MemberPlan,
     may_stop: bool,
-    /// Not from an empty directory by a plan that was only found on the disk: it may not know of data that was there.
+    /// An unconfirmed plan starts no member on an empty volume: it may predate data that has since been lost.
     may_start: bool,
-    /// Nor by such a plan one without container: it may have left this host since.
-    may_make: bool,
+    /// An unconfirmed plan only re-creates containers that this agent has seen: other members may have moved away.
+    may_create: bool,
     additive: bool,
     container: Option<&'a ContainerStatus>,
-    /// A second container with the same member's label: copied or renamed by hand.
-    double: Option<&'a ContainerStatus>,
+    /// A second container with this member's label, which was copied or renamed manually.
+    duplicate: Option<&'a ContainerStatus>,
     memory: Memory,
     ran_before: bool,
-    first_over: bool,
+    first_start_done: bool,
     gates: &'a Gates,
     now: Timestamp,
 }
@@ -208,43 +207,44 @@ impl<'a> Round<'a> {
         now: Timestamp,
     ) -> Self {
         let name = container_name(&member.slot, member.member);
-        let mut mine: Vec<&ContainerStatus> = seen.iter().filter(|c| c.member == member.member).collect();
-        mine.sort_by_key(|container| container.name != name);
+        let mut containers: Vec<&ContainerStatus> =
+            seen.iter().filter(|c| c.member == member.member).collect();
+        containers.sort_by_key(|container| container.name != name);
         let memory = facts.memory.get(&member.member).cloned().unwrap_or_default();
-        let is_told = !facts.ledger.unconfirmed;
+        let is_confirmed = !facts.ledger.unconfirmed;
         let may_start = if member.rendered.options.run_once {
             // A stored plan may be older than the record of its run.
-            is_told && !facts.ledger.runs.get(&member.member).is_some_and(|run| run.is_of(member))
+            is_confirmed && !facts.ledger.runs.get(&member.member).is_some_and(|run| run.is_of(member))
         } else {
-            is_told || !facts.gates.volumes_empty.contains(&member.member)
+            is_confirmed || !facts.gates.volumes_empty.contains(&member.member)
         };
         Self {
             plan: member,
             may_stop: may_stop(plan, facts.ledger),
             additive: plan.additive_only,
-            container: mine.first().copied(),
-            double: mine.get(1).copied(),
+            container: containers.first().copied(),
+            duplicate: containers.get(1).copied(),
             may_start,
-            may_make: may_start && (is_told || memory.had_container),
+            may_create: may_start && (is_confirmed || memory.had_container),
             memory,
             ran_before: facts.ledger.started.contains(&member.member),
-            first_over: member.has_data || facts.ledger.first_done.contains(&member.member),
+            first_start_done: member.has_data || facts.ledger.first_done.contains(&member.member),
             gates: facts.gates,
             now,
         }
     }
 
     fn next(&self) -> Next {
-        if let Some(double) = self.double {
-            // Two on one data directory: none is started, and without leave to stop one nothing is done.
-            let kind = if self.may_stop { away(double, "duplicate container") } else { None };
-            return kind.map(|kind| (Some(double.id.clone()), kind));
+        if let Some(duplicate) = self.duplicate {
+            // Both use one data directory, so neither is started. If the plan may not stop one, nothing is done.
+            let kind = if self.may_stop { removal_step(duplicate, "duplicate container") } else { None };
+            return kind.map(|kind| (Some(duplicate.id.clone()), kind));
         }
         let Some(container) = self.container else {
             return match self.plan.run {
-                Run::Running if self.may_make => Some((None, self.when_absent())),
+                Run::Running if self.may_create => Some((None, self.when_absent())),
                 // Its volumes are created with its container, which is not started.
-                Run::Stopped if self.may_make && self.gates.volumes_awaited.contains(&self.plan.member) => {
+                Run::Stopped if self.may_create && self.gates.volumes_awaited.contains(&self.plan.member) => {
                     Some((None, self.when_absent()))
                 }
                 Run::Running | Run::Stopped => None,
@@ -270,13 +270,13 @@ impl<'a> Round<'a> {
         if let Some(release) = self.release() {
             return release;
         }
-        let first = self.plan.rendered.first_command.is_some() && !self.first_over;
+        let first = self.plan.rendered.first_command.is_some() && !self.first_start_done;
         self.gated(StepKind::Create { first })
     }
 
     fn when_running(&self, container: &ContainerStatus) -> Option<StepKind> {
         if let Some(why) = self.outdated(container).filter(|_| self.may_stop) {
-            // What serves is stopped only when its successor can be started.
+            // A running container is stopped only if its replacement can be started.
             return Some(self.stop(self.missing(true), why));
         }
         let lost = self.plan.addresses.iter().find(|a| !container.addresses.contains_key(&a.network));
@@ -292,9 +292,9 @@ impl<'a> Round<'a> {
         (!actions.is_empty() && self.memory.next_start <= self.now).then_some(StepKind::Reload { actions })
     }
 
-    /// Unless something is missing for what comes after it, or its guard did not hold a moment ago.
+    /// Stops the container, or waits if its replacement lacks something or its guard failed recently.
     fn stop(&self, missing: Option<Refusal>, why: &'static str) -> StepKind {
-        match missing.or_else(|| self.guarded()) {
+        match missing.or_else(|| self.guard_refusal()) {
             Some(why) => StepKind::Wait { why },
             None => StepKind::Stop { why },
         }
@@ -304,14 +304,14 @@ impl<'a> Round<'a> {
         if let Some(release) = self.release() {
             return release;
         }
-        // Replaying a first start is never right, so this container may not be started again.
-        let replay = container.first && self.first_over;
+        // The first-start command must never run again, so this container has to be replaced.
+        let replay = container.first && self.first_start_done;
         let broken = matches!(self.memory.problem, Some(Refusal::Engine { .. }));
         let detached = self.plan.addresses.iter().any(|a| !container.addresses.contains_key(&a.network));
         let outdated = self.outdated(container).is_some();
-        // Made anew as it was: that needs no newer plan.
-        let renew = if outdated { self.may_stop } else { (broken || detached) && !self.additive };
-        if replay || renew {
+        // Re-creating a container with the same definition needs no confirmed plan.
+        let recreate = if outdated { self.may_stop } else { (broken || detached) && !self.additive };
+        if replay || recreate {
             return match self.memory.must_wait(self.now).or_else(|| self.memory.stays(self.now)) {
                 Some(why) => StepKind::Wait { why },
                 None => StepKind::Remove,
@@ -320,7 +320,7 @@ impl<'a> Round<'a> {
         self.gated(StepKind::Start)
     }
 
-    /// Why the container is not what the plan asks for.
+    /// How the container differs from the plan, if it does.
     fn outdated(&self, container: &ContainerStatus) -> Option<&'static str> {
         let moved = |a: &muster_model::plan::Attachment| {
             container.addresses.get(&a.network).is_some_and(|address| *address != a.address)
@@ -336,7 +336,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The release that is due, if the stop is one that nobody asked for.
+    /// The release step that is due after a crash, if any.
     fn release(&self) -> Option<StepKind> {
         let Phase::Crashed(episode) = self.memory.phase else { return None };
         match release::decide(self.plan.rendered.release.as_ref(), episode, self.memory.failed_restarts()) {
@@ -353,13 +353,13 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Its guard did not hold a moment ago.
-    fn guarded(&self) -> Option<Refusal> {
+    /// The refusal of a guard that failed recently and is not yet due for a retry.
+    fn guard_refusal(&self) -> Option<Refusal> {
         let (name, until) = self.memory.refused.clone().filter(|(_, until)| *until > self.now)?;
         self.plan.asked().is_some().then_some(Refusal::Guard { name, until })
     }
 
-    /// Why its image cannot be used. An existing container has its own, whatever happened to the pin since.
+    /// Why the image is unavailable. An existing container keeps its image, even if the pin has changed since.
     fn image_missing(&self, creates: bool) -> Option<String> {
         let (image, here) = (&self.plan.rendered.image, &self.gates.images);
         let Some(pinned) = &self.plan.images.current else {
@@ -376,7 +376,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// What is missing for a start, or also for a new container if it `creates` one.
+    /// The first unmet precondition for starting the container or, with `creates`, for creating it.
     fn missing(&self, creates: bool) -> Option<Refusal> {
         if let Some(detail) = self.image_missing(creates) {
             return Some(Refusal::ImageMissing { image: self.plan.rendered.image.clone(), detail });
@@ -393,7 +393,7 @@ impl<'a> Round<'a> {
         if let Some(problem) = self.gates.network.get(&self.plan.member) {
             return Some(Refusal::NetworkNotReady { problem: problem.clone() });
         }
-        // What ran before may come back: a full disk refuses new work only.
+        // A full disk blocks only new members; those that ran before may restart.
         (self.gates.disk_full && !self.ran_before).then_some(Refusal::DiskFull)
     }
 }

@@ -5,12 +5,12 @@ use muster_model::observed::{ContainerState, MemberStatus, ProbeResult, Refusal}
 use muster_model::plan::HostPlan;
 
 use crate::container::status::{ContainerPhase, ContainerStatus};
-use crate::reconcile::diff::{Facts, Step, StepKind};
-use crate::reconcile::restart::Memory;
-use crate::reconcile::runs::RunRecord;
+use crate::decide::diff::{Facts, Step, StepKind};
+use crate::decide::restart::Memory;
+use crate::state::runs::RunRecord;
 
-/// Every member of the plan, and every other container of ours. `seen` absent = the engine does not answer;
-/// `steps` are those of the same round; `probes` gives a member's last results.
+/// The status of each planned member and of the platform's other containers. `seen` is `None` if Docker does not
+/// respond, `steps` are those of the same round, and `probes` returns a member's latest results.
 #[must_use]
 pub fn status(
     plan: &HostPlan,
@@ -74,19 +74,19 @@ pub fn status(
     all
 }
 
-/// The guard that does not let a member be stopped, while that is what the plan asks for.
+/// The guard that blocks a member's stop, as long as the plan requires that stop.
 fn refused(member: MemberId, memory: Option<&Memory>, steps: &[Step]) -> Option<String> {
     let wanted = |step: &Step| {
         let guarded = matches!(step.kind, StepKind::Wait { why: Refusal::Guard { .. } });
         step.member == member && (guarded || matches!(step.kind, StepKind::Stop { .. }))
     };
     let (guard, _) = memory?.refused.clone()?;
-    // While it is asked again, the member has no other step.
-    let asked = memory.is_some_and(|memory| memory.untouched);
-    (asked || steps.iter().any(wanted)).then_some(guard)
+    // While the guard is evaluated again, the member is busy and has no entry in `steps`.
+    let is_evaluating = memory.is_some_and(|memory| memory.untouched);
+    (is_evaluating || steps.iter().any(wanted)).then_some(guard)
 }
 
-/// Why the container that is to follow a running one cannot be made.
+/// Why the replacement of a running container cannot be created.
 fn successor(member: MemberId, container: Option<&ContainerStatus>, steps: &[Step]) -> Option<Refusal> {
     container.filter(|container| matches!(container.state, ContainerPhase::Running { .. }))?;
     steps.iter().filter(|step| step.member == member).find_map(|step| match &step.kind {
@@ -99,12 +99,12 @@ fn successor(member: MemberId, container: Option<&ContainerStatus>, steps: &[Ste
 fn state(
     member: MemberId,
     container: Option<&ContainerStatus>,
-    answering: bool,
+    docker_responds: bool,
     facts: &Facts<'_>,
     steps: &[Step],
 ) -> ContainerState {
     let untouched = facts.memory.get(&member).is_some_and(|memory| memory.untouched);
-    if !answering || (facts.busy.contains(&member) && !untouched) {
+    if !docker_responds || (facts.busy.contains(&member) && !untouched) {
         return ContainerState::Unknown;
     }
     if let Some(ContainerPhase::Running { since }) = container.map(|c| &c.state) {

@@ -1,5 +1,15 @@
 //! State shared by the agent's tasks, behind one lock, and the notifiers that wake them.
 
+pub mod handshake;
+pub mod image_mailbox;
+pub(crate) mod log_cursor;
+pub(crate) mod log_progress;
+pub mod peers;
+pub mod side_channel;
+pub mod span_recorder;
+mod spans;
+pub mod target;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,24 +33,26 @@ use crate::container::launcher;
 use crate::container::options::Sources;
 use crate::container::profile::Places;
 use crate::container::runtime::ContainerRuntime;
+use crate::container::secrets::SecretMap;
 use crate::container::status::ContainerStatus;
-use crate::control::bundle;
-use crate::faults::active::{FaultKind, LASTS_MAX};
-use crate::images::mailbox::ImageMailbox;
-use crate::network::reset::tracker::{DownHost, Tracker};
-use crate::network::{Problem, egress};
-use crate::probes::request::Target;
-use crate::reconcile::diff::Facts;
-use crate::reconcile::diff::{Gates, Step};
-use crate::reconcile::report::status;
-use crate::state::host::Host;
+use crate::decide::diff::{Facts, Gates, Step};
+use crate::decide::down_hosts::{DownHost, Tracker};
+use crate::decide::egress;
+use crate::decide::host::Host;
+use crate::decide::network_problem::Problem;
+use crate::decide::report::status;
+use crate::shared::image_mailbox::ImageMailbox;
+use crate::shared::log_progress::LogProgress;
+use crate::shared::peers::Peers;
+use crate::shared::span_recorder::Recorder;
+use crate::shared::target::Target;
+use crate::state::bundle;
+use crate::state::faults::{FaultKind, LASTS_MAX};
 use crate::state::persistent::{Accepted, PlanRefused};
 use crate::state::secrets::{SecretStore, SecretsError};
 use crate::state::store::Store;
-use crate::storage::files::{Files, SecretMap};
+use crate::storage::files::Files;
 use crate::storage::volumes::Volumes;
-use crate::telemetry::logs::LogProgress;
-use crate::telemetry::traces::Recorder;
 
 /// Conditions of one host; more would be noise.
 const CONDITIONS_MAX: usize = 100;
@@ -153,7 +165,7 @@ pub struct Shared {
     /// Rung when the leader says of other hosts that they are down.
     pub down_wake: Notify,
     /// Which other hosts do not respond to ping.
-    pub peers: crate::network::reset::Peers,
+    pub peers: Peers,
     /// Rung when a drill's fault has begun.
     pub fault_wake: Notify,
     /// Rung when the engine is told to start a container.
@@ -269,7 +281,7 @@ impl Shared {
             wake: Notify::new(),
             network_wake: Notify::new(),
             down_wake: Notify::new(),
-            peers: crate::network::reset::Peers::default(),
+            peers: Peers::default(),
             fault_wake: Notify::new(),
             start_wake: Notify::new(),
             images: ImageMailbox::default(),

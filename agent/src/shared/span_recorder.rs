@@ -12,9 +12,7 @@ use muster_runtime::clock::SystemClock;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::reconcile::diff::{Step, StepKind};
-use crate::state::host::Outcome;
-use crate::state::shared::Shared;
+use crate::decide::host::Outcome;
 
 /// Spans that wait for export; further ones are dropped.
 const SPANS_MAX: usize = 512;
@@ -26,7 +24,7 @@ const PARENTS_LIFE: Duration = Duration::from_secs(3600);
 pub struct Recorder {
     tables: Mutex<Tables>,
     /// Notified when a span has ended.
-    pub(super) recorded: Notify,
+    pub(crate) recorded: Notify,
     /// Notified when Docker is told to start a container.
     pub start_wake: Notify,
 }
@@ -54,7 +52,7 @@ impl Recorder {
         (tables.parents, tables.told) = (parents.collect(), Some(Instant::now()));
     }
 
-    fn begin(&self, member: MemberId, name: &str) -> Option<Span> {
+    pub(super) fn begin(&self, member: MemberId, name: &str) -> Option<Span> {
         let mut tables = self.tables();
         tables.told.filter(|told| told.elapsed() < PARENTS_LIFE)?;
         let (parent, start) = (*tables.parents.get(&member)?, now());
@@ -84,44 +82,8 @@ impl Recorder {
         self.end(span, error);
     }
 
-    pub(super) fn take(&self) -> Vec<Span> {
+    pub(crate) fn take(&self) -> Vec<Span> {
         std::mem::take(&mut self.tables().spans)
-    }
-}
-
-impl Shared {
-    /// Begins the span of a step, if its member belongs to a trace.
-    #[must_use]
-    pub fn trace_step(&self, step: &Step) -> Option<Span> {
-        let name = match step.kind {
-            StepKind::Create { .. } => "create container",
-            StepKind::Start => "start container",
-            StepKind::Stop { .. } => "stop container",
-            StepKind::Remove => "remove container",
-            StepKind::Attach { .. } => "attach network",
-            StepKind::Reload { .. } => "reload",
-            StepKind::Release { .. } => "release",
-            StepKind::Quarantine => "remove volumes",
-            StepKind::Wait { .. } => return None,
-        };
-        let span = self.traces.begin(step.member, name)?;
-        let state = self.state();
-        let seen = || state.seen.iter().find(|seen| seen.member == step.member).map(|seen| &seen.slot);
-        Some(match state.host.member(step.member).map(|member| &member.slot).or_else(seen) {
-            Some(slot) => span.with("service", &slot.service).with("slot", slot),
-            None => span,
-        })
-    }
-
-    /// Begins the span of a pull, below the first member that needs the image with this local tag and belongs to a trace.
-    #[must_use]
-    pub fn trace_pull(&self, tag: &str) -> Option<Span> {
-        let plan = self.state().host.ledger.plan.clone()?;
-        plan.members.iter().find_map(|member| {
-            let image = member.images.iter().find(|image| image.local_tag().as_deref() == Some(tag))?;
-            let span = self.traces.begin(member.member, "pull image")?.with("service", &member.slot.service);
-            Some(span.with("digest", image.content.id().unwrap_or_default()))
-        })
     }
 }
 

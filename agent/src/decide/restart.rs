@@ -6,49 +6,48 @@ use muster_model::observed::{CrashHint, Refusal};
 use muster_model::time::{Millis, Timestamp};
 
 use crate::container::status::Setup;
-use crate::reconcile::failures::Failures;
-use crate::reconcile::release::Episode;
+use crate::decide::failures::Failures;
+use crate::decide::release::Episode;
 
-/// Wait before the second restart; it doubles with each further one.
+/// Delay before the second restart; it doubles with each further one.
 pub const FIRST_DELAY: Millis = Millis(500);
-/// Longest wait before a restart.
+/// Longest delay before a restart.
 pub const LONGEST_DELAY: Millis = Millis(30_000);
-/// Wait before a guard that did not hold is asked again.
+/// Delay before a failed guard is evaluated again.
 pub const GUARD_AGAIN: Millis = Millis(2_000);
-/// A run of this length ends the counting.
+/// Running for this long resets the back-off.
 pub const HEALTHY_AFTER: Millis = Millis(60_000);
 
-/// What an agent remembers of one member between two looks at the engine. Lost with the agent, on purpose: after a
-/// reboot everything is started at once.
+/// The in-memory state of one member. It is deliberately not stored, so that all members start without a delay after a reboot.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Memory {
-    /// Runs that did not last, and starts that failed, since it last ran for [`HEALTHY_AFTER`].
+    /// Crashes and failed starts since the member last ran for [`HEALTHY_AFTER`].
     pub crashes: u32,
-    /// Restarts made by ourselves since the container was created.
+    /// Restarts by the agent since the container was created.
     pub restarts: u32,
-    /// Times that it handed its leading role over after a stop.
+    /// How often the member released its primary role after a stop.
     pub releases: u32,
-    /// Not started before this time.
+    /// The earliest time of the next start.
     pub next_start: Timestamp,
-    /// A drill holds it back until this time, whatever else is so.
+    /// A drill prevents any start until this time.
     pub held_until: Option<Timestamp>,
     /// Why the last start failed.
     pub problem: Option<Refusal>,
-    /// The guard that did not let it be stopped, and when it is asked again.
+    /// The guard that blocked a stop, and when it is evaluated again.
     pub refused: Option<(String, Timestamp)>,
-    /// Why it, or its data, could not be taken away, and when that is tried again.
+    /// Why the container or its data could not be removed, and when that is retried.
     pub stays: Option<(Refusal, Timestamp)>,
-    /// How often that was tried in vain.
+    /// The number of failed removals.
     pub removals: u32,
-    /// What is under way leaves it running: its guard is being asked, its files are read anew, it gets a network.
+    /// The step in progress leaves the container running: a guard check, a reload or a network attachment.
     pub untouched: bool,
-    /// Actions that a changed file asked for and that were not carried out yet.
+    /// Pending reload actions of changed files.
     pub reloads: BTreeSet<String>,
-    /// What it does, as far as we know.
+    /// The last known phase of the container.
     pub phase: Phase,
-    /// A container of it was here since this agent began.
+    /// This agent process has seen a container of the member.
     pub had_container: bool,
-    /// That of its latest container.
+    /// The setup of the member's latest container.
     pub setup: Setup,
     /// It has crashed, and its log has not been read yet.
     pub unexamined: bool,
@@ -60,26 +59,26 @@ pub struct Memory {
     pub failures: Failures,
 }
 
-/// What a member's container does, in the agent's memory.
+/// The lifecycle phase of a member's container, as the agent tracks it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// Not seen since this agent began.
+    /// Not seen since the agent started.
     #[default]
     Unseen,
-    /// Running; the time is our own, not the engine's, so that a moved clock changes nothing.
+    /// Running. The time is from the agent's steady clock, not from Docker, so setting the system clock has no effect.
     Running {
-        /// When we first saw it so.
+        /// When the agent first saw it running.
         since: Timestamp,
     },
-    /// We stopped it because the plan says so.
+    /// Stopped by the agent, as the plan requires.
     StoppedByPlan,
-    /// It stopped without being told to.
+    /// Stopped unexpectedly.
     Crashed(Episode),
 }
 
 impl Memory {
-    /// Takes in what the engine says. `ran_before` = this member was started at some time, perhaps by an earlier
-    /// agent: then finding it stopped for the first time is a crash (a reboot) too.
+    /// Records the state that Docker reports. `ran_before` means that this or an earlier agent process started the
+    /// member; if it is stopped when first seen, as after a reboot, that also counts as a crash.
     pub fn observe(&mut self, now: Timestamp, running: bool, ran_before: bool) {
         match (&self.phase, running) {
             (Phase::Running { since }, true) => {
@@ -104,7 +103,7 @@ impl Memory {
         }
     }
 
-    /// The engine confirmed a start.
+    /// Records a start that Docker confirmed.
     pub fn started(&mut self, now: Timestamp) {
         if matches!(self.phase, Phase::Crashed(_)) {
             self.restarts = self.restarts.saturating_add(1);
@@ -113,44 +112,44 @@ impl Memory {
         self.phase = Phase::Running { since: now };
     }
 
-    /// A start, or what has to come before it, failed.
+    /// Records the failure of a start or its preparation, and extends the back-off.
     pub fn start_failed(&mut self, now: Timestamp, why: Refusal) {
         self.crashes = self.crashes.saturating_add(1);
         self.next_start = now.after(delay(self.crashes));
         self.problem = Some(why);
     }
 
-    /// We stop it, or stopped it, because the plan says so.
+    /// Records a planned stop, in progress or complete, and resets the back-off.
     pub fn stopped_by_plan(&mut self) {
         self.phase = Phase::StoppedByPlan;
         self.crashes = 0;
         self.next_start = Timestamp::default();
     }
 
-    /// Its guard did not hold: it was not stopped after all, and runs.
+    /// Records that a guard blocked the stop, so the container is still running.
     pub fn stop_refused(&mut self, now: Timestamp, guard: String) {
         self.refused = Some((guard, now.after(GUARD_AGAIN)));
         self.phase = Phase::Running { since: now };
     }
 
-    /// A new container: it was not restarted yet, and what failed before says nothing against it.
+    /// Records a new container, to which the restarts and the start error of the previous one do not apply.
     pub fn created(&mut self) {
         self.restarts = 0;
         self.problem = None;
     }
 
-    /// A drill holds the next start back; the hold ends by itself.
+    /// Delays the next start for a drill. The hold expires automatically.
     pub fn hold(&mut self, until: Timestamp) {
         self.held_until = Some(until);
     }
 
-    /// Restarts in place that failed since the first stop of this spell.
+    /// The number of failed restarts since the first crash of the current series.
     #[must_use]
     pub const fn failed_restarts(&self) -> u32 {
         self.crashes.saturating_sub(1)
     }
 
-    /// Why it is not started now; absent = it may be.
+    /// Why the member cannot be started yet; `None` if it can.
     #[must_use]
     pub fn must_wait(&self, now: Timestamp) -> Option<Refusal> {
         if let Some(until) = self.held_until.filter(|until| *until > now) {
@@ -163,13 +162,13 @@ impl Memory {
         None
     }
 
-    /// It, or its data, could not be taken away.
+    /// Records that the container or its data could not be removed, and schedules a retry.
     pub fn removal_failed(&mut self, now: Timestamp, why: Refusal) {
         self.removals = self.removals.saturating_add(1);
         self.stays = Some((why, now.after(delay(self.removals))));
     }
 
-    /// Why it is not taken away now; absent = it may be.
+    /// The error of the last removal, until the retry is due.
     #[must_use]
     pub fn stays(&self, now: Timestamp) -> Option<Refusal> {
         self.stays.as_ref().filter(|(_, until)| *until > now).map(|(why, _)| why.clone())
@@ -186,7 +185,7 @@ impl Memory {
     }
 }
 
-/// Wait after `crashes` earlier failures: none at first, then half a second, doubling.
+/// The delay after `crashes` earlier failures: none at first, then half a second, doubling each time.
 #[must_use]
 pub fn delay(crashes: u32) -> Millis {
     let Some(doublings) = crashes.checked_sub(1) else { return Millis(0) };
@@ -199,14 +198,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restarts_come_at_once_then_after_half_a_second_doubling_to_thirty() {
+    fn the_restart_delay_doubles_from_half_a_second_to_thirty() {
         let waits: Vec<u64> = (0..9).map(|n| delay(n).0).collect();
         assert_eq!(waits, [0, 500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000]);
         assert_eq!(delay(u32::MAX), LONGEST_DELAY);
     }
 
     #[test]
-    fn a_crash_loop_backs_off_and_a_minute_of_health_forgets_it() {
+    fn a_minute_without_a_crash_resets_the_back_off() {
         let mut memory = Memory::default();
         let mut now = Timestamp(1_000);
         memory.started(now);
@@ -226,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_outlasts_the_back_off_and_ends_by_itself() {
+    fn a_hold_outlasts_the_back_off_and_expires() {
         let mut memory = Memory::default();
         memory.hold(Timestamp(5_000));
         assert_eq!(memory.must_wait(Timestamp(4_999)), Some(Refusal::Held { until: Timestamp(5_000) }));
@@ -234,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reboot_is_a_crash_of_what_ran_and_no_crash_of_what_never_did() {
+    fn a_reboot_is_a_crash_only_for_members_that_ran_before() {
         let mut ran = Memory::default();
         ran.observe(Timestamp(7), false, true);
         assert_eq!(ran.phase, Phase::Crashed(Episode::default()));
@@ -245,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_planned_stop_is_no_crash() {
+    fn a_planned_stop_is_not_a_crash() {
         let mut memory = Memory::default();
         memory.started(Timestamp(1));
         memory.stopped_by_plan();

@@ -7,10 +7,10 @@ use muster_model::time::Timestamp;
 
 use super::*;
 use crate::container::profile::{self, Places};
+use crate::decide::diff::{Gates, StepKind};
+use crate::decide::host::{Host, Outcome};
+use crate::decide::report::status;
 use crate::fixtures::{PLATFORM, host, member, plan};
-use crate::reconcile::diff::{Gates, StepKind};
-use crate::reconcile::report::status;
-use crate::state::host::{Host, Outcome};
 
 const NOW: Timestamp = Timestamp(1_000);
 
@@ -19,7 +19,7 @@ struct World {
     job: MemberPlan,
     container: Option<ContainerStatus>,
     starts: u32,
-    /// The next start ends like this and leaves the container as it is.
+    /// The outcome of the next start, which then leaves the container unchanged.
     failure: Option<Outcome>,
 }
 
@@ -169,7 +169,7 @@ fn a_failed_start_is_repeated_unless_the_program_is_at_fault() {
 }
 
 #[test]
-fn a_plan_that_may_only_add_does_not_start_the_container_of_an_earlier_run() {
+fn an_additive_plan_does_not_start_the_container_of_an_earlier_run() {
     let mut world = World::running();
     world.exit(0);
     let mut next = plan(9, vec![MemberPlan { restarts: 1, ..world.job.clone() }]);

@@ -1,4 +1,4 @@
-//! What the agent remembers of a member's failures for its report, and when it reads a running container's log again. Pure.
+//! Tracks a member's failures for the report, and schedules the reads of a running container's log. Pure.
 
 use std::collections::BTreeSet;
 
@@ -34,13 +34,13 @@ struct Exit {
     log: Option<Vec<String>>,
 }
 
-/// Health checks of a running container that fail.
+/// The failing health checks of a running container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Failing {
     probes: BTreeSet<String>,
     since: Timestamp,
     next_read: Timestamp,
-    /// A read that was due is under way.
+    /// A scheduled read is in progress.
     is_read: bool,
     log: Option<Vec<String>>,
 }
@@ -53,31 +53,31 @@ struct Reload {
 }
 
 impl Failures {
-    /// Forgets what belongs to another container definition.
+    /// Discards the failures of any other container definition.
     pub fn belong_to(&mut self, hash: &str) {
         if self.hash != hash {
             *self = Self { hash: hash.to_owned(), out_of_memory: self.out_of_memory, ..Self::default() };
         }
     }
 
-    /// The container exited without being told to; without a code if that is a success. The lines of an earlier exit with the
-    /// same code stand in until the log has been read.
+    /// Records an unexpected exit; `code` is `None` for a job that succeeded. The lines of an earlier exit with the
+    /// same code are reported until the log has been read.
     pub fn exited(&mut self, at: Timestamp, code: Option<i64>) {
         let log = self.exit.take().filter(|exit| Some(exit.code) == code).and_then(|exit| exit.log);
         self.exit = code.map(|code| Exit { at, code, log });
     }
 
-    /// The kernel killed one of its processes for lack of memory.
+    /// Records that the kernel's OOM killer ended one of the container's processes.
     pub const fn ran_out_of_memory(&mut self, at: Timestamp) {
         self.out_of_memory = Some(at);
     }
 
-    /// The container does not run.
+    /// Records that the container is not running.
     pub fn stopped(&mut self) {
         (self.failing, self.reload) = (None, None);
     }
 
-    /// The container runs, and these health checks fail. True if its log is to be read now.
+    /// Records the failing health checks of a running container. Returns true if its log should be read now.
     pub fn running(&mut self, now: Timestamp, probes: BTreeSet<String>) -> bool {
         self.exit.take_if(|exit| now.since(exit.at) >= EXIT_KEPT);
         if probes.is_empty() {
@@ -100,7 +100,7 @@ impl Failures {
         is_due
     }
 
-    /// The log of the container was read, while it ran or after its exit.
+    /// Stores log lines that were read while the container ran or after its exit.
     pub fn read(&mut self, running: bool, log: Vec<String>) {
         match (running, &mut self.failing, &mut self.exit) {
             (true, Some(failing), _) if failing.is_read => {
@@ -111,13 +111,13 @@ impl Failures {
         }
     }
 
-    /// A reload ended: with the name and output of an action that failed, or without.
+    /// Records the end of a reload, with the name and output of the action that failed, if any.
     pub fn reloaded(&mut self, failed: Option<(String, Vec<String>)>) {
         let times = self.reload.as_ref().map_or(0, |earlier| earlier.times).saturating_add(1);
         self.reload = failed.map(|(action, output)| Reload { action, times, output });
     }
 
-    /// For the report of a container with this hash.
+    /// The failures to report for a container with this hash.
     #[must_use]
     pub fn reported(&self, hash: &str) -> Vec<Failure> {
         let exit = self.exit.as_ref().and_then(|exit| {

@@ -9,10 +9,11 @@ use muster_model::time::{Millis, Timestamp};
 
 use crate::container::hints;
 use crate::container::status::ContainerStatus;
-use crate::reconcile::diff::{self, Facts, Gates, Step, StepKind};
-use crate::reconcile::restart::{Memory, Phase};
-use crate::reconcile::runs::RunRecord;
-use crate::state::persistent::{KnownVolumes, PersistentState};
+use crate::decide::diff::{self, Facts, Gates, Step, StepKind};
+use crate::decide::restart::{Memory, Phase};
+use crate::state::persistent::PersistentState;
+use crate::state::runs::RunRecord;
+use crate::storage::known_volumes::KnownVolumes;
 
 /// A first start that ran this long succeeded, if no probe said so earlier.
 pub const FIRST_START_LASTED: Millis = Millis(10_000);
@@ -285,9 +286,9 @@ impl Host {
 mod tests {
     use super::*;
     use crate::container::status::{ContainerPhase, container_name};
+    use crate::decide::report::status;
+    use crate::decide::restart::FIRST_DELAY;
     use crate::fixtures::{PLATFORM, data_volume, host, member, name, plan, release};
-    use crate::reconcile::report::status;
-    use crate::reconcile::restart::FIRST_DELAY;
     use muster_model::plan::{Ask, Probe};
 
     const M: MemberId = MemberId(1);

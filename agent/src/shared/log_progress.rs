@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use muster_model::ids::{MemberId, Slot};
 use muster_runtime::state_dir::{read_text, write_atomic};
 
-use super::cursor::Position;
 use crate::container::runtime::LogEntry;
+use crate::shared::log_cursor::Position;
 
 /// In the agent's state directory. Without it, lines are only sent again.
 pub const FILE: &str = "log-positions.json";
@@ -43,13 +43,13 @@ pub struct LogProgress(Mutex<Progress>);
 
 impl LogProgress {
     /// Never held across an await.
-    pub(super) fn lock(&self) -> MutexGuard<'_, Progress> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Progress> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     /// Has an entry for each store.
     pub positions: Positions,
     pub removed: VecDeque<Arc<Removed>>,

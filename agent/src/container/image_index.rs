@@ -10,8 +10,8 @@ use muster_model::time::{Millis, Timestamp};
 use muster_runtime::state_dir::{self, PRIVATE, StateError};
 use serde::{Deserialize, Serialize};
 
-use super::engine::EngineImage;
-use super::names::listed;
+use crate::container::image_names::listed;
+use crate::container::runtime::images::EngineImage;
 
 const FORMAT: u32 = 1;
 /// Names that are remembered; images beyond them are not ours to remove.
@@ -210,5 +210,5 @@ impl ImageIndex {
 }
 
 #[cfg(test)]
-#[path = "index_tests.rs"]
+#[path = "image_index_tests.rs"]
 mod tests;
