@@ -8,7 +8,7 @@ use muster_model::network::NetworkPlan;
 use super::engine::wanted;
 use super::names;
 use super::routes::{Route, overlap};
-use crate::container::runtime::networks::{EngineNetwork, NetworkEngine};
+use crate::container::runtime::networks::{EngineNetwork, NetworkEngine, engine_network};
 use crate::decide::network_problem::Problem;
 
 /// Whether the kernel has an interface of this name.
@@ -57,7 +57,7 @@ pub fn leftovers<'a>(
     plans: &[NetworkPlan],
     platform: &str,
 ) -> Vec<&'a EngineNetwork> {
-    let planned: BTreeSet<String> = plans.iter().map(|plan| names::engine_network(&plan.name)).collect();
+    let planned: BTreeSet<String> = plans.iter().map(|plan| engine_network(&plan.name)).collect();
     let ours = |network: &&EngineNetwork| network.platform() == Some(platform);
     networks.iter().filter(ours).filter(|network| !planned.contains(&network.name)).collect()
 }
