@@ -68,7 +68,8 @@ impl Disk {
                     config.address_of(index),
                     &self.dir.join("etc/upper"),
                 )?;
-            } else {
+            }
+            if !config.flavor.empty || config.flavor.seeded {
                 Golden::new(config).link_into(&self.dir.join("docker"))?;
             }
         }

@@ -21,6 +21,9 @@ pub struct Flavor {
     pub store: Store,
     /// A newly rented server: sshd, and no Muster binaries, units or images. `MUSTER_TB_EMPTY=1`.
     pub empty: bool,
+    /// An empty host starts with the golden store's images, as other hosts do.
+    #[serde(default)]
+    pub seeded: bool,
 }
 
 /// The Docker Engine of a host.
@@ -61,7 +64,7 @@ impl Flavor {
             (docker, store) != (Docker::V20, Store::Containerd),
             "MUSTER_TB_STORE=containerd needs MUSTER_TB_DOCKER=26 or 28"
         );
-        Ok(Self { docker, store, empty })
+        Ok(Self { docker, store, empty, seeded: false })
     }
 }
 

@@ -86,7 +86,7 @@ fn coverage(spec: &PlatformSpec, view: &mut PlanView) {
     for (name, service) in spec.services.iter().filter(has_data) {
         match method(service) {
             None => {
-                view.note(PlanSection::NOT_BACKED_UP, format!("{name}: {}", why_no_method(name, service)))
+                view.note(PlanSection::NOT_BACKED_UP, format!("{name}: {}", why_no_method(name, service)));
             }
             Some(_) if spec.backup.is_none() => without_repository.push(name.as_str()),
             Some(_) if !service.is_backed_up() => {

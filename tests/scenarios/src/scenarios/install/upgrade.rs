@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use muster_model::ids::Name;
 use muster_model::view::{GroupView, HostView, PlanView};
-use muster_testbed::Host;
+use muster_testbed::{Host, Testbed};
 use serde_json::{Value, json};
 
-use super::provision::{checkout, collect_binaries, empty_testbed, load, succeeded};
+use super::provision::{checkout, collect_binaries, empty_testbed, succeeded};
 use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::image_sets;
@@ -57,7 +57,7 @@ pub const OVER_SSH: &[Scenario] = &[Scenario {
     what: "`muster upgrade --ssh` upgrades a manually installed platform of an earlier version under writes to every engine: nothing restarts until the services take `defaults: 2`",
     tier: Tier::Full,
     hosts: 3,
-    images: &["postgres-before"],
+    images: image_sets::ENGINES,
     runs: 3,
     medians: &[],
     act: upgrade_over_ssh,
@@ -139,10 +139,6 @@ pub fn prepare(platform: &Platform) -> Result<()> {
 /// The same on empty hosts.
 pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
     let released = install_release(platform, &fs::canonicalize(earlier()?)?)?;
-    load(
-        &released.testbed,
-        &["busybox", "etcd", "haproxy", "mariadb", "minio-2026-02-12", "postgres", "redis"],
-    )?;
     released.up()?;
     step("all engines", || released.apply(&with_client(&released)?))?;
     wait_whole(platform).map(drop)
@@ -152,7 +148,10 @@ pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
 /// The directory of the binaries is named after their commit.
 pub fn install_release(platform: &Platform, earlier: &Path) -> Result<Platform> {
     let commit = earlier.file_name().context("no commit")?.to_string_lossy();
-    let testbed = empty_testbed(platform)?;
+    let mut config = empty_testbed(platform)?.config().clone();
+    config.flavor.seeded = true;
+    let testbed = Testbed::new(config)?;
+    platform.seed_into(&testbed)?;
     let hosts = step("empty hosts", || testbed.up(platform.settings.hosts))?;
     let current = collect_binaries(&testbed)?;
     for host in &hosts {

@@ -22,7 +22,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     what: "an update that 0.1 paused survives the upgrade, and resumes with mixed versions and afterwards; nothing restarts",
     tier: Tier::Full,
     hosts: 3,
-    images: &[],
+    images: crate::image_sets::ENGINES,
     runs: 3,
     medians: &[],
     act: upgrade_paused,

@@ -8,7 +8,7 @@ use std::thread::sleep;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::provision::{checkout, load, succeeded};
+use super::provision::{checkout, succeeded};
 use super::upgrade::{WATCHED, install_release};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
@@ -25,7 +25,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     what: "a platform of 0.2.0 is upgraded without a restart, fails over during a bulk load, and restores the backups of 0.2.0",
     tier: Tier::Full,
     hosts: 3,
-    images: &[],
+    images: &["backup", "backup-mariadb-11", "backup-postgres-17", "backup-redis-8", "backup-s3", "minio"],
     runs: 1,
     medians: &[],
     act: run,
@@ -35,9 +35,6 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
 const RELEASE: &str = "51859dac3c145c08cc017a9eb540b7cb807c2c9d";
 const IMAGES: &str = "backup backup-mariadb-11 backup-postgres-17 backup-redis-8 busybox etcd haproxy-3 mariadb-11 minio \
                       postgres-17 redis-8 traefik";
-/// What the CLI builds for the updates after the upgrade.
-const NEW_IMAGES: &[&str] =
-    &["backup", "backup-mariadb-11", "backup-postgres-17", "backup-redis-8", "backup-s3", "minio"];
 const S3_UPDATE: &str = "service update files --image muster/minio:2026-02-12-p1";
 const WITH_DATA: [&str; 5] = ["db", "rows", "keys", "files", "shop"];
 const SERVICES: &str = r#"  db: { kind: postgres }
@@ -57,8 +54,8 @@ const SERVICES: &str = r#"  db: { kind: postgres }
     routes: [{ host: shop.example.test }]
 "#;
 
-/// Builds the images from the release's own recipes, and loads them into the hosts.
-fn load_released_images(platform: &Platform) -> Result<()> {
+/// Builds the images from the release's own recipes, for the hosts that are created next.
+fn seed_released_images(platform: &Platform) -> Result<()> {
     let source = tempfile::tempdir()?;
     let unpack = format!("git archive {RELEASE} deploy/images tests/images | tar -x -C \"$0\"");
     succeeded(Command::new("sh").args(["-c", &unpack]).arg(source.path()).current_dir(checkout()?))?;
@@ -67,7 +64,7 @@ fn load_released_images(platform: &Platform) -> Result<()> {
     fs::write(&script, fs::read_to_string(&script)?.replace("muster-cache/", "muster-released/"))?;
     let mut build = Command::new(script);
     build.arg("--archives").args(IMAGES.split(' ')).env("MUSTER_CACHE", &platform.testbed.config().cache_dir);
-    succeeded(&mut build)?.lines().try_for_each(|archive| platform.testbed.load(Path::new(archive)))
+    platform.testbed.seed(&succeeded(&mut build)?.lines().map(Path::new).collect::<Vec<_>>()).map(drop)
 }
 
 fn exec(platform: &Platform, service: &str, words: &[&str]) -> Result<String> {
@@ -125,9 +122,9 @@ fn update_images(platform: &Platform, spec: &str) -> Result<()> {
 }
 
 fn run(platform: &Platform) -> Result<Value> {
+    step("the images of 0.2.0", || seed_released_images(platform))?;
     let released =
         install_release(platform, &platform.testbed.config().cache_dir.join("programs").join(RELEASE))?;
-    step("the images of 0.2.0", || load_released_images(&released))?;
     released.up()?;
     let repository = Repository::start(&released)?;
     repository.set_secrets(&released)?;
@@ -157,7 +154,6 @@ fn run(platform: &Platform) -> Result<Value> {
     wait_whole(platform)?;
     expect(platform, "saved")?;
     restore(platform, &backups).context("with the backup images of 0.2.0")?;
-    load(&platform.testbed, NEW_IMAGES)?;
     step("the updates that status names", || update_images(platform, &spec))?;
     wait_whole(platform)?;
     restore(platform, &backups).context("with the current backup images")?;
