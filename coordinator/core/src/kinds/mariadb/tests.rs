@@ -459,7 +459,7 @@ fn two_members_and_an_arbitrator_lose_any_one_host_and_no_second() {
         assert!(Mariadb.may_stop(lost, MemberId(1)).is_err(), "the other one alone is no majority");
     });
     with_arbitrator([true, false, false], |alone| {
-        assert_eq!(Mariadb.health(alone).word, HealthWord::Unknown)
+        assert_eq!(Mariadb.health(alone).word, HealthWord::Unknown);
     });
 }
 
