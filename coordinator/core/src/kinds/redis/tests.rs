@@ -389,7 +389,7 @@ fn masters_spread_again_unless_an_operator_chose() {
     let mut behind = skewed();
     behind[0].seen.as_mut().unwrap().ready = false;
     with_facts(behind, unchanged, |facts| {
-        assert_eq!(Redis.due(facts), None, "not before everybody is in sync")
+        assert_eq!(Redis.due(facts), None, "not before everybody is in sync");
     });
     let mut young = skewed();
     young[0].seen.as_mut().unwrap().facts.insert("young".to_owned(), "yes".to_owned());
