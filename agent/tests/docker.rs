@@ -168,7 +168,7 @@ async fn hands_of_others_are_repaired_and_foreign_things_stay() {
     let dir = tempfile::tempdir().unwrap();
     let ready = docker(&["version"]).and_then(|_| image(dir.path()));
     if let Err(why) = ready {
-        eprintln!("SKIPPED: no Docker Engine to test with at {}: {why}", socket());
+        muster_property::skipped!("no Docker Engine to test with at {}: {why}", socket());
         return;
     }
     let platform = format!("agent-test-{}", std::process::id());

@@ -33,7 +33,7 @@ const REMOTE: Ipv4Addr = Ipv4Addr::new(172, 31, 10, 34);
 #[test]
 fn members_reach_only_what_is_listed_and_a_flush_is_healed() {
     if !rustix::process::geteuid().is_root() {
-        eprintln!("SKIPPED, NOT TESTED: the network of a host needs root");
+        muster_property::skipped!("the network of a host needs root");
         return;
     }
     let inner = std::env::current_exe().unwrap();
@@ -184,7 +184,7 @@ async fn refusals_on_one_bridge(network: &mut Network<Bridges>, plan: &mut HostN
     if resets {
         assert_eq!(attempt(), Err(ErrorKind::ConnectionRefused), "the address of a stopped member");
     } else {
-        eprintln!("SKIPPED, NOT TESTED: resets on one bridge need nft_reject_bridge");
+        muster_property::skipped!("resets on one bridge need nft_reject_bridge");
     }
     gone::lift(&[SERVER]).await.unwrap();
     assert_eq!(attempt(), Ok(()));

@@ -409,7 +409,7 @@ fn healthy(kind: &dyn Kind, facts: &ServiceFacts<'_>) -> bool {
 fn is_absent() -> bool {
     let absent = !Path::new(PROGRAM).exists();
     if absent {
-        eprintln!("SKIPPED: no {PROGRAM} (apt install redis-tools)");
+        muster_property::skipped!("no {PROGRAM} (apt install redis-tools)");
     }
     absent
 }

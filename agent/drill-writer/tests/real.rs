@@ -87,7 +87,7 @@ fn verified(config: &Path) -> Value {
 fn acknowledged_rows_survive_a_crash_and_a_missing_one_is_found() {
     let root = Command::new("id").arg("-u").output().is_ok_and(|id| id.stdout == b"0\n");
     let Some(programs) = server_programs().filter(|_| root) else {
-        eprintln!("SKIPPED: needs root and Debian's postgresql-15");
+        muster_property::skipped!("needs root and Debian's postgresql-15");
         return;
     };
     let mut server = Server::start(programs);

@@ -121,7 +121,7 @@ impl Agent {
     async fn with_state(noexec: bool) -> Option<Self> {
         let engine = ENGINE.lock().await;
         if let Err(why) = docker(&["version"]) {
-            eprintln!("SKIPPED: no Docker Engine to test with at {}: {why}", socket());
+            muster_property::skipped!("no Docker Engine to test with at {}: {why}", socket());
             return None;
         }
         let dir = tempfile::tempdir().unwrap();

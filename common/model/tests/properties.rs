@@ -61,10 +61,9 @@ fn read_all(bytes: &[u8]) -> usize {
 fn seeds() -> Vec<Vec<u8>> {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
     let mut seeds = target("json").seeds();
-    for kind in ["postgres/ha-1", "redis/cluster-1", "mariadb/ha-1", "s3/three-1", "app/full"] {
-        seeds.extend(std::fs::read(golden.join(kind).join("member.json")).ok());
+    for kind in ["postgres/ha-1", "redis/cluster-11", "mariadb/ha-1", "s3/distributed-1", "app/full"] {
+        seeds.push(std::fs::read(golden.join(kind).join("member.json")).expect(kind));
     }
-    assert!(seeds.len() > 5, "the golden files are missing");
     seeds
 }
 

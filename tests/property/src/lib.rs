@@ -6,6 +6,7 @@ mod committed;
 mod history;
 pub mod json;
 pub mod register;
+mod skipped;
 mod target;
 pub mod text;
 

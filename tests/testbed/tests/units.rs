@@ -194,7 +194,7 @@ fn the_shipped_units_start_once_there_is_an_identity() {
 fn systemd_itself_finds_nothing_wrong_with_the_shipped_units() {
     let analyze = Command::new("systemd-analyze").arg("--version").output();
     if !analyze.is_ok_and(|output| output.status.success()) {
-        eprintln!("SKIPPED: systemd-analyze is not installed, so the shipped units are not verified");
+        muster_property::skipped!("systemd-analyze is not installed, so the shipped units are not verified");
         return;
     }
     let root = std::env::temp_dir().join(format!("muster-units-{}", std::process::id()));

@@ -192,7 +192,7 @@ mod tests {
             peers: vec![peer(1), silent],
         };
         if Echo::open().is_err() {
-            eprintln!("SKIPPED: needs root");
+            muster_property::skipped!("needs root");
             return;
         }
         let links = measure(&mesh).await.unwrap().links(&mesh, "K1\t90\n", 100);

@@ -170,7 +170,7 @@ mod tests {
     #[tokio::test]
     async fn loopback_answers() {
         let Ok(mut echo) = Echo::open() else {
-            eprintln!("SKIPPED: needs root");
+            muster_property::skipped!("needs root");
             return;
         };
         let sequence = echo.ask(Ipv4Addr::LOCALHOST).await.unwrap();

@@ -110,7 +110,7 @@ fn the_backups_of_a_volume_that_is_lost_renamed_or_scaled_away_are_kept() {
             assert_eq!(last_id(&world.state, APP), before, "the newest backup still has the data");
         },
         |world| {
-            world.apply_with_backups(&app(&json!({ "replicas": 2, "volumes": ["other:/data"] })), &json!({}))
+            world.apply_with_backups(&app(&json!({ "replicas": 2, "volumes": ["other:/data"] })), &json!({}));
         },
         |world| world.apply_with_backups(&app(&json!({ "replicas": 1 })), &json!({})),
     ];

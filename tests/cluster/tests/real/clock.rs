@@ -33,7 +33,7 @@ impl Clock for Ahead {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_that_was_ahead_lets_no_token_expire_at_once() {
     if programs::faketime().is_none() {
-        println!("\nSKIPPED: a clock that was ahead: needs the package faketime");
+        muster_property::skipped!("a clock that was ahead: needs the package faketime");
         return;
     }
     bounded(Box::pin(async {
@@ -68,7 +68,7 @@ async fn hours_ahead(cluster: &Cluster) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_step_of_a_clock_is_followed_only_with_most_coordinators() {
     if programs::faketime().is_none() {
-        println!("\nSKIPPED: a long step of a clock: needs the package faketime");
+        muster_property::skipped!("a long step of a clock: needs the package faketime");
         return;
     }
     bounded(Box::pin(async {
@@ -102,7 +102,7 @@ async fn a_long_step_of_a_clock_is_followed_only_with_most_coordinators() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_two_months_off_it_elects_renews_and_serves() {
     if programs::faketime().is_none() {
-        println!("\nSKIPPED: expired coordinators form a quorum: needs the package faketime");
+        muster_property::skipped!("expired coordinators form a quorum: needs the package faketime");
         return;
     }
     bounded(Box::pin(async {

@@ -21,7 +21,7 @@ services:
   pg-main: { kind: postgres, mode: single }
 ";
 
-/// As `muster-agent bundle` writes it, whose own test is `agent/src/control/bundle.rs`.
+/// As `muster-agent bundle` writes it, whose own test is `agent/src/state/bundle.rs`.
 pub fn bundle(agent: &Agent, heard: &Heard) -> HostBundle {
     let plan = heard.plan.clone().expect("a plan");
     HostBundle {

@@ -20,9 +20,9 @@ impl Run {
         self.until("a verified backup", |run| Ok(run.back_up(None)))?;
         let last = self.backups().last.clone().ok_or("there is no backup")?;
         if whole_service {
-            self.create_again()?
+            self.create_again()?;
         } else {
-            self.lose_volume()
+            self.lose_volume();
         }
         let calm = self.world.now + FAULTS;
         self.until("a verified backup of the successor", |run| {

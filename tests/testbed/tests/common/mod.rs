@@ -23,7 +23,7 @@ impl Fixture {
     /// `None`, said loudly, without root; everything else that is missing is a failure.
     pub fn new(prefix: &str, net: [u8; 2], change: impl FnOnce(&mut Config)) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
-            eprintln!("SKIPPED: scenario {prefix} needs root");
+            muster_property::skipped!("scenario {prefix} needs root");
             return None;
         }
         let mut config = Config::from_env().unwrap();

@@ -14,7 +14,7 @@ use muster_model::view::{GroupView, HostView, PlanView};
 use muster_testbed::{Host, Testbed};
 use serde_json::{Value, json};
 
-use super::provision::{checkout, collect_binaries, empty_testbed, succeeded};
+use super::provision::{checkout, collect_binaries, empty_testbed, load, succeeded};
 use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::image_sets;
