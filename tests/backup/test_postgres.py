@@ -182,7 +182,10 @@ class Archive(PostgresLab):
             member.write(entry)
             backups.append(member.back_up(full=full)["id"])
         before = member.write("f")
-        member.write("g")
+        # Beyond wal_keep_size. The archiver would otherwise push the expired segments again from pg_wal.
+        for entry in "ghijklmno":
+            member.write(entry, switch=True)
+        member.drain()
         newest = member.back_up(expire_before=before, keep=[backups[1]])["id"]
         self.assertEqual([backup["id"] for backup in self.inventory()["backups"]], [*backups[:2], backups[4], newest])
         worker = self.worker()
