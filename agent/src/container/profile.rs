@@ -181,7 +181,7 @@ fn mounts(member: &MemberPlan, places: &Places) -> Vec<Bind> {
 /// The directory inside that all reloadable files share.
 pub const MOUNT: &str = "/muster/";
 
-/// The name under `at/` of a file that is mounted by itself.
+/// The name under `at/` of a file that has its own mount.
 #[must_use]
 pub fn single_name(path: &str) -> String {
     hash_of(&path)

@@ -32,7 +32,7 @@ pub struct EngineNetwork {
     pub subnets: Vec<Ipv4Net>,
     /// The bridge's address.
     pub gateway: Option<Ipv4Addr>,
-    /// Where the engine may choose addresses by itself.
+    /// The range from which Docker assigns addresses automatically.
     pub range: Option<Ipv4Net>,
     /// Options of the driver.
     pub options: BTreeMap<String, String>,

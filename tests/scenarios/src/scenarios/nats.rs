@@ -36,7 +36,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "nats-replace",
-        what: "a server's host lost for good: replaced by command, the others forget it, streams have three copies again",
+        what: "a server's host is permanently lost: it is replaced by command, the others forget it, streams have three copies again",
         tier: Tier::Full,
         hosts: 4,
         images: &["nats"],

@@ -37,7 +37,7 @@ pub fn version(platform: &Platform, service: &ServiceView, program: &str) -> Res
 
 pub const MARIADB_REPLACE: Scenario = Scenario {
     name: "mariadb-replace",
-    what: "the member that takes the writing is made anew on another host by command, and runs on until the new one serves",
+    what: "the writer is replaced on another host by command, and keeps running until its replacement is ready",
     tier: Tier::Full,
     hosts: 4,
     images: image_sets::MARIADB,
@@ -59,7 +59,7 @@ pub const MARIADB_SCALE: Scenario = Scenario {
 
 pub const REDIS_REPLACE: Scenario = Scenario {
     name: "redis-replace",
-    what: "the master of a shard is made anew on another host by command; the others forget the old one",
+    what: "the primary of a shard is replaced on another host by command; the others forget the old one",
     tier: Tier::Full,
     hosts: 4,
     images: image_sets::REDIS,

@@ -19,7 +19,7 @@ use crate::writer::{Writer, connections_of};
 
 pub const HOSTS: Scenario = Scenario {
     name: "mariadb-hosts-lost",
-    what: "two of three members' hosts lost for good: begun anew from the last one on an operator's word only, whole on spare hosts",
+    what: "two of three members' hosts are permanently lost: after a confirmation, the last member bootstraps the cluster, which recovers on spare hosts",
     tier: Tier::Full,
     hosts: 6,
     images: image_sets::MARIADB,

@@ -18,7 +18,7 @@ use crate::writer::{Writer, connections};
 
 pub const LOST: Scenario = Scenario {
     name: "postgres-hosts-lost",
-    what: "two of five hosts lost for good, with the leader and most of its etcd: nothing is replaced and nobody leads before an operator's word, then all is whole on the others",
+    what: "two of five hosts are permanently lost, with the primary and most of etcd: nothing is replaced or promoted before a confirmation, and then the service recovers",
     tier: Tier::Full,
     hosts: 5,
     images: &[],
