@@ -119,9 +119,11 @@ pub struct RunOptions {
 /// It cannot start, or failed; [`Final`] if it would again.
 pub async fn run(home: &DataDir, wish: &RunOptions, metrics: ListenAddress) -> Result<()> {
     let _lock = home.lock()?;
+    // Before the port opens, so that a coordinator that responds there also has its admin socket.
+    let admin_socket = admin::bind(home)?;
     let parts =
         start(home, wish, |log| Ok((Arc::new(OsDisk::open(log)?), SnapshotPolicy::default()))).await?;
-    admin::start(home, &parts)?;
+    admin::serve(admin_socket, &parts);
     snapshots::start(home, &parts, wish.snapshots);
     sweep_images(&parts);
     telemetry::start(&parts, metrics);

@@ -52,17 +52,21 @@ enum Answer {
     Refused(String),
 }
 
-/// Listens for wishes of root.
+/// Creates the admin socket. Connections wait until [`serve`] accepts them.
 ///
 /// # Errors
 /// The socket cannot be made.
-pub fn start(home: &DataDir, parts: &Parts) -> Result<()> {
+pub fn bind(home: &DataDir) -> Result<UnixListener> {
     let path = home.path(SOCKET);
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
         _ => {}
     }
-    let listener = UnixListener::bind(&path).with_context(|| format!("listening on {}", path.display()))?;
+    UnixListener::bind(&path).with_context(|| format!("listening on {}", path.display()))
+}
+
+/// Answers root's requests on the admin socket.
+pub fn serve(listener: UnixListener, parts: &Parts) {
     let (parts, stop) = (parts.clone(), parts.tasks.token());
     let tasks = parts.tasks.clone();
     tasks.spawn("admin socket", OnError::Log, async move {
@@ -77,7 +81,6 @@ pub fn start(home: &DataDir, parts: &Parts) -> Result<()> {
         }
         Ok::<(), Infallible>(())
     });
-    Ok(())
 }
 
 async fn answer(mut stream: UnixStream, parts: &Parts) {
