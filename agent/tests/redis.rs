@@ -15,10 +15,8 @@ use muster_agent::container::runtime::docker::DockerEngine;
 use muster_agent::probes::action;
 use muster_agent::probes::request;
 use muster_agent::shared::target::Target;
-use muster_core::kind::{Kind, MemberFacts, Peer, ProcedureStep, Procedures, RenderContext, ServiceFacts};
-use muster_core::kinds::kind;
-use muster_core::model::observed::Observed;
-use muster_core::model::procedure::OPERATORS_WORD;
+use muster_kinds::kind;
+use muster_kinds::kind::{Kind, MemberFacts, Peer, ProcedureStep, Procedures, RenderContext, ServiceFacts};
 use muster_model::ids::{HostId, MemberId, Name, Revision, Slot};
 use muster_model::observed::{Answer, ContainerState, MemberStatus, ProbeResult, TaskOutcome};
 use muster_model::plan::{Act, Ask, Guard, Probe, Rendered, RespAsk, RespCall, RespKeep, TaskKind};
@@ -27,8 +25,10 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::HealthWord;
 use muster_runtime::secret::Secret;
+use muster_state::model::observed::Observed;
+use muster_state::model::procedure::OPERATORS_WORD;
 
-static NO_SECRETS: BTreeMap<String, muster_core::state::SecretRow> = BTreeMap::new();
+static NO_SECRETS: BTreeMap<String, muster_state::state::SecretRow> = BTreeMap::new();
 
 const SPEC: &str = r#"{"kind":"redis","network":"dbnet","node_timeout":"2s"}"#;
 const PASSWORD: &str = "correct-horse";
@@ -342,7 +342,7 @@ impl World {
         }
     }
 
-    async fn carry_out(&self, node: &Node, task: &muster_core::state::command::TaskDraft) -> TaskOutcome {
+    async fn carry_out(&self, node: &Node, task: &muster_state::state::command::TaskDraft) -> TaskOutcome {
         let target = self.target(node);
         if let Some(guard) = &task.guard
             && let Err(why) = request::check(self.engine.as_ref(), &target, guard).await

@@ -36,6 +36,8 @@ fn watch_sources(package: &Path, root: &Path) {
         ("muster-spec", "common/spec"),
         ("muster-proto", "proto"),
         ("muster-core", "coordinator/core/src"),
+        ("muster-core", "coordinator/kinds/src"),
+        ("muster-core", "coordinator/state/src"),
         ("muster-consensus", "coordinator/consensus/src"),
     ];
     let linked = crates.iter().filter(|(name, _)| dependencies.contains(name)).map(|(_, dir)| root.join(dir));

@@ -20,7 +20,7 @@ from lab import (
 
 IMAGES = ["backup", "backup-mariadb-10", "backup-mariadb-11"]
 OLD, NEW = IMAGES[1:]
-KIND = PACKAGE.parents[3] / "coordinator/core/src/kinds/mariadb"
+KIND = PACKAGE.parents[3] / "coordinator/kinds/src/mariadb"
 UID = 3306
 GRANTS = re.findall(r'\("(muster|\*)", "([A-Z, ]+)"\)', (KIND / "backup.rs").read_text())
 # The variables of `binary_log: true`.

@@ -6,7 +6,7 @@ import subprocess
 from cluster import GOLDEN, HERE, PASSWORD, UID, Cluster
 from lab import docker, free_port, wait
 
-KINDS = HERE.parents[1] / "coordinator/core/src/kinds"
+KINDS = HERE.parents[1] / "coordinator/kinds/src"
 PGBENCH = "echo \"INSERT INTO ledger VALUES (gen_random_uuid());\" | exec pgbench -n -M prepared -c 4 -R 50 -f - \"$@\""
 
 

@@ -95,5 +95,5 @@ build_commit() {
 build_earlier() {
   export MUSTER_EARLIER_BIN_DIR MUSTER_SAME_FORMAT_BIN_DIR
   MUSTER_EARLIER_BIN_DIR=$(build_commit "${MUSTER_EARLIER:-f1f638d}") && build_commit 51859dac >/dev/null &&
-    MUSTER_SAME_FORMAT_BIN_DIR=$(build_commit "$(git -C "$CLONE" log -1 --format=%H -- coordinator/core/src/state/format.rs)")
+    MUSTER_SAME_FORMAT_BIN_DIR=$(build_commit "$(git -C "$CLONE" log -1 --format=%H -- coordinator/state/src/state/format.rs)")
 }

@@ -1,4 +1,4 @@
-//! Pure decisions: state, commands, apply, scheduler, reconcilers, kinds.
+//! Pure decisions: the scheduler, host plans, reconcilers and queries. Re-exports the state and the kinds, which they read.
 //!
 //! ```text
 //!  operator, agents ──▶ Command ──▶ Raft ──▶ apply ──▶ State ──▶ query ──▶ operator
@@ -11,15 +11,8 @@
 //!
 //! A module imports only those listed before it; `tests/tidy` checks this.
 
-pub mod model;
-
-pub mod state;
-
-pub mod apply;
-
-pub mod kind;
-
-pub mod kinds;
+pub use muster_kinds::{self as kinds, kind};
+pub use muster_state::{apply, model, state};
 
 pub mod facts;
 

@@ -29,9 +29,10 @@ struct Arguments {
     /// A copy of the workspace; its files are changed.
     #[arg(long)]
     workspace: PathBuf,
+    /// The package whose unit tests run.
     #[arg(long)]
     package: String,
-    /// Directory of the package, in the workspace.
+    /// Directory of the package that is changed, in the workspace.
     #[arg(long)]
     directory: String,
     /// What is known already: a line for each trial.

@@ -113,7 +113,8 @@ mod tests {
     /// An unknown code would silently turn a careful operator into one who confirms everything.
     #[test]
     fn the_core_declares_every_code_and_parameter() {
-        let core = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../coordinator/core/src"));
+        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../coordinator");
+        let core = ["state/src", "kinds/src", "core/src"].map(|path| sources(&crates.join(path))).concat();
         for (code, _, parameter) in TOPICS {
             let (_, rest) = core.split_once(&format!("\"{code}\" fn ")).expect(code);
             let (signature, _) = rest.split_once("=>").expect(code);

@@ -2,22 +2,12 @@
 
 use std::collections::BTreeMap;
 
+/// The modules of `muster-state`. Each may import only those before it.
+pub const STATE_LAYERS: &[&str] = &["model", "state", "apply"];
+
 /// The modules of `muster-core`. Each may import only those before it.
-pub const CORE_LAYERS: &[&str] = &[
-    "model",
-    "state",
-    "apply",
-    "kind",
-    "kinds",
-    "facts",
-    "observe",
-    "placement",
-    "images",
-    "plan",
-    "reconcile",
-    "recovery",
-    "query",
-];
+pub const CORE_LAYERS: &[&str] =
+    &["facts", "observe", "placement", "images", "plan", "reconcile", "recovery", "query"];
 
 /// The modules of `muster-agent`. Each may import only those before it.
 pub const AGENT_LAYERS: &[&str] = &[
@@ -102,7 +92,7 @@ mod tests {
 
     fn assert_layered(folder: &str, layers: &[&str]) {
         let files = product(folder);
-        assert!(files.len() > 100);
+        assert!(files.len() > layers.len());
         let wrong: Vec<String> =
             files.iter().flat_map(|(path, code)| upward_imports(layers, path, code)).collect();
         assert!(wrong.is_empty(), "{wrong:#?}");
@@ -110,7 +100,20 @@ mod tests {
 
     #[test]
     fn the_core_imports_only_downwards() {
+        assert_layered("coordinator/state/src", STATE_LAYERS);
         assert_layered("coordinator/core/src", CORE_LAYERS);
+    }
+
+    #[test]
+    fn the_interface_of_kinds_imports_no_kind() {
+        let (interface, kinds): (Vec<_>, Vec<_>) =
+            product("coordinator/kinds/src").into_iter().partition(|(path, _)| path.starts_with("kind/"));
+        let folders = kinds.iter().filter_map(|(path, _)| Some(path.split_once('/')?.0));
+        let layers: Vec<&str> = ["kind", "ALL"].into_iter().chain(folders).collect();
+        assert!(!interface.is_empty() && layers.contains(&"redis"));
+        for (path, code) in &interface {
+            assert_eq!(upward_imports(&layers, path, code), [""; 0]);
+        }
     }
 
     #[test]
@@ -128,10 +131,10 @@ mod tests {
 
     #[test]
     fn the_rules_catch_violations() {
-        for import in ["use crate::kinds::kind;", "use crate::{model, query};", "super::super::plan::of()"] {
-            assert_eq!(upward_imports(CORE_LAYERS, "state/member.rs", import).len(), 1, "{import}");
+        for import in ["use crate::plan::of;", "use crate::{facts, query};", "super::super::plan::of()"] {
+            assert_eq!(upward_imports(CORE_LAYERS, "observe/reports.rs", import).len(), 1, "{import}");
         }
-        assert_eq!(upward_imports(CORE_LAYERS, "query/view.rs", "use crate::{kinds, state};"), [""; 0]);
+        assert_eq!(upward_imports(CORE_LAYERS, "query/view.rs", "use crate::{facts, plan};"), [""; 0]);
         assert_eq!(bad_codes(["a-b", "c", "c", "D_e"].into_iter()), ["D_e", "c"]);
     }
 }

@@ -18,7 +18,9 @@ pub const DIRECTIONS: &[(&str, &[&str])] = &[
     ("muster-model", &[]),
     ("muster-proto", &[]),
     ("muster-spec", &["muster-model"]),
-    ("muster-core", &["muster-model", "muster-spec"]),
+    ("muster-state", &["muster-model", "muster-spec"]),
+    ("muster-kinds", &["muster-model", "muster-spec", "muster-state"]),
+    ("muster-core", &["muster-model", "muster-spec", "muster-state", "muster-kinds"]),
     ("muster-runtime", &["muster-model", "muster-proto"]),
     ("muster-consensus", &["muster-proto", "muster-runtime"]),
     (

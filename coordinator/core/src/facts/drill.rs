@@ -20,16 +20,14 @@ use crate::state::{OperationKind, State};
 /// Health is not believed before this: reports of the time before the fault may still be on their way.
 const OBSERVE_LEAST: Millis = Millis::seconds(5);
 
-impl DrillSpec {
-    /// Health counts only so long after the fault: one that lasts is over first (an outside hand's is not known here), and the
-    /// platform must have noticed that a host is lost.
-    #[must_use]
-    pub fn counts_after(&self, state: &State) -> Millis {
-        let detection = state.spec().map(|spec| spec.detection).unwrap_or_default();
-        let lasts = if self.by == Hand::Outside { 0 } else { self.hold.0.0 };
-        let unnoticed = if self.fault.kills_host() { 2 * detection.down_after().0 } else { 0 };
-        Millis(OBSERVE_LEAST.0 + lasts + unnoticed)
-    }
+/// Health counts only so long after the fault: one that lasts is over first (an outside hand's is not known here), and the
+/// platform must have noticed that a host is lost.
+#[must_use]
+pub fn counts_after(drill: &DrillSpec, state: &State) -> Millis {
+    let detection = state.spec().map(|spec| spec.detection).unwrap_or_default();
+    let lasts = if drill.by == Hand::Outside { 0 } else { drill.hold.0.0 };
+    let unnoticed = if drill.fault.kills_host() { 2 * detection.down_after().0 } else { 0 };
+    Millis(OBSERVE_LEAST.0 + lasts + unnoticed)
 }
 
 /// Where a fault is injected.
@@ -49,7 +47,7 @@ pub fn unsupported(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Re
     if let Some(problem) = spec.problem() {
         return Some(general::drill_file_invalid(&problem));
     }
-    let least = spec.counts_after(state);
+    let least = counts_after(spec, state);
     if spec.observe.0 <= least {
         return Some(general::drill_observe_too_short(Span(least)));
     }

@@ -74,6 +74,7 @@ mod resumed;
 mod rotation;
 mod routes;
 mod runs;
+mod s3_heals;
 mod scale;
 mod scheduled_drills;
 mod scraping;
@@ -82,6 +83,7 @@ mod service_entries;
 mod settings_checks;
 mod shared_volumes;
 mod shut_out;
+mod single_etcd;
 mod spares;
 mod spec_entries;
 mod starting;
@@ -89,6 +91,7 @@ mod steps;
 mod stopped;
 mod stops;
 mod surge;
+mod trace_stores;
 mod what_if;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -175,8 +178,7 @@ pub fn host_id(number: usize) -> HostId {
 
 /// A spec with the services given as JSON.
 pub fn spec(services: serde_json::Value) -> Arc<PlatformSpec> {
-    let value = serde_json::json!({ "muster": 1, "platform": "demo", "services": services });
-    Arc::new(serde_json::from_value(value).unwrap())
+    Arc::new(crate::kinds::golden::platform_of(services))
 }
 
 /// Three members of PostgreSQL with everything that belongs to them.

@@ -113,7 +113,7 @@ fn neighbours(state: &State, host: &HostId, drill: &DrillSpec, now: Timestamp) -
             return Some(general::drill_neighbour_unhealthy(name, health.word));
         }
         let unfit = fenced(state, name).or_else(|| would_stop(name));
-        unfit.or_else(|| given_up(state, name, drill.counts_after(state)))
+        unfit.or_else(|| given_up(state, name, super::counts_after(drill, state)))
     });
     // This fault is aimed at the gateway, so the app is a neighbour too.
     refusal.or_else(|| would_stop(root).filter(|_| drill.fault == Fault::KillGatewayHost))

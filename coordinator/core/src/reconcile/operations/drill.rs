@@ -423,7 +423,7 @@ impl Drill<'_> {
         let fault_at = self.progress.fault_at.unwrap_or(self.turn.operation.step_since);
         let since = self.turn.now.since(fault_at);
         let unnoticed = self.progress.daemon_before.is_some();
-        let early = unnoticed || since < self.spec.counts_after(self.turn.state);
+        let early = unnoticed || since < crate::facts::drill::counts_after(self.spec, self.turn.state);
         let waits = self.unrecovered().or_else(|| early.then(reason::too_early));
         if let Some(status) = waits.as_ref().filter(|_| since < self.spec.observe.0) {
             return self.show(status);

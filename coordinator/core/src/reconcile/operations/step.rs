@@ -12,7 +12,7 @@ use super::reason::{step as reason, update};
 use super::rollback::{rollback_of, rollback_refusal};
 use crate::facts::settings;
 use crate::reconcile::members::retire::only_hosts_miss;
-use crate::state::command::{Act, Advance, Command, CommandKind, TaskDraft};
+use crate::state::command::{Act, Advance};
 use crate::state::{
     ATTEMPTS_MAX, FAILURE_KEY, Member, NeedsOperator, Operation, OperationKind, Outcome, Rendering, State,
     Step,
@@ -257,24 +257,6 @@ impl<'a> Turn<'a> {
 pub(crate) fn gets_revision(member: &Member) -> bool {
     let revision = |rendering: &Rendering| rendering.revision;
     member.pending.as_ref().map(revision) > member.rendering.as_ref().map(revision)
-}
-
-impl Advance {
-    /// Adds a task for an agent.
-    pub(crate) fn with_task(self, task: TaskDraft) -> Self {
-        Self { task: Some(task), ..self }
-    }
-
-    /// Adds changes to a service.
-    pub(crate) fn with_acts(mut self, service: &Name, acts: Vec<Act>) -> Self {
-        self.acts.push((service.clone(), acts));
-        self
-    }
-
-    /// Wraps the advance in a command.
-    pub(crate) fn command(self) -> Command {
-        Command::internal(CommandKind::Advance(Box::new(self)))
-    }
 }
 
 #[cfg(test)]

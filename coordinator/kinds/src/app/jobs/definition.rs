@@ -1,0 +1,191 @@
+//! One entry of `jobs`, and the child service that it becomes.
+
+use muster_model::ids::Name;
+use muster_model::spec::{PlatformSpec, ResourceSpec, ServiceSpec, Span};
+use muster_model::time::{Millis, Timestamp};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::app::settings::{Settings, env};
+use crate::job::{self, Timing};
+use crate::kind::prerequisites::Schedule;
+use crate::kind::{Problem, parts};
+
+const TIMEOUT_DEFAULT: Millis = Millis::seconds(3_600);
+const TIMEOUT_MAX: Millis = Millis::seconds(7 * 86_400);
+const SCHEDULE_LEN_MAX: usize = 256;
+/// Schedules are tried from here, 2024-01-01, so that validation needs no clock.
+const TRIAL_TIME: Timestamp = Timestamp(1_704_067_200_000);
+/// The settings of an app that concern only its replicas.
+const NOT_INHERITED: [&str; 8] =
+    ["per_host", "metrics", "command", "depends_on", "jobs", "ports", "probe", "replicas"];
+
+/// When a job without a schedule runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+enum Run {
+    /// Once before any member of a new revision starts.
+    BeforeRollout,
+    /// Only with `muster service run`.
+    Manual,
+}
+
+/// A job of an app.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Definition {
+    /// The command, written like the app's.
+    command: Option<Value>,
+    /// Replaces the app's entrypoint.
+    entrypoint: Option<Value>,
+    /// Replaces the app's image.
+    image: Option<String>,
+    /// Variables that are added to the app's, or replace them.
+    env: Option<Value>,
+    /// Limits that replace the app's.
+    resources: Option<ResourceSpec>,
+    /// When it runs, unless it has a schedule.
+    run: Option<Run>,
+    /// A cron expression with five fields, or @hourly, @daily, @weekly, @monthly or @yearly.
+    schedule: Option<String>,
+    /// The time zone of the schedule, such as Europe/Berlin. The default is UTC.
+    timezone: Option<String>,
+    /// A run is stopped after this time. The default is 1h.
+    timeout: Option<Span>,
+}
+
+impl Definition {
+    pub fn is_before_rollout(&self) -> bool {
+        self.run == Some(Run::BeforeRollout)
+    }
+
+    /// The spec of its child service.
+    pub fn spec(&self, owner: &Name, app: &ServiceSpec) -> ServiceSpec {
+        let inherited = app.settings.iter().filter(|(key, _)| !NOT_INHERITED.contains(&key.as_str()));
+        let mut settings: Map<String, Value> =
+            inherited.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let env = self.env.as_ref().map(|own| merged(app.settings.get("env"), own));
+        let timing = Timing {
+            before_rollout: self.is_before_rollout(),
+            schedule: self.schedule.clone(),
+            timezone: self.timezone.clone(),
+            timeout: self.timeout.unwrap_or(Span(TIMEOUT_DEFAULT)),
+            inherits_image: self
+                .image
+                .as_deref()
+                .is_none_or(|own| app.settings.get("image") == Some(&own.into())),
+        };
+        let own = [
+            ("command", self.command.clone()),
+            ("entrypoint", self.entrypoint.clone()),
+            ("image", self.image.clone().map(Value::from)),
+            ("env", env),
+            (job::NAME, Some(json!(timing))),
+        ];
+        settings.extend(own.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+        if let Some(volumes) = settings.get_mut("volumes") {
+            *volumes = Settings::of(app).volumes_from(owner);
+        }
+        let own = self.resources.clone().unwrap_or_default();
+        ServiceSpec {
+            kind: parts::known_name(job::NAME),
+            place: app.place.clone(),
+            survive: None,
+            resources: ResourceSpec {
+                memory: own.memory.or(app.resources.memory),
+                cpus: own.cpus.or(app.resources.cpus),
+                pids: own.pids.or(app.resources.pids),
+            },
+            update: app.update.clone(),
+            replace_after: None,
+            renamed_from: None,
+            backup: None,
+            routes: Vec::new(),
+            settings: settings.into(),
+        }
+    }
+
+    /// Its errors, with paths below the job.
+    pub fn validate(&self, owner: &Name, app: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
+        let spec = self.spec(owner, app);
+        let mut problems = Settings::read(&spec, Some(platform)).1;
+        problems.extend(parts::judge_resources(&spec, 0));
+        problems.retain(|problem| self.overrides(&problem.path));
+        problems.extend(self.timing_problem());
+        if self.command.is_none() && self.entrypoint.is_none() && self.image.is_none() {
+            let help = "write the command to run, for example [app, migrate]";
+            problems.push(Problem::new("", "`command` is missing", help));
+        }
+        let fits = |timeout: &Span| (Millis::seconds(1)..=TIMEOUT_MAX).contains(&timeout.0);
+        if let Some(timeout) = self.timeout.filter(|timeout| !fits(timeout)) {
+            problems.push(Problem::new("timeout", format!("{timeout} is out of range"), "write 1s to 7d"));
+        }
+        problems
+    }
+
+    /// Whether the job itself wrote the setting at this path. Errors in the others are reported for the app.
+    fn overrides(&self, path: &str) -> bool {
+        let (key, below) = path.split_once('.').unwrap_or((path, ""));
+        match key {
+            "command" => self.command.is_some(),
+            "entrypoint" => self.entrypoint.is_some(),
+            "image" => self.image.is_some(),
+            "resources" => self.resources.is_some(),
+            "env" => self.env.as_ref().is_some_and(|env| {
+                below.is_empty()
+                    || env.as_object().is_none_or(|own| own.keys().any(|name| env::path_of(name) == path))
+            }),
+            _ => false,
+        }
+    }
+
+    fn timing_problem(&self) -> Option<Problem> {
+        let when = "write `run: before-rollout`, `run: manual` or a `schedule`";
+        match (self.run, &self.schedule, &self.timezone) {
+            (None, None, _) => Some(Problem::new("", "the job has neither `run` nor `schedule`", when)),
+            (Some(_), Some(_), _) => {
+                Some(Problem::new("schedule", "`run` and `schedule` exclude each other", when))
+            }
+            (Some(_), None, Some(_)) => {
+                Some(Problem::new("timezone", "`timezone` needs a `schedule`", "remove this field"))
+            }
+            (Some(_), None, None) => None,
+            (None, Some(expression), zone) => {
+                schedule_problem(expression).or_else(|| timezone_problem(zone.as_deref()?))
+            }
+        }
+    }
+}
+
+/// Validates the cron expression of a field `schedule`.
+pub fn schedule_problem(expression: &str) -> Option<Problem> {
+    let schedule = Schedule::new(expression, None);
+    let plain = |c: char| c.is_ascii_alphanumeric() || " *,-/#".contains(c);
+    let wrong = match schedule.as_str() {
+        text if text.len() > SCHEDULE_LEN_MAX => format!("longer than {SCHEDULE_LEN_MAX} bytes"),
+        text if text.split(' ').count() != 5 || !text.chars().all(plain) => "expected five fields".to_owned(),
+        // The parser's message repeats the expression, and names the cause on its last line.
+        _ => schedule.next(TRIAL_TIME).err()?.lines().last()?.trim_start_matches([' ', '^']).to_owned(),
+    };
+    let help = "write minute, hour, day, month and weekday, for example \"0 3 * * *\", or @hourly, @daily, @weekly, \
+                @monthly or @yearly";
+    Some(Problem::new("schedule", format!("invalid schedule: {wrong}"), help))
+}
+
+/// Validates a field `timezone`.
+pub fn timezone_problem(zone: &str) -> Option<Problem> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
+    let is_name = (1..=64).contains(&zone.len()) && zone.chars().all(plain);
+    let known = is_name && Schedule::new("@daily", Some(zone)).next(TRIAL_TIME).is_ok();
+    let help = "write a name such as Europe/Berlin; the coordinators' hosts need the `tzdata` package";
+    (!known).then(|| Problem::new("timezone", "unknown time zone", help))
+}
+
+/// The app's variables with the job's on top. What is not a mapping is left for the app's reader to refuse.
+fn merged(inherited: Option<&Value>, own: &Value) -> Value {
+    let Some(variables) = own.as_object() else { return own.clone() };
+    let mut all = inherited.map(env::normalized).unwrap_or_default();
+    all.extend(variables.clone());
+    all.into()
+}

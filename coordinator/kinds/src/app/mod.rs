@@ -1,0 +1,240 @@
+//! The kind `app`: runs any container image, stateless or with simple volumes.
+
+#[cfg(test)]
+mod container_tests;
+mod jobs;
+mod literal_secrets;
+mod oidc;
+mod reason;
+#[cfg(test)]
+mod reference_tests;
+pub(super) mod references;
+mod relaxations;
+pub(super) mod render;
+mod routable;
+pub(super) mod settings;
+#[cfg(test)]
+mod tests;
+mod unresolved;
+
+use std::collections::BTreeSet;
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::observed::MemberStatus;
+use muster_model::plan::{PortSpec, Rendered};
+use muster_model::spec::{PlatformSpec, ServiceSpec};
+use muster_model::view::Health;
+
+pub use self::jobs::{schedule_problem, timezone_problem};
+use self::settings::Settings;
+pub use self::unresolved::empty_references;
+use muster_model::reason::Reason;
+use muster_state::model::observed::Observed;
+use serde_json::Value;
+
+use crate::kind::prerequisites::Prerequisites;
+use crate::kind::settings_schema::describe;
+use crate::kind::{
+    Child, Configurable, HostPort, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
+    Survivability, UpdateStep, crash_hint, parts,
+};
+
+/// The kind `app`.
+pub struct App;
+
+impl Kind for App {
+    fn name(&self) -> &'static str {
+        "app"
+    }
+
+    fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
+        let (settings, mut problems) = Settings::read(spec, Some(platform));
+        // Its paths are by index, which an unreadable entry would shift.
+        if problems.iter().all(|problem| !problem.path.starts_with("volumes")) {
+            problems.extend(settings::check_shared(name, &settings, platform));
+        }
+        problems.extend(super::tracing::app::port_conflict(spec, &settings));
+        problems.extend(settings::check_host(spec, &settings, platform));
+        problems.extend(parts::judge_resources(spec, 0));
+        problems.extend(jobs::validate(name, spec, platform));
+        problems.extend(oidc::validate(name, spec));
+        problems
+    }
+
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        Policy { independent_members: true, per_host: Settings::of(spec).host.per_host, ..Policy::DEFAULT }
+    }
+
+    fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
+        Settings::of(spec).layout(spec)
+    }
+
+    fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
+        jobs::children(name, spec)
+    }
+
+    fn uses(&self, spec: &ServiceSpec) -> Vec<Name> {
+        Settings::of(spec).used_services()
+    }
+
+    fn startup_secrets(&self, spec: &ServiceSpec, platform: &PlatformSpec) -> BTreeSet<String> {
+        Settings::of(spec).startup_secrets(platform)
+    }
+
+    fn volume_owners(&self, spec: &ServiceSpec) -> Vec<Name> {
+        Settings::of(spec).volume_owners()
+    }
+
+    fn logins(&self, spec: &ServiceSpec) -> Vec<(Name, Option<String>)> {
+        Settings::of(spec).uses.iter().map(|used| (used.service.clone(), used.user.clone())).collect()
+    }
+
+    fn render(&self, context: &RenderContext<'_>) -> Rendered {
+        render::render(context)
+    }
+
+    /// Ready = its probe succeeds, or, without one, it runs.
+    fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
+        let mut seen = parts::observed(status);
+        if !seen.running {
+            return crash_hint::explained(seen, status);
+        }
+        let answer = parts::answer(status, "ready").map(|answer| answer.ok);
+        seen.ready = match Settings::of(spec).probe {
+            Some(_) => answer == Some(true),
+            None => true,
+        };
+        if !seen.ready {
+            seen.detail =
+                if answer.is_some() { "health check fails" } else { "waiting for the first health check" }
+                    .to_owned();
+        }
+        seen.caught_up = seen.ready;
+        crash_hint::explained(seen, status)
+    }
+
+    fn health(&self, service: &ServiceFacts<'_>) -> Health {
+        parts::stateless_health(service)
+    }
+
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        parts::stateless_survivability(service)
+    }
+
+    fn routable(&self) -> Option<&dyn crate::kind::routing::Routable> {
+        Some(self)
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for App {
+    fn prerequisites<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Prerequisites> {
+        jobs::Rollout::of(spec).prerequisites()
+    }
+
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        parts::one_at_a_time(service, |member| self.may_stop(service, member))
+    }
+
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        parts::others_ready(service, member)
+    }
+}
+
+impl Configurable for App {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
+    }
+
+    fn canonicalize(&self, spec: &mut ServiceSpec) {
+        crate::kind::settings::canonicalize(&mut spec.settings, |fields| {
+            drop(Settings::from_fields(fields, None));
+        });
+        let jobs = spec.settings.get_mut("jobs").and_then(Value::as_object_mut);
+        for job in jobs.into_iter().flat_map(|jobs| jobs.values_mut()).filter_map(Value::as_object_mut) {
+            crate::kind::settings::canonicalize(job, |fields| {
+                settings::command::read_argv(fields, "command");
+                settings::command::read_argv(fields, "entrypoint");
+            });
+        }
+    }
+
+    fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
+        let (old, new) = (Settings::of(old), Settings::of(new));
+        if old.user == new.user || old.own_volumes().next().is_none() {
+            return Ok(());
+        }
+        let message = format!("the volumes of `{name}` are owned by user {}", old.user);
+        Err(Problem::new(
+            "user",
+            message,
+            format!(
+                "restore the previous value, or create another service and copy the data; if there is no data yet, \
+                 run `muster service remove {name} --keep-data` first"
+            ),
+        ))
+    }
+
+    fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        let settings = Settings::of(spec);
+        if settings.host.per_host {
+            return Err(reason::scale_per_host());
+        }
+        if count < settings.replicas && !settings.volumes.is_empty() {
+            return Err(reason::scale_down_drops_data());
+        }
+        Ok(("replicas", Value::from(count)))
+    }
+
+    fn relaxations(&self, spec: &ServiceSpec) -> Vec<String> {
+        relaxations::of(Settings::of(spec))
+    }
+
+    fn published_ports(&self, spec: &ServiceSpec) -> Vec<String> {
+        let line = |port: &PortSpec| {
+            let address = port.publish.filter(|address| !address.ip().is_loopback())?;
+            let inside = HostPort { port: port.port, protocol: port.protocol };
+            Some(format!("{address} of its hosts -> port {inside}"))
+        };
+        Settings::of(spec).ports.iter().filter_map(line).collect()
+    }
+
+    fn literal_secrets(&self, spec: &ServiceSpec) -> Vec<(String, String)> {
+        literal_secrets::of(spec)
+    }
+
+    fn requires(&self, spec: &ServiceSpec) -> Vec<Name> {
+        let settings = Settings::of(spec);
+        let jobs = spec.settings.get("jobs").map(Value::to_string).unwrap_or_default();
+        let texts = settings.templates().chain([jobs.as_str()]);
+        let used = settings.used_services();
+        let referenced = texts.flat_map(references::referenced_services).filter(|name| used.contains(name));
+        let provider = settings.oidc.as_ref().and_then(|oidc| oidc.provider.clone());
+        referenced.chain(provider).chain(settings.volume_owners()).collect()
+    }
+
+    fn warnings(&self, spec: &ServiceSpec) -> Vec<String> {
+        unresolved::warnings(spec)
+    }
+
+    fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
+        let (present, written) = (Settings::of(present), Settings::of(written));
+        let leave = present.replicas.saturating_sub(written.replicas);
+        let line =
+            || format!("{name}: {leave} members will be removed, and their data quarantined on their hosts");
+        let aside =
+            (leave > 0 && !written.host.per_host && present.own_volumes().next().is_some()).then(line);
+        // A volume is known by its name: under another one it begins empty.
+        let left = present.own_volumes().filter(|old| written.own_volumes().all(|new| new.name != old.name));
+        let unused = left.map(|old| {
+            format!(
+                "{name}: volume `{}` will no longer be mounted; its data stays on the host, unused",
+                old.name
+            )
+        });
+        aside.into_iter().chain(unused).collect()
+    }
+}

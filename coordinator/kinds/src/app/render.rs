@@ -1,0 +1,183 @@
+//! An application's container, as its settings say. Decides nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use muster_model::network::{Audience, Protocol};
+use muster_model::plan::{
+    Ask, ContainerOptions, FileSpec, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec,
+};
+
+use super::references::Scope;
+use super::settings::{AppProbe, AppVolume, Settings, Use};
+use crate::kind;
+use crate::kind::{CONSOLE, RenderContext, parts, tls};
+
+pub const LIMITS: Limits =
+    Limits { memory_bytes: 256 * parts::MIB, cpu_millis: 0, pids: 200, shm_bytes: 64 * parts::MIB };
+
+const HOSTS: &str = "/etc/hosts";
+
+pub fn render(context: &RenderContext<'_>) -> Rendered {
+    render_with(context, Settings::of(context.spec))
+}
+
+/// Renders a container from these settings, which may be those of a job.
+pub fn render_with(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
+    let probes = settings.probe.iter().map(|(probe, every_ms, timeout_ms)| {
+        let ask = match probe.clone() {
+            AppProbe::Http { port, path } => Ask::Http(parts::http("GET", port, &path)),
+            AppProbe::Tcp { port } => Ask::Tcp { port },
+            AppProbe::Exec { argv } => Ask::Exec { argv },
+        };
+        parts::probe("ready", *every_ms, *timeout_ms, ask)
+    });
+    let Templates { mut files, env, secret_env, needs_ca } = Templates::resolve(context, settings);
+    files.extend(settings.uses.iter().flat_map(|used| connection_files(context, used)));
+    files.extend(tls::ca_file(&files, OnChange::None).or_else(|| needs_ca.then(tls::own_ca_file)));
+    if let Some(names) = names(context, settings, &files) {
+        files.push(names);
+        // A file outside of our folder is there only in a container that was made with it: this one has it made anew.
+        files.push(parts::file("/muster/names", format!("{HOSTS}\n"), 0o444, OnChange::Restart));
+    }
+    let mut rendered = Rendered {
+        image: settings.image.clone(),
+        content: None,
+        command: settings.command.clone(),
+        first_command: None,
+        env,
+        user: settings.user.ids(),
+        files,
+        volumes: settings
+            .own_volumes()
+            .map(|volume| VolumeSpec {
+                name: volume.name.clone(),
+                path: volume.path.clone(),
+                may_be_empty: true,
+            })
+            .collect(),
+        tmpfs: settings.container.tmpfs.clone(),
+        limits: settings.limits(context.spec),
+        capabilities: settings.container.capabilities.iter().cloned().collect(),
+        stop: settings.stop.clone(),
+        ports: ports(context, settings),
+        probes: probes.collect(),
+        actions: BTreeMap::new(),
+        release: None,
+        system_id: None,
+        options: ContainerOptions { secret_env, ..options(context, settings) },
+    };
+    crate::tracing::app::render(context, &mut rendered);
+    rendered
+}
+
+/// The environment and the application's own files, with their references resolved.
+#[derive(Default)]
+struct Templates {
+    files: Vec<FileSpec>,
+    env: BTreeMap<String, String>,
+    /// Variables that contain a secret, and therefore must not pass through Docker.
+    secret_env: BTreeMap<String, String>,
+    needs_ca: bool,
+}
+
+impl Templates {
+    fn resolve(context: &RenderContext<'_>, settings: &Settings) -> Self {
+        let scope = Scope::new(&settings.uses, settings.oidc.as_ref(), context.platform);
+        let mut all = Self::default();
+        for file in &settings.files {
+            all.files.push(parts::file(
+                &file.path,
+                scope.resolve(&file.content).text,
+                file.mode,
+                OnChange::Restart,
+            ));
+        }
+        for (name, value) in &settings.env {
+            let resolved = scope.resolve(value);
+            all.needs_ca |= resolved.needs_ca;
+            let env = if resolved.secrets.is_empty() { &mut all.env } else { &mut all.secret_env };
+            env.insert(name.clone(), resolved.text);
+        }
+        all
+    }
+}
+
+fn options(context: &RenderContext<'_>, settings: &Settings) -> ContainerOptions {
+    let container = &settings.container;
+    let shared = |volume: &AppVolume| {
+        let owners = &context.uses.get(volume.from.as_ref()?)?.peers;
+        let owner = owners.iter().find(|owner| owner.host == context.me.host)?.member;
+        let (path, read_only) = (volume.path.clone(), volume.read_only);
+        Some(SharedVolume { owner, volume: volume.name.clone(), path, read_only })
+    };
+    ContainerOptions {
+        entrypoint: container.entrypoint.clone(),
+        working_dir: container.working_dir.clone(),
+        writable_root: container.writable_root,
+        user: settings.user.in_image().cloned(),
+        init: container.init,
+        ulimits: container.ulimits.clone(),
+        secret_versions: context.secret_versions.clone(),
+        seeded_volumes: settings.own_volumes().filter(|it| it.seeded).map(|it| it.name.clone()).collect(),
+        shared_volumes: settings.volumes.iter().filter_map(shared).collect(),
+        host_mounts: muster_state::model::host_mounts::resolve(context.platform, context.spec),
+        egress: settings.host.egress,
+        ..ContainerOptions::default()
+    }
+}
+
+/// The listed ports, and those that only a route names.
+fn ports(context: &RenderContext<'_>, settings: &Settings) -> Vec<PortSpec> {
+    let mut ports = settings.ports.clone();
+    for port in context.spec.routes.iter().filter_map(|route| route.port) {
+        if ports.iter().all(|listed| (listed.port, listed.protocol) != (port, Protocol::Tcp)) {
+            ports.push(parts::port(port, Audience::Network));
+        }
+    }
+    ports
+}
+
+/// One file per role of the used service, `/muster/SERVICE/write` and so on: the connection string with its password.
+///
+/// A changed address restarts nothing: each string names several addresses, of which the others stay good, and the
+/// application finds the new one at its next start.
+fn connection_files(context: &RenderContext<'_>, using: &Use) -> Vec<FileSpec> {
+    let Some(used) = context.uses.get(&using.service) else { return Vec::new() };
+    let Some(kind) = kind(used.spec.kind.as_str()) else { return Vec::new() };
+    kind.endpoints(&using.service, used.spec, &used.peers, &used.children, using.user.as_deref())
+        .into_iter()
+        .filter(|endpoint| endpoint.role != CONSOLE)
+        .map(|endpoint| {
+            let path = format!("/muster/{}/{}", using.service, endpoint.role);
+            parts::file(&path, endpoint.url.replace(tls::CA, tls::CA_FILE), 0o400, OnChange::None)
+        })
+        .collect()
+}
+
+/// Used services by their names, each with all addresses that clients take, and the member itself. Kept up to date in place.
+///
+/// A file answers with every coordinator and agent gone, and names only what was declared. Absent where nothing is used, or the
+/// application brings a file of its own.
+fn names(context: &RenderContext<'_>, settings: &Settings, files: &[FileSpec]) -> Option<FileSpec> {
+    if settings.uses.is_empty() || files.iter().any(|file| file.path == HOSTS) {
+        return None;
+    }
+    let mut lines = vec!["127.0.0.1 localhost".to_owned()];
+    let own = settings.networks.iter().find_map(|network| context.me.addresses.get(network));
+    lines.extend(own.map(|own| format!("{own} {}-{}", context.service, context.me.slot)));
+    for using in &settings.uses {
+        let Some(used) = context.uses.get(&using.service) else { continue };
+        let Some(kind) = kind(used.spec.kind.as_str()) else { continue };
+        // Its proxies may be in further networks, for browsers, where they do not serve programs.
+        let serves = kind.layout(&using.service, used.spec).networks;
+        let Some(common) = serves.iter().find(|network| settings.networks.contains(network)) else {
+            continue;
+        };
+        let servers = used.children.get(&parts::known_name("proxy")).unwrap_or(&used.peers);
+        let addresses: BTreeSet<Ipv4Addr> =
+            servers.iter().filter_map(|peer| peer.addresses.get(common).copied()).collect();
+        lines.extend(addresses.iter().map(|address| format!("{address} {}", using.service)));
+    }
+    Some(parts::file(HOSTS, lines.join("\n") + "\n", 0o444, OnChange::None))
+}

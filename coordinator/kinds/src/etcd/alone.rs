@@ -1,0 +1,135 @@
+//! Replaces the only member of an etcd that serves a single-member database. Losing its keys loses no data, because no
+//! other member could become the primary, but the database does not start without an etcd.
+//!
+//! The new member starts empty. Patroni only uses the etcd addresses that it started with, so the database is restarted.
+
+use muster_model::ids::MemberId;
+use muster_model::reason::Reason;
+use muster_state::model::procedure::Procedure;
+
+use super::observe::is_in_step;
+use super::{join, reason};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+
+/// The procedure's name.
+pub const NAME: &str = "etcd-made-anew";
+
+/// The member that took the place of the only one; nobody can let it in.
+pub fn successor<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
+    let [only] = service.members.as_slice() else { return None };
+    join::is_stranger(service, only).then_some(only)
+}
+
+/// It has no other, also where there are to be more, and the database has one member with data.
+pub fn is_alone(service: &ServiceFacts<'_>) -> bool {
+    let copies = service.owner_members.iter().filter(|owner| owner.had_data).count();
+    service.members.len() == 1 && copies <= 1
+}
+
+/// Whether another one may take its place: it serves nobody, and the database is there to start anew.
+pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+    if service.members.iter().any(|m| m.member == member && is_in_step(m)) {
+        let why = if service.slots == 1 { reason::single_member } else { reason::others_not_placed };
+        return Err(why(service.name));
+    }
+    owner_is_there(service)
+}
+
+fn owner_is_there(service: &ServiceFacts<'_>) -> Result<(), Reason> {
+    let away = service.owner_members.iter().find(|owner| !owner.host_up);
+    away.map_or(Ok(()), |owner| Err(reason::database_host_down(&owner.host_name)))
+}
+
+/// The new one is there, and the database does not know it yet.
+pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
+    let new = successor(service).filter(|new| service.formed && new.host_up)?;
+    owner_is_there(service).ok()?;
+    Some(Procedure {
+        name: NAME.to_owned(),
+        why: format!(
+            "{}/{} on {} is a new, empty member; restarting the database to use it",
+            service.name, new.slot, new.host_name
+        ),
+        can_wait: false,
+        arguments: Default::default(),
+    })
+}
+
+/// Stops the database once the new one serves, and starts it. That it is known is recorded in between: whatever ends this, what was
+/// stopped is started by itself.
+pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
+    if let Err(why) = owner_is_there(service) {
+        return ProcedureStep::Failed(why);
+    }
+    let ids = |fits: fn(&MemberFacts) -> bool| -> Vec<MemberId> {
+        service.owner_members.iter().filter(|owner| fits(owner)).map(|owner| owner.member).collect()
+    };
+    let Some(new) = successor(service) else {
+        return match ids(|owner| !owner.started) {
+            stopped if stopped.is_empty() => ProcedureStep::Done(reason::database_restarted()),
+            stopped => ProcedureStep::Start(stopped),
+        };
+    };
+    if !new.host_up {
+        return ProcedureStep::Failed(parts::why_not_ready(service, new));
+    }
+    if !is_in_step(new) {
+        return ProcedureStep::Wait(parts::why_not_ready(service, new));
+    }
+    match ids(|owner| !owner.stopped) {
+        running if running.is_empty() => join::is_known(new),
+        running => ProcedureStep::Stop(running),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Etcd;
+    use super::*;
+    use crate::golden::{self, name};
+    use crate::kind::Lifecycle;
+
+    /// `mode: ha` was written after the host was lost.
+    #[test]
+    fn one_that_was_to_get_others_is_replaced_before_anybody_joins() {
+        let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));
+        let away = |slot, had_data| MemberFacts { had_data, ..golden::member(slot, "", false) };
+        let mut only = away(1, true);
+        (only.host_up, only.seen) = (false, None);
+        let asked = |copies: [bool; 2]| {
+            let owners = vec![away(1, copies[0]), away(2, copies[1])];
+            let known = golden::facts(&service, &spec, vec![only.clone()]);
+            let it = ServiceFacts { slots: 3, formed: true, owner_members: owners, ..known };
+            (Etcd.may_replace(&it, only.member).is_ok(), Etcd.may_place(&it).is_ok())
+        };
+        assert_eq!(asked([true, false]), (true, false));
+        assert_eq!(asked([true, true]), (false, false), "the keys say which of two has every row");
+    }
+
+    /// The first start of a new one compares the list in its file with the cluster's, and that file names whoever is placed by then.
+    #[test]
+    fn nobody_is_placed_beside_one_that_never_started_wherever_its_host_is() {
+        let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));
+        let records = std::collections::BTreeMap::from([("slot-2".to_owned(), "2".to_owned())]);
+        let asked = |had_data| {
+            let mut new = MemberFacts { joins_existing: true, had_data, ..golden::member(2, "", false) };
+            (new.host_up, new.seen) = (false, None);
+            let known = golden::facts(&service, &spec, vec![golden::member(1, "leader", true), new.clone()]);
+            let it = ServiceFacts { slots: 3, formed: true, records: &records, ..known };
+            (Etcd.may_place(&it).is_ok(), Etcd.may_replace(&it, new.member).is_ok())
+        };
+        assert_eq!(asked(false), (false, true));
+        assert_eq!(asked(true), (true, false), "it has a vote, and its host may return");
+    }
+
+    #[test]
+    fn one_that_serves_alone_tells_whether_others_are_still_to_come() {
+        let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));
+        let why = |slots| {
+            let known = golden::facts(&service, &spec, vec![golden::member(1, "leader", true)]);
+            Etcd.may_replace(&ServiceFacts { slots, ..known }, MemberId(1)).expect_err("it serves")
+        };
+        assert_eq!(why(1).code(), "etcd-single-member");
+        assert_eq!(why(3).code(), "etcd-others-not-placed");
+    }
+}

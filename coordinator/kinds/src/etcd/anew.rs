@@ -1,0 +1,298 @@
+//! Recovers etcd from permanent quorum loss by re-creating the cluster from the remaining member. The member list cannot
+//! be changed without a quorum, so an operator must confirm it. The keys are kept, including those that name the primary
+//! and the synchronous standby.
+
+use muster_model::ids::MemberId;
+use muster_model::observed::TaskOutcome;
+use muster_model::plan::TaskKind;
+use muster_model::time::Millis;
+use muster_state::model::procedure::Procedure;
+use muster_state::state::command::TaskDraft;
+
+use super::observe::is_in_step;
+use super::{join, reason, render};
+use crate::kind::lost_members::Rest;
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+
+/// The procedure's name.
+pub const NAME: &str = "etcd-begin-anew";
+/// Hosts that only start again are back by then.
+const PATIENCE: Millis = Millis::seconds(60);
+/// Record: the member that begins anew; empty = none does.
+const CHOSEN: &str = "begins-anew";
+/// Begins the label of the one change; the member's number follows.
+const BEGIN: &str = "begins anew without the others @";
+const TRIES_MAX: usize = 3;
+const TIMEOUT_MS: u64 = 120_000;
+
+/// Absent while the members that are there could still agree, or a host is only being worked on.
+fn rest<'a>(service: &'a ServiceFacts<'_>) -> Option<Rest<'a>> {
+    let voters = service.members.iter().filter(|member| join::has_vote(service, member));
+    let rest = Rest::of(voters)?;
+    let agree = rest.left.len() >= parts::majority(service.slots as usize)
+        || rest.left.iter().any(|member| is_in_step(member));
+    (!agree).then_some(rest)
+}
+
+/// The member that was chosen to begin anew, until that is over: whatever happens in the middle, it is brought to its end.
+fn chosen<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
+    let number = service.records.get(CHOSEN)?.parse().ok().map(MemberId)?;
+    service.members.iter().find(|member| member.member == number)
+}
+
+/// One member runs without a leader, and the hosts of the others have been gone for a while.
+pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
+    let lonely = || {
+        let rest = rest(service)?;
+        let left = rest.left.first()?;
+        let runs = left.seen.as_ref().is_some_and(|seen| seen.running);
+        (runs && service.now.since(rest.since()?) >= PATIENCE).then_some(*left)
+    };
+    chosen(service).or_else(lonely).filter(|_| service.formed).map(|_| Procedure {
+        name: NAME.to_owned(),
+        why: format!("{} has lost its quorum", service.name),
+        can_wait: false,
+        arguments: Default::default(),
+    })
+}
+
+/// Asks, stops the member that is left, makes it the only one, gives the others up, and starts it.
+pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
+    if let Some(first) = chosen(service) {
+        return go_through(service, first, answers);
+    }
+    let rest = rest(service);
+    let Some((rest, left)) = rest.as_ref().and_then(|rest| Some((rest, *rest.left.first()?))) else {
+        return ProcedureStep::Done(reason::has_quorum(service.name));
+    };
+    let question = question(service, left, rest);
+    if !question.is_answered(answers) {
+        return question;
+    }
+    if left.started || !left.stopped {
+        return ProcedureStep::Stop(vec![left.member]);
+    }
+    record(left.member.to_string())
+}
+
+fn record(value: String) -> ProcedureStep {
+    ProcedureStep::Record { key: CHOSEN.to_owned(), value }
+}
+
+/// From the first change on there is no way back: hosts that return find a member that refuses them. To change it twice does no harm
+/// while it is alone.
+fn go_through(
+    service: &ServiceFacts<'_>,
+    first: &MemberFacts,
+    answers: &[(String, TaskOutcome)],
+) -> ProcedureStep {
+    let label = format!("{BEGIN}{}", first.member);
+    let tries: Vec<&TaskOutcome> = answers.iter().filter(|(own, _)| *own == label).map(|(_, o)| o).collect();
+    if tries.iter().any(|outcome| matches!(outcome, TaskOutcome::Done { .. })) {
+        return start(service, first);
+    }
+    if service.members.iter().filter(|member| is_in_step(member)).count() > 1 {
+        // It was never changed, and the others are back.
+        return record(String::new());
+    }
+    if first.started || !first.stopped {
+        return ProcedureStep::Stop(vec![first.member]);
+    }
+    if tries.len() >= TRIES_MAX {
+        return ProcedureStep::NeedsOperator {
+            reason: reason::recovery_failed(&format!("{}/{}", service.name, first.slot), &said(&tries)),
+            remedy: format!(
+                "if its image lacks the `begin-anew` command, rebuild the etcd image and copy it to {} with `muster \
+                 image push`",
+                first.host_name
+            ),
+            confirms: false,
+        };
+    }
+    let command = [render::SERVER, "begin-anew", render::CONFIG].map(str::to_owned).to_vec();
+    let what = TaskKind::OneShot { image: None, command, apart: false };
+    let task = TaskDraft { member: first.member, guard: None, what, timeout_ms: TIMEOUT_MS };
+    let status = reason::forcing_new_cluster(service.name, first.slot);
+    ProcedureStep::Task { label, status, task: Box::new(task) }
+}
+
+fn question(service: &ServiceFacts<'_>, left: &MemberFacts, rest: &Rest<'_>) -> ProcedureStep {
+    ProcedureStep::NeedsOperator {
+        reason: reason::confirm_recovery(&rest.fate(service.name), service.name),
+        remedy: format!(
+            "{}, and the service recovers automatically once it has a quorum; confirm only if those members are \
+             permanently lost: {} is then re-created from the keys of slot {} on {}, and anything written while {} was \
+             partitioned from the others is lost",
+            rest.way_back(),
+            service.name,
+            left.slot,
+            left.host_name,
+            left.host_name
+        ),
+        confirms: true,
+    }
+}
+
+/// What the last try came to.
+fn said(tries: &[&TaskOutcome]) -> String {
+    tries.last().map(ToString::to_string).unwrap_or_default()
+}
+
+/// The others are nobody from now on, whenever they return; new ones join one by one, and may be there already.
+fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
+    let others =
+        service.members.iter().filter(|m| m.member != first.member && !join::is_stranger(service, m));
+    let others: Vec<MemberId> = others.map(|m| m.member).collect();
+    match (others.is_empty(), first.started) {
+        (false, _) => ProcedureStep::GiveUp(others),
+        (true, false) => ProcedureStep::Start(vec![first.member]),
+        // Nothing is left to do: what is due next is the others' turn to join.
+        (true, true) if is_in_step(first) => record(String::new()),
+        (true, true) => ProcedureStep::Wait(parts::why_not_ready(service, first)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use muster_model::time::Timestamp;
+    use muster_model::view::Scheduling;
+    use muster_state::model::procedure::OPERATORS_WORD;
+
+    use super::*;
+    use crate::golden::{facts, member, name, spec};
+    use crate::kind::Procedures;
+
+    const NOW: Timestamp = Timestamp(100_000);
+
+    /// The first member runs without a leader; the hosts of the others went down at these times.
+    fn alone(gone_at: [u64; 2]) -> Vec<MemberFacts> {
+        let mut members = vec![member(1, "", false), member(2, "", false), member(3, "", false)];
+        for (member, at) in members[1..].iter_mut().zip(gone_at) {
+            (member.host_up, member.host_since, member.seen) = (false, Timestamp(at), None);
+        }
+        members
+    }
+
+    #[test]
+    fn it_is_asked_for_only_when_one_is_left_for_a_while() {
+        let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
+        let asked = |members: Vec<MemberFacts>| {
+            let facts = ServiceFacts { now: NOW, ..facts(&service, &spec, members) };
+            super::super::Etcd.due(&facts).is_some_and(|procedure| procedure.name == NAME)
+        };
+        assert!(asked(alone([0, 40_000])));
+        assert!(!asked(alone([0, 40_001])), "its host may only start anew");
+        let change = |how: &dyn Fn(&mut Vec<MemberFacts>)| {
+            let mut members = alone([0, 0]);
+            how(&mut members);
+            asked(members)
+        };
+        assert!(!change(&|m| m[1] = member(2, "", false)), "two can agree");
+        assert!(!change(&|m| m[0] = member(1, "leader", true)), "it leads, so there is a majority");
+        assert!(!change(&|m| m[2].scheduling = Scheduling::Maintenance), "somebody is at work there");
+        assert!(!change(&|m| m[0].host_up = false), "nobody is left");
+        assert!(!change(&|m| drop(m.drain(1..))), "the others are given up already");
+    }
+
+    #[test]
+    fn a_new_one_without_a_vote_agrees_to_nothing_and_its_joining_makes_way() {
+        let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
+        let records = BTreeMap::from([("slot-3".to_owned(), "3".to_owned())]);
+        let joining = Procedure {
+            name: join::JOIN.to_owned(),
+            why: String::new(),
+            can_wait: false,
+            arguments: BTreeMap::from([("member".to_owned(), "3".to_owned())]),
+        };
+        let learns = MemberFacts { joins_existing: true, had_data: true, ..member(3, "learner", false) };
+        let never_ran = MemberFacts { joins_existing: true, seen: None, ..member(3, "", false) };
+        let may_vote = MemberFacts { joins_existing: true, had_data: true, ..member(3, "", false) };
+        for (third, asked) in [(learns, true), (never_ran, true), (may_vote, false)] {
+            let mut members = alone([0, 0]);
+            members[2] = third;
+            let known = facts(&service, &spec, members);
+            let it = ServiceFacts { now: NOW, records: &records, ..known };
+            assert_eq!(super::super::Etcd.due(&it).is_some_and(|procedure| procedure.name == NAME), asked);
+            let next = super::super::Etcd.proceed(&it, &joining, &[]);
+            assert_eq!(matches!(next, ProcedureStep::Failed(_)), asked, "{next:?}");
+        }
+    }
+
+    #[test]
+    fn on_an_operators_word_the_one_that_is_left_is_stopped_changed_and_started_alone() {
+        let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
+        let mut records = BTreeMap::new();
+        let step = |members: &[MemberFacts],
+                    answers: &[(String, TaskOutcome)],
+                    records: &BTreeMap<String, String>| {
+            let known = facts(&service, &spec, members.to_vec());
+            proceed(&ServiceFacts { now: NOW, slots: 3, records, ..known }, answers)
+        };
+        let mut members = alone([0, 0]);
+        let mut answers = Vec::new();
+        let ProcedureStep::NeedsOperator { reason, remedy, confirms: true } =
+            step(&members, &answers, &records)
+        else {
+            panic!("nobody was asked")
+        };
+        assert_eq!(reason.code(), "etcd-confirm-recovery");
+        let lost = &reason.data()["lost"];
+        assert!(lost.starts_with("locks/2 on host-2 ") && lost.contains(" and locks/3 on"), "{reason}");
+        assert!(
+            remedy.contains("start host-2 and start host-3") && remedy.contains("slot 1 on host-1"),
+            "{remedy}"
+        );
+        let done = |answer: &str| TaskOutcome::Done { answer: answer.to_owned() };
+        answers.push((OPERATORS_WORD.to_owned(), done(&reason.identity())));
+        assert_eq!(step(&members, &answers, &records), ProcedureStep::Stop(vec![MemberId(1)]));
+        (members[0].started, members[0].stopped, members[0].seen) = (false, true, None);
+        let chosen = ProcedureStep::Record { key: CHOSEN.to_owned(), value: "1".to_owned() };
+        assert_eq!(step(&members, &answers, &records), chosen);
+        records.insert(CHOSEN.to_owned(), "1".to_owned());
+        let ProcedureStep::Task { label, task, .. } = step(&members, &answers, &records) else {
+            panic!("not changed")
+        };
+        assert!(
+            matches!(task.what, TaskKind::OneShot { apart: false, ref command, .. } if command[1] == "begin-anew")
+        );
+        answers.push((label, done("")));
+        assert_eq!(step(&members, &answers, &records), ProcedureStep::GiveUp(vec![MemberId(2), MemberId(3)]));
+        members.truncate(1);
+        assert_eq!(step(&members, &answers, &records), ProcedureStep::Start(vec![MemberId(1)]));
+        members[0] = member(1, "leader", true);
+        // Its place is taken by a new one at once, if nothing holds that up.
+        members.push(MemberFacts { joins_existing: true, ..member(2, "", false) });
+        let over = ProcedureStep::Record { key: CHOSEN.to_owned(), value: String::new() };
+        assert_eq!(step(&members, &answers, &records), over);
+        records.insert(CHOSEN.to_owned(), String::new());
+        assert!(matches!(step(&members, &answers, &records), ProcedureStep::Done(_)));
+    }
+
+    #[test]
+    fn hosts_that_return_end_the_question_and_a_change_that_fails_is_an_operators_matter() {
+        let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
+        let step = |members: Vec<MemberFacts>, answers: &[(String, TaskOutcome)], chosen: &str| {
+            let records = BTreeMap::from([(CHOSEN.to_owned(), chosen.to_owned())]);
+            proceed(&ServiceFacts { now: NOW, records: &records, ..facts(&service, &spec, members) }, answers)
+        };
+        let mut back = alone([0, 0]);
+        back[1] = member(2, "", false);
+        assert!(matches!(step(back, &[], ""), ProcedureStep::Done(_)));
+        let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
+        let failed = || TaskOutcome::Failed { why: "its volume is damaged".to_owned() };
+        answers.extend((0..TRIES_MAX).map(|_| (format!("{BEGIN}1"), failed())));
+        let mut stopped = alone([0, 0]);
+        (stopped[0].started, stopped[0].stopped) = (false, true);
+        let end = step(stopped, &answers, "1");
+        assert!(
+            matches!(&end, ProcedureStep::NeedsOperator { reason, confirms: false, .. } if reason.text().contains("damaged")),
+            "{end:?}"
+        );
+        let mut both = alone([0, 0]);
+        (both[0], both[1]) = (member(1, "leader", true), member(2, "follower", true));
+        let forgotten = ProcedureStep::Record { key: CHOSEN.to_owned(), value: String::new() };
+        assert_eq!(step(both, &[], "1"), forgotten, "it was cancelled before anything was changed");
+    }
+}

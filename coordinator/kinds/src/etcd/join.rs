@@ -1,0 +1,246 @@
+//! Adds a member to an existing cluster: removes lost members from the member list, adds the new one as a learner, starts
+//! it, and promotes it once it has caught up. Each change needs a quorum of the old members but no free space in their
+//! databases, because a full one is defragmented only when all members are available.
+
+use std::collections::BTreeMap;
+
+use muster_model::ids::MemberId;
+use muster_model::observed::TaskOutcome;
+use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, TaskKind};
+use muster_model::reason::Reason;
+use muster_state::model::procedure::Procedure;
+use muster_state::state::command::TaskDraft;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::observe::is_in_step;
+use super::render::{HEALTH, PEER_PORT};
+use super::{CLIENT_PORT, LEARNER, anew, reason};
+use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
+
+/// The procedure's name.
+pub const JOIN: &str = "etcd-join";
+/// The label of the task that reads the member list.
+const LIST: &str = "list of members";
+/// The ends of the labels of membership changes, after the member's name.
+const REMOVE: &str = " is taken off the list";
+const ADD: &str = " is put on the list";
+const PROMOTE: &str = " gets its vote";
+/// Tries of one change before an operator is asked: the cluster refuses changes while its members are still connecting.
+const TRIES_MAX: usize = 20;
+const TIMEOUT_MS: u64 = 5_000;
+
+/// The cluster's own row of a member.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Row {
+    #[serde(rename = "ID")]
+    id: String,
+    /// Empty until it has started once.
+    name: String,
+    #[serde(rename = "peerURLs")]
+    peer_urls: Vec<String>,
+    #[serde(rename = "isLearner")]
+    learner: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct List {
+    members: Vec<Row>,
+}
+
+/// Key of the fact that the member in this slot is on the cluster's list.
+fn known_key(slot: u32) -> String {
+    format!("slot-{slot}")
+}
+
+/// The member was placed into a cluster that exists and is not on that one's list yet.
+pub fn is_stranger(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    member.joins_existing && service.records.get(&known_key(member.slot)) != Some(&member.member.to_string())
+}
+
+/// Records that it is.
+pub fn is_known(member: &MemberFacts) -> ProcedureStep {
+    ProcedureStep::Record { key: known_key(member.slot), value: member.member.to_string() }
+}
+
+fn is_learner(member: &MemberFacts) -> bool {
+    parts::has_role(member, LEARNER)
+}
+
+/// It counts in a majority: not before it has everything, and not before its first start.
+pub fn has_vote(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    let ran = !member.joins_existing || member.had_data;
+    ran && !is_learner(member) && !is_stranger(service, member)
+}
+
+/// A new member waits to be let in, or for its vote.
+pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
+    if !service.formed {
+        return None;
+    }
+    let new = service.members.iter().find(|m| m.host_up && (is_stranger(service, m) || is_learner(m)))?;
+    // Without a member that has a leader nobody can say who belongs to the cluster.
+    teller(service, new.member)?;
+    Some(Procedure {
+        name: JOIN.to_owned(),
+        can_wait: false,
+        why: format!(
+            "adding the new member {}/{} on {} to the cluster",
+            service.name, new.slot, new.host_name
+        ),
+        arguments: BTreeMap::from([("member".to_owned(), new.member.to_string())]),
+    })
+}
+
+/// A voter that serves; the leader if it is known, so that no change has to be passed on.
+fn teller<'a>(service: &'a ServiceFacts<'_>, new: MemberId) -> Option<&'a MemberFacts> {
+    let good = service
+        .members
+        .iter()
+        .filter(|m| m.member != new && is_in_step(m) && !is_stranger(service, m) && !is_learner(m));
+    good.min_by_key(|m| !parts::has_role(m, "leader"))
+}
+
+/// Only one member at a time, also while its host is away: the new one's first start compares its list with the cluster's.
+pub fn may_place(service: &ServiceFacts<'_>) -> Result<(), Reason> {
+    if service.formed && !service.members.is_empty() && !service.members.iter().any(is_in_step) {
+        return Err(reason::no_leader_to_join(service.name));
+    }
+    let unsettled = |m: &&MemberFacts| m.host_up && !is_in_step(m) || !has_vote(service, m);
+    match service.members.iter().find(unsettled) {
+        Some(other) if service.formed => Err(parts::why_not_ready(service, other)),
+        _ => Ok(()),
+    }
+}
+
+/// The member that a procedure lets in.
+fn newcomer<'a>(service: &'a ServiceFacts<'_>, procedure: &Procedure) -> Option<&'a MemberFacts> {
+    let wanted = procedure.arguments.get("member");
+    service.members.iter().find(|m| Some(&m.member.to_string()) == wanted)
+}
+
+/// What was waited for longer than anybody waits has come, a new member's first start for example, or will not come any more.
+pub fn goes_on(service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
+    let Some(new) = newcomer(service, procedure).filter(|new| new.host_up) else { return true };
+    match teller(service, new.member) {
+        Some(_) => is_stranger(service, new) || is_learner(new) || is_in_step(new),
+        None => anew::due(service).is_some(),
+    }
+}
+
+/// The next step: ask who is on the list, make one change, ask again.
+pub fn proceed(
+    service: &ServiceFacts<'_>,
+    procedure: &Procedure,
+    answers: &[(String, TaskOutcome)],
+) -> ProcedureStep {
+    let Some(new) = newcomer(service, procedure) else {
+        return ProcedureStep::Done(reason::new_member_removed());
+    };
+    if !new.host_up {
+        // It holds up the replacement of everything that belongs to the service, its own too.
+        return ProcedureStep::Failed(reason::join_postponed(&new.host_name));
+    }
+    let Some(teller) = teller(service, new.member) else {
+        let why = reason::no_leader(service.name);
+        // Nothing here brings the majority back: that is a question to an operator, which this would hold up.
+        let lost = anew::due(service).is_some();
+        return if lost { ProcedureStep::Failed(why) } else { ProcedureStep::Wait(why) };
+    };
+    let list = match answers.last() {
+        Some((label, TaskOutcome::Done { answer })) if label == LIST => {
+            serde_json::from_str::<List>(answer).ok().filter(|list| !list.members.is_empty())
+        }
+        _ => None,
+    };
+    let Some(list) = list else { return ask(service, teller, answers) };
+    let Some(url) = peer_url(new) else {
+        let reason = reason::no_address(service.name, new.slot);
+        return ProcedureStep::stuck(service.name.as_str(), new.slot, reason);
+    };
+    if let Some(gone) = list.members.iter().find(|row| !belongs(service, row)) {
+        let what = if gone.name.is_empty() { gone.peer_urls.join(", ") } else { gone.name.clone() };
+        return task(service, teller, format!("{what}{REMOVE}"), "remove", &json!({ "ID": gone.id }));
+    }
+    let Some(row) = list.members.iter().find(|row| row.peer_urls.contains(&url)) else {
+        let label = format!("{}{ADD}", title(service, new));
+        return task(service, teller, label, "add", &json!({ "peerURLs": [url], "isLearner": true }));
+    };
+    if is_stranger(service, new) {
+        return is_known(new);
+    }
+    if !row.learner {
+        return if is_in_step(new) {
+            ProcedureStep::Done(reason::joined(&title(service, new)))
+        } else {
+            ProcedureStep::Wait(parts::why_not_ready(service, new))
+        };
+    }
+    if is_learner(new) {
+        let label = format!("{}{PROMOTE}", title(service, new));
+        return task(service, teller, label, "promote", &json!({ "ID": row.id }));
+    }
+    ProcedureStep::Wait(parts::why_not_ready(service, new))
+}
+
+fn title(service: &ServiceFacts<'_>, member: &MemberFacts) -> String {
+    parts::member_name(service.name, member.slot, member.member)
+}
+
+fn peer_url(member: &MemberFacts) -> Option<String> {
+    let address = member.addresses.values().next()?;
+    Some(format!("http://{address}:{PEER_PORT}"))
+}
+
+/// Whether a row of the cluster's list is a member that the platform knows, by name or, before its first start, by address.
+fn belongs(service: &ServiceFacts<'_>, row: &Row) -> bool {
+    service.members.iter().any(|member| {
+        let here = peer_url(member).is_some_and(|url| row.peer_urls.contains(&url));
+        if row.name.is_empty() { here } else { row.name == title(service, member) }
+    })
+}
+
+fn ask(service: &ServiceFacts<'_>, teller: &MemberFacts, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
+    let failed = |(_, outcome): &&(String, TaskOutcome)| !matches!(outcome, TaskOutcome::Done { .. });
+    let failures: Vec<_> = answers.iter().filter(failed).collect();
+    match failures.last() {
+        Some((label, outcome)) if failures.len() >= TRIES_MAX => {
+            let why = reason::join_failed(service.name, status(service, label).text(), &outcome.to_string());
+            ProcedureStep::stuck(service.name.as_str(), teller.slot, why)
+        }
+        _ => task(service, teller, LIST.to_owned(), "list", &json!({})),
+    }
+}
+
+/// Describes the task with this label.
+fn status(service: &ServiceFacts<'_>, label: &str) -> Reason {
+    let change = (label.strip_suffix(REMOVE).map(reason::removing_member))
+        .or_else(|| label.strip_suffix(ADD).map(reason::adding_learner))
+        .or_else(|| label.strip_suffix(PROMOTE).map(reason::promoting_learner));
+    change.unwrap_or_else(|| reason::listing_members(service.name))
+}
+
+/// A call to the member itself, only while it has a leader.
+fn task(
+    service: &ServiceFacts<'_>,
+    teller: &MemberFacts,
+    label: String,
+    verb: &str,
+    body: &Value,
+) -> ProcedureStep {
+    let health = Probe { timeout_ms: 2_000, ask: Ask::Http(parts::http("GET", CLIENT_PORT, HEALTH)) };
+    let http = muster_model::plan::HttpAsk {
+        body: Some(body.to_string()),
+        ..parts::http("POST", CLIENT_PORT, &format!("/v3/cluster/member/{verb}"))
+    };
+    let guard = Guard { name: "it has a leader".to_owned(), probe: health, accept: Predicate::Ok };
+    let task = TaskDraft {
+        member: teller.member,
+        guard: Some(guard),
+        what: TaskKind::Act { act: Act::Http(http) },
+        timeout_ms: TIMEOUT_MS,
+    };
+    ProcedureStep::Task { status: status(service, &label), label, task: Box::new(task) }
+}

@@ -1,0 +1,257 @@
+//! The kind `etcd`, which holds another service's leader lock. Its members bootstrap together, and change one at a time.
+
+mod alone;
+mod anew;
+mod defragment;
+#[cfg(test)]
+mod defragment_tests;
+mod join;
+mod observe;
+mod reason;
+mod render;
+#[cfg(test)]
+mod tests;
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::observed::{MemberStatus, TaskOutcome};
+use muster_model::plan::{Act, Guard, HttpAsk, Rendered, TaskKind};
+use muster_model::reason::Reason;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
+use muster_model::view::{Health, HealthWord};
+use muster_state::model::observed::Observed;
+use muster_state::model::procedure::Procedure;
+use muster_state::state::command::TaskDraft;
+use serde_json::json;
+
+use super::exporter::relay::Page;
+use crate::kind::defaults::Defaults;
+use crate::kind::settings::Fields;
+use crate::kind::versions::ReleaseLine;
+use crate::kind::{
+    Kind, Layout, Lifecycle, Policy, Problem, ProcedureStep, Procedures, RenderContext, ServiceFacts,
+    Survivability, UpdateStep, parts, quorum,
+};
+
+/// The image if the spec names none.
+pub const IMAGE: &str = "muster/etcd:3.6.16";
+/// Its members change their common version only together, and never back.
+pub const LINE: ReleaseLine =
+    ReleaseLine { engine: "etcd", fixed: 1, back: false, instead: "restore the previous image" };
+/// Clients, and the gateway that speaks JSON.
+pub const CLIENT_PORT: u16 = 2379;
+
+/// Follows without a vote until it has everything.
+const LEARNER: &str = "learner";
+/// The role of the member that leads.
+pub const LEADER: &str = "leader";
+
+/// What the members of a service's etcd tell of themselves; absent if they cannot have their name.
+pub fn page(owner: &Name) -> Option<Page> {
+    Page::of_child(owner, "etcd", "etcd", CLIENT_PORT)
+}
+
+/// Longest wait for another leader.
+const MOVE_MS: u64 = 10_000;
+
+/// Gives the leading role to the member with this id. etcd itself refuses if `from` does not lead, or the other one is not there.
+pub fn hand_over(from: MemberId, to: &str) -> TaskDraft {
+    let http = parts::http("POST", CLIENT_PORT, "/v3/maintenance/transfer-leadership");
+    let act = Act::Http(HttpAsk { body: Some(json!({ "targetID": to }).to_string()), ..http });
+    TaskDraft { member: from, guard: None, what: TaskKind::Act { act }, timeout_ms: MOVE_MS }
+}
+
+/// The kind `etcd`.
+pub struct Etcd;
+
+/// Its settings.
+struct Settings {
+    members: u32,
+    network: Name,
+    image: String,
+    defaults: Defaults,
+}
+
+impl Settings {
+    fn of(spec: &ServiceSpec) -> &Self {
+        spec.settings.parsed(|| Self::read(spec, None).0)
+    }
+
+    fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
+        let mut fields = Fields::new(&spec.settings);
+        let members = fields.number("members", 1, 7).unwrap_or(3) as u32;
+        if members.is_multiple_of(2) {
+            fields.problem("members", "the number of members must be odd", "use 1, 3, 5 or 7");
+        }
+        let network = parts::network(&mut fields, "dbnet", platform);
+        let image = parts::image(&mut fields, "image", IMAGE);
+        let defaults = Defaults::read(&mut fields);
+        (Self { members, network, image, defaults }, fields.finish())
+    }
+}
+
+impl Kind for Etcd {
+    fn name(&self) -> &'static str {
+        "etcd"
+    }
+
+    fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
+        let mut problems = Settings::read(spec, Some(platform)).1;
+        problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
+        // Its client port knows no passwords, so it must never be what an application connects to.
+        problems.extend(parts::refuse_alone(
+            name,
+            platform,
+            "etcd",
+            "remove it: a `postgres` service creates its own etcd",
+        ));
+        problems
+    }
+
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy { release_line: Some(LINE), elects_leader: true, ..Policy::DEFAULT }
+    }
+
+    fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
+        let settings = Settings::of(spec);
+        Layout {
+            slots: settings.members,
+            numbers: Vec::new(),
+            apart: Vec::new(),
+            networks: vec![settings.network.clone()],
+            limits: parts::limits(spec, &render::LIMITS),
+            one_per_host: true,
+            never_with: Vec::new(),
+            host_ports: Vec::new(),
+            has_data: true,
+            // A lost one is taken off the cluster's list before another one is put on it: it may still run, alone.
+            exclusive: false,
+        }
+    }
+
+    fn render(&self, context: &RenderContext<'_>) -> Rendered {
+        render::render(context, Settings::of(context.spec))
+    }
+
+    fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
+        observe::interpret(status)
+    }
+
+    /// One that is in step follows a leader, so there is a majority, of however many the cluster is since it began anew.
+    fn health(&self, service: &ServiceFacts<'_>) -> Health {
+        let health = quorum::health(service);
+        let fewer = service.members.len() < service.slots as usize;
+        match fewer && service.members.iter().any(parts::is_ready) {
+            true => parts::health(health.word.min(HealthWord::Critical), health.reasons),
+            false => health,
+        }
+    }
+
+    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
+        observe::largest(service).into_iter().collect()
+    }
+
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        quorum::survivability(service)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Etcd {
+    /// Whether it takes writes or not: its list of members is written.
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        let in_step = service.members.iter().filter(|member| observe::is_in_step(member)).count();
+        in_step >= parts::majority(service.slots as usize)
+    }
+
+    fn may_place(&self, service: &ServiceFacts<'_>) -> Result<(), Reason> {
+        join::may_place(service)
+    }
+
+    /// All at once, but only when every address is known: the first start writes the member list for good. One that
+    /// comes later only when the others know it.
+    fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
+        let stranger = |m: &&crate::kind::MemberFacts| m.slot == slot && join::is_stranger(service, m);
+        let others = alone::successor(service).is_none();
+        if service.formed && others && service.members.iter().any(|m| stranger(&m)) {
+            return Err(reason::not_added(service.name));
+        }
+        quorum::all_placed(service)
+    }
+
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        parts::one_at_a_time(service, |member| self.may_stop(service, member))
+    }
+
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        parts::others_ready(service, member)
+    }
+
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        quorum::stop_guard(context, &Settings::of(context.spec).network, CLIENT_PORT, "/health")
+    }
+
+    /// A member that is only stopped would still be counted in every majority.
+    fn may_retire(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
+        Err(reason::cannot_shrink(service.name))
+    }
+
+    /// Two members have no majority as soon as one of them is lost: it goes on to three.
+    fn keeps_members(&self, highest: u32) -> Option<(&'static str, u32)> {
+        Some(("members", highest | 1))
+    }
+
+    /// Only with a majority that can agree on the change, and one change at a time.
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        if alone::is_alone(service) {
+            return alone::may_replace(service, member);
+        }
+        let others = || service.members.iter().filter(|m| m.member != member);
+        if let Some(other) = others().find(|m| m.host_up && !observe::is_in_step(m)) {
+            return Err(parts::why_not_ready(service, other));
+        }
+        // One without a vote takes nothing away, and holds the next one up.
+        let votes = service.members.iter().any(|m| m.member == member && join::has_vote(service, m));
+        if !votes && others().any(observe::is_in_step) {
+            return Ok(());
+        }
+        let (ready, need) =
+            (others().filter(|m| observe::is_in_step(m)).count(), parts::majority(service.slots as usize));
+        if ready < need {
+            return Err(reason::no_quorum_for_change(service.name, ready, need));
+        }
+        Ok(())
+    }
+}
+
+impl Procedures for Etcd {
+    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
+        let joins = || alone::due(service).or_else(|| join::due(service));
+        anew::due(service).or_else(joins).or_else(|| defragment::due(service))
+    }
+
+    fn proceed(
+        &self,
+        service: &ServiceFacts<'_>,
+        procedure: &Procedure,
+        answers: &[(String, TaskOutcome)],
+    ) -> ProcedureStep {
+        match procedure.name.as_str() {
+            alone::NAME => alone::proceed(service),
+            anew::NAME => anew::proceed(service, answers),
+            defragment::NAME => defragment::proceed(service, procedure, answers),
+            _ => join::proceed(service, procedure, answers),
+        }
+    }
+
+    /// The hosts that were gone are back, and there is a majority; or a new member runs at last.
+    fn resumes_automatically(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
+        match procedure.name.as_str() {
+            anew::NAME => true,
+            join::JOIN => join::goes_on(service, procedure),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Golden files and decisions of this kind.
+
+use std::collections::BTreeMap;
+
+use muster_model::observed::TaskOutcome;
+use muster_model::spec::Detection;
+use muster_model::time::Timestamp;
+use muster_model::view::HealthWord;
+use muster_state::model::procedure::Procedure;
+use serde_json::json;
+
+use super::{Etcd, join};
+use crate::golden::{child_of_postgres, compare, facts, locks, member, name, peer, refused, running, spec};
+use crate::kind::{Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, UpdateStep};
+
+const POSTGRES: &str = r#"{"kind":"postgres"}"#;
+
+#[test]
+fn members_are_rendered_as_the_golden_files_say() {
+    let mut scene = child_of_postgres(POSTGRES, "etcd");
+    for index in 0..scene.peers.len() {
+        compare(&format!("etcd/ha-{}", index + 1), &scene.render(index));
+    }
+    scene.peers = locks();
+    scene.peers[1] = peer(2, 9, 36);
+    scene.joins_existing = true;
+    compare("etcd/joins", &scene.render(1));
+}
+
+#[test]
+fn a_changed_peer_needs_no_new_container() {
+    let mut scene = child_of_postgres(POSTGRES, "etcd");
+    let before = scene.render(0);
+    scene.peers[1] = peer(2, 9, 36);
+    let after = scene.render(0);
+    assert_ne!(before.files, after.files);
+    assert_eq!(before.container_hash(), after.container_hash());
+}
+
+#[test]
+fn only_the_second_generation_on_a_lan_gets_fast_timers_and_restarts_for_them() {
+    let render = |defaults: u32, detection| {
+        let mut scene = child_of_postgres(&format!(r#"{{"kind":"postgres","defaults":{defaults}}}"#), "etcd");
+        scene.platform.detection = detection;
+        scene.render(0)
+    };
+    let (slow, fast) = (render(1, Detection::Vps), render(2, Detection::Lan));
+    assert_eq!([&render(1, Detection::Lan), &render(2, Detection::Vps)], [&slow, &slow]);
+    assert!(fast.files[0].content.contains("\nheartbeat-interval: 100\nelection-timeout: 1000\n"));
+    assert_ne!(fast.container_hash(), slow.container_hash());
+}
+
+#[test]
+fn it_does_not_stand_alone() {
+    refused(r#"{"kind":"etcd"}"#, "kind");
+}
+
+#[test]
+fn roles_and_alarms_are_read() {
+    let ok = json!({"health":"true","reason":""});
+    let status = json!({"header":{"member_id":"7"},"leader":"7","dbSize":"1"});
+    let quiet = json!({"header":{}});
+    let it = |health: &serde_json::Value, status: &serde_json::Value, alarm: &serde_json::Value| {
+        let answers = [
+            ("health", true, health.clone()),
+            ("status", true, status.clone()),
+            ("alarm", true, alarm.clone()),
+        ];
+        Etcd.interpret(&spec(r#"{"kind":"etcd"}"#), &running("x", 1, 1, &answers))
+    };
+    let leader = it(&ok, &status, &quiet);
+    assert_eq!((leader.role.as_deref(), leader.ready), (Some("leader"), true));
+    let follower = it(&ok, &json!({"header":{"member_id":"8"},"leader":"7"}), &quiet);
+    assert_eq!((follower.role.as_deref(), follower.ready), (Some("follower"), true));
+    let alone = it(
+        &json!({"health":"false","reason":"RAFT NO LEADER"}),
+        &json!({"header":{"member_id":"8"}}),
+        &quiet,
+    );
+    assert_eq!((alone.role, alone.ready, alone.detail.as_str()), (None, false, "no leader"));
+    let learner = it(&ok, &json!({"header":{"member_id":"9"},"isLearner":true}), &quiet);
+    assert_eq!((learner.role.as_deref(), learner.detail.as_str()), (Some("learner"), "no leader"));
+    let full = it(&ok, &status, &json!({"alarms":[{"memberID":"7","alarm":"NOSPACE"}]}));
+    assert!(
+        !full.ready && full.caught_up && full.detail.starts_with("alarm NOSPACE: database quota exceeded")
+    );
+    let corrupt = it(&ok, &status, &json!({"alarms":[{"memberID":"7","alarm":"CORRUPT"}]}));
+    assert_eq!((corrupt.ready, corrupt.detail.as_str()), (false, "alarm CORRUPT"));
+    let away = it(&json!({"health":"false"}), &status, &json!({"alarms":[{"alarm":"NOSPACE"}]}));
+    assert!(!away.caught_up, "full, and not in step either");
+}
+
+#[test]
+fn sizes_enter_state_in_steps_and_small_ones_not_at_all() {
+    let facts = |on_disk: u64, in_use: u64| {
+        let size = |mib: u64| (mib << 20).to_string();
+        let status = json!({"header":{"member_id":"7"},"leader":"7","dbSize":size(on_disk),"dbSizeInUse":size(in_use)});
+        let seen =
+            Etcd.interpret(&spec(r#"{"kind":"etcd"}"#), &running("x", 1, 1, &[("status", true, status)]));
+        seen.facts.into_iter().map(|(key, value)| format!("{key} {value}")).collect::<Vec<_>>()
+    };
+    assert_eq!(facts(31, 3), Vec::<String>::new());
+    assert_eq!(facts(32, 3), ["in-use 32", "on-disk 32"]);
+    assert_eq!(facts(191, 33), ["in-use 64", "on-disk 160"]);
+    assert_eq!(facts(191, 60), facts(160, 40), "the same for State");
+}
+
+#[test]
+fn all_start_together_and_are_touched_one_by_one_leader_last() {
+    let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
+    let mut two = facts(&service, &spec, vec![member(1, "leader", true), member(2, "follower", true)]);
+    two.slots = 3;
+    two.formed = false;
+    assert!(Etcd.may_start(&two, 1).is_err(), "the third address is not known yet");
+    let mut members =
+        vec![member(1, "leader", true), member(2, "follower", true), member(3, "follower", true)];
+    assert!(Etcd.may_start(&facts(&service, &spec, members.clone()), 1).is_ok());
+    let mut order = Vec::new();
+    members.iter_mut().for_each(|member| member.current = false);
+    while let UpdateStep::Recreate(next) = Etcd.next_update(&facts(&service, &spec, members.clone())) {
+        order.push(next.0);
+        members.iter_mut().filter(|member| member.member == next).for_each(|member| member.current = true);
+    }
+    assert_eq!(order, [2, 3, 1]);
+    members[0].current = false;
+    members[2] = member(3, "follower", false);
+    let step = Etcd.next_update(&facts(&service, &spec, members.clone()));
+    assert!(matches!(step, UpdateStep::Wait(why) if why.text().contains("locks/3")));
+    let health = Etcd.health(&facts(&service, &spec, members.clone()));
+    assert_eq!(health.word, HealthWord::Critical);
+    members[0].seen = None;
+    assert_eq!(Etcd.health(&facts(&service, &spec, members)).word, HealthWord::Down);
+}
+
+/// Member 3 is let in.
+fn joining() -> Procedure {
+    Procedure {
+        name: join::JOIN.to_owned(),
+        why: String::new(),
+        can_wait: false,
+        arguments: BTreeMap::from([("member".to_owned(), "3".to_owned())]),
+    }
+}
+
+/// Its image was pushed after the wait for it was over, say.
+#[test]
+fn a_new_member_that_starts_late_gets_its_vote_without_an_operator() {
+    let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
+    let records = BTreeMap::from([("slot-3".to_owned(), "3".to_owned())]);
+    let goes_on = |third: MemberFacts| {
+        let members = vec![member(1, "leader", true), member(2, "follower", true), third];
+        let known = ServiceFacts { records: &records, ..facts(&service, &spec, members) };
+        Etcd.resumes_automatically(&known, &joining())
+    };
+    let new = |role, ready| MemberFacts { joins_existing: true, ..member(3, role, ready) };
+    let missing = MemberFacts { seen: None, ..new("", false) };
+    assert!(!goes_on(missing.clone()), "nothing has changed");
+    assert!(goes_on(new("learner", false)) && goes_on(new("follower", true)));
+    assert!(goes_on(MemberFacts { host_up: false, ..missing }), "it makes way, and begins again later");
+}
+
+#[test]
+fn an_operator_is_asked_after_twenty_tries_to_let_a_member_in() {
+    let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
+    let new = MemberFacts { joins_existing: true, ..member(3, "", false) };
+    let it = facts(&service, &spec, vec![member(1, "leader", true), member(2, "follower", true), new]);
+    let failed = (
+        "locks-3-3 is put on the list".to_owned(),
+        TaskOutcome::Failed { why: "unhealthy cluster".to_owned() },
+    );
+    let after = |tries| Etcd.proceed(&it, &joining(), &vec![failed.clone(); tries]);
+    assert!(matches!(after(19), ProcedureStep::Task { .. }));
+    let ProcedureStep::NeedsOperator { reason, .. } = after(20) else { panic!("nobody was asked") };
+    assert_eq!(reason.text(), "locks: adding locks-3-3 as a learner failed: unhealthy cluster");
+}
+
+#[test]
+fn once_the_majority_is_lost_the_work_that_is_due_begins_with_a_question() {
+    let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
+    let gone = |slot| MemberFacts { host_up: false, seen: None, ..member(slot, "", false) };
+    let known = facts(&service, &spec, vec![member(1, "", false), gone(2), gone(3)]);
+    let it = ServiceFacts { now: Timestamp(100_000), ..known };
+    let due = Etcd.due(&it).expect("nobody is left who could agree");
+    let next = Etcd.proceed(&it, &due, &[]);
+    assert!(matches!(next, ProcedureStep::NeedsOperator { confirms: true, .. }), "{next:?}");
+}
+
+#[test]
+fn a_learner_says_that_it_has_no_vote_yet() {
+    let status = json!({"header":{"member_id":"9"},"leader":"7","isLearner":true});
+    let answers = [("health", true, json!({"health":"true"})), ("status", true, status)];
+    let seen = Etcd.interpret(&spec(r#"{"kind":"etcd"}"#), &running("x", 1, 1, &answers));
+    assert_eq!((seen.ready, seen.detail.as_str()), (false, "learner, not yet a voting member"));
+}
+
+#[test]
+fn the_largest_file_is_told_in_mib() {
+    let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
+    let with_file = |slot, on_disk: u64| {
+        let size = |mib: u64| (mib << 20).to_string();
+        let status = json!({"dbSize":size(on_disk),"dbSizeInUse":size(10)});
+        let seen = Etcd.interpret(&spec, &running("locks", slot, 1, &[("status", true, status)]));
+        MemberFacts { seen: Some(seen), ..member(slot, "", true) }
+    };
+    let told = Etcd.detail(&facts(&service, &spec, vec![with_file(1, 100), with_file(2, 200)]));
+    assert_eq!(told, ["locks: largest database file is 192 MiB of a 512 MiB quota, 32 MiB in use"]);
+}

@@ -1,0 +1,258 @@
+//! Password rotation on a running service: the steps that all kinds share.
+//!
+//! The next value is generated beside the current one, and the servers accept both where they can. It then becomes the
+//! current value, and the previous one is forgotten once no server needs it. Each step is stored in the state, so a new
+//! leader resumes the rotation. This module never sees a secret's value.
+
+use std::collections::BTreeMap;
+
+use muster_model::ids::MemberId;
+use muster_model::observed::TaskOutcome;
+use muster_model::plan::{Guard, TaskKind, next_secret, previous_secret};
+use muster_model::reason::Reason;
+use muster_model::spec::ServiceSpec;
+use muster_state::model::procedure::Procedure;
+use muster_state::state::SecretRow;
+use muster_state::state::command::TaskDraft;
+
+use super::{ProcedureStep, ServiceFacts, parts, reason};
+
+/// Changes the passwords of a running service.
+pub trait SecretRotation: Sync {
+    /// How one secret is rotated and what clients notice. `what` is its name without the service prefix.
+    ///
+    /// # Errors
+    /// The secret cannot be rotated.
+    fn rotation(&self, spec: &ServiceSpec, what: &str) -> Result<Rotation, Reason>;
+
+    /// Labelled tasks that make the members accept the next values in addition to the current ones.
+    fn introduce(&self, _service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        Vec::new()
+    }
+
+    /// Labelled tasks that make the members accept only the new values.
+    fn enforce(&self, _service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        Vec::new()
+    }
+
+    /// Labelled tasks that verify that the new values work.
+    fn confirm(&self, _service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
+        Vec::new()
+    }
+}
+
+/// The procedure's name. Its arguments are the secrets, with the versions that they had when it was asked for.
+pub const NAME: &str = "rotate-secrets";
+/// Tries of one task. Each is at once: together some seconds.
+const TRIES_MAX: usize = 20;
+/// Logins that are tried in the end.
+pub const CONFIRMED_MAX: usize = 8;
+
+/// What the change of a password does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rotation {
+    /// What a connected client sees, in one sentence.
+    pub clients: String,
+    /// All members are stopped and started for it, together.
+    pub stops: bool,
+}
+
+impl Rotation {
+    /// One that stops nothing.
+    pub fn smooth(clients: &str) -> Self {
+        Self { clients: clients.to_owned(), stops: false }
+    }
+}
+
+/// The secrets that are changed, with the versions that they had.
+fn asked(procedure: &Procedure) -> impl Iterator<Item = (&str, u64)> {
+    procedure.arguments.iter().map(|(name, version)| (name.as_str(), version.parse().unwrap_or(0)))
+}
+
+/// Secrets whose next value is to be made.
+pub fn to_make(procedure: &Procedure, secrets: &BTreeMap<String, SecretRow>) -> Vec<String> {
+    if procedure.name != NAME {
+        return Vec::new();
+    }
+    let present = |name: &str, version| secrets.get(name).is_some_and(|row| row.version == version);
+    let wanted = asked(procedure).filter(|(name, version)| present(name, *version));
+    wanted.map(|(name, _)| next_secret(name)).filter(|next| !secrets.contains_key(next)).collect()
+}
+
+/// The next step.
+pub fn proceed(
+    kind: &dyn SecretRotation,
+    service: &ServiceFacts<'_>,
+    procedure: &Procedure,
+    answers: &[(String, TaskOutcome)],
+) -> ProcedureStep {
+    let names: Vec<String> = asked(procedure).map(|(name, _)| name.to_owned()).collect();
+    if let Some(gone) = names.iter().find(|name| !service.secrets.contains_key(*name)) {
+        return ProcedureStep::Failed(reason::secret_gone(gone));
+    }
+    if !to_make(procedure, service.secrets).is_empty() {
+        return ProcedureStep::Wait(reason::generating_passwords());
+    }
+    let version = |name: &str| service.secrets.get(name).map_or(0, |row| row.version);
+    let promoted = asked(procedure).all(|(name, before)| version(name) > before);
+    let whole = names.iter().any(|name| stops(kind, service, name));
+    let members: Vec<MemberId> = service.members.iter().map(|member| member.member).collect();
+    let before = || next_task(service, kind.introduce(service, &names), answers);
+    match (promoted, whole) {
+        (false, false) => match before() {
+            // The servers have them. Some take no others from then on, so nobody waits any more.
+            None if answers.iter().any(|(_, outcome)| matches!(outcome, TaskOutcome::Done { .. })) => {
+                ProcedureStep::Promote(names)
+            }
+            // It was done, perhaps, and then clients are refused until this goes on: nobody waits for a host that was lost meanwhile.
+            Some(again) if was_given(service, &again, answers) => again,
+            task => all_ready(service).or(task).unwrap_or(ProcedureStep::Promote(names)),
+        },
+        (false, true) if service.members.iter().all(is_stopped) => ProcedureStep::Promote(names),
+        (false, true) => {
+            let begun = service.members.iter().any(|member| !member.started);
+            all_ready(service).filter(|_| !begun).unwrap_or(ProcedureStep::Stop(members))
+        }
+        (true, true) if service.members.iter().any(|member| !member.started) => ProcedureStep::Start(members),
+        (true, _) => all_ready(service).unwrap_or_else(|| ends(kind, service, names, answers)),
+    }
+}
+
+/// The steps once the new values are the present ones.
+fn ends(
+    kind: &dyn SecretRotation,
+    service: &ServiceFacts<'_>,
+    names: Vec<String>,
+    answers: &[(String, TaskOutcome)],
+) -> ProcedureStep {
+    if names.iter().any(|name| service.secrets.contains_key(&previous_secret(name))) {
+        let task = next_task(service, kind.enforce(service, &names), answers);
+        return task.unwrap_or(ProcedureStep::ForgetPrevious(names));
+    }
+    // Only now: while the values before are known, a login may have used one of them.
+    let task = next_task(service, kind.confirm(service, &names), answers);
+    task.unwrap_or_else(|| ProcedureStep::Done(reason::secrets_rotated(&names.join(", "))))
+}
+
+fn stops(kind: &dyn SecretRotation, service: &ServiceFacts<'_>, name: &str) -> bool {
+    kind.rotation(service.spec, what(name)).is_ok_and(|rotation| rotation.stops)
+}
+
+/// A secret's name without its service's.
+pub fn what(name: &str) -> &str {
+    name.split_once('/').map_or(name, |(_, what)| what)
+}
+
+/// One whose host is lost meanwhile serves nobody alone, and gets the new values when it is back: the others are not kept down for it.
+fn is_stopped(member: &super::MemberFacts) -> bool {
+    !member.started && (member.stopped || !member.host_up)
+}
+
+/// What is waited for before a password is changed; nothing if every member serves.
+fn all_ready(service: &ServiceFacts<'_>) -> Option<ProcedureStep> {
+    if service.members.len() < service.slots as usize {
+        return Some(ProcedureStep::Wait(reason::slots_unfilled(service.members.len(), service.slots)));
+    }
+    let late = service.members.iter().find(|member| !parts::is_ready(member))?;
+    Some(ProcedureStep::Wait(reason::rotation_awaits_member(&parts::why_not_ready(service, late))))
+}
+
+/// The first task that has not succeeded yet.
+fn next_task(
+    service: &ServiceFacts<'_>,
+    tasks: Vec<(String, TaskDraft)>,
+    answers: &[(String, TaskOutcome)],
+) -> Option<ProcedureStep> {
+    let done = |label: &String| {
+        answers.iter().any(|(other, outcome)| other == label && matches!(outcome, TaskOutcome::Done { .. }))
+    };
+    let (label, task) = tasks.into_iter().find(|(label, _)| !done(label))?;
+    let tries: Vec<&TaskOutcome> =
+        answers.iter().filter(|(other, _)| *other == label).map(|(_, outcome)| outcome).collect();
+    let why = match tries.last() {
+        Some(TaskOutcome::Failed { why } | TaskOutcome::Refused { why }) => why.as_str(),
+        _ => "the agent was interrupted",
+    };
+    let slot =
+        service.members.iter().find(|member| member.member == task.member).map_or(1, |member| member.slot);
+    if tries.len() >= TRIES_MAX {
+        return Some(ProcedureStep::stuck(
+            service.name.as_str(),
+            1,
+            reason::rotation_task_failed(service.name, slot, why),
+        ));
+    }
+    Some(ProcedureStep::Task {
+        label,
+        status: reason::rotation_task(service.name, slot),
+        task: Box::new(task),
+    })
+}
+
+/// The task was given before, without success as far as is known, and a member that serves can do it now.
+fn was_given(service: &ServiceFacts<'_>, step: &ProcedureStep, answers: &[(String, TaskOutcome)]) -> bool {
+    let ProcedureStep::Task { label, task, .. } = step else { return false };
+    let mut serving = service.members.iter().filter(|member| parts::is_ready(member));
+    serving.any(|member| member.member == task.member) && answers.iter().any(|(given, _)| given == label)
+}
+
+/// A task that only looks: it succeeds if the guard holds.
+pub fn check(member: MemberId, guard: Guard) -> TaskDraft {
+    TaskDraft { member, guard: Some(guard), what: TaskKind::FreeSpace, timeout_ms: 5_000 }
+}
+
+/// A task: the member's action of this name.
+pub fn action(member: MemberId, name: &str, timeout_ms: u64) -> TaskDraft {
+    TaskDraft { member, guard: None, what: TaskKind::Action { name: name.to_owned() }, timeout_ms }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_model::time::Timestamp;
+
+    use super::*;
+    use crate::golden::{facts, member, name, spec};
+    use crate::kind;
+    use crate::kind::MemberFacts;
+
+    /// The next step for one secret of an S3 service, whose next value is made already.
+    fn next(secret: &str, members: Vec<MemberFacts>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
+        let (service, spec) = (name("files"), spec(r#"{"kind":"s3"}"#));
+        let row = SecretRow { sealed: String::new(), version: 1, changed: Timestamp(0), certificate: None };
+        let secrets = BTreeMap::from([(secret.to_owned(), row.clone()), (next_secret(secret), row)]);
+        let procedure = Procedure {
+            name: NAME.to_owned(),
+            why: String::new(),
+            can_wait: false,
+            arguments: BTreeMap::from([(secret.to_owned(), "1".to_owned())]),
+        };
+        let facts = ServiceFacts { secrets: &secrets, ..facts(&service, &spec, members) };
+        proceed(
+            kind("s3").and_then(|kind| kind.secret_rotation()).expect("it rotates"),
+            &facts,
+            &procedure,
+            answers,
+        )
+    }
+
+    #[test]
+    fn members_are_stopped_together_only_while_all_serve_and_then_to_the_last_one() {
+        let step = |begun: bool| {
+            let mut members = vec![member(1, "", true), member(2, "", false), member(3, "", true)];
+            members[0].started = !begun;
+            next("files/root", members, &[])
+        };
+        assert!(matches!(step(false), ProcedureStep::Wait(_)), "{:?}", step(false));
+        assert_eq!(step(true), ProcedureStep::Stop([1, 2, 3].map(MemberId).to_vec()));
+    }
+
+    #[test]
+    fn what_may_have_been_done_is_done_again_by_the_only_member_that_serves() {
+        let members = vec![member(1, "", false), member(2, "", true)];
+        let given = [("the users get their new keys".to_owned(), TaskOutcome::Interrupted)];
+        let ProcedureStep::Task { label, task, .. } = next("files/user-app", members, &given) else {
+            panic!("clients are refused until then")
+        };
+        assert_eq!((&label, task.member), (&given[0].0, MemberId(2)));
+    }
+}

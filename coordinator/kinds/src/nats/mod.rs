@@ -1,0 +1,282 @@
+//! The `nats` kind: NATS with JetStream. Servers replicate streams with Raft, and are changed one at a time.
+
+mod connection;
+mod forget;
+mod metrics;
+mod reason;
+mod render;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::observed::{MemberStatus, TaskOutcome};
+use muster_model::plan::{Guard, Rendered};
+use muster_model::reason::Reason;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
+use muster_model::view::Health;
+use muster_state::model::observed::Observed;
+use muster_state::model::procedure::Procedure;
+use serde_json::Value;
+
+use self::settings::Settings;
+use crate::kind::connection::{Connection, Entrance, ServiceAddress};
+use crate::kind::metrics::Source;
+use crate::kind::settings_schema::describe;
+use crate::kind::{
+    Child, Configurable, Endpoint, Kind, Layout, Lifecycle, MemberFacts, Peer, Policy, Problem,
+    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, ServiceFacts, Survivability, UpdateStep,
+    parts, quorum,
+};
+
+/// Longest part of a server's own words that is passed on, in characters.
+const WHY_MAX: usize = 120;
+/// Fact of a server that has switched its streams off: a full disk makes it do so, and only a new start takes it back.
+const OFF: &str = "streams-off";
+/// Fact of one that answers and is not whole: it may be so in a moment, together with others.
+const WAITS: &str = "waits";
+
+/// The kind `nats`.
+pub struct Nats;
+
+impl Kind for Nats {
+    fn name(&self) -> &'static str {
+        "nats"
+    }
+
+    fn validate(&self, _name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
+        let mut problems = Settings::read(spec, Some(platform)).1;
+        problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
+        problems
+    }
+
+    fn policy(&self, _spec: &ServiceSpec) -> Policy {
+        Policy { elects_leader: true, ..Policy::DEFAULT }
+    }
+
+    fn children(&self, _name: &Name, spec: &ServiceSpec) -> Vec<Child> {
+        metrics::child(spec, Settings::of(spec)).into_iter().collect()
+    }
+
+    fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
+        let settings = Settings::of(spec);
+        Layout {
+            slots: settings.members,
+            numbers: Vec::new(),
+            apart: Vec::new(),
+            networks: vec![settings.network.clone()],
+            limits: parts::limits(spec, &render::LIMITS),
+            one_per_host: true,
+            never_with: Vec::new(),
+            host_ports: Vec::new(),
+            has_data: true,
+            // A server is one vote of every stream that it holds; the others count it until it is taken off their list.
+            exclusive: true,
+        }
+    }
+
+    fn secrets(&self, name: &Name, spec: &ServiceSpec) -> Vec<SecretNeed> {
+        let users = &Settings::of(spec).users;
+        let own = ["route", "system"].map(str::to_owned);
+        own.into_iter()
+            .chain(users.iter().map(|user| format!("user-{user}")))
+            .map(|what| SecretNeed { name: render::secret(name, &what) })
+            .collect()
+    }
+
+    fn render(&self, context: &RenderContext<'_>) -> Rendered {
+        render::render(context)
+    }
+
+    fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
+        let mut seen = parts::observed(status);
+        if !seen.running {
+            return seen;
+        }
+        let streams = parts::answer_json(status, "streams").unwrap_or_default();
+        let me = parts::member_name(&status.slot.service, status.slot.index, status.member);
+        let leader = streams.pointer("/meta_cluster/leader").and_then(|leader| leader.as_str());
+        seen.role = leader.map(|leader| if leader == me { "leader" } else { "follower" }.to_owned());
+        seen.facts.extend(forget::counted(&streams).map(|counted| (forget::COUNTED.to_owned(), counted)));
+        let health = parts::answer(status, "health");
+        seen.ready = health.is_some_and(|answer| answer.ok);
+        seen.caught_up = seen.ready;
+        let off = !seen.ready && streams["disabled"] == true;
+        seen.facts.extend(off.then(|| (OFF.to_owned(), "yes".to_owned())));
+        let waits = !seen.ready && !off && health.is_some();
+        seen.facts.extend(waits.then(|| (WAITS.to_owned(), "yes".to_owned())));
+        seen.detail = match health {
+            Some(answer) if answer.ok => String::new(),
+            _ if off => format!(
+                "JetStream is disabled, usually because the disk was full; free disk space, then run `muster service restart {}`",
+                status.slot
+            ),
+            Some(answer) => match complaint(&answer.body) {
+                Some(why) => format!("JetStream is not ready: {why}"),
+                None => "JetStream is not ready".to_owned(),
+            },
+            None => "not responding".to_owned(),
+        };
+        seen
+    }
+
+    fn health(&self, service: &ServiceFacts<'_>) -> Health {
+        quorum::health(service)
+    }
+
+    fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {
+        forget::left(service).into_iter().collect()
+    }
+
+    fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
+        let may_lose = "messages that are not stored in a stream, and single-replica streams if their server's disk fails";
+        Survivability { may_lose: may_lose.to_owned(), ..quorum::survivability(service) }
+    }
+
+    fn configurable(&self) -> Option<&dyn Configurable> {
+        Some(self)
+    }
+
+    fn procedures(&self) -> Option<&dyn Procedures> {
+        Some(self)
+    }
+
+    fn provider(&self) -> Option<&dyn Provider> {
+        Some(self)
+    }
+}
+
+impl Lifecycle for Nats {
+    fn account_action(&self) -> Option<&'static str> {
+        Some("reload")
+    }
+
+    fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
+        quorum::has_majority(service)
+    }
+
+    /// All at once, when every address is known.
+    fn may_start(&self, service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Reason> {
+        quorum::all_placed(service)
+    }
+
+    fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
+        parts::one_at_a_time(service, |member| self.may_stop(service, member))
+    }
+
+    /// One whose streams are off has no part in them before its new start: of two such servers neither waits for the other.
+    fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        let is_off = |m: &MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(OFF));
+        if service.members.iter().any(|m| m.member == member && is_off(m)) {
+            return Ok(());
+        }
+        parts::others_ready(service, member)
+    }
+
+    fn stop_guard(&self, context: &RenderContext<'_>) -> Option<Guard> {
+        let network = &Settings::of(context.spec).network;
+        quorum::stop_guard(context, network, render::MONITOR_PORT, render::HEALTH)
+    }
+
+    /// Of several that lost their data none before those are there that have it: empty servers would agree that there are no streams. While a
+    /// majority serves they cannot: two of five that are gone for good do not wait for each other.
+    fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
+        if quorum::has_majority(service) {
+            return Ok(());
+        }
+        let runs = |other: &MemberFacts| other.seen.as_ref().is_some_and(|seen| seen.running);
+        let away = service.members.iter().find(|m| m.member != member && !m.lost && !runs(m));
+        away.map_or(Ok(()), |away| Err(parts::why_not_ready(service, away)))
+    }
+}
+
+impl Configurable for Nats {
+    fn schema(&self) -> Value {
+        describe(|fields| drop(Settings::from_fields(fields, None)))
+    }
+
+    /// A server that stood alone cannot join others, and one that leaves takes the streams with it that only it has.
+    fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
+        let (old, new) = (Settings::of(old).members, Settings::of(new).members);
+        if old == new || (old > 1 && new > old) {
+            return Ok(());
+        }
+        let message = format!("`{name}` cannot be scaled from {old} to {new} members: streams would be lost");
+        Err(Problem::new("members", message, "create a new service and copy the streams to it"))
+    }
+
+    fn scaled(&self, _spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {
+        Ok(("members", Value::from(count)))
+    }
+}
+
+impl Procedures for Nats {
+    fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
+        forget::due(service)
+    }
+
+    fn proceed(
+        &self,
+        service: &ServiceFacts<'_>,
+        procedure: &Procedure,
+        answers: &[(String, TaskOutcome)],
+    ) -> ProcedureStep {
+        forget::proceed(service, procedure, answers)
+    }
+}
+
+impl Provider for Nats {
+    fn endpoints(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        _children: &BTreeMap<Name, Vec<Peer>>,
+        user: Option<&str>,
+    ) -> Vec<Endpoint> {
+        let settings = Settings::of(spec);
+        let known = |user: &&str| settings.users.iter().any(|known| known == user);
+        let Some(user) = user.or_else(|| settings.users.first().map(String::as_str)).filter(known) else {
+            return Vec::new();
+        };
+        let password = format!("${{secret:{}}}", render::secret(name, &format!("user-{user}")));
+        let server = |peer: &Peer| {
+            let address = parts::address(peer, &settings.network);
+            format!("nats://{user}:{password}@{address}:{}", render::CLIENT_PORT)
+        };
+        let servers: Vec<String> = peers.iter().map(server).collect();
+        vec![Endpoint { role: "write".to_owned(), url: servers.join(",") }]
+    }
+
+    fn addresses(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        peers: &[Peer],
+        _children: &BTreeMap<Name, Vec<Peer>>,
+    ) -> Vec<ServiceAddress> {
+        connection::addresses(name, Settings::of(spec), peers)
+    }
+
+    fn connection_at(
+        &self,
+        name: &Name,
+        spec: &ServiceSpec,
+        user: Option<&str>,
+        entrance: Option<Entrance<'_>>,
+    ) -> Option<Connection> {
+        connection::connection(name, Settings::of(spec), user, entrance)
+    }
+
+    fn metrics(&self, name: &Name, spec: &ServiceSpec, member: &Peer) -> Option<Source> {
+        Some(metrics::source(name, Settings::of(spec), member))
+    }
+}
+
+/// Why a server's answer to `/healthz` is no good one, as it says.
+fn complaint(body: &str) -> Option<String> {
+    let answer: Value = serde_json::from_str(body).ok()?;
+    Some(answer["error"].as_str()?.chars().take(WHY_MAX).collect())
+}

@@ -1,0 +1,297 @@
+//! The only way in which State changes. Checks that a command still fits, writes, bumps versions; contains no policy.
+//!
+//! Safety of rolling a new version out over running coordinators: old and new ones apply the same entries, so nothing
+//! here may ask a kind, the scheduler or a reconciler.
+
+mod acts;
+mod adopt;
+mod audited_refusals;
+mod backups;
+mod ca;
+mod claims;
+mod coordinator;
+mod drill_history;
+mod drill_schedule;
+mod fence;
+mod host;
+mod images;
+mod job;
+mod kept;
+mod observe;
+mod operation;
+mod platform;
+mod platform_backup;
+mod primaries;
+mod reason;
+mod refusals;
+mod route_secrets;
+mod security;
+mod summary;
+mod swap;
+mod traffic;
+mod upgrade;
+
+use std::sync::Arc;
+
+use crate::state::format::REASONS_FORMAT;
+pub use acts::SERVICES_MAX;
+pub use job::run_end;
+use muster_model::compat;
+use muster_model::ids::{HostId, LogIndex, Name};
+use muster_model::reason::{Reason, UNTYPED};
+use muster_model::time::Timestamp;
+use muster_model::view::EventView;
+pub use reason::{DOCKER_STOPPED, HOST_DOWN, MEMBER_CHANGED, MEMBER_READY, SERVICE_CREATED};
+pub use swap::supersedes;
+
+use crate::state::command::{Caller, Command, CommandKind, LogMeta, Rejected, Reply};
+use crate::state::{EVENTS_KEPT, State};
+
+/// Who acts when nobody asked.
+pub const PLATFORM: &str = "muster";
+
+/// Replies kept per client.
+const REPLIES_KEPT: usize = 64;
+/// Clients remembered.
+const CLIENTS_KEPT: usize = 256;
+/// Longest `client` text that is remembered, in bytes.
+pub const CLIENT_LEN_MAX: usize = 128;
+
+/// Applies one entry. A rejected command has no effect, but for its line in the audit log.
+pub fn apply(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Rejected> {
+    let meta = LogMeta { index: meta.index, at: state.at.max(meta.at) };
+    state.index = meta.index;
+    state.at = meta.at;
+    if let Some(earlier) = command.caller.as_ref().and_then(|caller| remembered(state, caller)) {
+        return Ok(earlier);
+    }
+    let result = dispatch(state, command, meta);
+    if let Some(actor) = &command.actor {
+        let ending = result.as_ref().err().map(audited_refusals::ending).unwrap_or_default();
+        let action = format!("{}{ending}", summary::of(&command.what));
+        Arc::make_mut(&mut state.audit).append(meta.index, meta.at, actor, &action);
+    }
+    if let (Ok(reply), Some(caller)) = (&result, &command.caller) {
+        remember(state, caller, reply, meta);
+    }
+    result.map_err(Refusal::into_rejected)
+}
+
+/// Why a command would be refused now. To be asked before an operator's start of an operation: one that is refused in the log has
+/// already ended the housekeeping that gives way to it.
+#[must_use]
+pub fn refusal(state: &State, command: &Command, at: Timestamp) -> Option<Rejected> {
+    apply(&mut state.clone(), command, LogMeta { index: state.index.next(), at }).err()
+}
+
+fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Refusal> {
+    use CommandKind as Kind;
+    let done = Reply { index: meta.index, operation: None, mesh_address: None };
+    let actor = command.actor.as_deref().unwrap_or(PLATFORM);
+    let started = |id| Reply { operation: Some(id), ..done.clone() };
+    let joined = |address| Reply { mesh_address: Some(address), ..done.clone() };
+    match &command.what {
+        Kind::Init { id, name } => platform::init(state, id, name, meta)?,
+        _ if state.platform.is_none() => return Err(Rejected::NotInitialised.into()),
+        Kind::RegisterHost(host) => return host::register(state, host, meta).map(joined),
+        Kind::RegisterFoundHost(host) => return host::register_found(state, host, meta).map(joined),
+        Kind::HostLiveness { host, liveness, boot } => {
+            host::liveness(state, host, *liveness, boot.as_ref(), meta)?;
+        }
+        Kind::HostSilence { host, silence } => fence::silence(state, host, *silence, meta)?,
+        Kind::HostFacts { host, boot, facts, engine, conditions } => {
+            host::facts(state, host, boot, facts, *engine, conditions, meta)?;
+        }
+        Kind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
+        Kind::AdoptService(found) => adopt::service(state, found, meta)?,
+        Kind::SetScheduling { host, scheduling, outage } => {
+            host::scheduling(state, host, *scheduling, *outage, meta)?;
+        }
+        Kind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
+        Kind::RemoveHost { host } => host::remove(state, host, meta)?,
+        Kind::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
+        Kind::ApplyPinnedSpec { spec, yaml, at, pins } => {
+            images::apply_spec(state, (spec, yaml, *at), pins, meta)?;
+        }
+        Kind::PinImage { service, revision, replaces, pin } => {
+            images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
+        }
+        Kind::RaiseFormat { to } => raise_format(state, *to, meta),
+        Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
+        Kind::Service { service, seen, acts } => {
+            fresh(state, service, *seen)?;
+            acts::all(state, &[(service.clone(), acts.clone())], meta)?;
+        }
+        Kind::Observe(observation) => observe::observe(state, observation, meta)?,
+        Kind::PublishPlan { host, counter, hash, dropped, told } => {
+            host::publish(state, host, *counter, hash, (dropped, told))?;
+        }
+        Kind::StartOperation { service, kind, seen } => {
+            seen.map(|seen| fresh(state, service, seen)).transpose()?;
+            return operation::start(state, service, kind, actor, meta).map(started);
+        }
+        Kind::Advance(advance) => operation::advance(state, advance, meta)?,
+        Kind::SteerOperation { operation, verb } => operation::steer(state, *operation, *verb, actor, meta)?,
+        Kind::AnswerOperation { operation, question } => {
+            operation::answer(state, *operation, question, actor, meta)?;
+        }
+        Kind::PutSecret { name, sealed, replaces, certificate } => {
+            security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?;
+        }
+        Kind::PlatformBackup(change) => platform_backup::change(state, change, meta)?,
+        Kind::RemoveSecret { name } => security::remove_secret(state, name)?,
+        Kind::RouteSecret { name, change } => route_secrets::change(state, name, change, meta)?,
+        Kind::CreateToken { hash, role, expires } => {
+            security::create_token(state, hash, *role, *expires, meta)?;
+        }
+        Kind::UseToken { hash, role, user } => security::use_token(state, hash, *role, user, meta)?,
+        Kind::RecordCertificate { serial, subject, key_digest, expires } => {
+            security::record_certificate(state, serial, subject, key_digest, *expires, meta)?;
+        }
+        Kind::RevokeCertificate { serial, why } => security::revoke(state, serial, why, meta)?,
+        Kind::BeginCaRotation(new) => ca::begin(state, new, meta)?,
+        Kind::FollowCa { follower, mark } => ca::follow(state, follower, mark, meta)?,
+        Kind::CaWithout { host } => ca::without(state, host, meta)?,
+        Kind::FinishCaRotation { version } => ca::finish(state, *version, meta)?,
+        Kind::NameCoordinator { node, name } => coordinator::name(state, *node, name),
+        Kind::RaftGroup { members } => state.raft_group.clone_from(members),
+        Kind::RemoveCoordinator { node } => coordinator::remove(state, *node, meta)?,
+        Kind::RemoveService { service, destroy } => {
+            return operation::remove_service(state, service, *destroy, actor, meta).map(started);
+        }
+        Kind::RequestBackup { service, change } => backups::change(state, service, change, meta)?,
+        Kind::HoldForRestore { services } => swap::hold(state, services, meta)?,
+        Kind::StartEmpty { service } => swap::start_empty(state, service, meta)?,
+        Kind::AddForRestore(new) => return swap::add(state, new, actor, meta).map(started),
+        Kind::DiscardKept { set } => kept::discard(state, *set, meta)?,
+        Kind::DiscardDirectory { host, purge } => kept::discard_directory(state, host, *purge, meta)?,
+        Kind::DrillSchedule(change) => drill_schedule::change(state, change, meta)?,
+        Kind::RunJob { service } => job::request(state, service, meta)?,
+        Kind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
+        Kind::GiveBlock { host, block } => host::give_block(state, host, block)?,
+        Kind::ReleaseBrake => release_hold(state, meta),
+        Kind::Audit { .. } => {}
+    }
+    Ok(done)
+}
+
+fn raise_format(state: &mut State, to: u32, meta: LogMeta) {
+    state.format = state.format.max(to);
+    primaries::begin(state, meta.at);
+}
+
+fn release_hold(state: &mut State, meta: LogMeta) {
+    state.brake_released = Some(meta.at);
+    event(state, meta, "platform", &reason::mass_failure_hold_released());
+}
+
+/// The answer that a client got to this call before.
+#[must_use]
+pub fn remembered(state: &State, caller: &Caller) -> Option<Reply> {
+    let row = state.clients.get(&caller.client)?;
+    row.replies.iter().find(|(serial, _)| *serial == caller.serial).map(|(_, reply)| reply.clone())
+}
+
+fn remember(state: &mut State, caller: &Caller, reply: &Reply, meta: LogMeta) {
+    if caller.client.len() > CLIENT_LEN_MAX {
+        return;
+    }
+    if state.clients.len() >= CLIENTS_KEPT && !state.clients.contains_key(&caller.client) {
+        let oldest = state.clients.iter().min_by_key(|(name, row)| (row.used, *name));
+        if let Some(oldest) = oldest.map(|(name, _)| name.clone()) {
+            state.clients.remove(&oldest);
+        }
+    }
+    let row = state.clients.entry(caller.client.clone()).or_default();
+    row.used = meta.at;
+    row.replies.push_back((caller.serial, reply.clone()));
+    if row.replies.len() > REPLIES_KEPT {
+        row.replies.pop_front();
+    }
+}
+
+/// Refuses a decision that was taken on an older state of the service's family.
+fn fresh(state: &State, service: &Name, seen: LogIndex) -> Result<(), Refusal> {
+    let now = state.fence(service);
+    if now > seen {
+        return Err(Rejected::Stale { about: format!("service {service}"), seen, now }.into());
+    }
+    Ok(())
+}
+
+/// A reason as the state may hold it: a coordinator of 0.1 can receive an older format as a snapshot.
+fn storable(state: &State, reason: &Reason) -> Reason {
+    if state.format < REASONS_FORMAT { compat::reason::untyped(reason) } else { reason.clone() }
+}
+
+/// Adds an event to the history.
+fn event(state: &mut State, meta: LogMeta, about: &str, reason: &Reason) {
+    let text = storable(state, reason).to_string();
+    let (code, signals) = (reason.code().to_owned(), reason.signals());
+    push_event(
+        state,
+        EventView { index: meta.index, at: meta.at, about: about.to_owned(), text, code, signals },
+    );
+}
+
+/// Adds an event that quotes an operation's note or final status, under the code of what it quotes.
+fn operation_event(state: &mut State, meta: LogMeta, service: &Name, reason: &Reason) {
+    let code =
+        reason.codes().nth(1).filter(|code| *code != UNTYPED).unwrap_or_else(|| reason.code()).to_owned();
+    let (about, text, signals) = (service.to_string(), reason.to_string(), reason.signals());
+    push_event(state, EventView { index: meta.index, at: meta.at, about, text, code, signals });
+}
+
+fn push_event(state: &mut State, line: EventView) {
+    let events = Arc::make_mut(&mut state.events);
+    events.push_back(Arc::new(line));
+    while events.len() > EVENTS_KEPT {
+        events.pop_front();
+    }
+}
+
+/// Writes down what happened outside of the log: an event, and a line in the audit log.
+pub fn record(state: &mut State, meta: LogMeta, actor: &str, about: &str, reason: &Reason) {
+    Arc::make_mut(&mut state.audit).append(meta.index, meta.at, actor, reason.text());
+    event(state, meta, about, reason);
+}
+
+/// Decisions about the services with members on this host, taken before, no longer hold.
+fn touch_services_on(state: &mut State, host: &HostId, index: LogIndex) {
+    let names: Vec<Name> = state.members_on(host).map(|(_, m)| m.slot.service.clone()).collect();
+    for name in names {
+        if let Some(service) = state.services.get_mut(&name) {
+            service.version = index;
+        }
+    }
+}
+
+/// Why a command was not applied. Unlike [`Rejected`] it keeps the reason's data, which the audit log needs.
+#[derive(Debug, PartialEq, Eq)]
+enum Refusal {
+    Rejected(Rejected),
+    Unfit(Reason),
+}
+
+impl Refusal {
+    fn into_rejected(self) -> Rejected {
+        match self {
+            Self::Rejected(rejected) => rejected,
+            Self::Unfit(why) => Rejected::Unfit { why: why.to_string(), code: why.code().to_owned() },
+        }
+    }
+}
+
+impl From<Rejected> for Refusal {
+    fn from(rejected: Rejected) -> Self {
+        Self::Rejected(rejected)
+    }
+}
+
+fn unknown(what: &str, name: impl ToString) -> Refusal {
+    Rejected::Unknown { what: what.to_owned(), name: name.to_string() }.into()
+}
+
+fn unfit(why: &Reason) -> Refusal {
+    Refusal::Unfit(why.clone())
+}

@@ -1,0 +1,766 @@
+//! The commands of the Raft log.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::Ipv4Net;
+use muster_model::ids::{BootId, Generation, HostId, LogIndex, MemberId, Name, OperationId, Revision};
+use muster_model::image::pin::Content;
+use muster_model::image::query::Pin;
+use muster_model::observed::{Condition, HostFacts, TaskAnswer};
+use muster_model::plan::{Attachment, Guard, TaskKind};
+use muster_model::reason::Reason;
+use muster_model::spec::{NetworkSpec, PlatformSpec, ServiceSpec};
+use muster_model::time::Timestamp;
+use muster_model::view::Scheduling;
+use serde::{Deserialize, Serialize};
+
+pub use super::reply::{Rejected, Reply};
+use crate::model::drill::DrillProgress;
+use crate::model::observed::Observed;
+use crate::model::procedure::ProcedureProgress;
+use crate::state::{
+    CaFollower, CertificateNote, DrainChange, JobChange, Liveness, Member, NeedsOperator, OperationKind,
+    Outcome, Rendering, SecretRow, Service, ServiceParent, Step, TokenRole,
+};
+
+/// Where and when an entry was agreed on. Time and ids come in with the entry; `apply` has no clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogMeta {
+    /// Position in the log.
+    pub index: LogIndex,
+    /// The proposing leader's clock; `apply` never lets it go back.
+    pub at: Timestamp,
+}
+
+/// One entry of the log.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Command {
+    /// Calling program and its number of this call: a repeated call has no second effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller: Option<Caller>,
+    /// Who is named in the audit log; absent = the platform itself, not audited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<String>,
+    /// What is asked.
+    pub what: CommandKind,
+}
+
+/// A calling program and its number of the call.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Caller {
+    /// Random text of the program.
+    pub client: String,
+    /// A number that it never uses twice.
+    pub serial: u64,
+}
+
+impl Command {
+    /// A command of the platform itself.
+    #[must_use]
+    pub const fn internal(what: CommandKind) -> Self {
+        Self { caller: None, actor: None, what }
+    }
+
+    /// A command of a person or another program.
+    #[must_use]
+    pub fn from_actor(actor: impl Into<String>, caller: Option<Caller>, what: CommandKind) -> Self {
+        Self { caller, actor: Some(actor.into()), what }
+    }
+}
+
+/// What can be asked.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CommandKind {
+    /// Makes the platform.
+    Init {
+        /// Random id.
+        id: String,
+        /// Its name.
+        name: Name,
+    },
+    /// A host joins, or one that is known joins again with the same key.
+    RegisterHost(HostRegistration),
+    /// The same on a platform that was recovered: what a host has that is not known here may be newer than what was recovered, so
+    /// nothing is stopped there before its agent has said what it is.
+    RegisterFoundHost(HostRegistration),
+    /// A host's agent began or ceased to beat.
+    HostLiveness {
+        /// The host.
+        host: HostId,
+        /// The new state.
+        liveness: Liveness,
+        /// The agent's run, if it is up.
+        boot: Option<BootId>,
+    },
+    /// What the other hosts report about a host that is down.
+    HostSilence {
+        /// The host.
+        host: HostId,
+        /// Absent if one of them reaches it.
+        silence: Option<super::Silence>,
+    },
+    /// What an agent says of its host.
+    HostFacts {
+        /// The host.
+        host: HostId,
+        /// The agent's run.
+        boot: BootId,
+        /// Size and addresses.
+        facts: Arc<HostFacts>,
+        /// Whether its Docker Engine answers, and since when.
+        engine: (bool, Timestamp),
+        /// What it complains about.
+        conditions: Vec<Condition>,
+    },
+    /// What was found on a host after a recovery and is not in the spec.
+    HostInventory {
+        /// The host.
+        host: HostId,
+        /// Members with their slots; absent = nothing that is not wanted, or an operator gives it up.
+        found: Option<Vec<String>>,
+    },
+    /// A service that was found on hosts is a part of the platform again, as it runs.
+    AdoptService(Box<Adoption>),
+    /// Whether a host takes members.
+    SetScheduling {
+        /// The host.
+        host: HostId,
+        /// The new state.
+        scheduling: Scheduling,
+        /// For maintenance: services that cannot bear its absence may stop.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        outage: bool,
+    },
+    /// The members of a host that is being prepared for maintenance are stopped, all at once: every service bears it.
+    RestHost {
+        /// The host.
+        host: HostId,
+        /// The newest [`crate::state::State::fence`] of the services on it when it was decided.
+        seen: LogIndex,
+    },
+    /// Takes a host off the platform for good. It must be empty, or down with nothing left on it that is wanted.
+    RemoveHost {
+        /// The host.
+        host: HostId,
+    },
+    /// Makes a spec the desired state. It was validated before; `apply` does not judge it again.
+    ApplySpec {
+        /// The spec.
+        spec: Arc<PlatformSpec>,
+        /// The file as written.
+        yaml: Arc<str>,
+        /// The index that the operator's plan was made at; refused if the spec changed since. Absent = not checked.
+        at: Option<LogIndex>,
+    },
+    /// [`Self::ApplySpec`] with the content that images had at the plan. Other content than a service's present pin starts a new
+    /// revision.
+    ApplyPinnedSpec {
+        /// The spec.
+        spec: Arc<PlatformSpec>,
+        /// The file as written.
+        yaml: Arc<str>,
+        /// As in [`Self::ApplySpec`].
+        at: Option<LogIndex>,
+        /// By service.
+        pins: BTreeMap<Name, Pin>,
+    },
+    /// Records what an image name stands for in a revision, without a new revision.
+    PinImage {
+        /// The service.
+        service: Name,
+        /// The revision.
+        revision: Revision,
+        /// The pin that this replaces; refused if it is another one by now.
+        replaces: Option<Content>,
+        /// The new pin.
+        pin: Pin,
+    },
+    /// Raises the format of the state; every coordinator reads it.
+    RaiseFormat {
+        /// The new format.
+        to: u32,
+    },
+    /// Deletes the stored login of a registry.
+    RemoveRegistryLogin {
+        /// `host[:port]`.
+        registry: String,
+    },
+    /// Steps on one service, decided together on the state of index `seen`.
+    Service {
+        /// The service.
+        service: Name,
+        /// [`crate::state::State::fence`] when it was decided.
+        seen: LogIndex,
+        /// The steps; all or none.
+        acts: Vec<Act>,
+    },
+    /// What an agent saw of its members: only what changed.
+    Observe(Observation),
+    /// The leader is about to send this plan to a host.
+    PublishPlan {
+        /// The host.
+        host: HostId,
+        /// Counter of this plan: the present one plus one.
+        counter: u64,
+        /// Hash of its content.
+        hash: String,
+        /// Retiring members that its content leaves out.
+        dropped: Vec<MemberId>,
+        /// Members of which it says something for the first time.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        told: Vec<MemberId>,
+    },
+    /// Starts an operation.
+    StartOperation {
+        /// The service.
+        service: Name,
+        /// What to do.
+        kind: OperationKind,
+        /// [`crate::state::State::fence`] when it was decided; absent = an operator's wish, valid on any state.
+        seen: Option<LogIndex>,
+    },
+    /// The next step of an operation.
+    Advance(Box<Advance>),
+    /// An operator's word to an operation.
+    SteerOperation {
+        /// The operation.
+        operation: OperationId,
+        /// The word.
+        verb: Verb,
+    },
+    /// An operator's `continue` to one question; refused once the operation asks another one.
+    ///
+    /// An entry of its own: an older program would miss the question, and take an answer that the others refuse.
+    AnswerOperation {
+        /// The operation.
+        operation: OperationId,
+        /// [`NeedsOperator::reason`] as the operator read it.
+        question: String,
+    },
+    /// Stores a secret.
+    PutSecret {
+        /// Full name, `<service>/<what>`.
+        name: String,
+        /// Sealed bytes, base64.
+        sealed: String,
+        /// The version that it replaces: 0 = it must not exist yet.
+        replaces: u64,
+        /// What it says, if it is a certificate.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        certificate: Option<CertificateNote>,
+    },
+    /// Deletes the value of a declared secret.
+    RemoveSecret {
+        /// Its name in the spec.
+        name: Name,
+    },
+    /// Stores, removes or records the failure of a gateway's certificate, user list or ACME account.
+    RouteSecret {
+        /// Full name, `<gateway>/<what>`.
+        name: String,
+        /// The change.
+        change: Box<super::RouteSecretChange>,
+    },
+    /// Requests, records or imports a snapshot of the spec and the secrets.
+    PlatformBackup(Box<super::platform_backup::PlatformBackupChange>),
+    /// Stores a join token.
+    CreateToken {
+        /// Hash of its text, hex.
+        hash: String,
+        /// What it is for.
+        role: TokenRole,
+        /// Until when.
+        expires: Timestamp,
+    },
+    /// Uses up a join token. Of two users exactly one succeeds.
+    UseToken {
+        /// Hash of its text, hex.
+        hash: String,
+        /// What it is used for.
+        role: TokenRole,
+        /// Who uses it: digest of the user's key. The same user may repeat it.
+        user: String,
+    },
+    /// Records a certificate before it is handed out.
+    RecordCertificate {
+        /// Serial, hex.
+        serial: String,
+        /// The URI of its SAN.
+        subject: String,
+        /// SHA-256 of its public key, hex.
+        key_digest: String,
+        /// Until when.
+        expires: Timestamp,
+    },
+    /// Revokes a certificate.
+    RevokeCertificate {
+        /// Serial, hex.
+        serial: String,
+        /// Why.
+        why: String,
+    },
+    /// A new CA signs from now on; it and the one before are trusted.
+    BeginCaRotation(Box<NewCa>),
+    /// An agent or a coordinator trusts the present CAs and has a certificate of the one that signs.
+    FollowCa {
+        /// Who.
+        follower: CaFollower,
+        /// Mark of what it trusts, see [`muster_model::ca::mark`].
+        mark: String,
+    },
+    /// The rotation of the CA does not wait for this host.
+    CaWithout {
+        /// The host.
+        host: HostId,
+    },
+    /// The CA before is no longer trusted.
+    FinishCaRotation {
+        /// [`crate::state::CaRow::version`] when it was decided.
+        version: u64,
+    },
+    /// A coordinator's name: Raft knows it by number and address only.
+    NameCoordinator {
+        /// Its number.
+        node: u64,
+        /// Its name.
+        name: Name,
+    },
+    /// Sets [`super::State::raft_group`]. Only in state format 3.
+    RaftGroup {
+        /// The coordinators.
+        members: Vec<muster_model::view::CoordinatorView>,
+    },
+    /// A coordinator is out of the group for good: its keys do not count any more.
+    RemoveCoordinator {
+        /// Its number.
+        node: u64,
+    },
+    /// Removes a service: the one way in which a service goes.
+    RemoveService {
+        /// The service.
+        service: Name,
+        /// Delete its data instead of keeping it aside.
+        destroy: bool,
+    },
+    /// An operator's request for a backup or a verification.
+    RequestBackup {
+        /// The service.
+        service: Name,
+        /// The request.
+        change: super::BackupChange,
+    },
+    /// Places no member of these services until their data is restored.
+    HoldForRestore {
+        /// The services; they need not exist yet.
+        services: std::collections::BTreeSet<Name>,
+    },
+    /// Ends that hold without a restore.
+    StartEmpty {
+        /// The service.
+        service: Name,
+    },
+    /// Adds a held service, and starts the operation that gives it its data.
+    AddForRestore(Box<super::Addition>),
+    /// Deletes a kept set.
+    DiscardKept {
+        /// The set.
+        set: u64,
+    },
+    /// Deletes a quarantined directory that belongs to no set.
+    DiscardDirectory {
+        /// Its host.
+        host: HostId,
+        /// The directory.
+        purge: muster_model::plan::Purge,
+    },
+    /// Plans, starts, skips or records a scheduled drill. Only in state format 3.
+    DrillSchedule(Box<super::drill_schedule::ScheduleChange>),
+    /// Requests a run of a job.
+    RunJob {
+        /// The job.
+        service: Name,
+    },
+    /// Takes a network's blocks back from a host without members there.
+    FreeBlocks {
+        /// The network.
+        network: Name,
+        /// The host.
+        host: HostId,
+    },
+    /// Gives a host its first block in a network where it has no member, for its agent. Only in state format 3.
+    GiveBlock {
+        /// The host.
+        host: HostId,
+        /// The block.
+        block: NewBlock,
+    },
+    /// Lifts the brake: hosts that are down now no longer stop replacements.
+    ReleaseBrake,
+    /// Records something that was refused before it came here.
+    Audit {
+        /// What, and how it ended.
+        action: String,
+    },
+}
+
+/// The CA that takes over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewCa {
+    /// Its certificate, PEM.
+    pub pem: String,
+    /// The certificate by which the CA before vouches for its key, PEM.
+    pub vouched: String,
+    /// The certificate of the CA before, PEM.
+    pub former: String,
+    /// Its sealed key, base64.
+    pub sealed: String,
+}
+
+/// A host that joins.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostRegistration {
+    /// Its identity.
+    pub id: HostId,
+    /// Its name.
+    pub name: Name,
+    /// Its public address.
+    pub address: IpAddr,
+    /// Its failure domain.
+    pub zone: String,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// SHA-256 of its public key, hex.
+    pub key_digest: String,
+}
+
+/// A service that was found on hosts after a recovery, with its child services: what its hosts kept of it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Adoption {
+    /// The one that an operator wrote.
+    pub service: Name,
+    /// It and its child services.
+    pub services: BTreeMap<Name, Service>,
+    /// Networks that its members join and that are not in the spec.
+    pub networks: BTreeMap<Name, NetworkSpec>,
+    /// Blocks that its members' addresses are in and that their hosts do not have here.
+    pub blocks: Vec<(HostId, NewBlock)>,
+    /// Their members.
+    pub members: BTreeMap<MemberId, Member>,
+    /// Their secrets.
+    pub secrets: BTreeMap<String, SecretRow>,
+    /// The declarations of the secrets that they use.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub declared: BTreeMap<Name, muster_model::spec::SecretSpec>,
+}
+
+/// What an agent saw of its members.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Observation {
+    /// The host.
+    pub host: HostId,
+    /// The agent's run.
+    pub boot: BootId,
+    /// The plan that the agent acts on.
+    pub generation: Generation,
+    /// Members whose condition changed.
+    pub members: Vec<(MemberId, Option<Observed>)>,
+    /// Retiring members of which nothing is left on the host.
+    pub gone: Vec<MemberId>,
+    /// Answers to tasks.
+    pub answers: Vec<TaskAnswer>,
+}
+
+/// A block that a placement needs beside those the host has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewBlock {
+    /// The network.
+    pub network: Name,
+    /// The block.
+    pub net: Ipv4Net,
+}
+
+/// One step on a service.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Act {
+    /// Adds this service itself: a child, or a drill's writer.
+    Create {
+        /// Its spec.
+        spec: Arc<ServiceSpec>,
+        /// Its owner, if it is a child.
+        parent: Option<ServiceParent>,
+        /// The drill that it is for.
+        internal: Option<OperationId>,
+    },
+    /// Gives a child its new spec as a new revision.
+    SetSpec {
+        /// The spec.
+        spec: Arc<ServiceSpec>,
+    },
+    /// Marks the service as on its way out.
+    MarkRemoved {
+        /// Delete its data.
+        destroy: bool,
+    },
+    /// Forgets the service; it must have no members.
+    Forget,
+    /// Forgets the service with all its secrets; it must have no members.
+    ForgetAll,
+    /// Puts a new member into a slot.
+    Place {
+        /// The slot.
+        slot: u32,
+        /// The number that it will get; must be the next one.
+        member: MemberId,
+        /// Its host.
+        host: HostId,
+        /// Its addresses.
+        addresses: Vec<Attachment>,
+        /// Blocks that these need.
+        blocks: Vec<NewBlock>,
+        /// It joins a cluster that exists.
+        joins_existing: bool,
+    },
+    /// Puts a new member beside the one in a slot, as [`super::Phase::Incoming`].
+    PlaceIncoming {
+        /// The slot.
+        slot: u32,
+        /// The number that it will get; must be the next one.
+        member: MemberId,
+        /// Its host.
+        host: HostId,
+        /// Its addresses.
+        addresses: Vec<Attachment>,
+        /// Blocks that these need.
+        blocks: Vec<NewBlock>,
+    },
+    /// The incoming member takes its slot, and the one that had it becomes outgoing.
+    Promote {
+        /// The member.
+        member: MemberId,
+    },
+    /// Takes a member out of the gateways, or puts it back.
+    Drain {
+        /// The member.
+        member: MemberId,
+        /// The step.
+        change: DrainChange,
+    },
+    /// This revision has met its prerequisites.
+    Clear {
+        /// The revision.
+        revision: Revision,
+    },
+    /// Changes the runs of a job.
+    Job(JobChange),
+    /// Changes the service's backups.
+    Backup(super::BackupChange),
+    /// Gives a member a rendering that needs no new container (or its first one).
+    Render {
+        /// The member.
+        member: MemberId,
+        /// The rendering.
+        rendering: Rendering,
+    },
+    /// Stores the newest rendering, which needs a new container and waits for its turn.
+    Pend {
+        /// The member.
+        member: MemberId,
+        /// The rendering; absent = the present one is the newest again.
+        rendering: Option<Rendering>,
+    },
+    /// The pending rendering takes effect: the member is stopped and created again.
+    Adopt {
+        /// The member.
+        member: MemberId,
+    },
+    /// The member must run.
+    Start {
+        /// The member.
+        member: MemberId,
+    },
+    /// The member's container is stopped, its data kept; it stays so until `Start`, or until the operation ends.
+    Stop {
+        /// The member.
+        member: MemberId,
+    },
+    /// A fact about the service that its kind needs later. Replaces an earlier one of the same key.
+    Record {
+        /// Its name, for the kind.
+        key: String,
+        /// Its value.
+        value: String,
+    },
+    /// The next values of these secrets of the service become the present ones; those before are kept for now.
+    PromoteSecrets {
+        /// Full names.
+        names: Vec<String>,
+    },
+    /// The values before the present ones are no longer needed.
+    ForgetPrevious {
+        /// Full names of the secrets.
+        names: Vec<String>,
+    },
+    /// The member's container is stopped and started once.
+    Restart {
+        /// The member.
+        member: MemberId,
+    },
+    /// Its slot is free for another one; it runs on until that one serves.
+    Relieve {
+        /// The member.
+        member: MemberId,
+    },
+    /// The member's peers are to have nothing to do with it any more: it is about to be given up.
+    ShutOut {
+        /// The member.
+        member: MemberId,
+    },
+    /// It is not given up, after all.
+    LetIn {
+        /// The member.
+        member: MemberId,
+    },
+    /// A step of the service's fence around a lost host.
+    Fence {
+        /// The host.
+        host: HostId,
+        /// The step.
+        change: super::FenceChange,
+    },
+    /// The member is stopped without asking its guard, as it was last told to be.
+    Unguard {
+        /// The member.
+        member: MemberId,
+    },
+    /// The member is no longer wanted.
+    Retire {
+        /// The member.
+        member: MemberId,
+        /// Why, for the history.
+        why: String,
+        /// Delete its data.
+        destroy: bool,
+        /// An operator said that it never comes back.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        lost: bool,
+    },
+    /// A step in replacing the service's data.
+    Swap(super::SwapChange),
+    /// The cluster was formed.
+    Formed,
+    /// The member has data from now on.
+    HasData {
+        /// The member.
+        member: MemberId,
+    },
+    /// The update to this revision does not begin again by itself; absent = it may.
+    Hold {
+        /// The revision.
+        revision: Option<Revision>,
+    },
+    /// The spec of a rolling major upgrade becomes the newest revision, also in the platform's spec.
+    Upgrade {
+        /// The spec.
+        spec: Arc<ServiceSpec>,
+    },
+    /// The previous spec becomes the newest revision, also in the platform's spec.
+    GoBack,
+    /// The same with an earlier revision. Only in state format 3.
+    GoBackTo {
+        /// The revision.
+        revision: Revision,
+    },
+}
+
+/// An operator's word to an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verb {
+    /// Try again.
+    Continue,
+    /// End it.
+    Cancel,
+    /// The fault of a drill was done from outside.
+    FaultDone,
+}
+
+/// A task that an operation gives to an agent.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TaskDraft {
+    /// The member.
+    pub member: MemberId,
+    /// Must hold immediately before.
+    pub guard: Option<Guard>,
+    /// What is done.
+    pub what: TaskKind,
+    /// Milliseconds from its start until it counts as failed.
+    pub timeout_ms: u64,
+}
+
+/// The next step of an operation, with everything that it does to State at once.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Advance {
+    /// The operation.
+    pub operation: OperationId,
+    /// Its epoch when this was decided.
+    pub epoch: u64,
+    /// [`crate::state::State::fence`] of its service when this was decided.
+    pub seen: LogIndex,
+    /// The new step; absent = the same.
+    pub step: Option<Step>,
+    /// When that step counts as failed.
+    pub deadline: Option<Timestamp>,
+    /// Tries of that step so far.
+    pub attempts: u32,
+    /// [`crate::state::Operation::todo`]; absent = the same.
+    pub todo: Option<Vec<MemberId>>,
+    /// What it does or waits for now.
+    pub status: Reason,
+    /// A line for its log and the history.
+    pub note: Option<Reason>,
+    /// It waits for an operator.
+    pub needs_operator: Option<NeedsOperator>,
+    /// Progress of a drill; absent = the same.
+    pub drill: Option<Box<DrillProgress>>,
+    /// Progress of a procedure; absent = the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub procedure: Option<Box<ProcedureProgress>>,
+    /// Its result.
+    pub result: Option<serde_json::Value>,
+    /// It ends.
+    pub outcome: Option<Outcome>,
+    /// Steps on services.
+    pub acts: Vec<(Name, Vec<Act>)>,
+    /// A new task. Older ones of the operation are taken back.
+    pub task: Option<TaskDraft>,
+    /// Given at the same time as `task`, to other members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub more_tasks: Vec<TaskDraft>,
+    /// Outstanding and answered tasks are taken back.
+    pub clear_tasks: bool,
+}
+
+impl Advance {
+    /// Adds a task for an agent.
+    #[must_use]
+    pub fn with_task(self, task: TaskDraft) -> Self {
+        Self { task: Some(task), ..self }
+    }
+
+    /// Adds changes to a service.
+    #[must_use]
+    pub fn with_acts(mut self, service: &Name, acts: Vec<Act>) -> Self {
+        self.acts.push((service.clone(), acts));
+        self
+    }
+
+    /// Wraps the advance in a command.
+    #[must_use]
+    pub fn command(self) -> Command {
+        Command::internal(CommandKind::Advance(Box::new(self)))
+    }
+}

@@ -1,0 +1,288 @@
+//! A member's row: what must be, and what was seen, each with one writer.
+
+use std::sync::Arc;
+
+use muster_model::ids::{HostId, MemberId, Name, OperationId, Revision, Slot};
+use muster_model::plan::{Attachment, Guard, Rendered, hash_of};
+use muster_model::reason::MemberFlag;
+use muster_model::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::model::observed::Observed;
+
+/// A stored rendering. A new coordinator version alone never changes it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Rendering {
+    /// The revision that it was rendered from.
+    pub revision: Revision,
+    /// Hash of everything that it was rendered from.
+    pub inputs: String,
+    /// [`Rendered::container_hash`].
+    pub container_hash: String,
+    /// Hash of the whole result, so that plans are compared without writing it out again and again.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub hash: String,
+    /// The result.
+    pub rendered: Arc<Rendered>,
+    /// Must hold immediately before the member is stopped for a restart or for a new container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guard: Option<Arc<Guard>>,
+}
+
+impl Rendering {
+    /// Hash of the whole result; what was stored without one is written out.
+    #[must_use]
+    pub fn content_hash(&self) -> String {
+        if self.hash.is_empty() { Self::hash(&self.rendered, None) } else { self.hash.clone() }
+    }
+
+    /// Hash of a whole result.
+    #[must_use]
+    pub fn hash(rendered: &Rendered, guard: Option<&Guard>) -> String {
+        match guard {
+            Some(guard) => hash_of(&(rendered, guard)),
+            None => hash_of(rendered),
+        }
+    }
+}
+
+/// Where a member is in its life.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// Fills its slot.
+    Active,
+    /// Starts beside the member in its slot, and takes the slot once it is ready. Only in state format 3.
+    Incoming,
+    /// Another one was given its slot. It runs on until that one serves.
+    Outgoing,
+    /// No longer wanted; its row stays until its host's own agent confirmed that the container is gone.
+    Retiring {
+        /// Since when.
+        since: Timestamp,
+        /// Its data may be deleted instead of quarantined.
+        destroy: bool,
+        /// Counter of the first plan that leaves it out; written by `PublishPlan`.
+        dropped_at: Option<u64>,
+        /// An operator said that it never comes back: its slot is free although its stop is not confirmed.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        lost: bool,
+    },
+}
+
+/// A member of a routed app that gets no new requests, because it is about to be stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drain {
+    /// The operation that is to stop it, if one asked for the drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<OperationId>,
+    /// When every reachable gateway was known to leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withdrawn: Option<Timestamp>,
+}
+
+/// A change to a member's [`Drain`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainChange {
+    /// It stops being a backend.
+    Begin {
+        /// See [`Drain::operation`].
+        operation: Option<OperationId>,
+    },
+    /// Every reachable gateway leaves it out.
+    Withdrawn,
+    /// It may be a backend again.
+    End,
+}
+
+/// One start of a member's container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// When, by its host's clock, which may be wrong: tells it from other starts, and nothing else.
+    pub host_time: Timestamp,
+    /// When it was first seen.
+    pub first_seen: Timestamp,
+    /// Whoever has just begun to lead counts from here for how long it has run. Never stored, see
+    /// `observe::liveness::seen_since` in `muster-core`.
+    #[serde(skip)]
+    pub counts_from: Timestamp,
+}
+
+/// One member.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Member {
+    /// Its slot.
+    pub slot: Slot,
+    /// Its host, for life.
+    pub host: HostId,
+    /// Its addresses, the first one for probes.
+    pub addresses: Vec<Attachment>,
+    /// It joins a cluster that was formed before it was placed.
+    pub joins_existing: bool,
+    /// Active or retiring.
+    pub phase: Phase,
+    /// What its host plan says. Written by `Render` and `Adopt`.
+    pub rendering: Option<Rendering>,
+    /// The newest rendering, which needs a new container and waits for its turn in an operation.
+    pub pending: Option<Rendering>,
+    /// Its host plan says *run*.
+    pub started: bool,
+    /// An operation stopped it; nothing starts it before that operation says so or ends.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub parked: bool,
+    /// Since when its peers are to have nothing to do with it, because it is about to be given up; they never do again once
+    /// it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shut_out: Option<Timestamp>,
+    /// Its guard is not asked before the stop that it was last told: it has served nothing for long, or takes a quorum away on
+    /// purpose.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unguarded: bool,
+    /// It is leaving the gateways, or has left them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Drain>,
+    /// Restarts asked for so far.
+    pub restarts: u64,
+    /// It was seen running with data: an empty directory is a loss from now on.
+    pub has_data: bool,
+    /// See [`muster_model::plan::MemberPlan::inherits`]. Only in state format 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherits: Option<MemberId>,
+    /// What was seen last in the present boot of its host; absent = unknown.
+    pub observed: Option<Observed>,
+    /// While its host is down: the last observation, if it showed a running primary. Only in state format 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_primary: Option<Box<Observed>>,
+    /// When `observed` last changed.
+    pub observed_at: Timestamp,
+    /// The last start that was seen, also in an earlier boot; absent = none since this is kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_start: Option<Start>,
+    /// Counter of the plan that its agent acted on then.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub seen_under: u64,
+    /// Counter of the first plan that says of it what is said now; absent = none was published yet, or it is not known.
+    /// Written by `PublishPlan`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub told: Option<u64>,
+    /// When it was placed.
+    pub placed_at: Timestamp,
+}
+
+impl Member {
+    /// One that has just been given its slot and its host: nothing of it was made yet.
+    #[must_use]
+    pub const fn placed(slot: Slot, host: HostId, joins_existing: bool, at: Timestamp) -> Self {
+        Self {
+            slot,
+            host,
+            addresses: Vec::new(),
+            joins_existing,
+            phase: Phase::Active,
+            rendering: None,
+            pending: None,
+            started: false,
+            parked: false,
+            shut_out: None,
+            unguarded: false,
+            drain: None,
+            restarts: 0,
+            has_data: false,
+            inherits: None,
+            observed: None,
+            last_primary: None,
+            observed_at: at,
+            last_start: None,
+            seen_under: 0,
+            told: None,
+            placed_at: at,
+        }
+    }
+
+    /// Its host keeps it: it fills its slot, is about to, or runs until its successor serves.
+    #[must_use]
+    pub fn is_planned(&self) -> bool {
+        matches!(self.phase, Phase::Active | Phase::Incoming | Phase::Outgoing)
+    }
+
+    /// What was seen, if it belongs to what must run now: the present container, after the last restart asked for; or the one
+    /// before, as long as its agent does not stop that.
+    #[must_use]
+    pub fn seen(&self) -> Option<&Observed> {
+        let rendering = self.rendering.as_ref()?;
+        self.observed.as_ref().filter(|o| {
+            !o.refused.is_empty()
+                || o.container_hash == rendering.container_hash && o.restarts_done >= self.restarts
+        })
+    }
+
+    /// What was seen was seen by an agent that acted on what is asked of it now, or on something newer.
+    ///
+    /// Safety: without this, a container that had ended by itself just before its stop was ordered would confirm that
+    /// order, although its agent, which does not know of it yet, starts it again.
+    #[must_use]
+    pub fn obeys(&self) -> bool {
+        self.observed.is_some() && self.told.is_some_and(|told| self.seen_under >= told)
+    }
+
+    /// Its agent stands by it that nothing of it runs, and that nothing will be started: also if no container is there at
+    /// all, which has no revision to be of.
+    #[must_use]
+    pub fn is_halted(&self) -> bool {
+        let rests = self.observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running);
+        !self.started && rests && self.obeys()
+    }
+
+    /// Of a host that rests: its agent, knowing that, said that nothing of it runs.
+    #[must_use]
+    pub fn is_at_rest(&self) -> bool {
+        self.obeys() && self.observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running)
+    }
+
+    /// It is to run, and its agent has no container of it and says why it makes none.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        let refused = |seen: &Observed| seen.container_hash.is_empty() && !seen.running && !seen.stopped;
+        self.started
+            && self.obeys()
+            && self.observed.as_ref().is_some_and(|seen| refused(seen) && !seen.detail.is_empty())
+    }
+
+    /// Its data directory is empty or gone although it had data: what it had is lost, and nothing is lost with it any more.
+    #[must_use]
+    pub fn has_lost_data(&self) -> bool {
+        let lost = |seen: &Observed| !seen.running && !seen.stopped && seen.has(MemberFlag::VolumeLost);
+        self.started && self.obeys() && self.observed.as_ref().is_some_and(lost)
+    }
+
+    /// What it runs and what serves is an earlier container: its agent says why it cannot make the present one.
+    #[must_use]
+    pub fn is_kept(&self) -> bool {
+        let serves = |seen: &Observed| seen.running && seen.ready && !seen.successor.is_empty();
+        self.seen().is_none() && self.obeys() && self.observed.as_ref().is_some_and(serves)
+    }
+
+    /// The name of the guard that keeps its agent from stopping it.
+    #[must_use]
+    pub fn refused(&self) -> Option<&str> {
+        self.observed.as_ref().map(|seen| seen.refused.as_str()).filter(|guard| !guard.is_empty())
+    }
+
+    /// Its container name, for messages.
+    #[must_use]
+    pub fn title(&self, id: MemberId) -> String {
+        format!("{} (member {id})", self.slot)
+    }
+
+    /// Whether it belongs to `service`.
+    #[must_use]
+    pub fn is_of(&self, service: &Name) -> bool {
+        self.slot.service == *service
+    }
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
+const fn is_zero(counter: &u64) -> bool {
+    *counter == 0
+}
