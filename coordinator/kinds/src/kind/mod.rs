@@ -11,6 +11,7 @@ pub(crate) mod claims;
 mod configurable;
 pub mod connection;
 mod context;
+pub mod correction;
 pub(crate) mod crash_hint;
 pub mod defaults;
 pub mod discovery;
@@ -44,6 +45,7 @@ pub mod versions;
 
 pub use configurable::{Configurable, Problem};
 pub use context::{Peer, RenderContext, Used};
+pub use correction::{Correction, Part};
 pub use drillable::{Drillable, WriterEngine};
 pub use facts::{MemberFacts, ServiceFacts, ShutOut};
 pub use failover::Failover;
@@ -145,6 +147,11 @@ pub trait Kind: Lifecycle {
     /// Like [`Self::render`], for a kind whose rendering can fail. The member then keeps its present rendering, if any.
     fn try_render(&self, context: &RenderContext<'_>) -> Option<Rendered> {
         Some(self.render(context))
+    }
+
+    /// The changes to [`Self::render`] for this spec that members of a released version can lack, oldest first.
+    fn corrections(&self, _spec: &ServiceSpec) -> &'static [Correction] {
+        &[]
     }
 
     /// Derives a member's role and readiness from its container state and probe results.

@@ -1,0 +1,130 @@
+//! Corrections: changes to a kind's rendering that an existing member gets only when its owner accepts them (ADR 41).
+//!
+//! A kind renders only the corrected form. For a member that lacks a correction, [`withhold`] takes the parts that it
+//! changes from the member's stored rendering, so the old form needs no code.
+
+use std::collections::BTreeMap;
+
+use muster_model::plan::Rendered;
+
+/// A change to the rendering of a released version.
+#[derive(Debug, Clone, Copy)]
+pub struct Correction {
+    /// Its name among all kinds, such as `mariadb-supervisor`. Specs store it, so it cannot change after a release.
+    pub code: &'static str,
+    /// One sentence for `muster plan`, without the final period.
+    pub summary: &'static str,
+    /// Whether a rendering has it. This must hold for all that the kind renders from now on, and for nothing earlier.
+    pub is_in: fn(&Rendered) -> bool,
+    /// Everything that it adds, changes or removes. All other parts must work with both forms of these.
+    pub parts: &'static [Part],
+}
+
+/// A part of a [`Rendered`].
+///
+/// A withheld part keeps its stored value, so it must not depend on peers, other services or platform settings. If a change
+/// of the service's own spec affects it, the member gets the correction. [`Part::Text`] has neither restriction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// The command, and its variant for the first start.
+    Command,
+    /// The environment variable with this name.
+    Env(&'static str),
+    /// The file with this path.
+    File(&'static str),
+    /// All files below this directory.
+    Directory(&'static str),
+    /// A passage of a file whose other content continues to follow the inputs.
+    Text {
+        /// The file's path.
+        path: &'static str,
+        /// The passage before the correction.
+        old: &'static str,
+        /// The passage now. It cannot be empty: to remove a line, include an adjacent one in both.
+        new: &'static str,
+    },
+    /// The probe with this name.
+    Probe(&'static str),
+    /// The action with this name.
+    Action(&'static str),
+    /// The memory file system at this path.
+    Tmpfs(&'static str),
+    /// The stop signal and timeout.
+    Stop,
+}
+
+impl Part {
+    /// Gives this part of `rendered` the value that it has in `stored`. It is removed if `stored` does not have it.
+    fn restore(self, rendered: &mut Rendered, stored: &Rendered) {
+        match self {
+            Self::Command => {
+                rendered.command.clone_from(&stored.command);
+                // The present inputs decide whether the member may still bootstrap.
+                if rendered.first_command.is_some() {
+                    rendered.first_command.clone_from(&stored.first_command);
+                }
+            }
+            Self::Env(name) => restore_entry(&mut rendered.env, &stored.env, name),
+            Self::File(path) => restore_items(&mut rendered.files, &stored.files, |file| file.path == path),
+            Self::Directory(path) => {
+                let prefix = format!("{}/", path.trim_end_matches('/'));
+                restore_items(&mut rendered.files, &stored.files, |file| file.path.starts_with(&prefix));
+            }
+            Self::Text { path, old, new } => {
+                for file in rendered.files.iter_mut().filter(|file| file.path == path) {
+                    file.content = file.content.replace(new, old);
+                }
+            }
+            Self::Probe(name) => restore_items(&mut rendered.probes, &stored.probes, |it| it.name == name),
+            Self::Action(name) => restore_entry(&mut rendered.actions, &stored.actions, name),
+            Self::Tmpfs(path) => restore_items(&mut rendered.tmpfs, &stored.tmpfs, |it| it.path == path),
+            Self::Stop => rendered.stop.clone_from(&stored.stop),
+        }
+    }
+}
+
+/// Returns `current` without `corrections`, which are in the order of [`super::Kind::corrections`].
+#[must_use]
+pub fn withhold(corrections: &[&Correction], current: &Rendered, stored: &Rendered) -> Rendered {
+    // A passage is reverted only in the current text, never in a file that was taken from `stored`.
+    let (passages, whole) = parts(corrections);
+    restore(passages.into_iter().chain(whole), current, stored)
+}
+
+/// Whether two current renderings differ in a part that [`withhold`] would take from the stored one.
+#[must_use]
+pub fn hides_change(corrections: &[&Correction], before: &Rendered, after: &Rendered) -> bool {
+    let (_, whole) = parts(corrections);
+    restore(whole, after, before) != restore([], after, before)
+}
+
+/// The passages and the other parts, newest first.
+fn parts(corrections: &[&Correction]) -> (Vec<Part>, Vec<Part>) {
+    let all = corrections.iter().rev().flat_map(|correction| correction.parts.iter().copied());
+    all.partition(|part| matches!(part, Part::Text { .. }))
+}
+
+fn restore(parts: impl IntoIterator<Item = Part>, current: &Rendered, stored: &Rendered) -> Rendered {
+    let mut rendered = current.clone();
+    parts.into_iter().for_each(|part| part.restore(&mut rendered, stored));
+    // The hashes of a rendering depend on the order of its lists.
+    order_like(&mut rendered.files, &stored.files, |file| &file.path);
+    order_like(&mut rendered.probes, &stored.probes, |probe| &probe.name);
+    order_like(&mut rendered.tmpfs, &stored.tmpfs, |tmpfs| &tmpfs.path);
+    rendered
+}
+
+fn restore_entry<T: Clone>(map: &mut BTreeMap<String, T>, stored: &BTreeMap<String, T>, key: &str) {
+    map.remove(key);
+    map.extend(stored.get(key).map(|value| (key.to_owned(), value.clone())));
+}
+
+fn restore_items<T: Clone>(items: &mut Vec<T>, stored: &[T], is_part: impl Fn(&T) -> bool) {
+    items.retain(|item| !is_part(item));
+    items.extend(stored.iter().filter(|item| is_part(item)).cloned());
+}
+
+/// Sorts `items` into the order of `stored`, with new items last.
+fn order_like<T>(items: &mut [T], stored: &[T], key: fn(&T) -> &String) {
+    items.sort_by_key(|item| stored.iter().position(|old| key(old) == key(item)).unwrap_or(usize::MAX));
+}
