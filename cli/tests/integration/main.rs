@@ -1,0 +1,4 @@
+//! Integration tests of the CLI.
+
+mod control;
+mod import;

@@ -1,0 +1,4 @@
+//! Integration tests of the model.
+
+mod formats;
+mod properties;

@@ -1,0 +1,3 @@
+//! Integration tests of the runtime that can share a process.
+
+mod properties;

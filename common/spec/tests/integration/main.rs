@@ -1,0 +1,4 @@
+//! Integration tests of the spec parser.
+
+mod properties;
+mod yaml;

@@ -1,0 +1,4 @@
+//! Integration tests of the gRPC messages.
+
+mod formats;
+mod properties;
