@@ -48,10 +48,14 @@ impl Server {
     fn run(&mut self) {
         let mut command = self.as_postgres("postgres");
         command.args(["-D", "data", "-h", "127.0.0.1", "-k", ""]).arg("-p").arg(self.port.to_string());
-        self.process = Some(command.spawn().unwrap());
+        let process = self.process.insert(command.spawn().unwrap());
         let until = Instant::now() + Duration::from_secs(20);
         while std::net::TcpStream::connect(("127.0.0.1", self.port)).is_err() {
             assert!(Instant::now() < until, "the server does not listen");
+            // PostgreSQL refuses to start while a process of the killed server still has its shared memory.
+            if process.try_wait().unwrap().is_some() {
+                *process = command.spawn().unwrap();
+            }
             sleep(Duration::from_millis(50));
         }
     }
@@ -99,20 +103,22 @@ fn acknowledged_rows_survive_a_crash_and_a_missing_one_is_found() {
     });
     fs::write(&config, text.to_string()).unwrap();
     let mut running = writer("run", &config).spawn().unwrap();
-    sleep(Duration::from_secs(2));
+    let acknowledged = || fs::read_to_string(&ledger).unwrap_or_default().matches("\"unknown\":null").count();
+    let exceeds = |count: usize| {
+        (0..600).any(|_| {
+            sleep(Duration::from_millis(100));
+            acknowledged() > count
+        })
+    };
+    let started = exceeds(100);
     server.kill();
     sleep(Duration::from_millis(800));
-    let acknowledged = || fs::read_to_string(&ledger).unwrap().matches("\"unknown\":null").count();
     let before = acknowledged();
     server.run();
-    for _ in 0..300 {
-        if acknowledged() > (before + 20).max(100) {
-            break;
-        }
-        sleep(Duration::from_millis(100));
-    }
+    let resumed = exceeds(before + 20);
     Command::new("kill").arg(running.id().to_string()).status().unwrap();
     assert!(running.wait().unwrap().success(), "it ends well on SIGTERM");
+    assert!(started && resumed, "{before} writes before the restart, {} in all", acknowledged());
 
     let result = verified(&config);
     assert!(result["acked"].as_u64().unwrap() > 100, "{result}");

@@ -394,6 +394,25 @@ impl World {
         panic!("the replica has {} keys", self.keys(12).await);
     }
 
+    /// Waits until a member's keys would survive SIGKILL. Redis defers writes to its append-only file during a slow fsync,
+    /// and creates that file in the background after a full synchronization.
+    async fn wait_for_aof(&self, slot: u32) {
+        let written = ["aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0", "aof_buffer_length:0"];
+        let node = &self.nodes[&slot];
+        let address = node.address();
+        let script =
+            format!("REDISCLI_AUTH={PASSWORD} redis-cli --user muster-admin -h {address} info persistence");
+        let begin = Instant::now();
+        loop {
+            let info = node.shell(&script);
+            if written.iter().all(|line| info.contains(*line)) {
+                return;
+            }
+            assert!(begin.elapsed() < Duration::from_secs(60), "{info}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
     async fn keys(&self, slot: u32) -> u64 {
         let answer = self.command(slot, "DBSIZE").await;
         let body: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
@@ -487,6 +506,7 @@ async fn a_shard_whose_master_is_gone_for_good_is_taken_over_on_an_operators_wor
     let mut world = World::new();
     world.run("made", healthy).await;
     let had = world.fill().await;
+    world.wait_for_aof(12).await;
     for slot in [11, 12] {
         world.nodes.get_mut(&slot).unwrap().kill();
     }

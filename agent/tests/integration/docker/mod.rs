@@ -301,11 +301,13 @@ fn profile_is_hardened() {
 }
 
 async fn repairs(world: &World, dir: &Path) {
-    let id = || docker(&["inspect", "-f", "{{.Id}}", "muster-agent-test-1-m1"]).unwrap_or_default();
+    // Empty until the new container runs: the agent may still report the removed one as running.
+    let format = "{{if .State.Running}}{{.Id}}{{end}}";
+    let id = || docker(&["inspect", "-f", format, "muster-agent-test-1-m1"]).unwrap_or_default();
     let before = id();
     docker(&["rm", "-f", "muster-agent-test-1-m1"]).unwrap();
     let begun = Instant::now();
-    while id().is_empty() || id() == before {
+    while [String::new(), before.clone()].contains(&id()) {
         assert!(begun.elapsed() < SOON, "not made again");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -322,8 +324,8 @@ async fn repairs(world: &World, dir: &Path) {
     eprintln!("file edited: {:?}", begun.elapsed());
     docker(&["system", "prune", "-af", "--volumes", "--filter", "label=muster.platform"]).unwrap();
     world.until_running("prune").await;
-    let logs = docker(&["logs", "muster-agent-test-1-m1"]).unwrap();
-    assert!(logs.starts_with("started"), "{logs}");
+    let logs = || docker(&["logs", "muster-agent-test-1-m1"]).unwrap_or_default();
+    options::eventually("its log is missing", || logs().starts_with("started")).await;
 }
 
 async fn tasks(world: &mut World) {

@@ -232,7 +232,7 @@ impl Drop for Agent {
     }
 }
 
-async fn eventually(what: &str, holds: impl Fn() -> bool) {
+pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
     let begun = Instant::now();
     while !holds() {
         assert!(begun.elapsed() < PATIENCE, "{what}");
@@ -261,8 +261,8 @@ async fn the_launcher_passes_secrets_that_docker_does_not_see() {
         agent.until(1, |status| status.probes.into_iter().find(|p| p.answer.ok)).await.answer.body,
         VALUE
     );
-    assert_eq!(logs(1), "entry");
-    assert_eq!(run_in(1, "cat /proc/1/cmdline"), "sleep\x001000\0", "the program is PID 1");
+    eventually("the entrypoint's output is missing", || logs(1) == "entry").await;
+    eventually("the program is not PID 1", || run_in(1, "cat /proc/1/cmdline") == "sleep\x001000\0").await;
     assert!(run_in(1, "cat /proc/1/environ").contains(&format!("KEY={VALUE}\0")));
     assert!(run_in(1, "cat /proc/1/status").contains("SigIgn:\t0000000000000000"));
     assert!(!docker(&["inspect", &container(1)]).unwrap().contains("canary"));

@@ -287,7 +287,13 @@ async fn an_update_that_went_back_is_not_a_success() {
     let words = ["apply", &file, "--yes"];
     let applying = world.run(&words);
     let meanwhile = async {
-        tokio::time::sleep(std::time::Duration::from_millis(900)).await;
+        // An operation that ended before the spec was submitted would be ignored.
+        let submitted = async {
+            while script.lock().unwrap().changes.is_empty() {
+                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(60), submitted).await.unwrap();
         script.lock().unwrap().operations = vec![OperationView {
             ended: Some(Timestamp(1)),
             ..operation("update", OperationState::RolledBack, "web/1 never became ready")

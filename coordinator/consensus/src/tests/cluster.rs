@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::harness::{Cluster, FAST, WAIT};
+use super::harness::{Cluster, SLOW, WAIT, eventually};
 use crate::{ChangeError, ProposeError, ReadError};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -114,7 +114,7 @@ async fn a_late_learner_gets_a_snapshot_and_becomes_a_voter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over_on_request_and_on_shutdown() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::timed(3, SLOW).await;
     let leader = cluster.leader().await;
     let target = cluster.follower().await;
     let refused = cluster.nodes[&target].consensus.transfer_leader(None, WAIT).await.unwrap_err();
@@ -123,7 +123,7 @@ async fn leadership_is_handed_over_on_request_and_on_shutdown() {
     let new = cluster.nodes[&leader].consensus.transfer_leader(Some(target), WAIT).await.unwrap();
     assert_eq!(new, target);
     // The transfer must not wait for the lease to expire.
-    assert!(started.elapsed() < FAST.election_max, "{:?}", started.elapsed());
+    assert!(started.elapsed() < SLOW.election_min, "{:?}", started.elapsed());
     cluster.propose(leader, "after transfer").await;
 
     cluster.nodes.remove(&new).unwrap().consensus.shutdown(WAIT).await;
@@ -139,8 +139,9 @@ async fn a_removed_node_has_no_vote_any_more() {
     let removed = cluster.follower().await;
     cluster.nodes[&leader].consensus.remove(removed, WAIT).await.unwrap();
     cluster.nodes.remove(&removed).unwrap().kill().await;
-    let members = cluster.nodes[&leader].consensus.status().members;
-    assert!(members.iter().all(|member| member.node.id != removed) && members.len() == 2);
+    let members = || cluster.nodes[&leader].consensus.status().members;
+    eventually("two members are left", || members().len() == 2).await;
+    assert!(members().iter().all(|member| member.node.id != removed));
     cluster.propose(leader, "two left").await;
     let gone = cluster.nodes[&leader].consensus.remove(removed, WAIT).await.unwrap_err();
     assert!(matches!(gone, ChangeError::Refused(_)), "{gone}");

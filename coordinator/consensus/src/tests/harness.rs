@@ -35,6 +35,23 @@ pub const FAST: Timings = Timings {
     snapshot: Duration::from_secs(15),
 };
 
+/// A 6 s lease and a 3 to 6 s election timeout, so that a quick election cannot be due to either expiring.
+pub const SLOW: Timings = Timings {
+    heartbeat: Duration::from_millis(100),
+    election_min: Duration::from_secs(3),
+    election_max: Duration::from_secs(6),
+    snapshot: Duration::from_secs(15),
+};
+
+/// Waits for a condition. A node's status needs this, because it is published after the reply to a request.
+pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + WAIT;
+    while !holds() {
+        assert!(Instant::now() < deadline, "not in time: {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Every payload in order with its time.
 pub type Seen = Arc<Mutex<Vec<(u64, Vec<u8>)>>>;
 
@@ -140,6 +157,7 @@ impl Running {
     pub async fn kill(self) {
         self.server.abort();
         self.consensus.halt().await;
+        eventually("the port is free", || self.server.is_finished()).await;
     }
 }
 

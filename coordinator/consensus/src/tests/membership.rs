@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::disk_full::alone;
-use super::harness::{Cluster, WAIT, node_at};
+use super::harness::{Cluster, WAIT, eventually, node_at};
 use super::sim_disk::SimDisk;
 use crate::membership::successor;
 use crate::types::{Address, EntryBody, Membership};
@@ -18,13 +18,7 @@ async fn a_node_that_does_not_run_yet_is_added_at_once_however_long_the_log_is()
     futures::future::try_join_all(entries).await.unwrap();
     let absent = node_at(2, ([127, 0, 0, 1], 1).into());
     running.consensus.add_learner(absent.clone(), Duration::from_secs(5)).await.unwrap();
-    // The status comes from openraft's metrics, which are published after the reply.
-    let published = async {
-        while running.consensus.status().members.len() < 2 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(WAIT, published).await.unwrap();
+    eventually("the learner is listed", || running.consensus.status().members.len() == 2).await;
     let members = running.consensus.status().members;
     assert!(members.len() == 2 && members[1].node == absent && !members[1].voter, "{members:?}");
     running.kill().await;
@@ -36,14 +30,15 @@ async fn a_change_that_lost_its_leader_after_the_first_step_is_finished() {
     cluster.add(2).await;
     let leader = &cluster.nodes[&1].consensus;
     leader.add_learner(cluster.nodes[&2].node.clone(), WAIT).await.unwrap();
+    eventually("the learner is listed", || leader.status().members.len() == 2).await;
     assert!(!leader.is_half_changed());
     let members = leader.status().members.into_iter();
     let nodes: BTreeMap<_, _> = members.map(|member| (member.node.id, Address::from(member.node))).collect();
     let half = Membership::new(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])], nodes).unwrap();
     leader.core.raft.append_membership(half, EntryBody::Blank, []).await.unwrap();
-    assert!(leader.is_half_changed());
+    eventually("joint consensus begins", || leader.is_half_changed()).await;
     leader.finish_change(WAIT).await.unwrap();
-    assert!(!leader.is_half_changed());
+    eventually("joint consensus ends", || !leader.is_half_changed()).await;
     let members = leader.status().members;
     assert!(members.len() == 2 && members.iter().all(|member| member.voter), "{members:?}");
 }

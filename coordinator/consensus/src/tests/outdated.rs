@@ -9,7 +9,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine as _};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::harness::{Cluster, NEWER, Recorder, UNREADABLE, WAIT, config, disk, start_with};
+use super::harness::{Cluster, NEWER, Recorder, UNREADABLE, WAIT, config, disk, eventually, start_with};
 use super::sim_disk::SimDisk;
 use crate::history::{WireBody, WireEntry, WireLogId};
 use crate::machine::{Machine, Signals};
@@ -40,7 +40,7 @@ async fn an_outdated_node_stops_at_an_unreadable_entry_but_still_votes() {
     // Only the newer of the two remaining nodes can be elected, and it needs the old node's vote.
     cluster.nodes.remove(&leader).unwrap().kill().await;
     cluster.propose(third, "elected").await;
-    assert_eq!(cluster.nodes[&third].consensus.leader(), Some(third));
+    eventually("the newer node leads", || cluster.nodes[&third].consensus.leader() == Some(third)).await;
 
     let outdated = cluster.nodes.remove(&old).unwrap();
     let node = outdated.node.clone();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::disk_full::alone;
-use super::harness::{WAIT, config, listen, node_at, start};
+use super::harness::{WAIT, config, eventually, listen, node_at, start};
 use super::sim_disk::SimDisk;
 use crate::identity::Identity;
 use crate::{Disk, log};
@@ -53,6 +53,7 @@ async fn a_lost_vote_is_detected() {
         let disk = SimDisk::default();
         let first = alone(&disk).await;
         first.consensus.propose("first", WAIT).await.unwrap();
+        eventually("it leads", || first.consensus.status().am_leader).await;
         let before = first.consensus.status().term;
         first.kill().await;
         if skipped {
@@ -62,10 +63,10 @@ async fn a_lost_vote_is_detected() {
         let node = node_at(1, listener.local_addr().unwrap());
         let second = start(config(1, Arc::new(disk.clone()), true), node, listener).await.unwrap();
         second.consensus.linearizable(WAIT).await.unwrap();
+        eventually("it voted again", || second.consensus.status().term > before).await;
         let term = second.consensus.status().term;
         let kept = term_on(&disk.after_power_cut());
         second.kill().await;
-        assert!(term > before, "it voted again");
         assert_eq!(kept < Some(term), skipped, "voted in {term}, kept {kept:?}");
     }
 }

@@ -2,16 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::harness::{Cluster, FAST, WAIT};
-use crate::Timings;
-
-/// A 6 s lease and a 3 to 6 s election timeout, so that a quick election cannot be due to either expiring.
-const SLOW: Timings = Timings {
-    heartbeat: Duration::from_millis(100),
-    election_min: Duration::from_secs(3),
-    election_max: Duration::from_secs(6),
-    snapshot: Duration::from_secs(15),
-};
+use super::harness::{Cluster, FAST, SLOW, WAIT};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_leader_is_replaced_before_its_lease_expires() {

@@ -19,7 +19,7 @@ mod spellings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::catch_unwind;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use muster_coordinator::rpc::validate::judge;
 use muster_model::spec::PlatformSpec;
@@ -29,7 +29,7 @@ use serde_json::Value;
 use self::document::Node;
 use self::mutate::Mutation;
 
-/// Longest time that any file may take; more without optimisation, on a machine that does other things too.
+/// The most CPU time that any file may take; more without optimisation.
 const TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 8 } else { 1 });
 
 /// The valid files: the shipped examples, the CLI's profiles, and one with every field.
@@ -50,11 +50,19 @@ fn valid() -> Vec<(String, String)> {
     files
 }
 
+/// This thread's CPU time, which excludes waiting for a CPU: `utime` and `stime` of proc(5), in ticks of 10 ms.
+fn cpu_time() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("procfs is mounted");
+    let (_, fields) = stat.rsplit_once(") ").expect("a name in parentheses");
+    let ticks = fields.split(' ').skip(11).take(2).map(|field| field.parse::<u64>().expect("a number"));
+    Duration::from_millis(10 * ticks.sum::<u64>())
+}
+
 /// The verdict, or why there is none.
 fn verdict(yaml: &str) -> Result<Option<Vec<Diagnostic>>, String> {
-    let began = Instant::now();
+    let began = cpu_time();
     let verdict = catch_unwind(|| judge(yaml).err()).map_err(|_| "panicked".to_owned())?;
-    let took = began.elapsed();
+    let took = cpu_time() - began;
     if took > TIME_MAX { Err(format!("took {took:?}")) } else { Ok(verdict) }
 }
 

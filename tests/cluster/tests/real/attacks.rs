@@ -12,7 +12,7 @@ use muster_cluster_tests::agent::Agent;
 use muster_cluster_tests::cluster::Cluster;
 use muster_cluster_tests::node::Node;
 use muster_cluster_tests::operator::{ANSWER, Operator};
-use muster_cluster_tests::wait::{bounded, until};
+use muster_cluster_tests::wait::{alone, bounded, until};
 use muster_model::view::Diagnostic;
 use muster_proto::agents::from_agent;
 use muster_proto::control as pb;
@@ -30,7 +30,7 @@ use tower::ServiceExt as _;
 
 /// What an attack may cost a coordinator, MiB.
 const GROWTH_MAX: u64 = 16;
-/// An answer within this time is quick, whatever it took before: attackers, other tests and whoever asks share two cores.
+/// An answer within this time is quick, whatever it took before: the attack and the client share two cores.
 const NOISE: Duration = Duration::from_millis(50);
 /// The code of gRPC's status in an answer; `None`: the connection or stream was ended without one.
 type Refused = Option<Code>;
@@ -112,7 +112,7 @@ async fn thousand_silent(node: &Node) -> Vec<TcpStream> {
 }
 
 /// The time within which 99 of 100 answers come over an open connection beside what `attack` makes. The best of three rounds
-/// counts: the attack is made anew for each, while other tests are busy only now and then.
+/// counts: the attack is made anew for each, while other processes are busy only now and then.
 async fn p99<T>(operator: &Operator, mut attack: impl AsyncFnMut() -> T) -> Duration {
     let mut best = Duration::MAX;
     for _ in 0..3 {
@@ -191,7 +191,7 @@ async fn long_messages_without_an_end_are_refused_to_whoever_sends_many() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_silent_connections_and_slow_streams_keep_nobody_out() {
-    bounded(Box::pin(async {
+    alone(Box::pin(async {
         let cluster = Cluster::single().await;
         let (node, early) = (&cluster.nodes[0], cluster.operator(0));
         early.status().await.expect("it serves");
@@ -210,10 +210,10 @@ async fn a_thousand_silent_connections_and_slow_streams_keep_nobody_out() {
         println!("99 of 100 answers within {calm:?} before, within {flooded:?} meanwhile");
         assert!(flooded <= NOISE.max(2 * calm), "99 of 100 answers within {flooded:?}, before {calm:?}");
         let held = thousand_silent(node).await;
-        let alone = answers_anew(&cluster).await;
+        let took = answers_anew(&cluster).await;
         assert!(
-            alone < Duration::from_secs(3),
-            "a new connection took {alone:?} beside one address that is silent"
+            took < Duration::from_secs(3),
+            "a new connection took {took:?} beside one address that is silent"
         );
         while streams.try_join_next().is_some() {}
         assert!(streams.len() >= 900, "only {} slow streams were open", streams.len());
@@ -250,7 +250,7 @@ async fn silence_from_many_addresses_ends_by_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_that_are_reset_as_fast_as_they_open_end_their_connection() {
-    bounded(Box::pin(async {
+    alone(Box::pin(async {
         let cluster = Cluster::single().await;
         let (node, early) = (&cluster.nodes[0], cluster.operator(0));
         early.status().await.expect("it serves");
@@ -374,7 +374,7 @@ async fn refusal(mut administrator: ControlClient<Channel>, yaml: String) -> Str
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn specs_without_measure_are_refused_with_the_limit_while_others_are_served() {
-    bounded(Box::pin(async {
+    alone(Box::pin(async {
         let cluster = Cluster::single().await;
         let (node, early) = (&cluster.nodes[0], cluster.operator(0));
         early.status().await.expect("it serves");

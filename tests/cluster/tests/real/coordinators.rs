@@ -177,7 +177,10 @@ async fn a_directory_on_two_machines_and_another_address_are_named() {
         let mut cluster = Cluster::three().await;
         // Its own directory elsewhere, at another address, while the first one runs.
         let twin = Node::new(cluster.path(), "twin", None);
+        // Paused, so that no file is written or renamed during the copy.
+        cluster.nodes[2].pause(true);
         copy(&cluster.nodes[2].dir, &twin.dir);
+        cluster.nodes[2].pause(false);
         let refused = twin.run_to_end().await;
         assert!(refused.code == Some(78) && refused.err.contains("in use on two machines"), "{refused:?}");
         // Started while the first one was down: it notices when that comes back.

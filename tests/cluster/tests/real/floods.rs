@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_cluster_tests::cluster::Cluster;
-use muster_cluster_tests::wait::{bounded, until};
+use muster_cluster_tests::wait::{alone, until};
 use muster_runtime::context::Context;
 use muster_runtime::net;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -74,7 +74,7 @@ async fn flood(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn floods_of_cheap_frames_keep_nobody_out() {
-    bounded(Box::pin(async {
+    alone(Box::pin(async {
         let cluster = Cluster::single().await;
         let (node, early) = (&cluster.nodes[0], cluster.operator(0));
         early.status().await.expect("it serves");

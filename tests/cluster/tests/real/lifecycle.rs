@@ -148,20 +148,11 @@ async fn a_coordinator_that_cannot_keep_snapshots_still_ends_in_order() {
     .await;
 }
 
-/// Waits until the CA's key is only in the log, sealed.
-async fn secured(cluster: &Cluster) {
-    until("the CA's key is gone", async || {
-        if cluster.nodes[0].dir.join("bootstrap").exists() { Err("still there") } else { Ok(()) }
-    })
-    .await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_first_run_is_finished_by_the_next_one() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::single().await;
         // As it is when the power fails before the last step: all is recorded, but `init`'s files are still there.
-        secured(&cluster).await;
         cluster.nodes[0].kill().await;
         let other = Node::new(cluster.path(), "other", None);
         let (own, file) = (other.address.to_string(), cluster.path().join("x.json").display().to_string());
@@ -171,7 +162,7 @@ async fn an_interrupted_first_run_is_finished_by_the_next_one() {
         std::fs::rename(other.dir.join("bootstrap"), to).expect("files of an unfinished run");
         cluster.nodes[0].start();
         cluster.status(0).await;
-        secured(&cluster).await;
+        cluster.bootstrapped().await;
         // The recorded key is the one in use, not the one that was found.
         let token = cluster.token("host").await;
         let at = cluster.nodes[0].address;
@@ -204,14 +195,11 @@ async fn a_directory_is_one_process_and_an_empty_log_is_refused() {
         let joined =
             joiner.once(&["join", "--coordinator", &asked, "--token", &token, "--advertise", &own]).await;
         assert!(joined.ok, "{joined:?}");
-        for _ in 0..2 {
+        for run in 1..=2 {
             joiner.start();
-            until(
-                "it serves",
-                async || {
-                    if joiner.said().contains("serving") { Ok(()) } else { Err(joiner.said()) }
-                },
-            )
+            until("it serves", async || {
+                if joiner.said().matches("serving").count() >= run { Ok(()) } else { Err(joiner.said()) }
+            })
             .await;
             joiner.kill().await;
         }

@@ -66,6 +66,9 @@ fn units_run_as_their_files_say() {
 }
 
 fn a_steady_unit_gets_what_it_asks_for_and_comes_back(host: &Host) {
+    eventually("its command has run", SOON, || {
+        fs::read_to_string(host.log_file("steady")).is_ok_and(|log| log.contains("hello"))
+    });
     let status = host.unit_status("steady.service").unwrap();
     assert_eq!((status.state, status.starts), (UnitState::Up, 1));
     let pid = status.pid.unwrap().to_string();
@@ -78,7 +81,6 @@ fn a_steady_unit_gets_what_it_asks_for_and_comes_back(host: &Host) {
         assert!(environment.lines().any(|one| one == line), "{line} in {environment}");
     }
     assert!(!environment.contains("CARGO"), "nothing of the caller's environment");
-    assert!(fs::read_to_string(host.log_file("steady")).unwrap().contains("hello"));
 
     said(host, &["sh", "-c", "echo B=file > /etc/muster/steady.env"]);
     let began = Instant::now();
