@@ -114,7 +114,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     tracing::info!(host = %record.host, name = %record.name, platform = record.platform_name, "agent started");
     let ended = group.token();
     tokio::select! {
-        signal = termination() => signal?,
+        () = termination()? => {}
         () = ended.cancelled() => {}
     }
     tracing::info!("agent stopping; members keep running");

@@ -22,7 +22,7 @@ const UNPLANNED_TIMEOUT_MS: u64 = 30_000;
 /// # Errors
 /// The system state or the stored plan cannot be read, or a member could not be stopped.
 pub async fn serve(state: &Path, docker: &str) -> anyhow::Result<()> {
-    termination().await?;
+    termination()?.await;
     let system = command::run("systemctl", &["show", "--property=SystemState", "--value"], "")
         .await
         .context("cannot tell whether the system is shutting down, so members keep running")?;

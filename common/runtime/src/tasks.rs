@@ -193,19 +193,20 @@ impl TaskGroup {
     }
 }
 
-/// Resolves at SIGTERM or SIGINT, the two polite ways to end a daemon.
+/// Installs handlers for SIGTERM and SIGINT. The future resolves once either has arrived, also before it was polled.
 ///
 /// # Errors
 /// The handler could not be installed.
-pub async fn termination() -> std::io::Result<()> {
+pub fn termination() -> std::io::Result<impl Future<Output = ()>> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        _ = term.recv() => {}
-        _ = int.recv() => {}
-    }
-    Ok(())
+    Ok(async move {
+        tokio::select! {
+            _ = term.recv() => {}
+            _ = int.recv() => {}
+        }
+    })
 }
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {

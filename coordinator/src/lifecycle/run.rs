@@ -119,15 +119,15 @@ pub struct RunOptions {
 /// It cannot start, or failed; [`Final`] if it would again.
 pub async fn run(home: &DataDir, wish: &RunOptions, metrics: ListenAddress) -> Result<()> {
     let _lock = home.lock()?;
-    // Before the port opens, so that a coordinator that responds there also has its admin socket.
-    let admin_socket = admin::bind(home)?;
+    // Before the port opens, so that a coordinator that responds there also has its admin socket and stops cleanly.
+    let (admin_socket, terminated) = (admin::bind(home)?, termination()?);
     let parts =
         start(home, wish, |log| Ok((Arc::new(OsDisk::open(log)?), SnapshotPolicy::default()))).await?;
     admin::serve(admin_socket, &parts);
     snapshots::start(home, &parts, wish.snapshots);
     sweep_images(&parts);
     telemetry::start(&parts, metrics);
-    wait_for_end(home, &parts).await
+    wait_for_end(home, &parts, terminated).await
 }
 
 /// Lets the coordinator of this directory serve, and lead when it is elected. `open` opens the disk of its log, and says when
@@ -160,14 +160,15 @@ pub async fn start(
     let parts = take_part(home, &node, log, &tls, clock).await?;
     keep_time(&parts);
     wall_clock::start(&parts);
-    let listen = wish.listen.unwrap_or_else(|| everywhere(node.advertise));
-    serve(&parts, listen).await?;
-    tracing::info!(%listen, node = node.node, platform = %node.platform, "serving");
+    // Before the port opens: a join needs the CA key in the state.
     match home.bootstrap_ca()? {
         Some(ca) => form(home, &node, &parts, &ca).await?,
         // A removal may have been interrupted.
         None => home.end_bootstrap()?,
     }
+    let listen = wish.listen.unwrap_or_else(|| everywhere(node.advertise));
+    serve(&parts, listen).await?;
+    tracing::info!(%listen, node = node.node, platform = %node.platform, "serving");
     lead(&parts);
     renew::start(home, &node, &parts);
     Ok(parts)
@@ -382,9 +383,9 @@ fn lead(parts: &Parts) {
     });
 }
 
-async fn wait_for_end(home: &DataDir, parts: &Parts) -> Result<()> {
+async fn wait_for_end(home: &DataDir, parts: &Parts, terminated: impl Future<Output = ()>) -> Result<()> {
     let failure = tokio::select! {
-        ended = termination() => ended.err().map(anyhow::Error::from),
+        () = terminated => None,
         failure = failed(home, parts) => Some(failure),
     };
     match failure {
