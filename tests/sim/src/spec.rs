@@ -60,9 +60,9 @@ impl Platform {
     /// sixteenth NATS, half of them alone, the rest a random subset of all but that.
     pub fn of(seed: u64, hosts: usize, rng: &mut Rng) -> Self {
         let defaults = match seed % 7 {
-            1 | 3 => Generations::Second,
+            0 => Generations::First,
             5 => Generations::Both,
-            _ => Generations::First,
+            _ => Generations::Second,
         };
         let fences_redis = has_fencing(seed) && seed % 32 != 2;
         Self { defaults, fences_redis, ..Self::kinds_of(seed, hosts, rng) }
