@@ -1,10 +1,38 @@
 //! The operator's side: runs the shipped `muster` program and reads its JSON.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use serde::de::DeserializeOwned;
+
+/// A command that exited with an error.
+#[derive(Debug)]
+struct Failure {
+    message: String,
+    code: Option<String>,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+/// The stable code of a command that failed with `-o json`.
+pub fn error_code(error: &anyhow::Error) -> Option<&str> {
+    error.downcast_ref::<Failure>()?.code.as_deref()
+}
+
+/// The same from its output, where the error is the last line of standard error.
+pub fn code_in(output: &Output) -> Option<String> {
+    let text = String::from_utf8_lossy(&output.stderr);
+    let error: serde_json::Value = serde_json::from_str(text.lines().next_back()?).ok()?;
+    error["code"].as_str().map(str::to_owned)
+}
 
 /// Runs `muster` with one context.
 #[derive(Debug, Clone)]
@@ -25,6 +53,9 @@ impl Cli {
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.arg("--context").arg(&self.context).args(arguments).stdin(Stdio::null());
+        // This machine's Docker would pull public base images to build an undeclared image. Without it, the build
+        // runs on a host, which has no route to the internet.
+        command.env("DOCKER_HOST", "unix:///nonexistent/docker.sock").env_remove("DOCKER_CONTEXT");
         command
     }
 
@@ -45,7 +76,8 @@ impl Cli {
         let said = String::from_utf8_lossy(&out.stdout).into_owned();
         if !out.status.success() {
             let error = String::from_utf8_lossy(&out.stderr);
-            bail!("muster {}: {}\n{said}{error}", arguments.join(" "), out.status);
+            let message = format!("muster {}: {}\n{said}{error}", arguments.join(" "), out.status);
+            return Err(Failure { message, code: code_in(&out) }.into());
         }
         Ok(said)
     }

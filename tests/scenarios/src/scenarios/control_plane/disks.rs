@@ -13,6 +13,7 @@ use super::leader_loss::{Operator, leading};
 use super::membership::{all_vote, remove};
 use super::quorum::under_writes;
 use super::recovery::{DIR, UNIT};
+use crate::cli::error_code;
 use crate::clock::{by_chance, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::postgres::bootstrap;
@@ -56,7 +57,8 @@ const ASIDE: &str = "/var/lib/muster/coordinator.aside";
 const PADDING: usize = 200 << 10;
 /// So many of these are several times what a log has allocated ahead.
 const SPECS_MAX: usize = 300;
-const NO_ROOM: &str = "disk is full";
+/// The error code of a change that does not fit on the leader's disk.
+const NO_ROOM: &str = "resource-exhausted";
 
 /// Of a segment of the log: its header, the head of a frame, and what a frame is padded to.
 const HEADER: usize = 64;
@@ -178,7 +180,7 @@ fn full(platform: &Platform, operator: &Operator) -> Result<Value> {
         }
         refused.map(|()| operator.refusal())
     })?;
-    ensure!(refused.as_ref().is_none_or(|said| said.contains(NO_ROOM)), "refused with {refused:?}");
+    ensure!(refused.as_ref().is_none_or(|code| code == NO_ROOM), "refused with {refused:?}");
     exec(&host, &["rm", FILLER])?;
     let begin = Instant::now();
     operator.goes_on()?;
@@ -194,7 +196,7 @@ fn full(platform: &Platform, operator: &Operator) -> Result<Value> {
 /// Nothing is waited for: no service changes.
 fn apply(platform: &Platform, yaml: &str) -> Result<()> {
     let path = platform.write_spec("large.yaml", yaml)?;
-    platform.cli.run(&["--yes", "apply", "--detach", &path.to_string_lossy()]).map(drop)
+    platform.cli.json::<Value>(&["--yes", "apply", "--detach", &path.to_string_lossy()]).map(drop)
 }
 
 /// Keeps a disk full, and uses up what the log there has allocated ahead: with large specs, then with smaller ones.
@@ -216,7 +218,7 @@ fn use_up(platform: &Platform, host: &Host, spec: &str) -> Result<usize> {
         }
         match apply(platform, &format!("# {applied} {}\n{spec}", "x".repeat(padding))) {
             Ok(()) => applied += 1,
-            Err(error) if !format!("{error:#}").contains(NO_ROOM) => return Err(error),
+            Err(error) if error_code(&error) != Some(NO_ROOM) => return Err(error),
             Err(_) if padding == 0 => return Ok(applied),
             Err(_) => padding /= 4,
         }

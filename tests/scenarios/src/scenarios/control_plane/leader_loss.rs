@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::membership::all_vote;
 use super::recovery::{UNIT, all_starts, three};
+use crate::cli::error_code;
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::hosts::partial_faults::wait_well;
@@ -176,11 +177,11 @@ impl Operator {
         (acknowledged, later.count() - acknowledged)
     }
 
-    /// Why a change was not acknowledged, the last time that one was not.
+    /// The error code of the last change that was not acknowledged, or its message if it has no code.
     pub(crate) fn refusal(&self) -> Option<String> {
         let asked = self.asked();
         let last = asked.iter().rev().find_map(|one| one.index.as_ref().err());
-        last.map(|why| format!("{why:#}"))
+        last.map(|why| error_code(why).map_or_else(|| format!("{why:#}"), str::to_owned))
     }
 
     /// Waits until changes are acknowledged one after the other.

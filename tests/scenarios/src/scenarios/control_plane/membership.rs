@@ -9,6 +9,7 @@ use muster_testbed::{Host, UnitState};
 use serde_json::{Value, json};
 
 use super::recovery::{UNIT, WHOLE, all_starts, end, lose, three, writer};
+use crate::cli::error_code;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::partial_faults::databases;
@@ -98,9 +99,9 @@ fn removed(platform: &Platform, old: &[Host], count: usize) -> Result<Value> {
 /// Takes one out. Refused while a new leader has not heard of enough others yet, or nobody reaches the old one.
 pub(crate) fn remove(platform: &Platform, host: &Host) -> Result<()> {
     // By an earlier try, whose answer was lost.
-    let is_done = |error: &anyhow::Error| format!("{error:#}").contains("there is no coordinator");
+    let is_done = |error: &anyhow::Error| error_code(error) == Some("not-found");
     wait(&format!("the removal of {}", host.name()), WHOLE, || {
-        let removed = platform.cli.run(&["--yes", "coordinator", "remove", host.name()]).map(drop);
+        let removed = platform.cli.json::<Value>(&["--yes", "coordinator", "remove", host.name()]).map(drop);
         if removed.as_ref().is_err_and(is_done) { Ok(()) } else { removed }
     })
 }

@@ -15,7 +15,7 @@ use crate::suite::{Scenario, Tier};
 
 pub const LOST: Scenario = Scenario {
     name: "quorum-lost",
-    what: "two of three coordinators are away for 60 s under writes, and one of them comes back empty: every change is refused in time, rows go on, no container restarts, changes go on afterwards",
+    what: "two of three coordinators are away for 60 s under writes, and one of them is removed while down and joins again empty: every change is refused in time, rows go on, no container restarts, changes go on afterwards",
     tier: Tier::Full,
     hosts: 3,
     images: &[],

@@ -36,7 +36,7 @@ pub const WITHOUT: Scenario = Scenario {
     what: "all coordinators lost and a host with a database for good: rebuilt from the others, which take its place",
     tier: Tier::Full,
     hosts: 4,
-    images: &["postgres-before"],
+    images: &[],
     runs: 3,
     medians: &[],
     act: without,
@@ -52,6 +52,9 @@ pub const ALL_ENGINES: Scenario = Scenario {
     medians: &[],
     act: all_engines,
 };
+
+/// Bundles contain secrets. Each host has its own /run, whereas /root and /tmp are the machine's.
+const BUNDLES: &str = "/run/bundles";
 
 /// As `scp` would.
 fn put(host: &Host, file: &str, content: &str) -> Result<()> {
@@ -69,8 +72,8 @@ fn make_anew(platform: &Platform, from: &[Host], without: &[String]) -> Result<S
     let mut words = ["muster-coordinator", "rebuild", "--name", first.name()].map(str::to_owned).to_vec();
     words.extend(["--advertise".to_owned(), platform.endpoint(first)]);
     for host in from {
-        let (file, name) = (format!("/root/{}.bundle", host.name()), host.name());
-        exec(host, &["rm", "-f", &file])?;
+        let (file, name) = (format!("{BUNDLES}/{}.bundle", host.name()), host.name());
+        exec(host, &["mkdir", "-p", "-m", "700", BUNDLES])?;
         let said = exec(host, &["muster-agent", "bundle", "--out", &file])?;
         print!("{name}$ muster-agent bundle --out {file}\n{said}");
         let there = exec(host, &["cat", &file])?;
@@ -81,6 +84,7 @@ fn make_anew(platform: &Platform, from: &[Host], without: &[String]) -> Result<S
     words.extend(without.iter().flat_map(|name| ["--without".to_owned(), name.clone()]));
     let typed: Vec<&str> = words.iter().map(String::as_str).collect();
     let said = exec(first, &typed)?;
+    exec(first, &["rm", "-r", BUNDLES])?;
     println!("$ {}\n{said}", words.join(" "));
     platform.rejoin(first)?;
     trust(platform)?;

@@ -8,29 +8,19 @@ use anyhow::{Context, Result, ensure};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::membership::remove;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::faults::starts;
 use crate::scenarios::hosts::replacement::longest_gap;
 use crate::scenarios::postgres::bootstrap;
 use crate::scenarios::security::certificates::ENVIRONMENT;
+use crate::scenarios::security::exposure::plan;
 use crate::specs;
 use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections, connections_of, judge_losses};
 
 /// Three hosts with a coordinator each. The first one survives, since joiners are sent to it.
 pub const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "coordinator-replace",
-        what: "a coordinator lost for good is removed while it is down, and another joins in its place, under writes",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
-        runs: 10,
-        medians: &[],
-        act: replace,
-    },
     Scenario {
         name: "recover",
         what: "two of three coordinators lost for good: the third goes on alone, two join anew, no container restarts",
@@ -122,23 +112,6 @@ pub(crate) fn settled(platform: &Platform) -> Result<()> {
     })
 }
 
-fn replace(platform: &Platform) -> Result<Value> {
-    platform.wait_healthy(platform.settings.service.as_str(), WHOLE)?;
-    let hosts = three(platform)?;
-    let before = all_starts(&hosts)?;
-    let writer = writer(platform, &hosts[0])?;
-    let begin = Instant::now();
-    lose(&hosts[2])?;
-    remove(platform, &hosts[2])?;
-    let removed = begin.elapsed().as_secs_f64();
-    platform.join_coordinator(&hosts[2])?;
-    platform.wait_for_voters(3)?;
-    let whole = begin.elapsed().as_secs_f64();
-    let (acked, gap) = end(writer)?;
-    ensure!(all_starts(&hosts)? == before, "containers were restarted");
-    Ok(json!({ "removed_after_s": removed, "three_after_s": whole, "acked": acked, "gap_ms": gap }))
-}
-
 fn recover(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     platform.wait_healthy(service, WHOLE)?;
@@ -149,13 +122,18 @@ fn recover(platform: &Platform) -> Result<Value> {
     lose(&hosts[1])?;
     lose(&hosts[2])?;
     hosts[0].unit_stop(UNIT)?;
-    let said = exec(&hosts[0], &["muster-coordinator", "recover", "--i-have-compared"])?;
-    ensure!(said.contains("incarnation"), "{said}");
+    let incarnation = plan(&hosts[0])?.generation.incarnation;
+    exec(&hosts[0], &["muster-coordinator", "recover", "--i-have-compared"])?;
     hosts[0].unit_start(UNIT)?;
     wait("the recovered platform", SOON, || platform.status())?;
     let back = begin.elapsed().as_secs_f64();
     whole_again(platform, &hosts)?;
     let whole = begin.elapsed().as_secs_f64();
+    wait("a host plan of the new incarnation", SOON, || {
+        let now = plan(&hosts[0])?.generation.incarnation;
+        ensure!(now > incarnation, "the incarnation is {now}");
+        Ok(())
+    })?;
     let (acked, gap) = end(writer)?;
     let after = all_starts(&hosts)?;
     ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
@@ -284,7 +262,7 @@ fn restore(platform: &Platform) -> Result<Value> {
     take_back(platform, &strings)?;
     for host in &hosts {
         // One on which nothing was found has settled by itself.
-        platform.cli.output(&["--yes", "host", "settle", host.name()])?;
+        platform.cli.output(&["--yes", "host", "retire-orphans", host.name()])?;
     }
     wait("what was found goes when an operator says so", SOON, || {
         let left = all_starts(&hosts)?;

@@ -11,7 +11,7 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::faults::starts;
-use super::partial_faults::wait_well;
+use super::partial_faults::{condition, wait_well};
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::suite::{Scenario, Tier};
@@ -31,7 +31,6 @@ pub const CLONED: Scenario = Scenario {
 const SOON: Duration = Duration::from_secs(60);
 /// Time in which the clone has started its members, and they have found the others if they can.
 const WATCHED: Duration = Duration::from_secs(20);
-const NOTICE: &str = "several machines have this host's key";
 
 fn agent_cloned(platform: &Platform) -> Result<Value> {
     wait_well(platform)?;
@@ -69,7 +68,7 @@ fn cloned(platform: &Platform, clone: &Host) -> Result<Value> {
     );
     let gone = Instant::now();
     wait("the notice goes", SOON, || {
-        let notice = notice(&platform.status()?);
+        let notice = notice(&platform.status()?, &host);
         ensure!(notice.is_none(), "{notice:?}");
         Ok(())
     })?;
@@ -99,15 +98,14 @@ fn run_of(status: &PlatformView, host: &Host) -> Result<String> {
     Ok(row.run.clone())
 }
 
-fn notice(status: &PlatformView) -> Option<String> {
-    status.notices.iter().find(|notice| notice.contains(NOTICE)).cloned()
+fn notice(status: &PlatformView, host: &Host) -> Option<String> {
+    condition(status, host, "cloned").map(|found| found.text.clone())
 }
 
 /// What is said of the two, if the host's own agent has the session.
 fn named(status: &PlatformView, host: &Host, clone: &Host, run: &str) -> Result<String> {
-    let said = notice(status).with_context(|| format!("{:?}", status.notices))?;
-    let parts = [format!("{} is connected", host.address()), format!("{} was rejected", clone.address())];
-    ensure!(parts.iter().all(|part| said.contains(part)), "{said}");
+    let said = notice(status, host).with_context(|| format!("{:?}", status.notices))?;
+    ensure!([host, clone].iter().all(|one| said.contains(&one.address().to_string())), "{said}");
     ensure!(run_of(status, host)? == run, "another run of the agent speaks for {}", host.name());
     Ok(said)
 }

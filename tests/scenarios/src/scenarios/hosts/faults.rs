@@ -9,7 +9,7 @@ use muster_model::view::MemberView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::partial_faults::{called_down, wait_well};
+use super::partial_faults::{called_down, condition, wait_well};
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::control_plane::recovery::all_starts;
@@ -26,7 +26,7 @@ pub const LOSS_LIGHT: Scenario = Scenario {
     images: &[],
     runs: 5,
     medians: &[],
-    act: light_loss,
+    act: |platform| without_restarts(platform, 5, Duration::from_secs(30)),
 };
 
 pub const LOSS_HALF: Scenario = Scenario {
@@ -141,8 +141,7 @@ fn frozen_spell(platform: &Platform, host: &Host, service: &str, leader: &str) -
     let mut told = None;
     while begin.elapsed() < SPELL {
         let status = platform.status()?;
-        let text = serde_json::to_string(&status)?;
-        if told.is_none() && text.contains("engine-not-answering") {
+        if told.is_none() && condition(&status, host, "engine-not-answering").is_some() {
             told = Some(begin.elapsed().as_secs_f64());
         }
         let now = status.services.iter().find(|s| s.name.as_str() == service).context("no service")?;
@@ -220,16 +219,16 @@ fn lose_packets(platform: &Platform, percent: u32, span: Duration) -> Result<()>
     platform.testbed.heal()
 }
 
-/// A fifth of them, for a minute.
+/// Loses a fifth of them for a minute. No container may restart.
 pub fn packet_loss(platform: &Platform) -> Result<Value> {
-    borne(platform, 20, SPELL)
+    without_restarts(platform, 20, SPELL)
 }
 
-fn light_loss(platform: &Platform) -> Result<Value> {
+fn without_restarts(platform: &Platform, percent: u32, span: Duration) -> Result<Value> {
     wait_well(platform)?;
     let hosts = platform.hosts()?;
     let before = all_starts(&hosts)?;
-    let samples = borne(platform, 5, Duration::from_secs(30))?;
+    let samples = borne(platform, percent, span)?;
     let after = all_starts(&hosts)?;
     ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
     Ok(samples)

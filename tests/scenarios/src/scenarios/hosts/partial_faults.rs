@@ -5,8 +5,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use muster_model::observed::Condition;
 use muster_model::plan::HostPlan;
-use muster_model::view::{EventView, Liveness};
+use muster_model::view::{EventView, Liveness, PlatformView};
 use muster_testbed::{Host, Testbed};
 use serde_json::{Value, json};
 
@@ -29,7 +30,7 @@ pub const ONE_WAY: Scenario = Scenario {
     what: "PostgreSQL's leader is not heard by its synchronous standby's host for 40 s, then neither hears the other, and a third host hears both: never two writers, nothing lost, changes go on",
     tier: Tier::Full,
     hosts: 3,
-    images: &["postgres-before"],
+    images: &[],
     runs: 20,
     medians: &[],
     act: one_way_cut,
@@ -40,7 +41,7 @@ pub const FROZEN: Scenario = Scenario {
     what: "the agent of the primary's host, then the leading coordinator, stand still for 0.5 to 30 s: no role moves, no database is started again, nothing is lost",
     tier: Tier::Full,
     hosts: 3,
-    images: &["postgres-before"],
+    images: &[],
     runs: 5,
     medians: &[],
     act: agent_frozen,
@@ -199,6 +200,12 @@ fn changes_without(platform: &Platform, still: &Host) -> Result<f64> {
     let leads = wait("who leads", SOON, || platform.leading_coordinator())?;
     ensure!(leads.name() != still.name(), "{} still leads", still.name());
     Ok(took.as_secs_f64())
+}
+
+/// The condition with this code, if the host has it.
+pub(crate) fn condition<'a>(status: &'a PlatformView, host: &Host, code: &str) -> Option<&'a Condition> {
+    let row = status.hosts.iter().find(|row| row.name.as_str() == host.name())?;
+    row.conditions.iter().find(|condition| condition.code == code)
 }
 
 /// Hosts that were called down since then.

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use muster_model::reason;
-use muster_model::view::{HealthWord, Liveness, MemberView, ServiceView, WhatIfView};
+use muster_model::view::{AuditView, ExplainView, HealthWord, Liveness, MemberView, ServiceView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::whatif::{coordinators, zones_are_hosts};
+use crate::cli::code_in;
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::postgres::bootstrap;
@@ -68,16 +68,6 @@ pub const SCENARIOS: &[Scenario] = &[
         runs: 3,
         medians: &[],
         act: drain,
-    },
-    Scenario {
-        name: "whatif",
-        what: "each host killed in turn: what was predicted is what happened",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
-        act: what_if,
     },
     Scenario {
         name: "single-to-ha",
@@ -238,7 +228,7 @@ fn host_remove(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
     let usual = impatient(platform, name)?;
     let host = victim(platform, name)?;
-    let remove = ["--yes", "host", "remove", host.name()];
+    let remove = ["-o", "json", "--yes", "host", "remove", host.name()];
     let up = platform.cli.output(&remove)?;
     ensure!(up.status.code() == Some(3), "a host with members was removed: {}", up.status);
     let writer = writer(platform, host.name())?;
@@ -251,7 +241,11 @@ fn host_remove(platform: &Platform) -> Result<Value> {
     })?;
     let down = platform.cli.output(&remove)?;
     let said = String::from_utf8_lossy(&down.stderr).into_owned();
-    ensure!(down.status.code() == Some(3) && said.contains("service replace"), "{}: {said}", down.status);
+    ensure!(
+        down.status.code() == Some(3) && code_in(&down).as_deref() == Some("host-not-empty"),
+        "{}: {said}",
+        down.status
+    );
     wait_whole(platform, name, Some(host.name()), Duration::from_secs(300))?;
     platform.cli.run(&remove)?;
     platform.testbed.start(host.name())?;
@@ -263,8 +257,9 @@ fn host_remove(platform: &Platform) -> Result<Value> {
         status.hosts
     );
     wait_whole(platform, name, None, WHOLE)?;
-    let audit = platform.cli.run(&["audit"])?;
-    ensure!(audit.contains("revoked"), "the late agent was not refused: {audit}");
+    let audit: Vec<AuditView> = platform.cli.json(&["audit"])?;
+    let is_refusal = |entry: &AuditView| entry.actor == "access" && entry.action.contains("revoked");
+    ensure!(audit.iter().any(is_refusal), "the late agent was not refused: {audit:?}");
     let (gap, acked) = end(writer)?;
     platform.apply(&usual)?;
     Ok(json!({ "refused": said.lines().next(), "max_gap_ms": gap, "acked": acked }))
@@ -281,8 +276,9 @@ fn scale(platform: &Platform) -> Result<Value> {
             lead_from_the_top(platform, name, before + 1)?;
         }
         let begin = Instant::now();
-        let said = platform.cli.run(&["--yes", "service", "scale", name, &count.to_string()])?;
-        ensure!(said.contains(&format!("members: {count}")), "no advice in {said}");
+        let scaled: Value = platform.cli.json(&["--yes", "service", "scale", name, &count.to_string()])?;
+        let advice = scaled["advice"].as_str().unwrap_or_default();
+        ensure!(advice.contains(&format!("members: {count}")), "no setting for the spec in {scaled}");
         wait_whole(platform, name, None, WHOLE)?;
         wait("the number of members", WHOLE, || {
             let found = platform.service(name)?.members.len();
@@ -318,49 +314,20 @@ fn drain(platform: &Platform) -> Result<Value> {
     let host = victim(platform, name)?;
     let writer = writer(platform, host.name())?;
     let begin = Instant::now();
-    let out = platform.cli.output(&["--yes", "host", "drain", host.name()])?;
+    let out = platform.cli.output(&["-o", "json", "--yes", "host", "drain", host.name()])?;
     let took = begin.elapsed().as_secs_f64();
     let said = format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+    let explained = platform.cli.json::<ExplainView>(&["explain", host.name()]);
     let whole = wait_whole(platform, name, Some(host.name()), WHOLE);
     platform.cli.run(&["host", "uncordon", host.name()])?;
     whole.with_context(|| said.clone())?;
     // An application with a member on every other host may have to stay, and says so.
-    ensure!(out.status.success() || said.contains("cannot be moved:"), "{said}");
-    let stays = said.lines().filter(|line| line.contains("cannot be moved:")).count();
+    ensure!(out.status.success() || code_in(&out).as_deref() == Some("drain-incomplete"), "{said}");
+    let left = explained?.members;
+    ensure!(out.status.success() || left.iter().any(|member| member.stays), "{said}");
+    let stays = left.iter().filter(|member| member.stays).count();
     let (gap, acked) = end(writer)?;
     Ok(json!({ "drained_s": took, "stays": stays, "max_gap_ms": gap, "acked": acked }))
-}
-
-/// Time in which a prediction must have come true: twice the lock's time, and a few seconds.
-const TRUE_AFTER: Duration = Duration::from_secs(45);
-
-fn what_if(platform: &Platform) -> Result<Value> {
-    let name = platform.settings.service.as_str();
-    wait_whole(platform, name, None, WHOLE)?;
-    zones_are_hosts(platform)?;
-    let mut cells = Vec::new();
-    for host in platform.hosts()? {
-        wait_whole(platform, name, None, WHOLE)?;
-        let predicted: WhatIfView = platform.cli.json(&["whatif", "host", "down", host.name()])?;
-        let cell = predicted.services.iter().find(|s| s.service.as_str() == name);
-        let cell = cell.context("the service is not predicted")?;
-        let writer = writer(platform, host.name())?;
-        host.kill()?;
-        sleep(TRUE_AFTER);
-        let before = writer.acknowledged()?.len();
-        sleep(Duration::from_secs(3));
-        let writes = writer.acknowledged()?.len() > before;
-        let left = platform.service(name)?.members.iter().filter(|m| m.ready).count();
-        let control = coordinators(platform, &[host.name()], &predicted)?;
-        platform.testbed.start(host.name())?;
-        let seen = json!({ "host": host.name(), "writes": writes, "copies_left": left, "control": control });
-        let right = cell.writes == writes && cell.copies_left as usize == left && control["right"] == true;
-        ensure!(right, "predicted {cell:?}, seen {seen}");
-        wait_whole(platform, name, None, WHOLE)?;
-        end(writer)?;
-        cells.push(seen);
-    }
-    Ok(json!({ "cells": cells, "wrong": 0 }))
 }
 
 /// A second service: the first one is not touched.

@@ -67,7 +67,7 @@ fn what_if(platform: &Platform) -> Result<Value> {
 }
 
 /// Where each host is a zone of its own, the zone's loss is the host's.
-pub(crate) fn zones_are_hosts(platform: &Platform) -> Result<()> {
+fn zones_are_hosts(platform: &Platform) -> Result<()> {
     for host in platform.status()?.hosts {
         wait("the same for a host and its zone", SETTLED, || {
             let alone = predicted(platform, "host", &[host.name.as_str()])?;
@@ -77,13 +77,6 @@ pub(crate) fn zones_are_hosts(platform: &Platform) -> Result<()> {
         })?;
     }
     Ok(())
-}
-
-/// Whether the coordinators still take a change, beside what was said of that.
-pub(crate) fn coordinators(platform: &Platform, lost: &[&str], said: &WhatIfView) -> Result<Value> {
-    let changes = takes_changes(platform, said);
-    let right = changes_go_on(said) == changes;
-    Ok(json!({ "lost": lost, "coordinators": said.control_plane, "changes": changes, "right": right }))
 }
 
 /// What the platform says that these losses would do.

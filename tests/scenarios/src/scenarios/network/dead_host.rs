@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::audiences::container;
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
+use crate::scenarios::hosts::partial_faults::condition;
 use crate::suite::{Scenario, Tier};
 
 const WHOLE: Duration = Duration::from_secs(180);
@@ -98,6 +99,15 @@ pub fn went_down(platform: &Platform, host: &str, after: u64) -> Result<u64> {
     Ok(down.context("not down yet")?.at.0)
 }
 
+/// An agent reports a condition only after it has acted on it.
+fn wait_for_condition(platform: &Platform, host: &Host, code: &str) -> Result<()> {
+    wait(&format!("condition {code} of {}", host.name()), Duration::from_secs(5), || {
+        let status = platform.status()?;
+        ensure!(condition(&status, host, code).is_some(), "{:?}", status.notices);
+        Ok(())
+    })
+}
+
 fn wait_ready(platform: &Platform, host: &str) -> Result<()> {
     wait(&format!("{host} ready again"), Duration::from_secs(30), || {
         let status = platform.status()?;
@@ -161,8 +171,7 @@ fn darkness(
     ensure!(after <= RESET_MAX_MS, "gone only {after} ms after down");
     let (open, took) = connect(near, leader, address)?;
     ensure!(!open && took < 1_000, "a new connection: open {open} after {took} ms");
-    let text = serde_json::to_string(&platform.status()?)?;
-    ensure!(text.contains("is down and unreachable from this host"), "status does not say that it is dark");
+    wait_for_condition(platform, near, "host-dark")?;
     Ok(json!({ "down_after_cut_ms": down - cut, "gone_after_down_ms": after, "refused_in_ms": took }))
 }
 
@@ -179,12 +188,7 @@ fn silent_agent(platform: &Platform) -> Result<()> {
         sleep(SPELL);
         ensure!(idle.ended()?.is_none(), "a connection was reset although the host answers");
         ensure!(connect(&near, &leader, &address)?.0, "a new connection was refused");
-        let text = serde_json::to_string(&platform.status()?)?;
-        ensure!(
-            text.contains("responds to ping but its agent sends no heartbeats"),
-            "status does not say so"
-        );
-        Ok(())
+        wait_for_condition(platform, &near, "agent-silent")
     })();
     quiet.unit_start("muster-agent")?;
     shown?;

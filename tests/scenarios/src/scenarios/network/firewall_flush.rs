@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use muster_model::ids::LogIndex;
 use muster_model::view::{EventView, Liveness};
 use muster_testbed::Host;
 use serde_json::{Value, json};
@@ -13,6 +14,7 @@ use super::audiences::{container, reaches};
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::faults::starts;
+use crate::scenarios::hosts::partial_faults::condition;
 use crate::writer::{Writer, connections, judge_losses};
 
 const WHOLE: Duration = Duration::from_secs(120);
@@ -53,6 +55,7 @@ pub fn nft_flush(platform: &Platform) -> Result<Value> {
     ensure!(!outsider.reaches(&address)?, "the forbidden port answers before anything was done");
     let writer = Writer::start(host, "flush", &connections(platform, "write")?, 9_341)?;
     writer.wait_steady()?;
+    let since = platform.status()?.index;
     let begin = Instant::now();
     for host in &hosts {
         exec(host, &["nft", "flush", "ruleset"])?;
@@ -60,7 +63,7 @@ pub fn nft_flush(platform: &Platform) -> Result<Value> {
     let open = outsider.reaches(&address)?;
     let back = healed(&hosts, &before, begin)?;
     ensure!(!outsider.reaches(&address)?, "rules are back, and the forbidden port answers");
-    let told = told(platform, &hosts, begin)?;
+    let told = told(platform, &hosts, since, begin)?;
     let whole = dockers_rules_return(platform, &hosts)?;
     let firewalled = strange_firewall(platform, &hosts, &writer)?;
     ensure!(!outsider.reaches(&address)?, "the forbidden port answers in the end");
@@ -130,18 +133,19 @@ fn healed(hosts: &[Host], before: &[Rules], begin: Instant) -> Result<f64> {
 }
 
 /// Seconds until status names Docker's loss and its remedy, and events name ours, for every host.
-fn told(platform: &Platform, hosts: &[Host], begin: Instant) -> Result<f64> {
+fn told(platform: &Platform, hosts: &[Host], since: LogIndex, begin: Instant) -> Result<f64> {
     wait("hosts say what was lost", TOLD, || {
         let status = platform.status()?;
         let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "500"])?;
-        let events = serde_json::to_string(&events)?;
         for host in hosts {
-            let row = status.hosts.iter().find(|row| row.name.as_str() == host.name()).context("no host")?;
-            let lost = row.conditions.iter().find(|condition| condition.code == DOCKER_LOST);
+            let lost = condition(&status, host, DOCKER_LOST);
             let lost = lost.with_context(|| format!("{} does not say {DOCKER_LOST}", host.name()))?;
             ensure!(lost.text.contains("systemctl restart docker"), "no remedy in {}", lost.text);
         }
-        ensure!(events.contains(OURS_CHANGED), "no event {OURS_CHANGED}");
+        let is_ours = |event: &EventView| {
+            event.index > since && event.code == "host-condition" && event.text.contains(OURS_CHANGED)
+        };
+        ensure!(events.iter().any(is_ours), "no event {OURS_CHANGED}");
         Ok(())
     })?;
     Ok(begin.elapsed().as_secs_f64())
@@ -157,8 +161,8 @@ fn dockers_rules_return(platform: &Platform, hosts: &[Host]) -> Result<f64> {
     }
     wait("Docker's rules are back everywhere", TOLD, || {
         let status = platform.status()?;
-        let text = serde_json::to_string(&status.hosts)?;
-        ensure!(!text.contains(DOCKER_LOST), "still told: {text}");
+        let lost = hosts.iter().find_map(|host| condition(&status, host, DOCKER_LOST));
+        ensure!(lost.is_none(), "still reported: {lost:?}");
         Ok(())
     })?;
     Ok(begin.elapsed().as_secs_f64())

@@ -13,6 +13,7 @@ use super::service_names::proxies;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::replacement::wait_whole;
+use crate::scenarios::postgres::bootstrap::bootstrap;
 use crate::suite::{Scenario, Tier};
 
 pub const STABLE_NAME: Scenario = Scenario {
@@ -80,6 +81,11 @@ impl Drop for Caller {
 fn stable_name(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     wait_whole(platform, service, None, WHOLE)?;
+    // Earlier host faults move the clients, and they do not move back. New ones are spread over all hosts.
+    for name in ["dbclient", "outsider"] {
+        platform.cli.run(&["--yes", "service", "remove", name, "--destroy-data"])?;
+    }
+    bootstrap(platform)?;
     // The primary stays: its failover would interrupt clients whatever the proxies do.
     let (_, host) = platform.leader(service)?;
     let proxy = proxies(platform)?.into_iter().find(|proxy| proxy.host.as_str() != host.name());

@@ -10,7 +10,7 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::{rotate, tls};
-use crate::cli::Cli;
+use crate::cli::{Cli, code_in};
 use crate::clock::wait;
 use crate::image_sets;
 use crate::platform::{Platform, exec};
@@ -134,10 +134,10 @@ pub(crate) fn said(host: &Host, unit: &str, words: &str) -> Result<usize> {
 /// An operator, and a join token, of the CA before.
 fn left_behind(platform: &Platform, context: &std::path::Path, host: &Host, token: &str) -> Result<String> {
     let program = platform.testbed.config().bin_dir.join("muster");
-    let out = Cli::new(&program, context).output(&["status"])?;
+    let out = Cli::new(&program, context).output(&["-o", "json", "status"])?;
     let said = String::from_utf8_lossy(&out.stderr).into_owned();
     ensure!(!out.status.success(), "an operator of the CA before was let in");
-    ensure!(said.contains("the CA was rotated"), "refused, but without a reason: {said}");
+    ensure!(code_in(&out).as_deref() == Some("unknown-ca"), "refused for another reason: {said}");
     let coordinator = format!("{}:{}", host.address(), platform.settings.port);
     let words = [
         "muster-agent",

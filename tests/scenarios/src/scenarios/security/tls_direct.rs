@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 
 use super::{rotate, tls};
 use crate::clock::wait;
-use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences;
 use crate::scenarios::redis::replicated;
@@ -34,7 +33,7 @@ pub const CLUSTER: &[Scenario] = &[Scenario {
     what: "clients of a Valkey cluster check certificates, those of its redirects too; TLS becomes a must",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: &["valkey"],
     runs: 3,
     medians: &[("max_gap_ms", 500.0)],
     act: valkey,
