@@ -121,10 +121,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     crate::scenarios::all_engines::confirmation::COLD_START,
     super::quorum_loss::HISTORIES,
-    super::quorum_loss::HOSTS,
     crate::scenarios::security::removed_user::MARIADB,
-    members::MARIADB_REPLACE,
-    members::MARIADB_SCALE,
     crate::scenarios::all_engines::drills::MARIADB,
     Scenario {
         name: "mariadb-secret-rotate",
@@ -167,6 +164,10 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[("max_gap_ms", 2_000.0)],
         act: rolling_update,
     },
+    // Those with more hosts come last, because each change of size creates a new platform.
+    members::MARIADB_REPLACE,
+    members::MARIADB_SCALE,
+    super::quorum_loss::HOSTS,
 ];
 
 /// A platform with the service, healthy; one with other services is taken down first.
@@ -458,11 +459,8 @@ fn kill_pair(platform: &Platform) -> Result<Value> {
     back_in(platform, &before, writer)
 }
 
-/// No member keeps its last view after an orderly stop, so that they would wait for each other for good.
-fn cold_start(platform: &Platform) -> Result<Value> {
-    let (writer, ..) = writing(platform, "cold-start")?;
-    let service = healthy(platform)?;
-    let before = history(platform, &service)?;
+/// Stops every member's server in order, while no agent could start one again.
+pub fn stop_all(platform: &Platform, service: &ServiceView) -> Result<()> {
     for host in platform.hosts()? {
         host.unit_stop("muster-agent")?;
     }
@@ -470,18 +468,32 @@ fn cold_start(platform: &Platform) -> Result<Value> {
         let host = platform.testbed.host(member.host.as_str())?;
         host.docker(&["stop", "-t", "120", &container(&host, member)?], DOCKER)?;
     }
+    Ok(())
+}
+
+/// No member keeps its last view after an orderly stop, so that they would wait for each other for good.
+fn cold_start(platform: &Platform) -> Result<Value> {
+    let (writer, ..) = writing(platform, "cold-start")?;
+    let service = healthy(platform)?;
+    let before = history(platform, &service)?;
+    let newest = || -> Result<_> {
+        let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
+        Ok(operations.iter().filter(|op| op.kind == "cold-start").map(|op| op.id).max())
+    };
+    let earlier = newest()?;
+    stop_all(platform, &service)?;
     let begin = Instant::now();
     for host in platform.hosts()? {
         host.unit_start("muster-agent")?;
     }
+    wait("a cold start", WHOLE, || {
+        ensure!(newest()? > earlier, "none has started");
+        Ok(())
+    })?;
     let service = healthy(platform)?;
     let whole = begin.elapsed().as_secs_f64();
     let after = history(platform, &service)?;
     ensure!(before == after, "the history was {before}, is {after}");
-    let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
-    let name = &platform.settings.mariadb;
-    let text = serde_json::to_string(&operations)?;
-    ensure!(text.contains("cold-start") && text.contains(name.as_str()), "no cold start in {text}");
     let mut samples = judged(writer, 100, 240_000)?;
     samples["healthy_after_s"] = json!(whole);
     Ok(samples)
@@ -503,7 +515,17 @@ pub const HISTORY_OF: &str = "sed -n 's/^uuid: *//p' /data/mysql/grastate.dat";
 
 /// Runs a command on the volume of a member whose container is stopped, by its own image and user.
 pub fn on_volume(host: &Host, container: &str, command: &str) -> Result<String> {
-    let from = ["run", "--rm", "--network", "none", "--user", "3306:3306", "--volumes-from", container];
+    let from = [
+        "run",
+        "--rm",
+        "--pull=never",
+        "--network",
+        "none",
+        "--user",
+        "3306:3306",
+        "--volumes-from",
+        container,
+    ];
     let memory = ["--tmpfs", "/run/mysqld:uid=3306,gid=3306", "--tmpfs", "/tmp"];
     host.docker(&[&from[..], &memory, &[specs::MARIADB, "sh", "-c", command]].concat(), DOCKER)
 }
@@ -532,10 +554,10 @@ fn foreign_volume(platform: &Platform) -> Result<Value> {
     let detail = wait("a refusal", WHOLE, || {
         let now = platform.service(name)?;
         let now = now.members.iter().find(|m| m.slot == member.slot).context("no member")?;
-        ensure!(!now.ready && now.detail.contains("holds data of the cluster"), "{}", now.detail);
+        let names_both = now.detail.contains(&theirs) && now.detail.contains(&ours);
+        ensure!(!now.ready && names_both, "{}", now.detail);
         Ok(now.detail.clone())
     })?;
-    ensure!(detail.contains(&theirs) && detail.contains(&ours), "{detail}");
     sleep(Duration::from_secs(10));
     // What is there is what was put there.
     let kept = stopped(&format!("{HISTORY_OF}; {BACK}"))?;

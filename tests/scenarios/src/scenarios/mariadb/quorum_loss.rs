@@ -4,11 +4,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use muster_model::view::{MemberView, ServiceView};
+use muster_model::view::MemberView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::cluster::{EXCHANGE, HISTORY_OF, healthy, history, judged, on_volume, usual, writing};
+use super::cluster::{EXCHANGE, HISTORY_OF, healthy, history, judged, on_volume, stop_all, usual, writing};
 use crate::clock::wait;
 use crate::image_sets;
 use crate::platform::Platform;
@@ -39,7 +39,6 @@ pub const HISTORIES: Scenario = Scenario {
     act: two_histories,
 };
 
-const DOCKER: Duration = Duration::from_secs(200);
 const WHOLE: Duration = Duration::from_secs(300);
 const PATIENCE: &str = "40s";
 
@@ -72,7 +71,7 @@ fn hosts_lost(platform: &Platform) -> Result<Value> {
     for member in &lost {
         platform.testbed.host(member.host.as_str())?.kill()?;
     }
-    let shown = begun_anew(platform);
+    let shown = begun_anew(platform, lost[0].host.as_str());
     // They come back to a cluster that went on without them.
     for member in &lost {
         platform.testbed.start(member.host.as_str())?;
@@ -88,9 +87,9 @@ fn hosts_lost(platform: &Platform) -> Result<Value> {
 }
 
 /// Asked, answered, and whole again on other hosts.
-fn begun_anew(platform: &Platform) -> Result<Value> {
+fn begun_anew(platform: &Platform, lost_host: &str) -> Result<Value> {
     let begin = Instant::now();
-    let question = asked(platform, &["mariadb-volumes-excluded"], "would exclude")?;
+    let question = asked(platform, &["mariadb-volumes-excluded"], lost_host)?;
     let asked_s = begin.elapsed().as_secs_f64();
     platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
     let said = Instant::now();
@@ -109,18 +108,6 @@ fn begun_anew(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Stops every member's server in order, while no agent could start one again.
-fn stop_all(platform: &Platform, service: &ServiceView) -> Result<()> {
-    for host in platform.hosts()? {
-        host.unit_stop("muster-agent")?;
-    }
-    for member in &service.members {
-        let host = platform.testbed.host(member.host.as_str())?;
-        host.docker(&["stop", "-t", "120", &container(&host, member)?], DOCKER)?;
-    }
-    Ok(())
-}
-
 fn two_histories(platform: &Platform) -> Result<Value> {
     let (writer, ..) = writing(platform, "two-histories")?;
     let service = healthy(platform)?;
@@ -135,7 +122,7 @@ fn two_histories(platform: &Platform) -> Result<Value> {
     for host in platform.hosts()? {
         host.unit_start("muster-agent")?;
     }
-    let question = asked(platform, &["mariadb-volumes-excluded"], "data of another cluster")?;
+    let question = asked(platform, &["mariadb-volumes-excluded"], theirs)?;
     let told = [ours.as_str(), theirs].iter().all(|history| question.step.contains(history));
     ensure!(told, "not every history is told: {}", question.step);
     let name = platform.settings.mariadb.as_str();

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use crate::cli::code_in;
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::suite::{Scenario, Tier};
@@ -130,9 +131,11 @@ pub fn kill_host(platform: &Platform) -> Result<Value> {
 fn kill_replica(platform: &Platform) -> Result<Value> {
     let frozen =
         file(platform, "freeze", "target: leader\nfault: freeze\nhold: 15s\nwarmup: 5s\nobserve: 60s\n")?;
-    let refused = platform.cli.output(&["--yes", "drill", "run", &frozen])?;
-    let why = String::from_utf8_lossy(&refused.stderr);
-    ensure!(!refused.status.success() && why.contains("never frozen"), "a frozen Patroni: {why}");
+    let refused = platform.cli.output(&["-o", "json", "--yes", "drill", "run", &frozen])?;
+    ensure!(
+        refused.status.code() == Some(3) && code_in(&refused).as_deref() == Some("postgres-freeze-unsafe"),
+        "freezing Patroni was not refused: {refused:?}"
+    );
     let body = "target: replica\nfault: kill-container\nwrites_per_second: 60\nwarmup: 12s\nobserve: 90s\nthresholds: { rto: 60s, lost: 0 }\n";
     let file = file(platform, "kill-replica", body)?;
     judge(&report(platform, &["--yes", "drill", "run", &file])?, 15_000, 500)

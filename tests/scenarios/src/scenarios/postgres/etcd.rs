@@ -67,11 +67,7 @@ fn defragment(platform: &Platform) -> Result<Value> {
     let fill = locks.fill(TOO_MANY)?;
     let said = wait("the alarm in the status", FILLED, || {
         let reasons = platform.service(&locks.service)?.health.reasons;
-        reasons
-            .iter()
-            .map(ToString::to_string)
-            .find(|text| text.contains("alarm NOSPACE"))
-            .context("none yet")
+        reasons.iter().map(ToString::to_string).find(|text| text.contains("NOSPACE")).context("none yet")
     })?;
     let begin = Instant::now();
     platform.wait_healthy(&locks.service, WHOLE)?;

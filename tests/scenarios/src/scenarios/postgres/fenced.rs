@@ -1,6 +1,5 @@
 //! PostgreSQL's primary is cut off or frozen while clients on every host write to every member.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -10,7 +9,6 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::{now_ms, step, wait};
-use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::install::upgrade::{AGENT, COORDINATOR, boot_earlier, install};
@@ -20,11 +18,11 @@ use crate::witnesses::{Witnesses, longest_pause};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "postgres-fenced",
-    what: "the primary's host is partitioned or paused, another way in each run: it is fenced, nothing is lost, and two members never acknowledge",
+    what: "the primary's host is partitioned or paused in seven ways: it is fenced, nothing is lost, and two members never acknowledge",
     tier: Tier::Full,
     hosts: 3,
     images: &[],
-    runs: 20,
+    runs: 3,
     medians: &[],
     act: fenced,
 }];
@@ -34,7 +32,7 @@ pub const OLD_AGENT: &[Scenario] = &[Scenario {
     what: "with an agent of an earlier version on one host, a lost primary is replaced when its leader key expires, and nothing is lost",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: &["haproxy", "postgres"],
     runs: 1,
     medians: &[],
     act: old_agent,
@@ -68,8 +66,6 @@ const PRESET_MS: u64 = 2_500;
 /// From this length on, the fence must have promoted the standby.
 const CERTAIN_MS: u64 = 8_000;
 
-static RUN: AtomicUsize = AtomicUsize::new(0);
-
 /// The platform's spec with `detection: lan`.
 pub fn on_a_lan(platform: &Platform, services: &[String]) -> String {
     specs::platform(&platform.settings, services).replacen("networks:", "detection: lan\nnetworks:", 1)
@@ -78,14 +74,18 @@ pub fn on_a_lan(platform: &Platform, services: &[String]) -> String {
 /// A platform with a healthy PostgreSQL and `detection: lan`.
 pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()?;
-    platform.apply(&on_a_lan(platform, &[specs::postgres(&platform.settings, specs::IMAGE, specs::ETCD)]))?;
-    wait_whole(platform).map(drop)
+    create(platform, specs::IMAGE)
 }
 
-/// The same, created by the earlier version.
+/// The same, created by the earlier version with the image that it shipped.
 pub fn prepare_earlier(platform: &Platform) -> Result<()> {
     boot_earlier(platform)?;
-    prepare(platform)
+    create(platform, "muster/postgres:15")
+}
+
+fn create(platform: &Platform, image: &str) -> Result<()> {
+    platform.apply(&on_a_lan(platform, &[specs::postgres(&platform.settings, image, specs::ETCD)]))?;
+    wait_whole(platform).map(drop)
 }
 
 /// The events of fences since then.
@@ -111,7 +111,14 @@ fn inject(platform: &Platform, victim: &Host, (fault, ms): (Fault, u64)) -> Resu
 }
 
 fn fenced(platform: &Platform) -> Result<Value> {
-    let fault = FAULTS[RUN.fetch_add(1, Ordering::Relaxed) % FAULTS.len()];
+    let mut samples = Vec::new();
+    for fault in FAULTS {
+        samples.push(step(&format!("{:?} for {} ms", fault.0, fault.1), || survive(platform, fault))?);
+    }
+    Ok(json!({ "faults": samples }))
+}
+
+fn survive(platform: &Platform, fault: (Fault, u64)) -> Result<Value> {
     let service = platform.settings.service.as_str();
     wait_whole(platform)?;
     let witnesses = Witnesses::of_postgres(platform, None)?;

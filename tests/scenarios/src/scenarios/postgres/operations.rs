@@ -10,7 +10,7 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::bootstrap::spec_with;
-use super::update::{judge_gaps, writer};
+use super::update::{judge_gaps, plan, writer};
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
@@ -85,9 +85,8 @@ pub const ROLLS_BACK: Scenario = Scenario {
 /// What the server itself answers, over its own socket.
 fn ask(host: &Host, member: &MemberView, database: &str, query: &str) -> Result<String> {
     let id = container(host, member)?;
-    let psql = "/usr/lib/postgresql/17/bin/psql";
     let words =
-        ["exec", &id, psql, "-h", "/run/postgresql", "-U", "postgres", "-d", database, "-XtAc", query];
+        ["exec", &id, "psql", "-h", "/run/postgresql", "-U", "postgres", "-d", database, "-XtAc", query];
     Ok(host.docker(&words, Duration::from_secs(60))?.trim().to_owned())
 }
 
@@ -126,9 +125,7 @@ fn restarted(platform: &Platform, wanted: u32) -> Result<(Value, bool)> {
         "    parameters: {{ max_connections: {wanted}, work_mem: 5MB }}\n    extensions: [{{ name: pg_trgm }}]\n"
     );
     let spec = spec_with(platform, specs::IMAGE, &more)?;
-    let path = platform.write_spec("restart.yaml", &spec)?;
-    let plan = platform.cli.output(&["plan", &path.to_string_lossy()])?;
-    let warned = String::from_utf8_lossy(&plan.stdout).contains("writes stop for some seconds");
+    let warned = plan(platform, &spec)?.warnings.iter().any(|line| line.contains("max_connections"));
     let writer = writer(platform, "restart-asked")?;
     let begin = Instant::now();
     platform.apply(&spec)?;
@@ -191,8 +188,7 @@ fn left_behind(platform: &Platform, leads: bool) -> Result<Value> {
     let begin = Instant::now();
     let seen = wait("the member copied anew", Duration::from_secs(420), || {
         let found = operations()?.into_iter().filter(|op| Some(op.id) > before);
-        let mut found =
-            found.filter(|op| op.kind.contains("reclone") || op.code.starts_with("postgres-reclon"));
+        let mut found = found.filter(|op| op.kind == "reclone" || op.code.starts_with("postgres-reclon"));
         found.next().context("no operation copies it anew")
     })?;
     let asked = begin.elapsed().as_secs_f64();
@@ -238,8 +234,7 @@ fn rewind_failed(platform: &Platform) -> Result<Value> {
         Ok(())
     })?;
     let healthy = begin.elapsed().as_secs_f64();
-    let log = platform.cli.output(&["logs", &old.slot.to_string()])?;
-    let log = String::from_utf8_lossy(&log.stdout).into_owned();
+    let log = platform.cli.run(&["logs", &old.slot.to_string(), "--tail", "0"])?;
     ensure!(log.contains("pg_rewind exit code=1"), "{} was not rewound in vain", old.slot);
     let mut summary = writer.finish()?;
     judge_losses(&summary, 200)?;

@@ -30,7 +30,7 @@ pub const LOST: Scenario = Scenario {
 const HEALTHY: Duration = Duration::from_secs(180);
 const SERVES: Duration = Duration::from_secs(400);
 const WHOLE: Duration = Duration::from_secs(600);
-/// Above this share of them, hosts that go down together are no loss that the platform believes in.
+/// The time until the mass-failure hold is active.
 const HELD: Duration = Duration::from_secs(60);
 
 fn lost(platform: &Platform) -> Result<Value> {
@@ -50,13 +50,9 @@ fn lost(platform: &Platform) -> Result<Value> {
         platform.testbed.host(host)?.kill()?;
     }
     let begin = Instant::now();
-    wait("the brake", HELD, || {
-        let notices = platform.status()?.notices;
-        ensure!(notices.iter().any(|line| line.contains("release-hold")), "{notices:?}");
-        Ok(())
-    })?;
-    platform.cli.run(&["--yes", "host", "release-hold"])?;
-    let words = answered(platform)?;
+    // The command is refused while no hold is active.
+    wait("the mass-failure hold", HELD, || platform.cli.run(&["--yes", "host", "release-hold"]))?;
+    let confirmed = answered(platform)?;
     let serves_s = begin.elapsed().as_secs_f64();
     wait_whole(platform, name, None, WHOLE)?;
     let whole_s = begin.elapsed().as_secs_f64();
@@ -68,12 +64,12 @@ fn lost(platform: &Platform) -> Result<Value> {
     wait_whole(platform, name, None, HEALTHY)?;
     let summary = writer.with_endpoints(&connections(platform, "write")?)?.finish()?;
     let (acked, missing) = (&summary["acked"], summary["acked_lost_count"].as_u64().context("no losses")?);
-    let was_warned = words.iter().any(|word| word.contains("is known to have every acknowledged write"));
+    let was_warned = confirmed.iter().any(|code| code == "postgres-confirm-failover");
     ensure!(missing == 0 || was_warned, "{missing} rows are lost, and nobody was asked: {summary}");
     // The others of this table want three coordinators.
     platform.testbed.down(false, false)?;
     Ok(
-        json!({ "words": words, "serves_after_s": serves_s, "whole_after_s": whole_s, "acked": acked, "acked_lost": missing }),
+        json!({ "confirmed": confirmed, "serves_after_s": serves_s, "whole_after_s": whole_s, "acked": acked, "acked_lost": missing }),
     )
 }
 
@@ -98,21 +94,21 @@ fn worst_pair(platform: &Platform) -> Result<Vec<String>> {
     Ok(vec![leader.to_string(), second.to_owned()])
 }
 
-/// Gives every word that is asked for until somebody takes writes again; the questions.
+/// Confirms every paused operation until there is a primary again, and returns their codes.
 fn answered(platform: &Platform) -> Result<Vec<String>> {
     let begin = Instant::now();
-    let mut words = Vec::new();
+    let mut confirmed = Vec::new();
     while begin.elapsed() < SERVES {
         let operations: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
         for op in operations.iter().filter(|op| op.state == OperationState::NeedsOperator) {
-            words.push(op.step.clone());
+            confirmed.push(op.code.clone());
             platform.cli.run(&["--yes", "op", "continue", &op.id.to_string()])?;
         }
         let service = platform.service(platform.settings.service.as_str())?;
         if service.members.iter().any(|m| m.ready && m.role.as_deref() == Some("leader")) {
-            return Ok(words);
+            return Ok(confirmed);
         }
         sleep(Duration::from_secs(1));
     }
-    bail!("nobody takes writes {SERVES:?} after the loss; asked: {words:?}")
+    bail!("nobody takes writes {SERVES:?} after the loss; asked: {confirmed:?}")
 }

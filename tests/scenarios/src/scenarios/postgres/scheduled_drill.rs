@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use muster_model::view::{DrillRun, DrillScheduleView, DrillVerdict, EventView, HealthWord};
+use muster_model::view::{DrillRun, DrillScheduleView, DrillVerdict, EventView, HealthWord, PlanSection};
 use serde_json::{Value, json};
 
+use super::update::plan;
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::specs;
@@ -43,9 +44,11 @@ fn run(platform: &Platform) -> Result<Value> {
         let drill = format!(
             "drills:\n  kill-primary: {{ service: {service}, schedule: \"* * * * *\", thresholds: {{ rto: 1ms }} }}\n"
         );
-        let path = platform.write_spec("drills.yaml", &format!("{plain}{drill}"))?;
-        let plan = platform.cli.run(&["--yes", "apply", "--detach", &path.to_string_lossy()])?;
-        ensure!(plan.contains("kill-primary: next run"), "{plan}");
+        let spec = format!("{plain}{drill}");
+        let sections = plan(platform, &spec)?.sections;
+        ensure!(sections.iter().any(|it| it.code == PlanSection::SCHEDULED_DRILLS.0), "{sections:?}");
+        let path = platform.write_spec("drills.yaml", &spec)?;
+        platform.cli.run(&["--yes", "apply", "--detach", &path.to_string_lossy()])?;
         skipped(platform)
     })?;
     let last = step("it runs once the service is healthy", || {
@@ -73,7 +76,7 @@ fn skipped(platform: &Platform) -> Result<String> {
     let health = platform.service(platform.settings.service.as_str())?.health;
     ensure!(health.word != HealthWord::Healthy, "skipped although the service is healthy: {why}");
     let page = platform.cli.run(&["status"])?;
-    ensure!(page.lines().any(|line| line.contains("was skipped") && line.contains(&why)), "{page}");
+    ensure!(page.lines().any(|line| line.contains("kill-primary") && line.contains(&why)), "{page}");
     let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "500"])?;
     ensure!(events.iter().any(|event| event.code == "scheduled-drill-skipped"), "no event: {events:?}");
     let view = schedule(platform)?;

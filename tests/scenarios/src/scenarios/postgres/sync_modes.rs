@@ -9,7 +9,7 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::bootstrap::spec_with;
-use super::update::writer;
+use super::update::{plan, writer};
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
@@ -95,15 +95,12 @@ fn strict(platform: &Platform) -> Result<Value> {
 
 fn asynchronous(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
-    let newer = spec_with(platform, "muster/postgres:16", "")?;
-    let path = platform.write_spec("newer.yaml", &newer)?;
+    let other_major = spec_with(platform, "muster/postgres:16", "")?;
+    let (refusals, field) = (plan(platform, &other_major)?.refusals, format!("services.{service}.image"));
+    ensure!(refusals.iter().any(|it| it.path == field), "another major version: {refusals:?}");
+    let path = platform.write_spec("other-major.yaml", &other_major)?;
     let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
-    let refused = String::from_utf8_lossy(&out.stderr).into_owned();
-    ensure!(
-        !out.status.success() && refused.contains("16"),
-        "another major version: {} {refused}",
-        out.status
-    );
+    ensure!(out.status.code() == Some(3), "another major version was not refused: {out:?}");
     with(platform, "    synchronous: false\n")?;
     let writer = writer(platform, "asynchronous")?;
     sleep(BEFORE);
@@ -125,6 +122,5 @@ fn asynchronous(platform: &Platform) -> Result<Value> {
     // Under another name: elsewhere a lost row is a failure.
     Ok(json!({
         "acked": summary["acked"], "lost_as_said": summary["acked_lost_count"], "max_gap_ms": summary["max_gap_ms"],
-        "refused": refused.lines().next(),
     }))
 }

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use muster_model::view::{HealthWord, OperationState, OperationView};
+use muster_model::view::{HealthWord, OperationState, OperationView, PlanView};
 use serde_json::{Value, json};
 
 use super::bootstrap;
@@ -58,6 +58,13 @@ pub fn switchover(platform: &Platform) -> Result<Value> {
     judge_losses(&summary, 100)?;
     judge_gaps(&summary, 1)?;
     Ok(samples(&summary))
+}
+
+/// The plan of a spec, also if it has changes or refusals.
+pub(super) fn plan(platform: &Platform, yaml: &str) -> Result<PlanView> {
+    let path = platform.write_spec("planned.yaml", yaml)?;
+    let out = platform.cli.output(&["-o", "json", "plan", &path.to_string_lossy()])?;
+    serde_json::from_slice(&out.stdout).with_context(|| format!("no plan: {out:?}"))
 }
 
 /// The spec with another image than the one in force, so that an update can be shown again and again.

@@ -49,23 +49,13 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-kill-master-held",
-        what: "the same with its restart held back: a replica is elected; masters spread again",
+        what: "the same with its restart held back: a replica is elected, also with `node_timeout: 2s`; masters spread again",
         tier: Tier::Full,
         hosts: 3,
         images: image_sets::REDIS,
         runs: 5,
-        medians: &[("rto_ms", 8_500.0)],
+        medians: &[("rto_ms", 8_500.0), ("quick_rto_ms", 5_000.0)],
         act: kill_master_held,
-    },
-    Scenario {
-        name: "redis-kill-master-quick",
-        what: "the same with `node_timeout: 2s`",
-        tier: Tier::Full,
-        hosts: 3,
-        images: image_sets::REDIS,
-        runs: 5,
-        medians: &[("rto_ms", 5_000.0)],
-        act: kill_master_quick,
     },
     Scenario {
         name: "redis-kill-host",
@@ -131,19 +121,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     super::interrupted_reshard::TORN,
     crate::scenarios::all_engines::confirmation::TAKEOVER,
-    members::REDIS_REPLACE,
     members::REDIS_KILL_ALL,
     crate::scenarios::all_engines::drills::REDIS,
-    Scenario {
-        name: "redis-reshard",
-        what: "a fourth shard under load, the leading coordinator killed in the middle, and three shards again",
-        tier: Tier::Full,
-        hosts: 4,
-        images: image_sets::REDIS,
-        runs: 3,
-        medians: &[],
-        act: reshard,
-    },
     // After all that expect the usual image: it leaves another one.
     Scenario {
         name: "redis-rolling-update",
@@ -155,6 +134,18 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[("max_gap_ms", 500.0)],
         act: rolling_update,
     },
+    // Those with more hosts come last, because each change of size creates a new platform.
+    Scenario {
+        name: "redis-reshard",
+        what: "a fourth shard under load, the leading coordinator killed in the middle, and three shards again",
+        tier: Tier::Full,
+        hosts: 4,
+        images: image_sets::REDIS,
+        runs: 3,
+        medians: &[],
+        act: reshard,
+    },
+    members::REDIS_REPLACE,
 ];
 
 fn spec(platform: &Platform, image: &str, replicas: u32) -> String {
@@ -175,7 +166,6 @@ services:
     image: {image}
     shards: {shards}
     replicas: {replicas}
-    resources: {{ memory: 128MiB }}
     update: {{ deadline: 60s, soak: 2s }}
 ",
         settings.platform, settings.cachenet, settings.cache_service
@@ -329,18 +319,15 @@ fn samples_of(platform: &Platform, report: &Value) -> Result<Value> {
                "gaps": report["writer"]["gaps"], "spread_again_s": begin.elapsed().as_secs_f64() }))
 }
 
+/// With the default `node_timeout`, and then with a shorter one.
 fn kill_master_held(platform: &Platform) -> Result<Value> {
-    samples_of(platform, &kill_held(platform)?)
-}
-
-/// Members that suspect each other sooner elect sooner.
-fn kill_master_quick(platform: &Platform) -> Result<Value> {
+    let mut samples = samples_of(platform, &kill_held(platform)?)?;
     let usual = spec(platform, specs::REDIS, 1);
     platform.apply(&usual.replace("    mode: cluster\n", "    mode: cluster\n    node_timeout: 2s\n"))?;
-    let shown = kill_master_held(platform);
+    samples["quick_rto_ms"] = samples_of(platform, &kill_held(platform)?)?["rto_ms"].take();
     platform.apply(&usual)?;
     members(platform)?;
-    shown
+    Ok(samples)
 }
 
 /// The report of a drill that kills the first shard's master and holds its restart back.

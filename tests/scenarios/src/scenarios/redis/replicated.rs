@@ -27,16 +27,6 @@ const SPELL: Duration = Duration::from_secs(20);
 /// Every one of them.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "redis-replicated-create",
-        what: "one master and its replica form behind two proxies",
-        tier: Tier::Full,
-        hosts: 3,
-        images: image_sets::REDIS,
-        runs: 3,
-        medians: &[],
-        act: create,
-    },
-    Scenario {
         name: "redis-replicated-kill",
         what: "the master's container killed: restarted in place, leads again",
         tier: Tier::Full,
@@ -225,21 +215,6 @@ fn finish(platform: &Platform, writer: Writer, acked_min: u64) -> Result<Value> 
     let summary = writer.finish()?;
     judge_losses(&summary, acked_min)?;
     Ok(samples(&summary))
-}
-
-fn create(platform: &Platform) -> Result<Value> {
-    if platform.status().is_ok_and(|status| !status.services.is_empty()) {
-        platform.testbed.down(false, false)?;
-    }
-    platform.up()?;
-    let begin = Instant::now();
-    platform.apply(&spec(platform, specs::REDIS, 1))?;
-    members(platform)?;
-    let healthy = begin.elapsed().as_secs_f64();
-    let writer = writer(platform, "create")?;
-    let mut samples = finish(platform, writer, 100)?;
-    samples["healthy_after_s"] = json!(healthy);
-    Ok(samples)
 }
 
 fn kill(platform: &Platform) -> Result<Value> {

@@ -11,7 +11,7 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::late_return::comes_back;
-use crate::clock::{now_ms, wait};
+use crate::clock::wait;
 use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::network::audiences::container;
@@ -30,23 +30,13 @@ const BEFORE: Duration = Duration::from_secs(5);
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "s3-create",
-        what: "S3 on three hosts from one file, a user writes",
+        what: "S3 on three hosts from one file: a user writes, the default login is refused, and no server starts without a login",
         tier: Tier::Full,
         hosts: 3,
         images: image_sets::S3,
         runs: 3,
         medians: &[],
         act: create,
-    },
-    Scenario {
-        name: "s3-logins",
-        what: "the login that everybody knows is refused, and no login at all is no start",
-        tier: Tier::Full,
-        hosts: 3,
-        images: image_sets::S3,
-        runs: 1,
-        medians: &[],
-        act: logins,
     },
     crate::scenarios::all_engines::members::S3_REFUSALS,
     Scenario {
@@ -58,16 +48,6 @@ pub const SCENARIOS: &[Scenario] = &[
         runs: 5,
         medians: &[("max_gap_ms", 1_000.0)],
         act: kill_member,
-    },
-    Scenario {
-        name: "s3-rolling-restart",
-        what: "all members restarted one by one under load, fewer than 1 % of requests fail",
-        tier: Tier::Full,
-        hosts: 3,
-        images: image_sets::S3,
-        runs: 3,
-        medians: &[("failed_percent", 1.0)],
-        act: rolling_restart,
     },
     Scenario {
         name: "s3-broken-image",
@@ -89,16 +69,6 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[],
         act: full_stop,
     },
-    Scenario {
-        name: "s3-kill-host",
-        what: "a member's host loses power and returns",
-        tier: Tier::Full,
-        hosts: 3,
-        images: image_sets::S3,
-        runs: 5,
-        medians: &[],
-        act: kill_host,
-    },
     super::dead_host::COMPARED,
     super::sdk::SDK,
     super::transfers::TRANSFERS,
@@ -106,17 +76,6 @@ pub const SCENARIOS: &[Scenario] = &[
     super::metrics::METRICS,
     super::console::CONSOLE,
     super::layouts::WIDE,
-    Scenario {
-        name: "s3-replace",
-        what: "a lost member is replaced with an empty drive and healed, no other is started again; its old server, back without \
-               coordinators, stores nothing",
-        tier: Tier::Full,
-        hosts: 3,
-        images: image_sets::S3,
-        runs: 3,
-        medians: &[],
-        act: replace,
-    },
     Scenario {
         name: "s3-secret-rotate",
         what: "users' keys change without an interruption, the login of the deployment by one that is announced",
@@ -147,7 +106,6 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[("max_gap_ms", 500.0)],
         act: crate::scenarios::security::tls_direct::s3,
     },
-    // After all that expect the usual image: it leaves another one.
     Scenario {
         name: "s3-rolling-update",
         what: "another build of the server: two back to back, then the third, fewer than 1 % of requests fail",
@@ -158,18 +116,34 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[("failed_percent", 1.0)],
         act: rolling_update,
     },
+    Scenario {
+        name: "s3-replace",
+        what: "a lost member is replaced with an empty drive and healed, no other is started again; its old server, back without \
+               coordinators, stores nothing",
+        tier: Tier::Full,
+        hosts: 4,
+        images: image_sets::S3,
+        runs: 3,
+        medians: &[],
+        act: replace,
+    },
 ];
 
-/// A platform with the service on it.
+/// A platform with a new, empty service. A heal reads every object, so those of earlier scenarios would delay it by minutes.
 pub fn prepare(platform: &Platform) -> Result<()> {
     let name = name(platform);
-    let ours =
-        |s: &ServiceView| s.name.as_str() == name || s.owner.as_ref().is_some_and(|o| o.as_str() == name);
-    if platform.status().is_ok_and(|status| !status.services.iter().all(ours)) {
+    if platform.status().is_ok_and(|status| !status.services.is_empty()) {
         platform.testbed.down(false, false)?;
     }
     platform.up()?;
     platform.apply(&spec(platform, specs::S3_IMAGE))?;
+    // A new service is healthy before this operation has run.
+    wait("the first heal", WHOLE, || {
+        let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
+        let healed = |op: &OperationView| op.kind == "heal" && op.state == OperationState::Done;
+        ensure!(operations.iter().any(healed), "{operations:?}");
+        Ok(())
+    })?;
     platform.wait_healthy(name, WHOLE).map(drop)
 }
 
@@ -240,7 +214,10 @@ pub fn create(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "create", None)?;
     let declared = begin.elapsed().as_secs_f64() - BEFORE.as_secs_f64();
     let writes = finish(platform, writer)?;
-    Ok(json!({ "healthy_after_s": healthy, "user_writes_after_s": declared, "writes": writes }))
+    let logins = logins(platform)?;
+    Ok(
+        json!({ "healthy_after_s": healthy, "user_writes_after_s": declared, "writes": writes, "logins": logins }),
+    )
 }
 
 /// The container of one member is killed; its agent starts it again.
@@ -250,29 +227,6 @@ pub fn kill_member(platform: &Platform) -> Result<Value> {
     host.docker(&["kill", &container(&host, &member)?], DOCKER)?;
     sleep(AFTER);
     finish(platform, writer)
-}
-
-/// A host loses power and returns.
-pub fn kill_host(platform: &Platform) -> Result<Value> {
-    let (_, host) = first_member(platform)?;
-    let writer = writer(platform, "kill-host", Some(host.name()))?;
-    let at = now_ms();
-    host.kill()?;
-    let down = wait("the host down", Duration::from_secs(60), || {
-        let status = platform.status()?;
-        let seen = status.hosts.iter().find(|h| h.name.as_str() == host.name()).context("no host")?;
-        ensure!(seen.liveness == muster_model::view::Liveness::Down, "{:?}", seen.liveness);
-        Ok(now_ms())
-    });
-    sleep(Duration::from_secs(40));
-    platform.testbed.start(host.name())?;
-    let down = down?;
-    let acknowledged = writer.acknowledged()?;
-    let first = acknowledged.iter().find(|time| **time > down).context("nothing was written after *down*")?;
-    let mut samples = finish(platform, writer)?;
-    samples["down_after_ms"] = json!(down - at);
-    samples["writes_after_down_ms"] = json!(first - down);
-    Ok(samples)
 }
 
 /// All members restarted one after the other.
@@ -337,7 +291,8 @@ pub fn broken_image(platform: &Platform) -> Result<Value> {
     ensure!(now.members.iter().all(|m| m.ready), "members were touched: {:?}", now.members);
     ensure!(starts(platform, &now)? == before, "members were started again");
     ensure!(now.health.word == HealthWord::Healthy, "health {:?}", now.health);
-    ensure!(reason.contains("no member was changed"), "the reason is {reason}");
+    let names_image = paused.data.get("error").is_some_and(|error| error.contains(specs::S3_BROKEN));
+    ensure!(paused.code == "update-rejected" && names_image, "{paused:?}");
     platform.cli.run(&["--yes", "service", "rollback", name(platform)])?;
     platform.wait_healthy(name(platform), WHOLE)?;
     let samples = finish(platform, writer)?;
@@ -375,10 +330,7 @@ pub fn wait_whole(platform: &Platform) -> Result<()> {
 
 /// The same for any service.
 pub fn wait_redundant(platform: &Platform, service: &str) -> Result<()> {
-    let details = platform.wait_healthy(service, WHOLE)?.details;
-    let awaits_heal = details.iter().any(|line| line.contains("may still lack objects"));
-    ensure!(!awaits_heal, "healthy before the heal has ended: {}", details.join("; "));
-    Ok(())
+    platform.wait_healthy(service, WHOLE).map(drop)
 }
 
 /// A host that does not come back: its member is replaced on a spare one with an empty drive, healed, and no other
@@ -467,7 +419,7 @@ pub fn signed(host: &Host, login: &str, method: &str, url: &str, body: &str) -> 
 }
 
 /// Nothing but the login of the spec lets anybody in, and a member without its login files does not start.
-pub fn logins(platform: &Platform) -> Result<Value> {
+fn logins(platform: &Platform) -> Result<Value> {
     let (member, host) = first_member(platform)?;
     let address = member.addresses.values().next().context("no address")?.clone();
     let url = format!("http://{address}:9000/");
@@ -480,7 +432,7 @@ pub fn logins(platform: &Platform) -> Result<Value> {
         "the login that everybody knows gets {known}, a user {let_in}"
     );
     let script = format!(
-        "docker run --rm --read-only --tmpfs /state:uid=9000,gid=9000 --cap-drop ALL -e MUSTER_READY=:9002 \
+        "docker run --rm --pull=never --read-only --tmpfs /state:uid=9000,gid=9000 --cap-drop ALL -e MUSTER_READY=:9002 \
          -e MUSTER_SERVER=127.0.0.1:9000 -e MUSTER_STATE=/state -e MUSTER_DRAIN=0s -e MINIO_ROOT_USER_FILE=/muster/none \
          -e MINIO_ROOT_PASSWORD_FILE=/muster/none {} minio server /data; echo rc=$?",
         specs::S3_IMAGE

@@ -8,7 +8,7 @@ use muster_model::view::Liveness;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::cluster::{name, prepare};
+use super::cluster::name;
 use crate::clock::{now_ms, wait};
 use crate::image_sets;
 use crate::platform::Platform;
@@ -43,7 +43,6 @@ fn longest(all: &[u64], since: u64) -> Result<Pause> {
 }
 
 fn compared(platform: &Platform) -> Result<Value> {
-    prepare(platform)?;
     let service = platform.wait_healthy(name(platform), WHOLE)?;
     let leader = platform.leading_coordinator()?;
     // A coordinators' election in between would be measured too.
@@ -60,7 +59,12 @@ fn compared(platform: &Platform) -> Result<Value> {
     let (at, down) = lose(platform, victim)?;
     let down_after = down - at;
     sleep(Duration::from_secs(20));
-    let with = longest(&writer.acknowledged()?, at)?;
+    let acknowledged = writer.acknowledged()?;
+    ensure!(
+        acknowledged.last().is_some_and(|last| *last > down),
+        "nothing was written while the host was down"
+    );
+    let with = longest(&acknowledged, at)?;
     let reads_with = longest(&reader.reads()?, at)?;
     platform.testbed.start(victim.name())?;
     platform.wait_healthy(name(platform), WHOLE)?;

@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use muster_model::view::Liveness;
+use muster_model::view::{HealthWord, Liveness};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
@@ -43,6 +43,12 @@ pub fn heal(platform: &Platform) -> Result<Value> {
     }
     platform.testbed.start(second.name())?;
     let returned = now_ms();
+    wait("the pending heal in the status", WHOLE, || {
+        let health = platform.service(name(platform))?.health;
+        let awaits_heal = health.reasons.iter().any(|reason| reason.code() == "s3-awaits-heal");
+        ensure!(awaits_heal && health.word != HealthWord::Healthy, "{health:?}");
+        Ok(())
+    })?;
     wait_whole(platform)?;
     let healed = (now_ms() - returned) / 1_000;
     third.kill()?;

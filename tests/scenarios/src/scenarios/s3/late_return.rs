@@ -9,11 +9,10 @@ use anyhow::{Context, Result, ensure};
 use muster_model::view::MemberView;
 use muster_testbed::Host;
 
-use super::cluster::name;
+use super::cluster::{Login, name, signed};
 use crate::clock::wait;
-use crate::platform::{Platform, exec};
+use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
-use crate::writer::connections_of;
 
 /// Its entrypoint says after 20 s that it may be given requests, whatever it can do.
 const LASTS: Duration = Duration::from_secs(40);
@@ -33,16 +32,13 @@ pub fn comes_back(platform: &Platform, lost: &MemberView, host: &Host) -> Result
 fn tries(platform: &Platform, lost: &MemberView, host: &Host) -> Result<BTreeSet<String>> {
     wait("the old server", Duration::from_secs(60), || container(host, lost))?;
     let server = lost.addresses.values().next().context("no address")?;
-    let urls = connections_of(platform, name(platform), "write")?;
-    let login = urls[0].split_once("://").and_then(|(_, rest)| rest.split_once('@')).context("no login")?.0;
-    let script = format!(
-        "echo late | curl -s -m 5 -o /dev/null -w '%{{http_code}}' --aws-sigv4 aws:amz:us-east-1:s3 -u '{login}' \
-         -T - http://{server}:9000/app/late || true"
-    );
+    let login = Login::of(platform, name(platform), "app")?.login;
+    let url = format!("http://{server}:9000/app/late");
     let begin = Instant::now();
     let mut answers = BTreeSet::new();
     while begin.elapsed() < LASTS {
-        answers.insert(exec(host, &["sh", "-c", &script])?.trim().to_owned());
+        let response = signed(host, &login, "PUT", &url, "late");
+        answers.insert(response.map_or_else(|_| "no response".to_owned(), |(status, _)| status));
         sleep(Duration::from_secs(1));
     }
     ensure!(!answers.contains("200"), "the replaced server took an object: {answers:?}");

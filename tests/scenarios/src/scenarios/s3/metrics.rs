@@ -20,7 +20,7 @@ pub const METRICS: Scenario = Scenario {
     what: "metrics of S3 turned on under load, read where they may be and nowhere else, and turned off",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: image_sets::S3,
     runs: 3,
     medians: &[],
     act: metrics,

@@ -16,12 +16,12 @@ use crate::writer::{CA, connections_of};
 
 pub const SDK: Scenario = Scenario {
     name: "s3-sdk",
-    what: "all members restarted one by one: a client with an SDK's default retries (boto3) sees no failed request",
+    what: "all members restarted one by one: few requests fail without retries, and a client with an SDK's default retries (boto3) sees no failed request",
     tier: Tier::Full,
     hosts: 3,
     images: image_sets::S3,
     runs: 3,
-    medians: &[],
+    medians: &[("without_retries_failed_percent", 1.0)],
     act: no_failures,
 };
 
