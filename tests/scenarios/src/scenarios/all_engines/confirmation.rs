@@ -82,7 +82,7 @@ fn takeover(platform: &Platform) -> Result<Value> {
     host.unit_start("muster-agent")?;
     let begin = Instant::now();
     let codes = ["redis-shard-primary-lost", "redis-shard-members-lost"];
-    let question = asked(platform, &codes, "no replica was elected")?;
+    let question = asked(platform, &codes, &replica.slot.to_string())?;
     let asked_s = begin.elapsed().as_secs_f64() - SPELL.as_secs_f64();
     let said = Instant::now();
     platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
@@ -119,7 +119,10 @@ fn cold_start(platform: &Platform) -> Result<Value> {
     for host in platform.hosts()? {
         host.unit_start("muster-agent")?;
     }
-    let question = asked(platform, &["mariadb-volumes-excluded"], "(data lost)")?;
+    let question = asked(platform, &["mariadb-volumes-excluded"], lost.host.as_str())?;
+    // This value identifies the confirmation, so its wording is stable.
+    let excluded = format!("slot {} on {} (data lost)", lost.slot.index, lost.host);
+    ensure!(question.data.get("excluded") == Some(&excluded), "{question:?}");
     platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
     let name = platform.settings.mariadb.as_str();
     wait("the others take writes", WHOLE, || {

@@ -4,12 +4,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use muster_model::view::{MemberView, PlatformView};
+use muster_model::view::{ExplainView, MemberView, PlatformView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::platform::{end, wait_whole, writers};
-use crate::image_sets;
+use super::platform::{IMAGES, end, wait_whole, writers};
 use crate::platform::Platform;
 use crate::suite::{Scenario, Tier};
 
@@ -18,7 +17,7 @@ pub const DRAIN: Scenario = Scenario {
     what: "the host with most members is emptied under writes to every engine: nothing lost, what stays says why",
     tier: Tier::Full,
     hosts: 4,
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     medians: &[],
     act: drain,
@@ -45,10 +44,13 @@ fn drain(platform: &Platform) -> Result<Value> {
     let took = begin.elapsed().as_secs_f64();
     let said = format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
     let after = platform.status()?;
+    let explained: ExplainView = platform.cli.json(&["explain", host.name()])?;
     platform.cli.run(&["host", "uncordon", host.name()])?;
     let left: Vec<String> = on(&after, host).map(|member| member.slot.to_string()).collect();
     for slot in &left {
-        ensure!(said.contains(&format!("{slot} cannot be moved: ")), "{slot} stays without a reason: {said}");
+        let has_reason =
+            explained.members.iter().any(|member| member.stays && member.text.contains(slot.as_str()));
+        ensure!(has_reason && said.contains(slot.as_str()), "{slot} stays without a reason: {said}");
     }
     ensure!(left.len() < members, "nothing left the host: {said}");
     wait_whole(platform)?;

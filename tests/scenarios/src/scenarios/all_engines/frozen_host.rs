@@ -8,10 +8,9 @@ use muster_model::view::{MemberView, PlatformView};
 use muster_testbed::Host;
 use serde_json::{Map, Value, json};
 
-use super::platform::{end, healthy, wait_whole, writers};
+use super::platform::{IMAGES, end, healthy, wait_whole, writers};
 use super::unreachable_host::longest_since;
 use crate::clock::{now_ms, wait};
-use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::hosts::partial_faults::wait_well;
 use crate::scenarios::hosts::whatif::{may_lose, predicted};
@@ -24,7 +23,7 @@ pub const PAUSED: Scenario = Scenario {
     what: "the host of Galera's writer, a Redis master and an S3 server stands still for 30 s under writes to every engine: all go on without it and after it, only Redis may lose its last writes",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 5,
     medians: &[],
     act: paused,

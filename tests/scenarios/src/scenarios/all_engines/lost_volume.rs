@@ -8,9 +8,8 @@ use anyhow::{Context, Result, ensure};
 use muster_model::view::{MemberView, PlatformView};
 use serde_json::{Map, Value, json};
 
-use super::platform::{end, wait_whole, writers};
+use super::platform::{IMAGES, end, wait_whole, writers};
 use crate::clock::wait;
-use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::network::audiences::container;
 use crate::suite::{Scenario, Tier};
@@ -20,7 +19,7 @@ pub const LOST: Scenario = Scenario {
     what: "a member's data directory gone, of each engine: refused, never started empty, made anew by `service replace`; nothing lost",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     medians: &[],
     act: volumes_lost,

@@ -14,6 +14,7 @@ use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::mariadb::cluster as mariadb;
 use crate::scenarios::network::audiences::container;
+use crate::scenarios::platform::refusal::{field_refused, refused};
 use crate::scenarios::redis::cluster as redis;
 use crate::scenarios::s3::cluster as s3;
 use crate::suite::{Scenario, Tier};
@@ -33,6 +34,15 @@ pub fn version(platform: &Platform, service: &ServiceView, program: &str) -> Res
     }
     ensure!(found.len() == 1, "{} runs {found:?}", service.name);
     found.pop_first().context("no member")
+}
+
+/// Checks that a service is healthy, runs this release series and shows it in its status. Returns the release.
+pub fn runs_version(platform: &Platform, service: &str, program: &str, series: &str) -> Result<String> {
+    let view = platform.wait_healthy(service, DEADLINE)?;
+    let release = version(platform, &view, program)?;
+    let is_right = release.contains(&format!("{series}.")) && view.version.as_deref() == Some(series);
+    ensure!(is_right, "{service} runs {release}, and its status shows {:?}", view.version);
+    Ok(release)
 }
 
 pub const MARIADB_REPLACE: Scenario = Scenario {
@@ -198,24 +208,16 @@ fn s3_refusals(platform: &Platform) -> Result<Value> {
     let name = s3::name(platform);
     let before = platform.wait_healthy(name, DEADLINE)?;
     let slots: Vec<String> = before.members.iter().map(|m| m.member.to_string()).collect();
-    let mut said = Vec::new();
-    for words in [&["service", "switchover", name][..], &["service", "scale", name, "4"]] {
-        let out = platform.cli.output(&[&["--yes"], words].concat())?;
-        let text = String::from_utf8_lossy(&out.stderr).trim().to_owned();
-        ensure!(!out.status.success() && !text.is_empty(), "{words:?} was accepted: {text}");
-        said.push(text);
-    }
+    refused(&platform.cli, &["service", "switchover", name], "no-primary-role")?;
+    refused(&platform.cli, &["service", "scale", name, "4"], "s3-not-scalable")?;
     let running: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
     ensure!(running.is_empty(), "what was refused holds the service: {running:?}");
     let more =
         s3::spec(platform, crate::specs::S3_IMAGE).replace("    kind: s3\n", "    kind: s3\n    hosts: 4\n");
     let path = platform.write_spec("four.yaml", &more)?;
-    let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
-    let text = String::from_utf8_lossy(&out.stderr).trim().to_owned();
-    ensure!(!out.status.success() && text.contains("hosts"), "a fourth host was accepted: {text}");
-    said.push(text);
+    field_refused(&platform.cli, &path.to_string_lossy(), &format!("services.{name}.hosts"))?;
     let after = platform.wait_healthy(name, DEADLINE)?;
     let now: Vec<String> = after.members.iter().map(|m| m.member.to_string()).collect();
     ensure!(slots == now && after.revision == before.revision, "{slots:?} became {now:?}");
-    Ok(json!({ "said": said }))
+    Ok(json!({}))
 }

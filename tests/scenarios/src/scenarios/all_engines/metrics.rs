@@ -22,6 +22,8 @@ const WHOLE: Duration = Duration::from_secs(180);
 const WATCHER: &str = "watcher";
 /// NATS beside the databases.
 const BUS: &str = "bus";
+/// It has no recipe, and names below `muster/` are not looked up on Docker Hub.
+const ABSENT_IMAGE: &str = "muster/nowhere:1";
 /// Port of the relays.
 const RELAY_PORT: u16 = 9290;
 /// Where an exporter's password is, if it has one.
@@ -79,7 +81,7 @@ pub fn metrics(platform: &Platform) -> Result<Value> {
     without_image(
         platform,
         database,
-        &spec(platform, "    metrics: true\n    metrics_image: muster/nowhere:1\n")?,
+        &spec(platform, &format!("    metrics: true\n    metrics_image: {ABSENT_IMAGE}\n"))?,
     )?;
     let only_over_tls =
         spec(platform, "    metrics: true\n")?.replacen("mode: ha\n", "mode: ha\n    tls: required\n", 1);
@@ -291,5 +293,5 @@ fn without_image(platform: &Platform, service: &str, spec: &str) -> Result<()> {
 }
 
 fn missing(member: &MemberView) -> bool {
-    member.detail.contains("image missing")
+    member.detail.contains(ABSENT_IMAGE)
 }

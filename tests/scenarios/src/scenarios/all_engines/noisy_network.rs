@@ -9,9 +9,8 @@ use muster_model::view::PlatformView;
 use muster_testbed::BadLinks;
 use serde_json::{Value, json};
 
-use super::platform::{end, start_writers, wait_whole};
+use super::platform::{IMAGES, end, start_writers, wait_whole};
 use crate::clock::now_ms;
-use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::hosts::partial_faults::called_down;
@@ -23,7 +22,7 @@ pub const NOISY: Scenario = Scenario {
     what: "for an hour, 1 % of the packets between hosts are lost and round trips take 50 ± 50 ms: no host is declared down, no primary changes, no container restarts",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 1,
     medians: &[],
     act: noisy,

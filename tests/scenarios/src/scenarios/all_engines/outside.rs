@@ -10,8 +10,8 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
-use crate::image_sets;
 use crate::platform::Platform;
+use crate::scenarios::platform::refusal::refused;
 use crate::specs;
 use crate::suite::{Scenario, Tier};
 
@@ -20,7 +20,7 @@ pub const OUTSIDE: Scenario = Scenario {
     what: "a published port admits only listed addresses, over verified TLS; a tunnel carries many connections to an app",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: &[],
     runs: 1,
     medians: &[],
     act: outside,
@@ -60,14 +60,9 @@ fn outside(platform: &Platform) -> Result<Value> {
         tunnel.kill()?;
         tunnel.wait()?;
         fetched?;
-        ensure!(platform.cli.run(&["audit"])?.contains(&format!("tunnel to {app}:8080")), "no audit entry");
-        let patroni = platform.cli.output(&["-o", "json", "tunnel", SERVICE, "--port", "8008"])?;
-        let said = [patroni.stdout, patroni.stderr].concat();
-        ensure!(
-            String::from_utf8_lossy(&said).contains("tunnel-port-undeclared"),
-            "Patroni's port was not refused"
-        );
-        Ok(())
+        ensure!(platform.cli.run(&["audit"])?.contains(&format!("{app}:8080")), "no audit entry");
+        // Patroni's port.
+        refused(&platform.cli, &["tunnel", SERVICE, "--port", "8008"], "tunnel-port-undeclared").map(drop)
     })?;
     for service in [app, SERVICE] {
         platform.cli.run(&["--yes", "service", "remove", service, "--destroy-data"])?;
@@ -81,7 +76,19 @@ fn published(platform: &Platform, allowed: &Host, stranger: &Host) -> Result<()>
     let psql = |host: &Host, url: &str| {
         let query = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
         let script = format!("echo \"$CA\" >{CA}; PGCONNECT_TIMEOUT=3 psql '{url}' -Atc '{query}'");
-        let run = ["run", "--rm", "--network", "host", "-e", &ca, specs::IMAGE, "sh", "-c", &script];
+        let run = [
+            "run",
+            "--pull=never",
+            "--rm",
+            "--network",
+            "host",
+            "-e",
+            &ca,
+            specs::IMAGE,
+            "sh",
+            "-c",
+            &script,
+        ];
         host.docker(&run, Duration::from_secs(60))
     };
     let answer = wait("a connection from the listed address", WHOLE, || psql(allowed, url.trim()))?;

@@ -11,19 +11,22 @@ use muster_model::view::{HealthWord, PlatformView, ServiceView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
+use super::members::runs_version;
 use crate::clock::wait;
-use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::suite::{Scenario, Tier};
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses_within};
 
+/// The images of [`spec`].
+pub const IMAGES: &[&str] = &["mariadb-11", "minio", "redis-8"];
+
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "all-engines",
-        what: "every engine on three hosts from one file, all written to at once: memory",
+        what: "the default version of every engine runs from one file on three hosts, under concurrent writes; memory is measured",
         tier: Tier::Full,
         hosts: 3,
-        images: image_sets::ENGINES,
+        images: IMAGES,
         runs: 3,
         medians: &[("mib", 6_144.0)],
         act: all_engines,
@@ -31,10 +34,8 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::hosts::whatif::WHAT_IF,
     super::unreachable_host::DARK,
     super::unreachable_host::SILENT,
-    super::unreachable_host::LATE,
     super::frozen_host::PAUSED,
     super::noisy_network::NOISY,
-    super::drain::DRAIN,
     super::rollback::UNDONE,
     super::lost_volume::LOST,
     crate::scenarios::security::secret_leaks::CANARY,
@@ -44,10 +45,16 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::hosts::maintenance::MAINTENANCE,
     crate::scenarios::hosts::maintenance::REBOOT,
     crate::scenarios::hosts::maintenance::REBOOT_EVERY,
+    // These need four hosts, and therefore a new platform.
+    super::unreachable_host::LATE,
+    super::drain::DRAIN,
 ];
 
 const WHOLE: Duration = Duration::from_secs(420);
 const FIRST_PORT: u16 = 9_421;
+/// Each kind's server and default version.
+const VERSIONS: [(&str, &str, &str); 3] =
+    [("postgres", "postgres", "17"), ("mariadb", "mariadbd", "11.8"), ("redis", "redis-server", "8.0")];
 
 /// The file: `MUSTER_SHOW_SPEC`, or the example with all engines.
 pub fn spec(platform: &Platform) -> Result<String> {
@@ -150,6 +157,11 @@ fn memory_mib(host: &Host) -> Result<f64> {
 fn all_engines(platform: &Platform) -> Result<Value> {
     let begin = Instant::now();
     let status = wait_whole(platform)?;
+    for (kind, program, series) in VERSIONS {
+        for service in written(&status).filter(|service| service.kind.as_str() == kind) {
+            runs_version(platform, service.name.as_str(), program, series)?;
+        }
+    }
     let kinds: Vec<&str> = written(&status).map(|service| service.kind.as_str()).collect();
     let hosts = platform.hosts()?;
     let members: usize = status.services.iter().map(|service| service.members.len()).sum();

@@ -8,7 +8,6 @@ use muster_model::view::{OperationState, OperationView};
 use serde_json::{Map, Value, json};
 
 use super::platform::{end, spec, wait_whole, writers};
-use crate::image_sets;
 use crate::platform::Platform;
 use crate::specs;
 use crate::suite::{Scenario, Tier};
@@ -18,7 +17,15 @@ pub const UNDONE: Scenario = Scenario {
     what: "one apply gives every engine an image that never becomes healthy: each goes back by itself, nothing lost",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: &[
+        "mariadb-11",
+        "mariadb-broken",
+        "minio",
+        "minio-broken",
+        "postgres-broken",
+        "redis-8",
+        "redis-broken",
+    ],
     runs: 3,
     medians: &[],
     act: rolls_back,

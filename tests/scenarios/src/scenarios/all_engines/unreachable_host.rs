@@ -11,9 +11,8 @@ use muster_model::view::PlatformView;
 use muster_testbed::Host;
 use serde_json::{Map, Value, json};
 
-use super::platform::{end, healthy, spec, wait_whole, whole, writers};
+use super::platform::{IMAGES, end, healthy, spec, wait_whole, whole, writers};
 use crate::clock::{now_ms, wait};
-use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::control_plane::recovery::{Starts, all_starts};
 use crate::scenarios::hosts::faults::starts;
@@ -27,7 +26,7 @@ pub const DARK: Scenario = Scenario {
     what: "a host goes dark under writes to every engine: how long after *down* each is written to again",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     medians: &[("s3_after_down_ms", 1_000.0)],
     act: dark,
@@ -38,7 +37,7 @@ pub const SILENT: Scenario = Scenario {
     what: "the agent is away for a minute on the host of PostgreSQL's leader and a Redis master: no role moves, nothing is reset or lost",
     tier: Tier::Full,
     hosts: 3,
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     medians: &[],
     act: silent,
@@ -49,7 +48,7 @@ pub const LATE: Scenario = Scenario {
     what: "a host returns after its members were replaced, with no coordinator there: its old members do no harm",
     tier: Tier::Full,
     hosts: 4,
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     medians: &[],
     act: late,

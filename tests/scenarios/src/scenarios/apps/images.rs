@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
+use crate::scenarios::platform::refusal::refused;
 use crate::specs;
 use crate::suite::{Scenario, Tier};
 
@@ -91,7 +92,7 @@ fn archive(platform: &Platform, host: &Host, name: &str, mib: u64) -> Result<Pat
 /// Some host's silence during a push, as the coordinators saw it.
 fn missed_beats(platform: &Platform, from: u64) -> Result<Vec<String>> {
     let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "500"])?;
-    let silent = |event: &EventView| event.text.contains("down") || event.text.contains("no heartbeat");
+    let silent = |event: &EventView| event.code == "host-went-down";
     let late = events.into_iter().filter(|event| event.index.0 > from && silent(event));
     Ok(late.map(|event| format!("{}: {}", event.about, event.text)).collect())
 }
@@ -136,7 +137,7 @@ fn push(platform: &Platform) -> Result<Value> {
     runs_from_it(platform, name)?;
     nothing_left(&hosts)?;
     let audited = platform.cli.run(&["audit", "--tail", "20"])?;
-    ensure!(audited.contains(&format!("push image {name}")), "not in the audit log: {audited}");
+    ensure!(audited.contains(name), "not in the audit log: {audited}");
     refusals(platform)?;
     fs::remove_file(&path)?;
     Ok(json!({
@@ -240,9 +241,8 @@ fn refusals(platform: &Platform) -> Result<()> {
            echo '[{{"Config":"c.json","RepoTags":["foreign:1"]}}]' >manifest.json && tar --remove-files -cf "$0" *.json"#
     );
     ensure!(std::process::Command::new("sh").args(["-c", &script, file]).status()?.success(), "no archive");
-    let out = platform.cli.output(&["image", "push", file])?;
-    let said = String::from_utf8_lossy(&out.stderr).into_owned();
-    ensure!(out.status.code() == Some(1) && said.contains(&format!("the image is for {foreign}")), "{said}");
+    let refusal = refused(&platform.cli, &["image", "push", file], "invalid-argument")?;
+    ensure!(refusal.exit == Some(1) && refusal.message.contains(foreign), "{refusal:?}");
     fs::remove_file(&path)?;
     Ok(())
 }

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use muster_model::view::JobResultView;
 use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::Platform;
+use crate::scenarios::platform::refusal::refused;
 use crate::specs;
 use crate::suite::{Scenario, Tier};
 
@@ -48,10 +50,13 @@ const SERVICES: &str = r#"  api:
       slow: { run: manual, command: [sleep, "600"], timeout: 2s }
 "#;
 
-fn apply(platform: &Platform, release: u32) -> Result<std::process::Output> {
+fn spec_file(platform: &Platform, release: u32) -> Result<String> {
     let yaml = specs::platform(&platform.settings, &[SERVICES.replace("NUMBER", &release.to_string())]);
-    let file = platform.write_spec("jobs.yaml", &yaml)?.display().to_string();
-    platform.cli.output(&["--yes", "apply", &file])
+    Ok(platform.write_spec("jobs.yaml", &yaml)?.display().to_string())
+}
+
+fn apply(platform: &Platform, release: u32) -> Result<String> {
+    platform.cli.run(&["--yes", "apply", &spec_file(platform, release)?])
 }
 
 fn inside(platform: &Platform, script: &str) -> Result<String> {
@@ -66,24 +71,24 @@ fn has_journal(platform: &Platform, expected: &str) -> Result<()> {
     })
 }
 
-fn fails_with(out: &std::process::Output, text: &str) -> Result<()> {
-    let stderr = String::from_utf8_lossy(&out.stderr);
-    ensure!(out.status.code() == Some(4) && stderr.contains(text), "{}: {stderr}", out.status);
-    Ok(())
+/// Runs a command that must fail because of a job, and returns the job's result as the status shows it.
+fn fails_with(platform: &Platform, words: &[&str], code: &str, job: &str) -> Result<JobResultView> {
+    let refusal = refused(&platform.cli, words, code)?;
+    ensure!(refusal.exit == Some(4) && refusal.message.contains(job), "{refusal:?}");
+    let last = platform.service(job)?.job.and_then(|view| view.last);
+    last.filter(|last| !last.succeeded).with_context(|| format!("the status shows no failure of {job}"))
 }
 
 fn app_jobs(platform: &Platform) -> Result<Value> {
     step("the first start waits for its dependency and its migration", || {
-        wait("the platform takes jobs", SOON, || {
-            let out = apply(platform, 1)?;
-            ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-            Ok(())
-        })?;
+        wait("the platform takes jobs", SOON, || apply(platform, 1))?;
         has_journal(platform, "migrate 1, start 1")
     })?;
     step("a failed migration pauses the rollout, and continue runs it again", || {
         inside(platform, "touch /data/fail")?;
-        fails_with(&apply(platform, 2)?, "job web-migrate exited with code 3")?;
+        let file = spec_file(platform, 2)?;
+        let result = fails_with(platform, &["apply", &file], "update-job-failed", "web-migrate")?;
+        ensure!(result.exit_code == Some(3), "{result:?}");
         ensure!(platform.cli.run(&["logs", "web-migrate/1"])?.contains("locked"));
         ensure!(inside(platform, "rm /data/fail; echo $RELEASE")? == "1\n", "the old member does not run");
         let paused = platform.service("web")?.operation.map(|id| id.to_string()).unwrap_or_default();
@@ -91,11 +96,9 @@ fn app_jobs(platform: &Platform) -> Result<Value> {
         has_journal(platform, "migrate 1, start 1, migrate 2, start 2")
     })?;
     step("a manual run is stopped at its timeout, and the app stays healthy", || {
-        fails_with(
-            &platform.cli.output(&["--yes", "service", "run", "web-slow"])?,
-            "exceeded its timeout of 2s",
-        )?;
-        ensure!(platform.cli.run(&["status"])?.contains("job web-slow failed"));
+        fails_with(platform, &["service", "run", "web-slow"], "job-timed-out", "web-slow")?;
+        let notices = platform.status()?.notices;
+        ensure!(notices.iter().any(|notice| notice.contains("web-slow")), "{notices:?}");
         platform.wait_healthy("web", SOON).map(drop)
     })?;
     step("the scheduled job runs with the new revision", || {
@@ -106,11 +109,14 @@ fn app_jobs(platform: &Platform) -> Result<Value> {
     })?;
     step("a stopped app stays stopped through an apply, and is migrated when it starts", || {
         platform.cli.run(&["--yes", "service", "stop", "web"])?;
-        ensure!(apply(platform, 3)?.status.success());
+        apply(platform, 3)?;
         let web = platform.service("web")?;
         ensure!(web.stopped && web.members.iter().all(|member| member.state == "stopped"), "{web:?}");
         platform.cli.run(&["service", "start", "web"])?;
         has_journal(platform, "migrate 1, start 1, migrate 2, start 2, migrate 3, start 3")
     })?;
+    for service in ["web", "api"] {
+        platform.cli.run(&["--yes", "service", "remove", service, "--destroy-data"])?;
+    }
     Ok(json!({}))
 }

@@ -10,9 +10,10 @@ use super::commands::{self, SOON};
 use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::scenarios::all_engines::members::version;
+use crate::scenarios::all_engines::members::runs_version;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::install::upgrade as muster_upgrade;
+use crate::scenarios::platform::refusal::refused;
 use crate::specs;
 use crate::suite::{Scenario, Tier};
 use crate::writer::{self, Writer, connections_of, judge_losses};
@@ -41,13 +42,13 @@ pub const REDIS: &[Scenario] = &[Scenario {
 
 pub const MARIADB: &[Scenario] = &[Scenario {
     name: "backup-upgrade-mariadb",
-    what: "MariaDB 10.11 is upgraded to 11.8 under writes, and then goes back",
+    what: "MariaDB 10.11 is restored to an instant, upgraded to 11.8 under writes with equal checksums, and then goes back",
     tier: Tier::Full,
     hosts: 3,
     images: &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"],
     runs: 1,
     medians: &[],
-    act: |platform| there_and_back(platform, "mariadb", "mariadbd", ["10.11", "11.8"]),
+    act: super::mariadb::upgrade,
 }];
 
 pub const PREVIEW: &[Scenario] = &[Scenario {
@@ -58,10 +59,10 @@ pub const PREVIEW: &[Scenario] = &[Scenario {
     images: &["backup", "backup-postgres-17", "backup-postgres-18", "postgres-18", "upgrade-postgres-18"],
     runs: 1,
     medians: &[],
-    act: |platform| there_and_back(platform, "postgres", "postgres", ["17", "18"]),
+    act: preview,
 }];
 
-const DB: &str = "db";
+pub(super) const DB: &str = "db";
 const WRITER_PORT: u16 = 9_421;
 const NO_VERIFICATION: &[&str] = &["verify: never"];
 const DATA: &str = r#"
@@ -112,14 +113,6 @@ fn checksums(platform: &Platform) -> Result<BTreeMap<String, String>> {
     Ok(all)
 }
 
-fn runs(platform: &Platform, service: &str, program: &str, series: &str) -> Result<()> {
-    let view = platform.wait_healthy(service, SOON)?;
-    let release = version(platform, &view, program)?;
-    let is_right = release.contains(&format!("{series}.")) && view.version.as_deref() == Some(series);
-    ensure!(is_right, "{service} runs {release}, and its status shows {:?}", view.version);
-    Ok(())
-}
-
 fn upgrade(platform: &Platform, arguments: &[&str]) -> Result<Value> {
     let mut operation: Value =
         platform.cli.json(&[&["--yes", "service", "upgrade", DB], arguments].concat())?;
@@ -127,7 +120,7 @@ fn upgrade(platform: &Platform, arguments: &[&str]) -> Result<Value> {
 }
 
 /// Upgrades under writes, and checks that none that was acknowledged is lost.
-fn upgrade_under_writes(platform: &Platform, engine: &str, to: &str) -> Result<Value> {
+pub(super) fn upgrade_under_writes(platform: &Platform, engine: &str, to: &str) -> Result<Value> {
     let host = platform.hosts()?.into_iter().next().context("no host")?;
     let writer = Writer::of(engine, host, "upgrade", &connections_of(platform, DB, "write")?, WRITER_PORT)?;
     writer.wait_steady()?;
@@ -158,8 +151,7 @@ fn old_postgres(platform: &Platform, repository: &Repository) -> Result<BTreeMap
         muster_upgrade::exchange_all(platform)?;
     }
     wait("the secrets are accepted", SOON, || repository.set_secrets(platform))?;
-    let refusal = commands::failure(platform, &["service", "upgrade", DB, "--to", "17"])?;
-    ensure!(refusal.contains("is not backed up"), "{refusal}");
+    refused(&platform.cli, &["service", "upgrade", DB, "--to", "17"], "upgrade-without-backups")?;
     repository.apply(platform, NO_VERIFICATION, &postgres_spec(""))?;
     commands::wait_for(platform, DB, "last")?;
     wait_whole(platform)?;
@@ -199,11 +191,11 @@ fn postgres(platform: &Platform) -> Result<Value> {
     let result =
         step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, "postgres", "17"))?;
     step("every table has the same checksum", || {
-        runs(platform, DB, "postgres", "17")?;
+        runs_version(platform, DB, "postgres", "17")?;
         let after = checksums(platform)?;
         ensure!(after == before, "{before:?} became {after:?}");
         let text = plan(", version: 15")?;
-        ensure!(text.contains("write `version: 17`"), "{text}");
+        ensure!(text.contains("`version: 17`"), "{text}");
         Ok(())
     })?;
     step("the new version is backed up", || {
@@ -215,7 +207,7 @@ fn postgres(platform: &Platform) -> Result<Value> {
         sql(platform, "shop", "DELETE FROM orders")?;
         wait_whole(platform)?;
         platform.cli.run(&["--yes", "data", "restore", &result["kept"].to_string()])?;
-        runs(platform, DB, "postgres", "15")?;
+        runs_version(platform, DB, "postgres", "15")?;
         let after = checksums(platform)?;
         ensure!(after == before, "{before:?} became {after:?}");
         Ok(())
@@ -232,20 +224,16 @@ fn create(platform: &Platform, repository: &Repository, settings: &str) -> Resul
     })
 }
 
-fn there_and_back(platform: &Platform, kind: &str, program: &str, [from, to]: [&str; 2]) -> Result<Value> {
+fn preview(platform: &Platform) -> Result<Value> {
     let repository = Repository::start(platform)?;
-    create(
-        platform,
-        &repository,
-        &format!("kind: {kind}, version: \"{from}\", resources: {{ memory: 512MiB }}"),
-    )?;
+    create(platform, &repository, "kind: postgres, version: 17, resources: { memory: 512MiB }")?;
     let result =
-        step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, kind, to))?;
-    step("all members run the new version", || runs(platform, DB, program, to))?;
+        step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, "postgres", "18"))?;
+    step("all members run the new version", || runs_version(platform, DB, "postgres", "18"))?;
     step("the way back", || {
         wait_whole(platform)?;
         platform.cli.run(&["--yes", "data", "restore", &result["kept"].to_string()])?;
-        runs(platform, DB, program, from)
+        runs_version(platform, DB, "postgres", "17")
     })?;
     Ok(result)
 }
@@ -256,14 +244,14 @@ fn redis(platform: &Platform) -> Result<Value> {
     let result =
         step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, "redis", "8"))?;
     step("all members run Redis 8, and a rollback is refused", || {
-        runs(platform, DB, "redis-server", "8.0")?;
+        runs_version(platform, DB, "redis-server", "8.0")?;
         wait_whole(platform)?;
-        commands::failure(platform, &["service", "rollback", DB]).map(drop)
+        refused(&platform.cli, &["service", "rollback", DB], "rollback-refused").map(drop)
     })?;
     step("the backup from before becomes a Redis 7 service", || {
         let backup = result["backup"].as_str().context("no backup")?;
         commands::restore(platform, &[DB, "--backup", backup, "--as", "before"])?;
-        runs(platform, "before", "redis-server", "7.0")
+        runs_version(platform, "before", "redis-server", "7.0")
     })?;
     Ok(result)
 }

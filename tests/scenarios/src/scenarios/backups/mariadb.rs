@@ -8,26 +8,27 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::commands::{self, SOON};
+use super::major_upgrades::{DB as SERVICE, upgrade_under_writes};
 use super::repository::Repository;
 use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
+use crate::scenarios::all_engines::members::runs_version;
+use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::mariadb::cluster::history;
 use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-mariadb",
-    what: "Galera 10.11 is backed up under writes, restored to an instant after a password rotation, upgraded to 11.8, and rolled back",
+    what: "Galera is backed up under writes, and restored to an instant after a password rotation",
     tier: Tier::Full,
     hosts: 3,
-    images: &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"],
+    images: &["backup", "backup-mariadb-11", "mariadb-11"],
     runs: 1,
     medians: &[],
-    act: run,
+    act: |platform| round_trip(platform, &Repository::start(platform)?, "11.8"),
 }];
 
-const SERVICE: &str = "shop";
-const SPEC: &str = "  shop: { kind: mariadb, version: \"10.11\", backup: { binary_log: true } }\n";
 /// Prints a checksum of the rows of each table in `app`.
 const CHECKSUMS: &str = r#"set -e; for table in $(mariadb -NBe 'SHOW TABLES' app); do
     echo "$table $(mariadb -NBe "SET wsrep_sync_wait=1; SELECT * FROM $table" app | sort | sha256sum)"; done"#;
@@ -51,22 +52,23 @@ fn checksums(platform: &Platform) -> Result<String> {
     all.pop_first().filter(|sums| !sums.trim().is_empty()).context("`app` has no tables")
 }
 
+/// The service runs this version, and has the tables with these checksums.
 fn expect(platform: &Platform, version: &str, expected: &str) -> Result<()> {
     let found = checksums(platform)?;
-    ensure!(found == expected, "expected {expected}, found {found}");
-    let running = on_writer(platform, "SELECT VERSION()")?;
-    ensure!(running.starts_with(version), "expected {version}, found {running}");
-    Ok(())
+    let is_kept = |table: &str| found.lines().any(|line| line == table);
+    ensure!(expected.lines().all(is_kept), "expected {expected}, found {found}");
+    runs_version(platform, SERVICE, "mariadbd", version).map(drop)
 }
 
 fn cluster(platform: &Platform) -> Result<String> {
     wait("one cluster", SOON, || history(platform, &platform.service(SERVICE)?))
 }
 
-fn run(platform: &Platform) -> Result<Value> {
-    let repository = Repository::start(platform)?;
+fn round_trip(platform: &Platform, repository: &Repository, version: &str) -> Result<Value> {
+    let service =
+        format!("  {SERVICE}: {{ kind: mariadb, version: '{version}', backup: {{ binary_log: true }} }}\n");
     step("a new cluster takes its first backup", || {
-        repository.apply(platform, &["verify: never"], &[SPEC.to_owned()])?;
+        repository.apply(platform, &["verify: never"], &[service])?;
         platform.wait_healthy(SERVICE, SOON)?;
         commands::wait_for(platform, SERVICE, "last")
     })?;
@@ -91,18 +93,30 @@ fn run(platform: &Platform) -> Result<Value> {
     })?;
     let summary = step("a restore to the instant before has every write, and the new password", || {
         commands::restore(platform, &[SERVICE, "--at", &instant])?;
-        expect(platform, "10.11", &expected)?;
+        expect(platform, version, &expected)?;
         ensure!(cluster(platform)? != old_cluster, "the cluster kept its UUID");
         let summary = writer.with_endpoints(&connections_of(platform, SERVICE, "write")?)?.finish()?;
         judge_losses(&summary, 100).map(|()| summary)
     })?;
-    step("the upgrade to 11.8 keeps every row", || {
-        platform.cli.run(&["--yes", "service", "upgrade", SERVICE, "--to", "11.8"])?;
-        expect(platform, "11.8", &expected)
+    Ok(json!({ "acked": summary["acked"], "bytes": backup["bytes"] }))
+}
+
+/// The same with 10.11, followed by an upgrade and the way back.
+pub(super) fn upgrade(platform: &Platform) -> Result<Value> {
+    let repository = Repository::start(platform)?;
+    let mut samples = round_trip(platform, &repository, "10.11")?;
+    // The next writer creates its table again, so these rows stay unchanged.
+    on_writer(platform, "RENAME TABLE app.muster_drill TO app.restored")?;
+    let expected = checksums(platform)?;
+    let result = step("the upgrade keeps every row, and loses no acknowledged write", || {
+        let result = upgrade_under_writes(platform, "mariadb", "11.8")?;
+        expect(platform, "11.8", &expected).map(|()| result)
     })?;
     step("the kept data of 10.11 comes back with a cold start", || {
-        platform.cli.run(&["--yes", "data", "restore", &commands::newest_kept(platform, SERVICE)?])?;
+        wait_whole(platform)?;
+        platform.cli.run(&["--yes", "data", "restore", &result["kept"].to_string()])?;
         expect(platform, "10.11", &expected)
     })?;
-    Ok(json!({ "acked": summary["acked"], "bytes": backup["bytes"] }))
+    samples["upgrade"] = result;
+    Ok(samples)
 }

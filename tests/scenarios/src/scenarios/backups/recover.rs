@@ -17,6 +17,7 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::gateway::https::{Client, self_signed};
 use crate::scenarios::install::provision::{collect_binaries, empty_testbed, load};
+use crate::scenarios::platform::refusal::refused;
 use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
@@ -177,8 +178,8 @@ fn run(lost: &Platform) -> Result<Value> {
     step("a wrong passphrase changes nothing", || {
         let (objects, wrong) =
             (repository.objects("platform")?, platform.write_spec("wrong", "not the passphrase")?);
-        let text = commands::failure(platform, &words(&command(platform, &repository, host, &wrong))[1..])?;
-        ensure!(text.contains("the passphrase does not open"), "{text}");
+        let recover = command(platform, &repository, host, &wrong);
+        refused(&platform.cli, &words(&recover)[1..], "wrong-passphrase")?;
         ensure!(
             !host.exec(&["test", "-e", "/usr/local/lib/muster/muster-agent"])?.success(),
             "the host was changed"

@@ -9,6 +9,7 @@ use super::enable;
 use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
+use crate::scenarios::platform::refusal::failed;
 use crate::scenarios::s3::cluster::signed;
 use crate::suite::{Scenario, Tier};
 use crate::writer::{Writer, connections_of, judge_losses};
@@ -78,8 +79,8 @@ fn run(platform: &Platform) -> Result<Value> {
             (backup["id"].as_str().context("no id")?, backup["lineage"].as_str().context("no lineage")?);
         repository.damage(&format!("services/{SERVICE}/{lineage}"), "")?;
         let before = enable::starts(platform, &[SERVICE])?;
-        let output = commands::failure(platform, &["restore", SERVICE, "--backup", id])?;
-        ensure!(output.contains("damaged"), "{output}");
+        let refusal = failed(&platform.cli, &["restore", SERVICE, "--backup", id])?;
+        ensure!(refusal.output["result"]["error"]["code"] == "backup-damaged", "{refusal:?}");
         ensure!(enable::starts(platform, &[SERVICE])? == before, "members were restarted");
         Ok(())
     })?;

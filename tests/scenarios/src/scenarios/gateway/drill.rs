@@ -9,6 +9,7 @@ use super::https::Client;
 use super::{SOON, edge, remove_services};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
+use crate::scenarios::platform::refusal::refused;
 use crate::scenarios::postgres::drills::{file_for, judge};
 use crate::specs;
 
@@ -20,9 +21,8 @@ pub fn run(platform: &Platform) -> Result<Value> {
     step("an app behind two gateways, with a database", || create(platform))?;
     step("a path that no route serves is refused", || {
         let file = file_for(platform, app, "no-route", "fault: kill-container\npath: /elsewhere\n")?;
-        let output = platform.cli.output(&["--yes", "drill", "run", &file])?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.code() == Some(3) && said.contains("does not match a route"), "{said}");
+        let refusal = refused(&platform.cli, &["drill", "run", &file], "drill-path-not-routed")?;
+        ensure!(refusal.exit == Some(3), "{refusal:?}");
         Ok(())
     })?;
     let sample = step("a gateway host is lost: the report has both services", || {

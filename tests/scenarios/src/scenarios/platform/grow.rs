@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use super::refusal::{field_refused, refused};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::specs;
@@ -17,7 +18,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "a single Redis and a single Valkey become replicated under writes; no acknowledged write is lost",
         tier: Tier::Full,
         hosts: 3,
-        images: &["redis", "redis-8", "redis-next", "valkey"],
+        images: &["redis-8", "valkey"],
         runs: 3,
         medians: &[],
         act: redis_grow,
@@ -27,7 +28,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "a single MariaDB names its unsafe tables, then becomes a Galera cluster under writes; no acknowledged row is lost",
         tier: Tier::Full,
         hosts: 3,
-        images: &["mariadb", "mariadb-11", "mariadb-before"],
+        images: &["mariadb-11"],
         runs: 3,
         medians: &[],
         act: mariadb_grow,
@@ -128,7 +129,7 @@ impl Database {
         let grown = self.writes_on(platform)?;
         ensure!(grown[0] == first_write, "the app was re-created");
         let pause = grown.windows(2).map(|two| two[1].1 - two[0].1).max();
-        refused(platform, &["service", "rollback", self.name], "cannot change to `mode: single`")?;
+        refused(&platform.cli, &["service", "rollback", self.name], "rollback-refused")?;
         platform.cli.run(&["--yes", "service", "switchover", self.name, "--to", "2"])?;
         let acked = self.writes_on(platform)?;
         let stored: BTreeSet<u64> =
@@ -149,16 +150,10 @@ pub(super) fn remove(platform: &Platform, service: &str) -> Result<()> {
     platform.cli.run(&["--yes", "service", "remove", service, "--destroy-data"]).map(drop)
 }
 
-/// Runs a command that must fail with this text in its output.
-pub(super) fn refused(platform: &Platform, words: &[&str], text: &str) -> Result<()> {
-    let out = platform.cli.output(&[&["--yes"], words].concat())?;
-    let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
-    ensure!(
-        !out.status.success() && said.contains(text),
-        "`{}` ended with {}: {said}",
-        words.join(" "),
-        out.status
-    );
+/// Applies a spec whose growth must pause with this code because of this table.
+fn pauses(platform: &Platform, services: &[String], code: &str, table: &str) -> Result<()> {
+    let refusal = refused(&platform.cli, &["apply", &spec_file(platform, services)?], code)?;
+    ensure!(refusal.message.contains(table), "{refusal:?}");
     Ok(())
 }
 
@@ -183,11 +178,7 @@ fn redis_grow(platform: &Platform) -> Result<Value> {
     ensure!(plan.contains("restarts keys/1 once"), "the plan does not state the pause: {plan}");
     let samples =
         json!({ "redis": REDIS.verify(platform, first[0])?, "valkey": VALKEY.verify(platform, first[1])? });
-    refused(
-        platform,
-        &["apply", &spec_file(platform, &services("single"))?],
-        "cannot change to `mode: single`",
-    )?;
+    field_refused(&platform.cli, &spec_file(platform, &services("single"))?, "services.keys.mode")?;
     REDIS.remove(platform)?;
     VALKEY.remove(platform)?;
     Ok(samples)
@@ -207,13 +198,13 @@ fn mariadb_grow(platform: &Platform) -> Result<Value> {
         || anyhow::Ok(platform.service("rows")?.members.first().and_then(|member| member.running_since));
     let before = started()?;
     step("a MyISAM table stops the growth, which can be abandoned", || {
-        refused(platform, &["apply", &spec_file(platform, &grown)?], "app.legacy (MyISAM)")?;
+        pauses(platform, &grown, "mariadb-tables-not-replicated", "app.legacy")?;
         MARIADB.writes_on(platform)?;
         apply(platform, &single)
     })?;
     sql("alter table legacy engine=InnoDB")?;
     step("a table without a primary key needs a confirmation", || {
-        refused(platform, &["apply", &spec_file(platform, &grown)?], "after a DELETE: app.notes")?;
+        pauses(platform, &grown, "mariadb-tables-without-key", "app.notes")?;
         ensure!(started()? == before, "the server was restarted");
         let operation = platform.service("rows")?.operation.context("no operation")?.to_string();
         platform.cli.run(&["--yes", "op", "continue", &operation])

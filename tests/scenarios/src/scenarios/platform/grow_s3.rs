@@ -6,7 +6,8 @@ use anyhow::{Context, Result, ensure};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::grow::{apply, refused, remove, spec_file};
+use super::grow::{apply, remove, spec_file};
+use super::refusal::{field_refused, refused};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::s3::cluster::signed;
@@ -18,7 +19,7 @@ pub const SCENARIO: Scenario = Scenario {
     what: "objects are copied from a single server to three hosts under writes, then to a larger layout; none is lost",
     tier: Tier::Full,
     hosts: 3,
-    images: &["minio", "minio-next", "rclone"],
+    images: &["minio", "rclone"],
     runs: 3,
     medians: &[],
     act: s3_grow,
@@ -94,7 +95,8 @@ fn s3_grow(platform: &Platform) -> Result<Value> {
     let small = service("small", "mode: single");
     step("a single server", || apply(platform, std::slice::from_ref(&small)))?;
     let in_place = spec_file(platform, &[service("small", "hosts: 3")])?;
-    refused(platform, &["apply", &in_place], "muster service copy small NEW")?;
+    let help = field_refused(&platform.cli, &in_place, "services.small.mode")?.help;
+    ensure!(help.contains("muster service copy small"), "{help}");
     let old = Notes::of(platform, "small")?;
     wait("the bucket exists", SOON, || old.ask("PUT", "changed", "first", "200"))?;
     old.ask("PUT", "deleted", "first", "200")?;
@@ -102,8 +104,8 @@ fn s3_grow(platform: &Platform) -> Result<Value> {
     step("its successor", || {
         apply(platform, &[small.clone(), service("medium", "copy_from: small, tls: required")])
     })?;
-    refused(platform, &["service", "copy", "medium", "small"], "has no `copy_from`")?;
-    refused(platform, &["service", "remove", "small", "--keep-data"], "copy_from")?;
+    refused(&platform.cli, &["service", "copy", "medium", "small"], "copy-not-declared")?;
+    refused(&platform.cli, &["service", "remove", "small", "--keep-data"], "service-in-use")?;
     let mut writer =
         Writer::of("s3", old.host.clone(), "s3-grow", &connections_of(platform, "small", "write")?, 9_344)?;
     writer.wait_steady()?;
@@ -121,7 +123,9 @@ fn s3_grow(platform: &Platform) -> Result<Value> {
     // Longer than the clock skew that the copy allows for.
     std::thread::sleep(Duration::from_secs(3));
     new.ask("PUT", "newer", "only here", "200")?;
-    refused(platform, &["service", "copy", "small", "medium", "--final"], "notes/newer")?;
+    let words = ["service", "copy", "small", "medium", "--final"];
+    let refusal = refused(&platform.cli, &words, "copy-target-in-use")?;
+    ensure!(refusal.message.contains("notes/newer"), "{refusal:?}");
 
     let medium = service("medium", "tls: required");
     apply(platform, &[small, medium.clone()])?;
@@ -141,7 +145,7 @@ fn s3_grow(platform: &Platform) -> Result<Value> {
 fn notices_writer(platform: &Platform, source: &Notes) -> Result<()> {
     std::thread::scope(|scope| {
         let words = ["service", "copy", "small", "medium", "--final"];
-        let pass = scope.spawn(move || refused(platform, &words, "was written to during the final pass"));
+        let pass = scope.spawn(move || refused(&platform.cli, &words, "copy-source-changed").map(drop));
         while !pass.is_finished() {
             source.ask("PUT", "busy", "again", "200")?;
             std::thread::sleep(Duration::from_millis(300));

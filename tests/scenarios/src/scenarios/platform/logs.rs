@@ -8,6 +8,7 @@ use muster_model::view::MemberView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
+use super::refusal::refused;
 use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
@@ -41,8 +42,8 @@ const PROMISED: Duration = Duration::from_secs(10);
 const SOON: Duration = Duration::from_secs(60);
 
 fn logs(platform: &Platform) -> Result<Value> {
-    let refusal = platform.cli.run(&["logs", "talker/1"]).err().context("a missing member has a log")?;
-    ensure!(refusal.to_string().contains("no log store"), "{refusal}");
+    refused(&platform.cli, &["logs", "talker/1"], "not-found")?;
+    refused(&platform.cli, &["logs", "talker/1", "--stored"], "no-log-store")?;
     let replicas = platform.hosts()?.len().min(2);
     let store = format!("  {STORE}: {{ kind: victoria-logs, replicas: {replicas} }}\n");
     step("a log store and an app", || {
@@ -138,12 +139,8 @@ pub fn removed_member_is_read(platform: &Platform) -> Result<()> {
     })?;
     let all = platform.cli.run(&["logs", "talker/1", "--member", &member.to_string(), "--since", "1d"])?;
     ensure!(all.starts_with("talker-starts\n"), "the first line is {:?}", all.lines().next());
-    let other = platform.cli.run(&["logs", "talker/1", "--member", &(member + 1000).to_string()]);
-    ensure!(
-        other.is_err_and(|error| error.to_string().contains("no matching lines")),
-        "another member has lines"
-    );
-    Ok(())
+    let other = (member + 1000).to_string();
+    refused(&platform.cli, &["logs", "talker/1", "--member", &other], "no-stored-lines").map(drop)
 }
 
 /// The stored log equals the container's, over several pages, except that a line above 64 KiB is split.

@@ -8,5 +8,6 @@ pub mod monitoring;
 pub mod network_matrix;
 pub mod per_host;
 pub mod profiles;
+pub mod refusal;
 pub mod sso;
 pub mod traces;

@@ -8,6 +8,7 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::network_matrix::{EGRESS, reaches_only_its_networks};
+use super::refusal::{field_refused, refused};
 use crate::cli::Cli;
 use crate::clock::{now_ms, step, wait};
 use crate::connects::server_in;
@@ -126,14 +127,9 @@ fn covers(platform: &Platform, hosts: usize) -> Result<()> {
     Ok(())
 }
 
-fn refused(result: Result<String>, words: &str) -> Result<()> {
-    let error = format!("{:#}", result.err().with_context(|| format!("not refused with `{words}`"))?);
-    ensure!(error.contains(words), "refused without `{words}`: {error}");
-    Ok(())
-}
-
 fn refusals(platform: &Platform) -> Result<()> {
-    refused(platform.apply(&spec(platform, "/var/lib")), "would expose Muster's state")?;
+    let forbidden = platform.write_spec("forbidden.yaml", &spec(platform, "/var/lib"))?;
+    field_refused(&platform.cli, &forbidden.to_string_lossy(), "host_mounts.site")?;
     let (config, name) = (platform.testbed.config(), format!("operator-{}", now_ms()));
     let context = config.dir.join(format!("{name}.json"));
     platform.cli.run(&[
@@ -147,7 +143,7 @@ fn refusals(platform: &Platform) -> Result<()> {
     ])?;
     let file = platform.write_spec("granted.yaml", &spec(platform, GRANTED))?;
     let operator = Cli::new(&config.bin_dir.join("muster"), &context);
-    refused(operator.run(&["--yes", "apply", &file.to_string_lossy()]), "admin")?;
+    refused(&operator, &["apply", &file.to_string_lossy()], "permission-denied")?;
     platform.cli.run(&["--yes", "operator", "revoke", &name]).map(drop)
 }
 
@@ -157,11 +153,12 @@ fn mount_is_read_only(platform: &Platform) -> Result<()> {
         let inside = |script: &str| platform.cli.run(&["exec", &slot, "--", "sh", "-c", script]);
         let seen = inside("cat /site/name; ls /site/below")?;
         ensure!(seen.trim() == member.host.as_str(), "{slot} on {} sees {seen:?}", member.host);
-        refused(inside("touch /site/new"), "Read-only file system")?;
+        let error = inside("! touch /site/new 2>&1")?;
+        ensure!(error.contains("Read-only file system"), "{error}");
     }
     let audit = platform.cli.run(&["audit"])?;
     ensure!(audit.contains(&format!("site={GRANTED}")), "the grant is not audited: {audit}");
-    refused(platform.cli.run(&["--yes", "service", "scale", SHIPPER, "2"]), "one member on every host")
+    refused(&platform.cli, &["service", "scale", SHIPPER, "2"], "app-scale-per-host").map(drop)
 }
 
 fn resolves_outside_names(platform: &Platform) -> Result<()> {

@@ -21,7 +21,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "profile-standard",
         what: "`standard` is applied in phases on one host; every target is up, and each program reaches only its networks",
         tier: Tier::Full,
-        hosts: 3,
+        hosts: 1,
         images: &[
             "alertmanager",
             "exporters",
@@ -45,7 +45,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "profile-ha",
         what: "`minimal` on one host grows into `ha` on three, with every acknowledged row and a Keycloak user",
         tier: Tier::Full,
-        hosts: 3,
+        hosts: 1,
         images: &[
             "alertmanager",
             "exporters",

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use muster_model::view::ServiceView;
 use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
@@ -17,7 +18,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     what: "an owner's rights, time zones, collations, the read port and a full server on MariaDB 11.8, and the guide to moving in",
     tier: Tier::Full,
     hosts: 3,
-    images: &["haproxy", "mariadb", "mariadb-11"],
+    images: &["mariadb-11"],
     runs: 1,
     medians: &[],
     act: run,
@@ -93,10 +94,10 @@ fn passes(platform: &Platform, service: &str, checks: &[&str]) -> Result<()> {
     Ok(())
 }
 
-fn status_shows(platform: &Platform, service: &str, text: &str) -> Result<()> {
-    wait(text, SOON, || {
-        let page = String::from_utf8_lossy(&platform.cli.output(&["status", service])?.stdout).into_owned();
-        ensure!(page.split_whitespace().collect::<Vec<_>>().join(" ").contains(text), "{page}");
+fn status_shows(platform: &Platform, service: &str, shows: impl Fn(&ServiceView) -> bool) -> Result<()> {
+    wait(&format!("the status of {service}"), SOON, || {
+        let view = platform.service(service)?;
+        ensure!(shows(&view), "{view:?}");
         Ok(())
     })
 }
@@ -104,7 +105,9 @@ fn status_shows(platform: &Platform, service: &str, text: &str) -> Result<()> {
 /// Status names the exhausted connections, and the writer role still moves.
 fn full_server(platform: &Platform) -> Result<()> {
     shell(platform, &(login(platform, "target.cnf", "shop", "app")? + FILL))?;
-    status_shows(platform, "shop", "`parameters.max_connections`")?;
+    status_shows(platform, "shop", |view| {
+        view.health.reasons.iter().any(|reason| reason.code() == "mariadb-connections-exhausted")
+    })?;
     platform.cli.run(&["--yes", "service", "switchover", "shop"])?;
     platform.wait_healthy("shop", SOON)?;
     passes(platform, "shop", &["events", "read_port"])
@@ -155,7 +158,9 @@ fn run(platform: &Platform) -> Result<Value> {
     step("a full server", || full_server(platform))?;
     step("`defaults: 2` on existing data", || {
         platform.apply(&spec(platform, 2, false))?;
-        status_shows(platform, "old", "instead of utf8mb4_unicode_ci")?;
+        status_shows(platform, "old", |view| {
+            view.details.iter().any(|line| line.contains("utf8mb4_unicode_ci"))
+        })?;
         passes(platform, "old", &["events", "time_zones"])
     })?;
     step("the guide", || guide(platform))?;

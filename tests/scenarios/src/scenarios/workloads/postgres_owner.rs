@@ -123,11 +123,7 @@ fn refused_locale(platform: &Platform) -> Result<()> {
     let path = platform.write_spec("locale.yaml", &spec(platform, SOURCE, ", locale: de_DE.utf8"))?;
     let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
     let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
-    ensure!(
-        out.status.code() == Some(4) && said.contains("it has the locale C.UTF-8"),
-        "{}: {said}",
-        out.status
-    );
+    ensure!(out.status.code() == Some(4) && said.contains("C.UTF-8"), "{}: {said}", out.status);
     let reasons = platform.service("orders")?.health.reasons;
     ensure!(reasons.iter().any(|reason| reason.code() == "postgres-declare-refused"), "{reasons:?}");
     platform.apply(&spec(platform, SOURCE, "")).map(drop)

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
+use crate::scenarios::platform::refusal::{Refusal, failed};
 use crate::specs;
 use crate::suite::{Scenario, Tier};
 
@@ -60,18 +61,15 @@ secrets: {{ key: {{ generate: 16 }} }}\n"
     specs::platform(&platform.settings, &[services])
 }
 
-/// Applies a spec that must fail with all of these words. Returns what `apply` said.
-fn fails(platform: &Platform, spec: Spec, words: &[&str]) -> Result<String> {
+/// Applies a spec that must fail with an error that quotes all of these words of a container.
+fn fails(platform: &Platform, spec: Spec, words: &[&str]) -> Result<Refusal> {
     let path = platform.write_spec("bad.yaml", &yaml(platform, spec))?;
-    let out = platform.cli.output(&["--yes", "apply", "--timeout", "4m", &path.to_string_lossy()])?;
-    let said = String::from_utf8_lossy(&out.stderr).into_owned();
-    let error = &said[said.find("error").unwrap_or(0)..];
+    let refusal = failed(&platform.cli, &["apply", "--timeout", "4m", &path.to_string_lossy()])?;
     ensure!(
-        out.status.code() == Some(4) && words.iter().all(|word| error.contains(word)),
-        "{}: {said}",
-        out.status
+        refusal.exit == Some(4) && words.iter().all(|word| refusal.message.contains(word)),
+        "{refusal:?}"
     );
-    Ok(said)
+    Ok(refusal)
 }
 
 /// Waits until an update of this service is paused with these words of its server.
@@ -116,7 +114,8 @@ fn running_services(platform: &Platform) -> Result<()> {
         cache: "users: [{ name: app, commands: [flushbd] }]",
         ..GOOD
     };
-    fails(platform, bad, &["the server rejects the settings"])?;
+    let refusal = fails(platform, bad, &[])?;
+    ensure!(refusal.code == "settings-rejected", "{refusal:?}");
     is_rejected(platform, "db", "could not access file \"timescaledb\"")?;
     is_rejected(platform, "sql", "thread_cache_size")?;
     is_rejected(platform, "cache", "flushbd")?;
@@ -149,12 +148,14 @@ fn taken_back(platform: &Platform) -> Result<()> {
         || Ok::<Vec<_>, anyhow::Error>(platform.service("db")?.members.iter().map(|it| it.member).collect());
     let before = members()?;
     let db = "parameters: { shared_preload_libraries: pg_stat_statements, dynamic_shared_memory_type: mmap }";
-    fails(platform, Spec { db, ..GOOD }, &["rolling back", "FATAL", "pg_dynshmem"])?;
+    let refusal = fails(platform, Spec { db, ..GOOD }, &["FATAL", "pg_dynshmem"])?;
+    ensure!(refusal.code == "settings-taken-back", "{refusal:?}");
     platform.wait_healthy("db", SOON)?;
     ensure!(!published(platform)?.contains("mmap"), "the value is still in etcd");
     ensure!(platform.leader("db")?.0.running_since == primary.running_since, "the primary was restarted");
-    let events = platform.cli.run(&["events", "--tail", "500"])?;
-    ensure!(members()? == before && !events.contains("re-cloning"), "a member was copied or replaced");
+    let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
+    let recloned = operations.iter().any(|operation| operation.kind == "reclone");
+    ensure!(members()? == before && !recloned, "a member was copied or replaced");
     Ok(())
 }
 
@@ -173,7 +174,7 @@ fn failing_app(platform: &Platform) -> Result<()> {
     ensure!(matches!(limits[..], [soft, hard] if soft == hard && soft > 1_024), "open files: {limits:?}");
     let key = platform.cli.run(&["secret", "get", "key"])?;
     let web = "echo cannot log in with $KEY; exit 3";
-    let said = fails(platform, Spec { web, ..PRELOADED }, &["exited with code 3", "cannot log in with ***"])?;
+    let said = fails(platform, Spec { web, ..PRELOADED }, &["cannot log in with ***"])?.stderr;
     let page = platform.cli.run(&["status"])?;
     ensure!(
         page.contains("cannot log in with ***") && !(page + &said).contains(key.trim()),
@@ -219,5 +220,8 @@ fn run(platform: &Platform) -> Result<Value> {
     step("`apply` waits for the restarts", || restarts(platform))?;
     step("a setting that fails only on the members", || taken_back(platform))?;
     step("an app that exits", || failing_app(platform))?;
+    for service in ["web", "cache", "sql", "db"] {
+        platform.cli.run(&["--yes", "service", "remove", service, "--destroy-data"])?;
+    }
     Ok(json!({}))
 }

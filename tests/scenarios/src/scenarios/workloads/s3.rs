@@ -21,7 +21,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     what: "a public bucket, the requests of boto3, rclone, restic and a registry, and the guide to moving in",
     tier: Tier::Full,
     hosts: 3,
-    images: &["minio", "minio-next", "traefik"],
+    images: &["minio", "traefik"],
     runs: 1,
     medians: &[],
     act: run,

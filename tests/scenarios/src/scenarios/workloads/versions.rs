@@ -1,20 +1,18 @@
-//! Each supported engine version is created, loses its primary and its primary's host, and is updated, under writes.
-
-use std::time::Duration;
+//! Each non-default engine version, and a Redis cluster with TLS, is created, loses its primary and its primary's host,
+//! and is updated, under writes.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::clock::step;
 use crate::platform::Platform;
-use crate::scenarios::all_engines::members::version;
+use crate::scenarios::all_engines::members::runs_version;
 use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
 use crate::scenarios::postgres::drills;
 use crate::specs;
 use crate::suite::{Scenario, Tier};
 
 const SERVICE: &str = "db";
-const SOON: Duration = Duration::from_secs(300);
 
 struct Engine {
     /// Without `version` for the default one.
@@ -37,10 +35,6 @@ pub const SCENARIOS: &[Scenario] = &[
         let settings = "kind: postgres, version: 15";
         run(platform, &Engine { settings, version: "15", program: "postgres" })
     }),
-    scenario("version-postgres-17", &[], |platform| {
-        let settings = "kind: postgres";
-        run(platform, &Engine { settings, version: "17", program: "postgres" })
-    }),
     scenario("version-postgres-18", &["postgres-18"], |platform| {
         let settings = "kind: postgres, version: 18";
         run(platform, &Engine { settings, version: "18", program: "postgres" })
@@ -48,10 +42,6 @@ pub const SCENARIOS: &[Scenario] = &[
     scenario("version-mariadb-10", &["mariadb"], |platform| {
         let settings = "kind: mariadb, version: '10.11'";
         run(platform, &Engine { settings, version: "10.11", program: "mariadbd" })
-    }),
-    scenario("version-mariadb-11", &["mariadb-11"], |platform| {
-        let settings = "kind: mariadb";
-        run(platform, &Engine { settings, version: "11.8", program: "mariadbd" })
     }),
     scenario("version-redis-7", &["redis"], |platform| {
         let settings = "kind: redis, version: '7.0', mode: cluster, network: dbnet";
@@ -84,10 +74,7 @@ fn drill(platform: &Platform, fault: &str, options: &[&str], rto_max_ms: u64) ->
 
 fn run(platform: &Platform, engine: &Engine) -> Result<Value> {
     step("create", || apply(platform, engine, "512MiB"))?;
-    let created = platform.wait_healthy(SERVICE, SOON)?;
-    let release = version(platform, &created, engine.program)?;
-    ensure!(release.contains(&format!("{}.", engine.version)), "the members run {release}");
-    ensure!(created.version.as_deref() == Some(engine.version), "status shows {:?}", created.version);
+    let release = runs_version(platform, SERVICE, engine.program, engine.version)?;
 
     let killed = step("the primary is killed", || drill(platform, "kill-container", &[], 20_000))?;
     let testbed = platform.testbed.config().bin_dir.join("testbed");

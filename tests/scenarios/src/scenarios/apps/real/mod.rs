@@ -19,7 +19,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     what: "Miniflux, WordPress and nginx run from imported Compose files behind HTTPS, also after their databases fail over",
     tier: Tier::Full,
     hosts: 3,
-    images: &["mariadb", "mariadb-11", "miniflux", "nginx", "postgres", "redis-8", "traefik", "wordpress"],
+    images: &["mariadb", "miniflux", "nginx", "postgres", "traefik", "wordpress"],
     runs: 3,
     medians: &[],
     act: run,

@@ -34,7 +34,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "login pages obey their route; no app receives the session cookie; what leaves the spec loses its access",
         tier: Tier::Full,
         hosts: 3,
-        images: &["keycloak", "minio", "oauth2-proxy", "traefik"],
+        images: &["keycloak", "oauth2-proxy", "traefik"],
         runs: 1,
         medians: &[],
         act: access::run,

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use self::session::{Session, Tunnel};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
+use crate::scenarios::platform::refusal::field_refused;
 use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
@@ -163,9 +164,8 @@ fn scripts(platform: &Platform, cache: &Tunnel) -> Result<()> {
 fn parameters(platform: &Platform, cache: &Tunnel) -> Result<()> {
     let (mut writer, mut subscriber) = (cache.session()?, cache.session()?);
     subscriber.expect(&[("SUBSCRIBE __keyevent@0__:expired", "subscribe")])?;
-    let refused =
-        platform.apply(&spec(platform, ", appendonly: false")).err().context("`appendonly` was accepted")?;
-    ensure!(refused.to_string().contains("is managed by Muster"), "{refused}");
+    let managed = platform.write_spec("managed.yaml", &spec(platform, ", appendonly: false"))?;
+    field_refused(&platform.cli, &managed.to_string_lossy(), "services.cache.parameters")?;
     platform.apply(&spec(platform, ", notify-keyspace-events: Ex"))?;
     writer.expect(&[("SET session 1 PX 50", "OK")])?;
     let event = subscriber.reply()?;
