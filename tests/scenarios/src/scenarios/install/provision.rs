@@ -47,6 +47,7 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[],
         act: behind_jump_host,
     },
+    super::tutorial::TUTORIAL,
 ];
 
 const BINARIES: [&str; 4] = ["muster", "muster-agent", "muster-coordinator", "muster-writer"];
@@ -66,6 +67,15 @@ pub(crate) fn empty_testbed(platform: &Platform) -> Result<Testbed> {
     let mut config = platform.testbed.config().clone();
     config.flavor.empty = true;
     Testbed::new(config)
+}
+
+/// The same, but the new hosts also have the images of the selected scenarios.
+pub(super) fn seeded_testbed(platform: &Platform) -> Result<Testbed> {
+    let mut config = empty_testbed(platform)?.config().clone();
+    config.flavor.seeded = true;
+    let testbed = Testbed::new(config)?;
+    platform.seed_into(&testbed)?;
+    Ok(testbed)
 }
 
 /// Links to the binaries that were built, and to `gotatun` for kernels without WireGuard, in one directory.
@@ -144,11 +154,12 @@ impl Operator {
         succeeded(&mut self.command(line)).with_context(|| format!("muster {line}"))
     }
 
-    /// The command fails a check, and its message contains all of `expected`.
-    fn is_refused(&self, line: &str, expected: &[&str]) -> Result<()> {
+    /// The command fails the check of this name, and its output contains all of `expected`.
+    fn is_refused(&self, line: &str, check: &str, expected: &[&str]) -> Result<()> {
         let output = self.command(line).output()?;
         let message = text(&output);
-        let explains = expected.iter().all(|words| message.contains(words));
+        let explains =
+            message.contains(&format!("[{check}]")) && expected.iter().all(|words| message.contains(words));
         ensure!(
             output.status.code() == Some(REFUSED) && explains,
             "muster {line}: {}: {message}",
@@ -224,7 +235,7 @@ fn four_commands(platform: &Platform) -> Result<Value> {
     let addresses: Vec<&str> = status.hosts.iter().map(|host| host.address.as_str()).collect();
     ensure!(addresses.contains(&b.to_string().as_str()), "the alias was not resolved: {addresses:?}");
     ensure!(!has(&hosts[0], ADMIN_CONTEXT)?, "the administrator's key is still on the first host");
-    operator.is_refused(&format!("platform create blog root@{b}"), &["belongs to platform shop"])?;
+    operator.is_refused(&format!("platform create blog root@{b}"), "platform", &["shop"])?;
 
     let spec = operator.run("init --profile ha")?;
     let is_adapted = ["platform: shop", "subnet: 10.211.0.0/16", "dbnet: { subnet: 10.212.10.0/24 }"];
@@ -255,19 +266,19 @@ fn four_commands(platform: &Platform) -> Result<Value> {
 fn refusals(operator: &Operator, hosts: &[Host], create: &str) -> Result<()> {
     let (first, last) = (&hosts[0], &hosts[2]);
     let twice = format!("platform create shop root@{} admin@{}", first.name(), first.address());
-    operator.is_refused(&twice, &["the same machine"])?;
+    operator.is_refused(&twice, "duplicate", &[])?;
 
     let rule =
         ["INPUT", "-p", "tcp", "--dport", "7400", "-j", "REJECT", "--reject-with", "icmp-host-prohibited"];
     exec(last, &[&["iptables", "-A"][..], &rule].concat())?;
-    operator.is_refused(create, &["port 7400/tcp", "iptables -I INPUT -p tcp --dport 7400 -j ACCEPT"])?;
+    operator.is_refused(create, "ports", &["7400/tcp", "iptables -I INPUT -p tcp --dport 7400 -j ACCEPT"])?;
     exec(last, &[&["iptables", "-D"][..], &rule].concat())?;
 
     // Bytes 18 and 19 of an ELF file name its architecture; 22 is s390x.
     let agent = operator.muster.with_file_name("../lib/muster/muster-agent");
     let original = fs::read(&agent)?;
     fs::write(&agent, [&original[..18], &[22, 0], &original[20..]].concat())?;
-    operator.is_refused(create, &["is built for s390x"])?;
+    operator.is_refused(create, "architecture", &["s390x"])?;
     fs::write(&agent, original)?;
 
     for host in hosts {
@@ -358,7 +369,7 @@ fn behind_jump_host(platform: &Platform) -> Result<Value> {
     let create = format!("platform create shop {servers} --ssh-config ssh_config");
     testbed.filter("udp dport 51820")?;
     step("the closed mesh port is named", || {
-        operator.is_refused(&create, &["SSH tunnels", "port 51820/udp"])
+        operator.is_refused(&create, "ports", &["SSH tunnels", "51820/udp"])
     })?;
     testbed.heal()?;
     step("muster platform create", || operator.run(&create))?;

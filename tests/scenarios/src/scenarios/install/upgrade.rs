@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use muster_model::ids::Name;
 use muster_model::view::{GroupView, HostView, PlanView};
-use muster_testbed::{Host, Testbed};
+use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::provision::{checkout, collect_binaries, empty_testbed, load, succeeded};
+use super::provision::{checkout, collect_binaries, seeded_testbed, succeeded};
 use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::image_sets;
@@ -148,10 +148,7 @@ pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
 /// The directory of the binaries is named after their commit.
 pub fn install_release(platform: &Platform, earlier: &Path) -> Result<Platform> {
     let commit = earlier.file_name().context("no commit")?.to_string_lossy();
-    let mut config = empty_testbed(platform)?.config().clone();
-    config.flavor.seeded = true;
-    let testbed = Testbed::new(config)?;
-    platform.seed_into(&testbed)?;
+    let testbed = seeded_testbed(platform)?;
     let hosts = step("empty hosts", || testbed.up(platform.settings.hosts))?;
     let current = collect_binaries(&testbed)?;
     for host in &hosts {
@@ -254,7 +251,6 @@ fn take_newer_defaults(platform: &Platform) -> Result<Value> {
     let services = new["services"].as_object_mut().context("no services")?;
     ensure!(offers.iter().eq(services.keys().collect::<BTreeSet<_>>()), "offered for {offers:?}");
     services.values_mut().for_each(|service| service["defaults"] = json!(2));
-    load(&platform.testbed, &["haproxy-3"])?;
     let writers = writers(platform, platform.hosts()?.first().context("no host")?)?;
     let path = platform.write_spec("newer.yaml", &new.to_string())?;
     platform.cli.run(&["--yes", "apply", &path.to_string_lossy(), "--timeout", "15m"])?;

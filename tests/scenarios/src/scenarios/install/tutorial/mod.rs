@@ -1,0 +1,117 @@
+//! Runs the commands of docs/getting-started/tutorial.md, and checks after each step what a visitor sees.
+
+mod page;
+mod reader;
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+
+use self::page::{DOMAIN, Servers};
+use self::reader::Reader;
+use super::provision::{seeded_testbed, share_context};
+use crate::clock::{step, wait};
+use crate::platform::Platform;
+use crate::scenarios::all_engines::platform::wait_whole;
+use crate::scenarios::backups::repository::Repository;
+use crate::scenarios::gateway::pebble::Pebble;
+use crate::suite::{Scenario, Tier};
+
+pub const TUTORIAL: Scenario = Scenario {
+    name: "tutorial",
+    what: "the tutorial's commands take an app through domain, database, deploy, a lost host, backup and restore",
+    tier: Tier::Full,
+    hosts: 3,
+    images: &["backup", "backup-postgres-17", "traefik"],
+    runs: 1,
+    medians: &[],
+    act: run,
+};
+
+const SOON: Duration = Duration::from_secs(90);
+const ONE_NOTE: &str = "My notes\nfirst note\n";
+const TWO_NOTES: &str = "My notes\nfirst note\nsecond note\n";
+
+fn run(platform: &Platform) -> Result<Value> {
+    let testbed = seeded_testbed(platform)?;
+    let booted = step("three empty hosts", || testbed.up(3))?;
+    let hosts = [0, 1, 2].map(|index| booted[index].address());
+    let pebble = Pebble::start(platform, hosts[0], Duration::from_secs(90 * 86_400))?;
+    let repository = Repository::start(platform)?;
+    let servers = Servers { hosts, acme: pebble.acme()?, backup: repository.section(&[])? };
+    let mut reader = Reader::new(&testbed, page::blocks(&servers)?)?;
+    reader.resolve_to(hosts[0], &pebble.root())?;
+
+    reader.follow("Create the platform")?;
+    share_context(&testbed, &reader.context())?;
+    reader.follow("Connect the domain")?;
+    for host in hosts {
+        pebble.client().expect(200, host, &format!("http://{DOMAIN}/.muster/health"), &[])?;
+    }
+    let status = reader.follow("Add the database")?;
+    ensure!(status.contains("leader") && status.contains("sync_standby"), "a role is missing: {status}");
+
+    reader.follow("Deploy the app")?;
+    serves(&pebble, &hosts, "Notes\n")?;
+    ends_with(&reader.follow("Deploy the app")?, "saved\nNotes\nfirst note\n")?;
+    ends_with(&reader.follow("Deploy a new version")?, ONE_NOTE)?;
+    serves(&pebble, &hosts, ONE_NOTE)?;
+
+    lose_host(platform, &mut reader, &pebble, &hosts)?;
+    serves(&pebble, &hosts, TWO_NOTES)?;
+
+    for name in ["access-key", "secret-key", "passphrase"] {
+        fs::copy(repository.file(name), reader.file(name))?;
+    }
+    reader.follow("Back up")?;
+    serves(&pebble, &hosts, TWO_NOTES)?;
+
+    reader.follow("Restore")?;
+    serves(&pebble, &hosts, "My notes\n")?;
+    reader.follow("Restore")?;
+    serves(&pebble, &hosts, &format!("{TWO_NOTES}third note\n"))?;
+    reader.finish()?;
+    Ok(json!({}))
+}
+
+/// Does what the reader does in the provider's console, before and after the page's commands.
+fn lose_host(
+    platform: &Platform,
+    reader: &mut Reader<'_>,
+    pebble: &Pebble,
+    hosts: &[Ipv4Addr],
+) -> Result<()> {
+    let (primary, lost) = platform.leader("db")?;
+    let others: Vec<Ipv4Addr> = hosts.iter().copied().filter(|host| *host != lost.address()).collect();
+    step("the primary's host loses power", || {
+        lost.kill()?;
+        wait("a new primary", SOON, || {
+            ensure!(platform.leader("db")?.0.slot != primary.slot, "{} is still the primary", primary.slot);
+            Ok(())
+        })?;
+        serves(pebble, &others, ONE_NOTE)
+    })?;
+    reader.resolve_to(others[0], &pebble.root())?;
+    ends_with(&reader.follow("Lose a host")?, TWO_NOTES)?;
+    lost.start()?;
+    step("the host returns", || wait_whole(platform)).map(drop)
+}
+
+/// Waits until each gateway serves exactly this page, with a certificate from the ACME server.
+fn serves(pebble: &Pebble, gateways: &[Ipv4Addr], expected: &str) -> Result<()> {
+    wait("the site", SOON, || {
+        for gateway in gateways {
+            let body = pebble.client().expect(200, *gateway, &format!("https://{DOMAIN}/"), &[])?.body;
+            ensure!(body == expected, "{gateway} serves {body:?} instead of {expected:?}");
+        }
+        Ok(())
+    })
+}
+
+fn ends_with(output: &str, expected: &str) -> Result<()> {
+    ensure!(output.ends_with(expected), "the output does not end with {expected:?}: {output}");
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! The reader's machine: a copy of the example app, a Docker Engine, and a shell that runs the page's blocks in order.
+
+use std::collections::VecDeque;
+use std::fs::{self, OpenOptions};
+use std::io::Write as _;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use muster_testbed::{Builder, Testbed};
+use tempfile::TempDir;
+
+use super::page::Block;
+use crate::clock::step;
+use crate::scenarios::install::provision::{collect_binaries, succeeded};
+
+const APP: &str = include_str!("../../../../../../deploy/examples/notes/app.py");
+const DOCKERFILE: &str = include_str!("../../../../../../deploy/examples/notes/Dockerfile");
+/// Replaces the Dockerfile's `base` stage, which needs Docker Hub and PyPI. It has Python and psycopg for Patroni.
+const BASE: &str = "muster-cache/postgres-17";
+/// Answers the prompts, for which there is no terminal.
+const PRELUDE: &str = r#"muster() { "$MUSTER_BIN_DIR/muster" --yes "$@"; }"#;
+
+pub struct Reader<'a> {
+    testbed: &'a Testbed,
+    blocks: VecDeque<Block>,
+    builder: Builder,
+    binaries: PathBuf,
+    home: TempDir,
+    project: TempDir,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(testbed: &'a Testbed, blocks: VecDeque<Block>) -> Result<Self> {
+        let (builder, project) = (Builder::start(testbed.config())?, tempfile::tempdir()?);
+        // Unlike a name, an id is never pulled.
+        let base =
+            succeeded(&mut builder.docker_command(&["image", "inspect", "--format", "{{.Id}}", BASE]))?;
+        let (_, stage) =
+            DOCKERFILE.split_once("\nFROM base\n").context("the Dockerfile has no base stage")?;
+        fs::write(project.path().join("Dockerfile"), format!("FROM {}\n{stage}", base.trim()))?;
+        fs::write(project.path().join("app.py"), APP)?;
+        let (binaries, home) = (collect_binaries(testbed)?, tempfile::tempdir()?);
+        Ok(Self { testbed, blocks, builder, binaries, home, project })
+    }
+
+    /// A file in the directory in which the commands run.
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.project.path().join(name)
+    }
+
+    pub fn context(&self) -> PathBuf {
+        self.home.path().join(".config/muster/contexts/shop.json")
+    }
+
+    /// Stands in for DNS and the public CAs: curl connects to this gateway whatever the URL names.
+    pub fn resolve_to(&self, gateway: Ipv4Addr, root: &Path) -> Result<()> {
+        let options =
+            format!("connect-to = \"::{gateway}:\"\ncacert = \"{}\"\nmax-time = 30\n", root.display());
+        Ok(fs::write(self.home.path().join(".curlrc"), options)?)
+    }
+
+    /// Runs the next block, which must be under this heading, and returns its standard output.
+    pub fn follow(&mut self, heading: &str) -> Result<String> {
+        let block = self.blocks.pop_front().with_context(|| format!("no block is left for `{heading}`"))?;
+        ensure!(block.heading.ends_with(heading), "expected `{heading}`, found `{}`", block.heading);
+        if !block.yaml.is_empty() {
+            OpenOptions::new()
+                .append(true)
+                .open(self.file("platform.yaml"))?
+                .write_all(block.yaml.as_bytes())?;
+        }
+        let mut shell = Command::new("bash");
+        shell.args(["-euxo", "pipefail", "-c"]).arg(format!("{PRELUDE}\n{}", block.script));
+        shell.current_dir(self.project.path()).env_clear().envs(self.builder.environment().iter().cloned());
+        shell.env("PATH", self.testbed.ssh().path()).env("HOME", self.home.path());
+        shell.env("MUSTER_BIN_DIR", &self.binaries);
+        step(&block.heading, || succeeded(&mut shell))
+    }
+
+    /// Fails if a block was not run, and removes the app's images from the shared Docker Engine.
+    pub fn finish(self) -> Result<()> {
+        let left: Vec<&str> = self.blocks.iter().map(|block| block.script.as_str()).collect();
+        ensure!(left.is_empty(), "these blocks were not run: {left:?}");
+        succeeded(&mut self.builder.docker_command(&["image", "rm", "notes:1", "notes:2"])).map(drop)
+    }
+}
