@@ -60,6 +60,7 @@ class Member:
 
     def options(self):
         own = ["innodb_buffer_pool_size=32M", "innodb_log_file_size=16M", f"port={self.port}", "bind-address=127.0.0.1", *(LOG if self.log else [])]
+        own += ["collation_server=utf8mb4_unicode_ci", *(["wsrep_slave_threads=4"] if self.galera else [])]
         own += [f"{name}={value}" for name, value in self.variables.items()]
         cluster = (KIND / "cluster.cnf").read_text().replace("@ADDRESS@:4567", f"@ADDRESS@:{self.group_port}")
         cluster = cluster.replace("@ADDRESS@:4568", f"@ADDRESS@:{free_port()}")

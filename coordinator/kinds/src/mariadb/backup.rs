@@ -2,13 +2,12 @@
 //! The account is created like a user, without a restart. Only the binary log needs one.
 
 use muster_model::ids::Name;
-use muster_model::plan::{Ask, FileSpec, OnChange, ProbeSpec};
+use muster_model::plan::{FileSpec, OnChange};
 use muster_model::spec::ServiceSpec;
 use serde_json::{Map, Value, json};
 
 use super::settings::{MODIFIERS, Mode, Settings, VERSIONS};
 use super::{PORT, render};
-use crate::kind::defaults::Defaults;
 use crate::kind::tls::Tls;
 use crate::kind::{Peer, Problem, parts};
 
@@ -16,12 +15,11 @@ pub use super::render::{USER, volume};
 
 /// A backup whose lock blocks a client for longer than this is aborted.
 pub const LOCK_SECONDS: u32 = 30;
-const ACCOUNT: &str = "muster_backup";
+pub(super) const ACCOUNT: &str = "muster_backup";
 const PASSWORD_FILE: &str = "/muster/secrets/mariadb";
 /// The files are read from the volume, so the account can read no table but Muster's own.
-const GRANTS: [(&str, &str); 2] =
+pub(super) const GRANTS: [(&str, &str); 2] =
     [("muster", "SELECT"), ("*", "RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR, BINLOG ADMIN")];
-const GRANT_SCRIPT: &str = include_str!("backup_grants.py");
 /// Variables that a server must have to open a data directory.
 const LAYOUT: [&str; 5] = [
     "aria_block_size",
@@ -66,14 +64,6 @@ pub(super) fn grant(member: &mut Value, spec: &ServiceSpec) {
             GRANTS.map(|(on, privileges)| json!({ "user": ACCOUNT, "on": on, "privileges": privileges })),
         );
     }
-}
-
-/// The supervisor of `defaults: 1` grants nothing server-wide, and cannot be extended without a restart. So a probe does it.
-pub(super) fn grant_probe(spec: &ServiceSpec) -> Option<ProbeSpec> {
-    (spec.is_backed_up() && Settings::of(spec).defaults < Defaults::V2).then(|| {
-        let argv = ["python3", "-c", GRANT_SCRIPT, ACCOUNT, &json!(GRANTS).to_string()].map(str::to_owned);
-        parts::probe("backup-grants", 15_000, 10_000, Ask::Exec { argv: argv.to_vec() })
-    })
 }
 
 /// The server variables of `binary_log: true`.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::settings::require_v2;
+use super::defaults_1::require_v2;
 use crate::kind::defaults::Defaults;
 use crate::kind::settings::Fields;
 

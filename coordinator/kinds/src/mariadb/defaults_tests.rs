@@ -1,14 +1,19 @@
 //! Tests of `defaults: 2`: rendering, rights, parameters and conditions.
 
-use muster_model::plan::Rendered;
+use std::path::Path;
+
+use muster_model::plan::{OnChange, Rendered, digest_of};
 use muster_model::spec::Detection;
 use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
 use super::Mariadb;
+use super::supervisor::{DIRECTORY, PACKAGE};
 use super::tests::{UUID, cluster};
-use crate::golden::{arbitrated, arbitrator_of, compare, name, owner_of, problems, refused, running, spec};
-use crate::kind::{Kind, ServiceFacts};
+use crate::golden::{
+    arbitrated, arbitrator_of, compare, name, owner_of, peer, problems, refused, running, spec,
+};
+use crate::kind::{Kind, ServiceFacts, correction, parts};
 
 fn with(fields: &str) -> String {
     format!(r#"{{"kind":"mariadb","defaults":2,"version":"11.8"{fields}}}"#)
@@ -26,18 +31,59 @@ fn member_json(fields: &str) -> Value {
     serde_json::from_str(&file(&owner_of(&with(fields)).render(0), "/muster/member.json")).unwrap()
 }
 
+/// Replaces the supervisor's files by one that holds their digest.
+fn with_digest(mut rendered: Rendered) -> Rendered {
+    let first = rendered.files.iter().position(|file| file.path.starts_with(DIRECTORY)).unwrap();
+    let scripts: Vec<_> = rendered.files.extract_if(.., |file| file.path.starts_with(DIRECTORY)).collect();
+    let digest = format!("{}\n", digest_of(&scripts));
+    rendered.files.insert(first, parts::file(DIRECTORY, digest, 0o444, OnChange::Restart));
+    rendered
+}
+
+#[test]
+fn every_module_of_the_supervisor_is_rendered() {
+    let rendered = owner_of(&with("")).render(0);
+    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/mariadb/scripts/muster_mariadb");
+    for entry in package.read_dir().unwrap().map(Result::unwrap).filter(|entry| entry.path().is_file()) {
+        let path = format!("{DIRECTORY}/muster_mariadb/{}", entry.file_name().display());
+        assert!(rendered.files.iter().any(|file| file.path == path), "add {path} to SCRIPTS");
+    }
+}
+
+#[test]
+fn a_member_with_the_earlier_scripts_keeps_its_container_when_a_peer_moves() {
+    let mut scene = owner_of(&with(""));
+    let mut stored = scene.render(0);
+    stored.files.retain(|file| !file.path.starts_with(DIRECTORY));
+    let script =
+        |name| parts::file(&format!("{DIRECTORY}/{name}.py"), String::new(), 0o444, OnChange::Restart);
+    stored.files.splice(2..2, ["supervisor", "image", "accounts", "events", "pressure", "zones"].map(script));
+
+    scene.peers[1] = peer(2, 9, 36);
+    let current = scene.render(0);
+    assert!((PACKAGE.is_in)(&current) && !(PACKAGE.is_in)(&stored));
+    assert!(
+        (PACKAGE.is_in)(&owner_of(r#"{"kind":"mariadb"}"#).render(0)),
+        "a member that leaves `defaults: 1` has no scripts to keep"
+    );
+    let kept = correction::withhold(&[&PACKAGE], &current, &stored);
+    assert_eq!(kept.container_hash(), stored.container_hash());
+    assert_ne!(current.container_hash(), stored.container_hash());
+    assert!(file(&kept, "/muster/peers.cnf").contains("172.31.10.36"));
+}
+
 #[test]
 fn the_second_generation_matches_its_golden_files() {
-    compare("mariadb/defaults-2", &owner_of(&with("")).render(0));
+    compare("mariadb/defaults-2", &with_digest(owner_of(&with("")).render(0)));
 
     let two = with(r#","members":2"#);
-    compare("mariadb/defaults-2-arbitrated", &arbitrated(&two).render(0));
+    compare("mariadb/defaults-2-arbitrated", &with_digest(arbitrated(&two).render(0)));
     compare("mariadb/defaults-2-arbitrator", &arbitrator_of(&two).render(0));
 
     let mut single = owner_of(&with(r#","mode":"single""#));
     single.peers.truncate(1);
     single.children.clear();
-    compare("mariadb/defaults-2-single", &single.render(0));
+    compare("mariadb/defaults-2-single", &with_digest(single.render(0)));
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod collation;
 mod conditions;
 mod connection;
 mod decide;
+mod defaults_1;
 #[cfg(test)]
 mod defaults_tests;
 mod front;
@@ -44,6 +45,8 @@ use self::router::choice::Router;
 use self::settings::{Mode, Settings};
 use crate::kind::check::SettingsCheck;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
+use crate::kind::correction::Correction;
+use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
@@ -152,6 +155,10 @@ impl Kind for Mariadb {
         render::render(context)
     }
 
+    fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
+        if Settings::of(spec).defaults == Defaults::V1 { &[] } else { &[supervisor::PACKAGE] }
+    }
+
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         observe::interpret(spec, status)
     }
@@ -250,20 +257,7 @@ impl Configurable for Mariadb {
     }
 
     fn newer_defaults(&self, spec: &ServiceSpec) -> Option<Vec<&'static str>> {
-        let mut changes = vec![
-            "owners can create triggers, and scheduled events run",
-            "status reports exhausted connections",
-            "time zone tables are loaded, and new databases get the server's collation",
-        ];
-        if Settings::of(spec).mode == Mode::Ha {
-            changes.extend([
-                "the read port refuses writes",
-                "writes resume sooner after the loss of a host",
-                "new tables need a primary key, unless `require_primary_key` is false",
-                "a transaction is limited to a size that fits a member's memory",
-            ]);
-        }
-        Some(changes)
+        Some(defaults_1::upgrade_effects(spec))
     }
 
     fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {

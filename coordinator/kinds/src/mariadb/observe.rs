@@ -25,11 +25,11 @@ pub const APART: &str = "apart";
 pub const VIEW_SIZE: &str = "sees";
 /// The cluster UUID reported by a member that never had one or has lost it.
 pub const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
-/// The `why` of `muster-mariadb` while its server runs and finds no cluster.
+/// The `why` of the supervisor while its server runs and finds no cluster.
 const WHY_AWAITS_BOOTSTRAP: &str = "waits for the others";
 /// The detail of a member whose status probe, or whose server, gives no response.
 const NOT_RESPONDING: &str = "not responding";
-/// Fixed phrases in the `why` of `muster-mariadb`, which released images report, and how each is displayed.
+/// Fixed phrases in the `why` that supervisors of all releases report, and how each is displayed.
 const WHY_PHRASES: [(&str, &str); 10] = [
     (WHY_AWAITS_BOOTSTRAP, "waiting for the other members"),
     (

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::router::choice::Router;
 use super::settings::{Mode, Settings};
-use super::{CHECK_PORT, MONITOR, PORT, backup, supervisor, tuning};
+use super::{CHECK_PORT, MONITOR, PORT, backup, defaults_1, supervisor, tuning};
 use crate::kind::defaults::Defaults;
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
@@ -23,8 +23,8 @@ const TEMPLATE: &str = include_str!("mariadb.cnf");
 const CLUSTER: &str = include_str!("cluster.cnf");
 /// The option file with the cluster's addresses. Only Galera members have it.
 pub const PEERS_FILE: &str = "/muster/peers.cnf";
-/// The image's supervisor, which is the server's parent process.
-pub const PROGRAM: &str = "muster-mariadb";
+/// The supervisor in the image.
+const PROGRAM: &str = "muster-mariadb";
 /// The port for full state transfers. The next two are for replication and for incremental transfers.
 const SST_PORT: u16 = 4444;
 pub const REPLICATION_PORT: u16 = 4567;
@@ -67,15 +67,9 @@ pub fn secret(service: &Name, what: &str) -> String {
     format!("{service}/{what}")
 }
 
-/// A command line for the image's supervisor.
+/// A command line for the image's supervisor. Tasks use it, because every member has it, whatever its rendering.
 pub fn program(words: &[&str]) -> Vec<String> {
     [PROGRAM].iter().chain(words).map(|word| (*word).to_owned()).collect()
-}
-
-/// A command line for the supervisor of the service's generation. Tasks use [`program`], which every
-/// container has.
-fn supervise(settings: &Settings, words: &[&str]) -> Vec<String> {
-    if settings.defaults >= Defaults::V2 { supervisor::command(words) } else { program(words) }
 }
 
 pub fn render(context: &RenderContext<'_>) -> Rendered {
@@ -90,14 +84,12 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         let replication = [SST_PORT, REPLICATION_PORT, IST_PORT];
         ports.extend(replication.map(|port| parts::port(port, Audience::Members)));
     }
-    let mut probes = vec![parts::probe("status", 1_000, 1_500, get("/status"))];
-    probes.extend(backup::grant_probe(context.spec));
-    Rendered {
+    let mut rendered = Rendered {
         image: settings.engine.image.clone(),
         content: None,
-        command: supervise(settings, &["run"]),
-        first_command: bootstraps.then(|| supervise(settings, &["run", "--form"])),
-        env: if settings.defaults >= Defaults::V2 { supervisor::env() } else { BTreeMap::new() },
+        command: supervisor::command(&["run"]),
+        first_command: bootstraps.then(|| supervisor::command(&["run", "--form"])),
+        env: supervisor::env(),
         user: USER,
         files: files(context, settings),
         volumes: vec![volume()],
@@ -107,18 +99,22 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         // This allows time to hand over the writer role and to flush to disk.
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 120_000 },
         ports: publish::opened(settings.own_publish(), ports),
-        probes,
+        probes: vec![parts::probe("status", 1_000, 1_500, get("/status"))],
         actions: actions(settings),
         release: None,
         system_id: Some(Probe { timeout_ms: 2_000, ask: get("/uuid") }),
         options: Default::default(),
+    };
+    if settings.defaults == Defaults::V1 {
+        defaults_1::use_image_supervisor(&mut rendered, context.spec);
     }
+    rendered
 }
 
 fn actions(settings: &Settings) -> BTreeMap<String, ActionSpec> {
     let action = |verb| ActionSpec {
         guard: None,
-        run: Act::Exec { argv: supervise(settings, &[verb]) },
+        run: Act::Exec { argv: supervisor::command(&[verb]) },
         timeout_ms: CONVERGE_MS,
     };
     let words = ["converge", TLS];
@@ -197,30 +193,17 @@ fn tls_requirement(tls: Tls) -> String {
     format!("[mysqld]\nrequire-secure-transport={on}\n")
 }
 
-fn variables(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, Value> {
-    let memory_bytes = parts::limits(spec, &LIMITS).memory_bytes;
-    if settings.defaults >= Defaults::V2 {
-        return tuning::variables(settings, memory_bytes);
-    }
-    let memory_mib = memory_bytes / parts::MIB;
-    let ours = [
-        ("innodb_buffer_pool_size", json!(format!("{}M", memory_mib / 4))),
-        ("innodb_log_file_size", json!("64M")),
-        ("table_open_cache", json!(400)),
-        ("performance_schema", json!(false)),
-    ];
-    let mut all: BTreeMap<String, Value> =
-        ours.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-    all.extend(settings.parameters.clone());
-    all
-}
-
-fn template(text: &str, settings: &Settings) -> String {
-    if settings.defaults >= Defaults::V2 { tuning::without_fixed(text) } else { text.to_owned() }
-}
-
 fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String {
-    let mut all = variables(context.spec, settings);
+    let memory_bytes = parts::limits(context.spec, &LIMITS).memory_bytes;
+    let cluster =
+        if settings.mode == Mode::Ha { cluster(context, settings, me) } else { "wsrep-on=OFF".to_owned() };
+    let template = TEMPLATE.replace("@CLUSTER@", cluster.trim_end());
+    let (template, mut all) = match settings.defaults {
+        Defaults::V1 => {
+            (defaults_1::with_fixed_options(&template), defaults_1::variables(settings, memory_bytes))
+        }
+        Defaults::V2 => (template, tuning::variables(settings, memory_bytes)),
+    };
     all.extend(backup::variables(context.spec));
     let line = |(name, value): (&String, &Value)| match value {
         Value::String(text) => format!("{name}={text}"),
@@ -228,13 +211,9 @@ fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String 
         other => format!("{name}={other}"),
     };
     let lines: Vec<String> = all.iter().map(line).collect();
-    let cluster =
-        if settings.mode == Mode::Ha { cluster(context, settings, me) } else { "wsrep-on=OFF".to_owned() };
     let tls = if settings.tls == Tls::None { "" } else { SERVER_TLS };
     // Parameters are substituted last, so that a value that looks like a placeholder stays literal.
-    template(TEMPLATE, settings)
-        .replace("@CLUSTER@", cluster.trim_end())
-        .replace("@PARAMETERS@", &format!("{}{tls}", lines.join("\n")))
+    template.replace("@PARAMETERS@", &format!("{}{tls}", lines.join("\n")))
 }
 
 /// The Galera cluster name. It includes the platform id, so that clusters that meet by accident reject each
@@ -250,18 +229,19 @@ const SHORT_PERIODS: &str =
 
 /// Galera's timers. A member is evicted after the suspect timeout, and writes stall until then.
 pub fn timeouts(detection: Detection, defaults: Defaults) -> String {
+    if defaults == Defaults::V1 {
+        return defaults_1::timeouts(detection);
+    }
     let (suspect, inactive) = match detection {
-        Detection::Lan if defaults >= Defaults::V2 => ("2.5", 10),
-        Detection::Lan => ("3", 10),
+        Detection::Lan => ("2.5", 10),
         Detection::Vps => ("5", 15),
         Detection::Wan => ("10", 30),
     };
-    let periods = if defaults >= Defaults::V2 { SHORT_PERIODS } else { "" };
-    format!("evs.suspect_timeout=PT{suspect}S;evs.inactive_timeout=PT{inactive}S{periods}")
+    format!("evs.suspect_timeout=PT{suspect}S;evs.inactive_timeout=PT{inactive}S{SHORT_PERIODS}")
 }
 
 fn cluster(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String {
-    template(CLUSTER, settings)
+    CLUSTER
         .replace("@CLUSTER_NAME@", &group(context.platform_id, context.service))
         .replace("@NAME@", me)
         .replace("@ADDRESS@", &parts::address(context.me, &settings.network).to_string())

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::settings::require_v2;
+use super::defaults_1::require_v2;
 use crate::kind::accounts::Database;
 use crate::kind::defaults::Defaults;
 use crate::kind::settings::Fields;

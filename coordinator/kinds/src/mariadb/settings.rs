@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::collation::Collation;
+use super::defaults_1::require_v2;
 use super::rights::{self, Grant, Rights};
 use super::router::choice::Router;
 use crate::haproxy;
@@ -256,17 +257,6 @@ pub fn validate_name(name: &Name) -> Option<Problem> {
         message: format!("the name of a mariadb service cannot exceed {SERVICE_NAME_MAX} characters"),
         help: "use a shorter name".to_owned(),
     })
-}
-
-/// Refuses `key` in generation 1, whose supervisor would ignore it.
-pub fn require_v2(fields: &mut Fields<'_>, key: &str, defaults: Defaults) {
-    if defaults < Defaults::V2 && fields.has(key) {
-        fields.problem(
-            key,
-            "needs `defaults: 2`",
-            "set `defaults: 2`, which restarts the members one at a time",
-        );
-    }
 }
 
 fn read_require_primary_key(fields: &mut Fields<'_>, mode: Mode, defaults: Defaults) -> bool {

@@ -1,23 +1,63 @@
-//! The supervisor of `defaults: 2`. Its scripts are rendered files, so they also work with the images of Muster 0.1.
+//! The supervisor of `defaults: 2`. It consists of rendered files, so it also works with the images of Muster 0.1.
 
 use std::collections::BTreeMap;
 
-use muster_model::plan::{FileSpec, OnChange};
+use muster_model::plan::{FileSpec, OnChange, Rendered};
 use serde_json::{Value, json};
 
 use super::settings::{Mode, Settings};
 use super::tuning;
+use crate::kind::correction::{Correction, Part};
 use crate::kind::parts;
 
-const DIRECTORY: &str = "/muster/scripts";
-const SCRIPTS: [(&str, &str); 6] = [
-    ("supervisor.py", include_str!("scripts/supervisor.py")),
-    ("image.py", include_str!("scripts/image.py")),
-    ("accounts.py", include_str!("scripts/accounts.py")),
-    ("events.py", include_str!("scripts/events.py")),
-    ("pressure.py", include_str!("scripts/pressure.py")),
-    ("zones.py", include_str!("scripts/zones.py")),
+pub const DIRECTORY: &str = "/muster/scripts";
+
+macro_rules! scripts {
+    ($($path:literal,)*) => { &[$(($path, include_str!(concat!("scripts/", $path)))),*] };
+}
+
+/// Paths below [`DIRECTORY`], with their content. After a release, any change needs a [`Correction`].
+const SCRIPTS: &[(&str, &str)] = scripts![
+    "supervisor.py",
+    "muster_mariadb/__init__.py",
+    "muster_mariadb/accounts.py",
+    "muster_mariadb/admission.py",
+    "muster_mariadb/commands.py",
+    "muster_mariadb/config.py",
+    "muster_mariadb/databases.py",
+    "muster_mariadb/election.py",
+    "muster_mariadb/endpoints.py",
+    "muster_mariadb/events.py",
+    "muster_mariadb/galera.py",
+    "muster_mariadb/handover.py",
+    "muster_mariadb/log.py",
+    "muster_mariadb/maintenance.py",
+    "muster_mariadb/member.py",
+    "muster_mariadb/monitor.py",
+    "muster_mariadb/peers.py",
+    "muster_mariadb/pressure.py",
+    "muster_mariadb/protocol.py",
+    "muster_mariadb/server.py",
+    "muster_mariadb/sessions.py",
+    "muster_mariadb/sql.py",
+    "muster_mariadb/startup.py",
+    "muster_mariadb/state.py",
+    "muster_mariadb/tables.py",
+    "muster_mariadb/volume.py",
+    "muster_mariadb/zones.py",
 ];
+
+/// Replaces the scripts of Muster 0.2. The entry point has the same path, so commands and actions do not change.
+pub const PACKAGE: Correction = Correction {
+    code: "mariadb-supervisor",
+    summary: "the supervisor is replaced by one that no longer extends the image's script",
+    is_in: |rendered| !extends_image_script(rendered),
+    parts: &[Part::Directory(DIRECTORY)],
+};
+
+fn extends_image_script(rendered: &Rendered) -> bool {
+    rendered.files.iter().any(|file| file.path.strip_prefix(DIRECTORY) == Some("/image.py"))
+}
 
 /// Options of the clients in the container. Since 11.4 they verify the server even on its socket, which fails without a password.
 const CLIENT: &str = "[client]\nsocket=/run/mysqld/mysqld.sock\nloose-skip-ssl-verify-server-cert\n";
@@ -35,7 +75,7 @@ pub fn command(words: &[&str]) -> Vec<String> {
 
 /// The scripts, and the options of the clients.
 pub fn files() -> impl Iterator<Item = FileSpec> {
-    let scripts = SCRIPTS.into_iter().map(|(name, text)| {
+    let scripts = SCRIPTS.iter().map(|&(name, text)| {
         parts::file(&format!("{DIRECTORY}/{name}"), text.to_owned(), 0o444, OnChange::Restart)
     });
     scripts.chain([parts::file("/muster/my.cnf", CLIENT.to_owned(), 0o444, OnChange::None)])

@@ -75,12 +75,3 @@ pub fn variables(settings: &Settings, memory_bytes: u64) -> BTreeMap<String, Val
     }
     all
 }
-
-/// A template of generation 1 without the lines that [`variables`] replaces.
-pub fn without_fixed(template: &str) -> String {
-    let replaced = ["collation-server=", "wsrep-slave-threads="];
-    template
-        .split_inclusive('\n')
-        .filter(|line| !replaced.iter().any(|name| line.starts_with(name)))
-        .collect()
-}

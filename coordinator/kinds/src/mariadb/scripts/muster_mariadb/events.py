@@ -6,17 +6,17 @@ restores it in its own copy.
 import contextlib
 from typing import Any
 
-from image import ERRORS, has_table, locally, quoted, rows
+from .sql import ERRORS, Connection, has_table, locally, quoted, rows
 
 REPLICATED = "SLAVESIDE_DISABLED"
 
 
-def schedule(db: Any, on: bool) -> None:
+def schedule(db: Connection, on: bool) -> None:
     if (rows(db, "SELECT @@global.event_scheduler")[0][0] == "ON") != on:
         rows(db, f"SET GLOBAL event_scheduler={'ON' if on else 'OFF'}")
 
 
-def read(db: Any) -> tuple[dict[Any, Any], dict[Any, str]]:
+def read(db: Connection) -> tuple[dict[Any, Any], dict[Any, str]]:
     """This member's events with status and definer, and the recorded statuses."""
     own = {(schema, name): rest for schema, name, *rest in rows(db, "SELECT db, name, status, definer FROM mysql.event")}
     if has_table(db, "events"):
@@ -27,7 +27,7 @@ def read(db: Any) -> tuple[dict[Any, Any], dict[Any, str]]:
     return own, {}
 
 
-def contribute(db: Any) -> None:
+def contribute(db: Connection) -> None:
     """At a start: records the events that were created on this member and are not recorded yet."""
     own, recorded = read(db)
     for key, (status, _) in own.items():
@@ -35,7 +35,7 @@ def contribute(db: Any) -> None:
             rows(db, "INSERT IGNORE INTO muster.events VALUES (%s, %s, %s)", (*key, status))
 
 
-def lead(db: Any, promoted: bool) -> None:
+def reconcile(db: Connection, promoted: bool) -> None:
     """On the writer: restores the status of replicated events, and records that of the others."""
     own, recorded = read(db)
     for key, (status, definer) in own.items():

@@ -1,14 +1,11 @@
-"""Measures what limits a member: connections, flow control and the size of the write-set cache."""
+"""Evaluates what limits a member: connections, flow control and the size of the write-set cache."""
 import collections
 from typing import Any
-
-from image import rows
 
 WINDOW = 10.0
 # Shares of the window during which flow control paused writes: where throttling begins, and where it ends.
 THROTTLED, RELIEVED = 0.5, 0.2
 GCACHE_MAX = 16 << 30
-COUNTERS = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Threads_connected', 'wsrep_flow_control_paused_ns')"
 
 
 class Pressure:
@@ -19,12 +16,6 @@ class Pressure:
         self.sampled = self.full_until = 0.0
         self.limit = 0
         self.throttled = False
-
-    def sample(self, db: Any, now: float) -> None:
-        if now - self.sampled >= 1:
-            counters = {name.lower(): int(value) for name, value in rows(db, COUNTERS)}
-            limit = rows(db, "SELECT @@global.max_connections")[0][0]
-            self.add(now, counters["threads_connected"], limit, counters.get("wsrep_flow_control_paused_ns", 0))
 
     def add(self, now: float, connections: int, limit: int, paused_ns: int) -> None:
         self.sampled, self.limit = now, limit
