@@ -339,6 +339,9 @@ pub struct ScopeArgs {
     /// Update the backup containers to the images of this version; by default they keep theirs
     #[arg(long)]
     pub upgrade_backups: bool,
+    /// Update existing members with the corrections that `plan` lists; by default they keep their configuration
+    #[arg(long)]
+    pub upgrade_members: bool,
 }
 
 /// Arguments of `apply`.

@@ -59,6 +59,7 @@ pub fn read_spec(path: &str, scope: &ScopeArgs, paint: Paint) -> anyhow::Result<
         manifests,
         upgrade: scope.upgrade_catalog,
         upgrade_backups: scope.upgrade_backups,
+        upgrade_members: scope.upgrade_members,
         phase: scope.phase,
     };
     if supplied != Supplied::default() {

@@ -34,8 +34,9 @@ pub async fn run(app: &App, path: &str, scope: &ScopeArgs) -> Result<Exit> {
     if !app.console.is_json() {
         let upgrade = if scope.upgrade_catalog { " --upgrade-catalog" } else { "" };
         let backups = if scope.upgrade_backups { " --upgrade-backups" } else { "" };
+        let members = if scope.upgrade_members { " --upgrade-members" } else { "" };
         let phase = scope.phase.map(|phase| format!(" --phase {phase}")).unwrap_or_default();
-        let command = format!("muster apply {path}{phase}{upgrade}{backups} --at {}", plan.index);
+        let command = format!("muster apply {path}{phase}{upgrade}{backups}{members} --at {}", plan.index);
         let text = format!(
             "Index {}. To apply exactly this plan:\n  {}",
             plan.index,

@@ -21,7 +21,7 @@ pub use settings::KindSettings;
 pub use sized_for::SizedFor;
 pub use units::*;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::Ipv4Net;
 use schemars::JsonSchema;
@@ -227,6 +227,11 @@ pub struct ServiceSpec {
     /// `false` excludes it from the platform's backups; a mapping replaces some of their settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<ServiceBackup>,
+    /// The codes of the corrections that `apply --upgrade-members` accepted. Operators do not write it. Only in state
+    /// format 4.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(skip)]
+    pub corrections: BTreeSet<String>,
     /// Everything else, typed by the kind.
     #[serde(flatten)]
     #[schemars(with = "serde_json::Map<String, serde_json::Value>")]

@@ -218,6 +218,10 @@ pub(crate) fn check_service(
             "use its previous name",
         ));
     }
+    if !service.corrections.is_empty() {
+        let help = "remove it, and apply the spec with `--upgrade-members`";
+        found.push(places.diagnostic(&path("corrections"), "unknown field `corrections`", help));
+    }
     let retention = service.backup_overrides().and_then(|own| own.retention);
     found.extend(crate::backup::check_retention(retention, places, &path("backup.retention")));
     check_place(name, service, places, found);

@@ -56,11 +56,23 @@ pub static ALL: [&dyn Kind; 19] = [
     &writer::Writer,
 ];
 
-/// The child services that a spec implies: those of its kind, and the backup sidecar.
+/// The child services that a spec implies: those of its kind, and the backup sidecar. Each gets the accepted corrections
+/// of its own kind, so that the others do not give it a new revision.
 #[must_use]
 pub fn children(name: &Name, spec: &ServiceSpec) -> Vec<Child> {
     let own = kind(spec.kind.as_str()).map(|kind| kind.children(name, spec));
-    own.into_iter().flatten().chain(backup::sidecar(name, spec)).collect()
+    let inherit = |mut child: Child| {
+        let accepted = corrections(&child.spec).iter().filter_map(|it| spec.corrections.get(it.code));
+        child.spec.corrections = accepted.cloned().collect();
+        child
+    };
+    own.into_iter().flatten().chain(backup::sidecar(name, spec)).map(inherit).collect()
+}
+
+/// See [`Kind::corrections`].
+#[must_use]
+pub fn corrections(spec: &ServiceSpec) -> &'static [kind::Correction] {
+    kind(spec.kind.as_str()).map(|kind| kind.corrections(spec)).unwrap_or_default()
 }
 
 /// The kind of this name.

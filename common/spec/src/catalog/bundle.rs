@@ -33,6 +33,8 @@ pub struct Supplied {
     pub upgrade: bool,
     /// The backup containers take the images of this version.
     pub upgrade_backups: bool,
+    /// The members of existing services take the corrections of this version.
+    pub upgrade_members: bool,
     /// New services of later phases are left out.
     pub phase: Option<crate::Phase>,
 }

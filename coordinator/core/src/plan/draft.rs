@@ -1,17 +1,20 @@
 //! The inputs of a member's rendering, and their hash.
-//! Equal inputs are never rendered again, so upgrading the coordinator changes no running member.
+//! Equal inputs are never rendered again, so upgrading the coordinator changes no running member. When they
+//! change, an existing member is rendered without the corrections that its owner has not accepted (ADR 41).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 use muster_model::backup::Assignment;
 use muster_model::ids::{MemberId, Name, Revision};
-use muster_model::plan::hash_of;
+use muster_model::plan::{Guard, Rendered, hash_of};
 use muster_model::spec::{BackupSpec, Detection, NetworkSpec, ServiceSpec};
 use serde::Serialize;
 
 use super::telemetry::targets;
 use crate::facts::{child_peers, peer, peers_and_outgoing, peers_of};
+use crate::kind::correction::{self, Correction};
 use crate::kind::discovery::TargetGroup;
 use crate::kind::routing::Routing;
 use crate::kind::tls;
@@ -172,7 +175,16 @@ impl<'a> Source<'a> {
         let targets = targets::control_plane(self.state, self.spec, &member.host);
         let assignment =
             is_backup(self.spec).then(|| super::backup::assignment(self.state, self.service, me.slot));
-        Some(Draft { source: self, me, joins_existing: member.joins_existing, newcomer, targets, assignment })
+        let stored = member.rendering.as_ref().map(|it| (it.revision, Arc::clone(&it.rendered)));
+        Some(Draft {
+            source: self,
+            me,
+            joins_existing: member.joins_existing,
+            newcomer,
+            targets,
+            assignment,
+            stored,
+        })
     }
 }
 
@@ -186,6 +198,8 @@ pub struct Draft<'a> {
     targets: Vec<TargetGroup>,
     /// Absent unless it is a backup container.
     assignment: Option<Assignment>,
+    /// Its present rendering, with the revision; absent for a new member.
+    stored: Option<(Revision, Arc<Rendered>)>,
 }
 
 impl Draft<'_> {
@@ -202,7 +216,41 @@ impl Draft<'_> {
     /// The rendering; absent before `init`, or if a manifest's template fails.
     #[must_use]
     pub fn render(&self, inputs: String) -> Option<Rendering> {
-        let source = self.source;
+        let (current, guard) = self.current(self.source)?;
+        let rendered = self.uncorrected(&current).unwrap_or(current);
+        let container_hash = rendered.container_hash();
+        let hash = Rendering::hash(&rendered, guard.as_ref());
+        Some(Rendering {
+            revision: self.source.revision,
+            inputs,
+            container_hash,
+            hash,
+            rendered: rendered.into(),
+            guard: guard.map(Into::into),
+        })
+    }
+
+    /// `current` without the corrections that the member lacks and its owner has not accepted. Absent if there are none, if the
+    /// member needs a new container anyway, or if withholding them would hide a change of the spec.
+    fn uncorrected(&self, current: &Rendered) -> Option<Rendered> {
+        let (source, (revision, stored)) = (self.source, self.stored.as_ref()?);
+        let is_withheld =
+            |it: &&Correction| it.is_added(stored, current) && !source.spec.corrections.contains(it.code);
+        let withheld: Vec<&Correction> =
+            source.kind.corrections(source.spec).iter().filter(is_withheld).collect();
+        if withheld.is_empty() {
+            return None;
+        }
+        let kept = correction::withhold(&withheld, current, stored);
+        let hides_change = *revision != source.revision
+            && Source::new(source.state, source.service, *revision)
+                .and_then(|earlier| self.current(&earlier))
+                .is_some_and(|(before, _)| correction::hides_change(&withheld, &before, current));
+        (kept.container_hash() == stored.container_hash() && !hides_change).then_some(kept)
+    }
+
+    /// What the kind renders for this member from `source`, with all corrections.
+    fn current(&self, source: &Source<'_>) -> Option<(Rendered, Option<Guard>)> {
         let platform = source.state.platform.as_ref()?;
         let context = RenderContext {
             platform_id: &platform.id,
@@ -224,15 +272,6 @@ impl Draft<'_> {
         };
         let (mut rendered, guard) = (source.kind.try_render(&context)?, source.kind.stop_guard(&context));
         rendered.content = source.contents.get(rendered.image.as_str()).map(|id| (*id).to_owned());
-        let container_hash = rendered.container_hash();
-        let hash = Rendering::hash(&rendered, guard.as_ref());
-        Some(Rendering {
-            revision: source.revision,
-            inputs,
-            container_hash,
-            hash,
-            rendered: rendered.into(),
-            guard: guard.map(Into::into),
-        })
+        Some((rendered, guard))
     }
 }

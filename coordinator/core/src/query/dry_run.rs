@@ -82,6 +82,7 @@ pub fn plan(
     view.warnings.extend(muster_spec::unexpanded_variables(&catalog_review::as_written(spec)));
     catalog_review::review(state, spec, places, &mut view);
     super::engine_review::review((state, &after), spec, |other| trial(state, other, now), &mut view);
+    super::corrections::offer((state, &after), spec, |other| trial(state, other, now), &mut view);
     view
 }
 

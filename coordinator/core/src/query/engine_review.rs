@@ -105,7 +105,7 @@ fn offer(
             Some(owner) => format!(" (set it through `{owner}`)"),
             None => String::new(),
         };
-        view.note(NEWER_DEFAULTS, format!("{name}{place}: {}", cost(after, &taken, name)));
+        view.note(NEWER_DEFAULTS, format!("{name}{place}: `defaults: 2` {}", cost(after, &taken, name)));
         for change in newer_defaults(service).unwrap_or_default() {
             view.note(NEWER_DEFAULTS, format!("{name}: * {change}"));
         }
@@ -113,7 +113,7 @@ fn offer(
 }
 
 /// Which members of a service and its children get other containers in `taken` than in `after`.
-fn cost(after: &State, taken: &State, name: &Name) -> String {
+pub(super) fn cost(after: &State, taken: &State, name: &Name) -> String {
     let container = |member: &Member| {
         member.pending.as_ref().or(member.rendering.as_ref()).map(|it| it.container_hash.clone())
     };
@@ -124,9 +124,9 @@ fn cost(after: &State, taken: &State, name: &Name) -> String {
     let services: BTreeSet<&str> = restarted.map(|(_, member)| member.slot.service.as_str()).collect();
     let list = services.iter().copied().collect::<Vec<_>>().join(", ");
     match (services.is_empty(), services.contains(name.as_str()) && after.members_of(name).len() == 1) {
-        (true, _) => "`defaults: 2` restarts no member".to_owned(),
-        (_, true) => format!("`defaults: 2` restarts {list}, which interrupts the service"),
-        _ => format!("`defaults: 2` restarts the members of {list}, one at a time"),
+        (true, _) => "restarts no member".to_owned(),
+        (_, true) => format!("restarts {list}, which interrupts the service"),
+        _ => format!("restarts the members of {list}, one at a time"),
     }
 }
 

@@ -7,6 +7,7 @@ pub mod backups;
 mod catalog_review;
 pub mod claims;
 pub mod connection;
+mod corrections;
 mod creating;
 pub mod detail;
 pub mod drill_schedules;

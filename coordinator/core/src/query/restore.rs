@@ -251,7 +251,12 @@ fn with_service(platform: &PlatformSpec, name: &Name, spec: ServiceSpec) -> Plat
 
 /// A spec for a copy that runs beside the original: it takes none of its traffic, and does none of its work.
 fn isolated(original: &ServiceSpec) -> ServiceSpec {
-    let mut spec = ServiceSpec { routes: Vec::new(), renamed_from: None, ..original.clone() };
+    let mut spec = ServiceSpec {
+        routes: Vec::new(),
+        renamed_from: None,
+        corrections: Default::default(),
+        ..original.clone()
+    };
     for key in [publish::KEY, identity::KEY, "jobs", "copy_from"] {
         spec.settings.remove(key);
     }

@@ -11,7 +11,7 @@ use muster_spec::{MISTAKES_MAX, Parsed, Places};
 use serde_json::Value;
 
 use super::engine_pins::Pins;
-use super::{phases, wiring};
+use super::{corrections, phases, wiring};
 use crate::kind::{Problem, engine_version};
 use crate::kinds;
 use crate::kinds::catalog::library::{self, Library};
@@ -85,6 +85,12 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
     if !options.before_format_4 {
         kinds::gateway::cookie_filter::wire(&mut expanded.spec);
     }
+    let upgrade_members = options.supplied.is_some_and(|supplied| supplied.upgrade_members);
+    if upgrade_members && options.before_format_4 {
+        let message = "`--upgrade-members` requires that all coordinators run this version";
+        return Err(vec![expanded.places.diagnostic("services", message, "run `muster upgrade` first")]);
+    }
+    corrections::complete(&mut expanded.spec, options.present, upgrade_members);
     super::drill_schedules::entries::complete(expanded)
 }
 
@@ -150,6 +156,7 @@ pub fn with_setting(
             }
         }
     }
+    corrections::complete(&mut spec, Some(present), false);
     Ok(Parsed { spec, places })
 }
 

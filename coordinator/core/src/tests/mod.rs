@@ -14,6 +14,7 @@ mod certificates;
 mod claims;
 mod compat;
 mod connections;
+mod corrections;
 mod dependencies;
 mod drill_formats;
 mod drill_steps;

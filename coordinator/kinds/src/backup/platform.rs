@@ -21,6 +21,7 @@ pub fn spec() -> ServiceSpec {
         update: UpdateSpec::default(),
         replace_after: None,
         renamed_from: None,
+        corrections: Default::default(),
         routes: Vec::new(),
         backup: None,
         settings: Default::default(),

@@ -2,6 +2,7 @@
 
 mod alone;
 mod anew;
+mod defaults_1;
 mod defragment;
 #[cfg(test)]
 mod defragment_tests;

@@ -6,8 +6,8 @@ use muster_model::network::Audience;
 use muster_model::plan::{Ask, Limits, OnChange, Rendered, StopSpec, UserIds, VolumeSpec};
 use muster_model::spec::Detection;
 
+use super::defaults_1;
 use super::{CLIENT_PORT, Settings};
-use crate::kind::defaults::Defaults;
 use crate::kind::{Peer, RenderContext, parts};
 
 /// The server's program, and what it reads.
@@ -73,7 +73,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
 }
 
 fn has_fast_timers(context: &RenderContext<'_>, settings: &Settings) -> bool {
-    settings.defaults >= Defaults::V2 && context.platform.detection == Detection::Lan
+    !defaults_1::ignores_detection(settings.defaults) && context.platform.detection == Detection::Lan
 }
 
 fn config(context: &RenderContext<'_>, settings: &Settings) -> String {

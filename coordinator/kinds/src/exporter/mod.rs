@@ -96,6 +96,7 @@ pub fn child(owner: &ServiceSpec, metrics: &Metrics, network: &Name, slots: Vec<
         update: owner.update.clone(),
         replace_after: None,
         renamed_from: None,
+        corrections: Default::default(),
         backup: None,
         settings: own.as_object().cloned().unwrap_or_default().into(),
         routes: Vec::new(),

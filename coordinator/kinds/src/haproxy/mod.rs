@@ -1,5 +1,6 @@
 //! HAProxy in front of another service: stable addresses that find the members that serve. What they are is the owner's.
 
+mod defaults_1;
 mod render;
 mod sessions;
 #[cfg(test)]
@@ -24,6 +25,11 @@ use crate::kind::{
 
 /// The image if the spec names none.
 pub const IMAGE: &str = "muster/haproxy:2.6";
+
+/// The image of a service's proxies if its spec names none.
+pub(crate) fn image(defaults: Defaults) -> &'static str {
+    defaults_1::image(defaults).unwrap_or("muster/haproxy:3.0")
+}
 
 /// Longest of its own words about its write path that are shown.
 const DETAIL_MAX: usize = 40;

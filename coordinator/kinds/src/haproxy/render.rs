@@ -8,14 +8,13 @@ use muster_model::network::Audience;
 use muster_model::plan::{Act, ActionSpec, Ask, Limits, OnChange, PortSpec, Rendered, StopSpec, UserIds};
 use muster_model::spec::ServiceSpec;
 
+use super::defaults_1;
 use super::{Settings, sessions};
 use crate::kind;
-use crate::kind::defaults::Defaults;
 use crate::kind::front::{CONNECTIONS_MIN, Check, Front, Listener, Mode, Port, Server, Vital};
 use crate::kind::{RenderContext, parts, publish, tls};
 
-const TEMPLATE: &str = include_str!("haproxy.cfg");
-const TEMPLATE_2: &str = include_str!("haproxy-2.cfg");
+const TEMPLATE: &str = include_str!("haproxy-2.cfg");
 const HOLD: &str = include_str!("hold.lua");
 const HOLD_AT: &str = "/muster/hold.lua";
 /// Where a proxy says how it is.
@@ -36,10 +35,8 @@ const MEMORY_STEP: u64 = 32 * parts::MIB;
 const HEALTH_CONNECTIONS: u64 = 100;
 
 pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
-    let more = match settings.defaults {
-        Defaults::V1 => 0,
-        Defaults::V2 => (settings.connections - CONNECTIONS_MIN) * CONNECTION_BYTES,
-    };
+    let each = defaults_1::connection_bytes(settings.defaults).unwrap_or(CONNECTION_BYTES);
+    let more = settings.connections.saturating_sub(CONNECTIONS_MIN) * each;
     let memory_bytes = LIMITS.memory_bytes + more.next_multiple_of(MEMORY_STEP);
     parts::limits(spec, &Limits { memory_bytes, ..LIMITS })
 }
@@ -56,7 +53,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let owner = context.owner.filter(|_| front.ends_tls());
     files.extend(owner.map(|(name, ..)| tls::file(name, "reload")));
     files.extend(front.holds.then(|| reloaded(HOLD_AT, HOLD.to_owned())));
-    if front.defaults >= Defaults::V2 {
+    if !defaults_1::lacks_session_script(front.defaults) {
         files.push(reloaded(sessions::PATH, sessions::SCRIPT.to_owned()));
     }
     let ports =
@@ -101,12 +98,12 @@ fn front(context: &RenderContext<'_>) -> Front {
 }
 
 fn config(front: &Front, connections: u64) -> String {
-    let supervised = front.defaults >= Defaults::V2;
+    let supervised = !defaults_1::lacks_session_script(front.defaults);
     let listeners: String = front.listeners.iter().map(|one| listener(one, supervised)).collect();
     let scripts = [front.holds.then_some(HOLD_AT), supervised.then_some(sessions::PATH)];
     let scripts: String = scripts.iter().flatten().map(|path| format!("    lua-load {path}\n")).collect();
     let open = front.listeners.iter().filter(|listener| !listener.ports.is_empty()).count() as u64;
-    let template = if supervised { TEMPLATE_2 } else { TEMPLATE };
+    let template = defaults_1::template(front.defaults).unwrap_or(TEMPLATE);
     template
         .replace("@ALL_CONNECTIONS@", &(open * connections + HEALTH_CONNECTIONS).to_string())
         .replace("@HEALTH_CONNECTIONS@", &HEALTH_CONNECTIONS.to_string())

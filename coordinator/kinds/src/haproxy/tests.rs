@@ -65,12 +65,9 @@ fn generation_2_is_rendered_as_the_golden_files_say() {
         ("s3", r#""kind":"s3","network":"dbnet""#),
     ] {
         let mut rendered = child_of(&format!(r#"{{"defaults":2,{settings}}}"#), "proxy").render(0);
-        // The scripts are the same for every service.
-        rendered
-            .files
-            .iter_mut()
-            .filter(|file| file.path.ends_with(".lua"))
-            .for_each(|it| it.content.clear());
+        // The scripts are the same for every service. Only the S3 case, which has both, stores them.
+        let copies = rendered.files.iter_mut().filter(|file| case != "s3" && file.path.ends_with(".lua"));
+        copies.for_each(|file| file.content.clear());
         compare(&format!("haproxy/defaults-2-{case}"), &rendered);
     }
 }

@@ -14,10 +14,18 @@ pub struct Correction {
     pub code: &'static str,
     /// One sentence for `muster plan`, without the final period.
     pub summary: &'static str,
-    /// Whether a rendering has it. This must hold for all that the kind renders from now on, and for nothing earlier.
+    /// Whether a rendering has it. A member lacks it if this holds for the current rendering and not for its stored one.
     pub is_in: fn(&Rendered) -> bool,
     /// Everything that it adds, changes or removes. All other parts must work with both forms of these.
     pub parts: &'static [Part],
+}
+
+impl Correction {
+    /// Whether a member gets it by changing from one rendering to another.
+    #[must_use]
+    pub fn is_added(&self, from: &Rendered, to: &Rendered) -> bool {
+        !(self.is_in)(from) && (self.is_in)(to)
+    }
 }
 
 /// A part of a [`Rendered`].
@@ -127,4 +135,56 @@ fn restore_items<T: Clone>(items: &mut Vec<T>, stored: &[T], is_part: impl Fn(&T
 /// Sorts `items` into the order of `stored`, with new items last.
 fn order_like<T>(items: &mut [T], stored: &[T], key: fn(&T) -> &String) {
     items.sort_by_key(|item| stored.iter().position(|old| key(old) == key(item)).unwrap_or(usize::MAX));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::golden::child_of;
+
+    const CONFIG: &str = "/muster/haproxy.cfg";
+
+    fn proxy(config: &str) -> Rendered {
+        let mut rendered = child_of(r#"{"kind":"postgres","defaults":2}"#, "proxy").render(0);
+        config.clone_into(&mut rendered.files[0].content);
+        rendered
+    }
+
+    fn of(parts: &'static [Part]) -> Correction {
+        Correction { code: "test", summary: "", is_in: |_| false, parts }
+    }
+
+    #[test]
+    fn added_changed_and_removed_parts_are_restored_in_the_stored_order() {
+        let (stored, mut current) = (proxy("old"), proxy("new"));
+        current.command.push("-q".to_owned());
+        current.env.insert("NEW".to_owned(), "1".to_owned());
+        current.probes.remove(0);
+        current.actions.clear();
+        current.stop.timeout_ms += 1;
+        let all = of(&[
+            Part::Command,
+            Part::Env("NEW"),
+            Part::File(CONFIG),
+            Part::Probe("alive"),
+            Part::Action("reload"),
+            Part::Stop,
+        ]);
+        assert_eq!(withhold(&[&all], &current, &stored), stored);
+        assert_eq!(withhold(&[&of(&[Part::Directory("/muster/haproxy")])], &current, &stored), current);
+    }
+
+    #[test]
+    fn passages_are_reverted_newest_first_and_the_rest_follows_the_inputs() {
+        let first = of(&[Part::Text { path: CONFIG, old: "fall 3", new: "fall 2" }]);
+        let second = of(&[Part::Text { path: CONFIG, old: "fall 2", new: "fall 1" }]);
+        assert_eq!(withhold(&[&first, &second], &proxy("b fall 1"), &proxy("a fall 3")), proxy("b fall 3"));
+    }
+
+    #[test]
+    fn only_a_whole_part_can_hide_a_change() {
+        let hides = |parts| hides_change(&[&of(parts)], &proxy("a fall 2"), &proxy("b fall 2"));
+        assert!(hides(&[Part::File(CONFIG)]));
+        assert!(!hides(&[Part::Command, Part::Text { path: CONFIG, old: "fall 3", new: "fall 2" }]));
+    }
 }

@@ -55,6 +55,7 @@ pub fn child(owner: &ServiceSpec, network: &Name, replicas: u32, image: &str) ->
         update: owner.update.clone(),
         replace_after: None,
         renamed_from: None,
+        corrections: Default::default(),
         backup: None,
         settings: own.as_object().cloned().unwrap_or_default().into(),
         routes: Vec::new(),

@@ -53,7 +53,8 @@ pub struct Policy {
     /// `facts::per_host`, not those of the kind's layout.
     pub per_host: bool,
     /// Incremented to deliver a corrected reloadable file to existing members, which are otherwise rendered again only
-    /// when their inputs change. The correction must not change the container.
+    /// when their inputs change. The container must not change. Unlike a [`super::Correction`], this does not wait for
+    /// the owner.
     pub file_revision: u32,
 }
 

@@ -76,6 +76,7 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child>
         update: spec.update.clone(),
         replace_after: None,
         renamed_from: None,
+        corrections: Default::default(),
         backup: None,
         settings: own.into(),
         routes: Vec::new(),

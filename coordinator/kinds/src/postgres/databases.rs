@@ -2,6 +2,7 @@
 
 use muster_model::plan::hash_of;
 
+use super::defaults_1;
 use super::settings::{Settings, Target};
 use crate::kind::Problem;
 use crate::kind::settings::Fields;
@@ -45,7 +46,7 @@ impl Options {
             readers: read_users(database, "readers", users),
             writers: read_users(database, "writers", users),
         };
-        target.needs_newer_defaults(database, &["locale", "icu_locale", "readers", "writers"]);
+        defaults_1::refuse_fields(target.defaults, database, &["locale", "icu_locale", "readers", "writers"]);
         options
     }
 

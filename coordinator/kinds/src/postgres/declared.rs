@@ -14,9 +14,9 @@ use muster_state::model::observed::Observed;
 use muster_state::model::procedure::{OPERATORS_WORD, Procedure};
 use muster_state::state::command::TaskDraft;
 
+use super::defaults_1;
 use super::settings::Settings;
 use super::{decide, render, scripts};
-use crate::kind::defaults::Defaults;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
 /// The procedure's name.
@@ -40,7 +40,7 @@ muster_model::reasons! {
 
 /// The probe, for `defaults: 2` and later.
 pub fn probe(service: &Name, settings: &Settings) -> Option<ProbeSpec> {
-    (settings.defaults >= Defaults::V2)
+    (!defaults_1::has_base_script_only(settings.defaults))
         .then(|| parts::probe(DECLARED, 2_000, 2_000, Ask::Sql(render::sql(service, QUERY))))
 }
 

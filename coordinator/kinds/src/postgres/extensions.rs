@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
+use super::defaults_1;
 use super::settings::{Settings, Target};
 use crate::kind::accounts::Database;
-use crate::kind::defaults::Defaults;
 use crate::kind::settings::Fields;
 
 const EXTENSIONS_MAX: usize = 100;
@@ -85,7 +85,7 @@ pub fn read(fields: &mut Fields<'_>, databases: &[Database], target: &Target<'_>
         let name: String = extension.required("name", "specify the extension's name, for example pg_trgm")?;
         let database: Option<String> = extension.get("database", "use a name from `databases:`");
         let trusted = extension.get("trusted", "use true or false");
-        target.needs_newer_defaults(extension, &["trusted"]);
+        defaults_1::refuse_fields(target.defaults, extension, &["trusted"]);
         let database = database.or_else(|| Some(databases.first()?.name.clone()))?;
         if let Some((message, help)) = validate(&name, target) {
             extension.problem("name", message, help);
@@ -127,7 +127,7 @@ fn validate(name: &str, target: &Target<'_>) -> Option<(String, String)> {
             ("unsupported extension", help)
         }
         // With `defaults: 1`, a missing extension would not be reported.
-        _ if target.defaults < Defaults::V2 => {
+        _ if defaults_1::has_base_script_only(target.defaults) => {
             ("this extension needs `defaults: 2`", "set `defaults: 2`".to_owned())
         }
         _ => return None,

@@ -4,9 +4,9 @@ use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
 use serde_json::{Map, Value};
 
+use super::defaults_1;
 use super::settings::Settings;
 use super::{PORT, READ_PORT, REST_PORT, WRITE_PORT};
-use crate::kind::defaults::Defaults;
 use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, Vital};
 use crate::kind::{Peer, parts};
 
@@ -58,9 +58,10 @@ pub fn front(name: &Name, _spec: &ServiceSpec, settings: &Settings, members: &[P
         ..write.clone()
     };
     let mut listeners = vec![write];
-    match settings.defaults {
-        Defaults::V1 => listeners.push(read),
-        Defaults::V2 => listeners.extend(streaming_first(read)),
+    if defaults_1::reads_from_any_replica(settings.defaults) {
+        listeners.push(read);
+    } else {
+        listeners.extend(streaming_first(read));
     }
     Front {
         listeners,

@@ -6,6 +6,7 @@ use muster_model::ids::Name;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::defaults_1;
 use super::settings::{Mode, Settings};
 use crate::kind::accounts::Database;
 use crate::kind::defaults::Defaults;
@@ -58,7 +59,9 @@ impl Logical {
         } else if level == Some("replica") && !slots.is_empty() {
             let help = "use `logical`, or remove the parameter";
             fields.problem("parameters.wal_level", "`slots` requires `wal_level: logical`", help);
-        } else if defaults < Defaults::V2 && (level == Some("logical") || !slots.is_empty()) {
+        } else if defaults_1::lacks_replication_monitor(defaults)
+            && (level == Some("logical") || !slots.is_empty())
+        {
             fields.problem(at, "logical replication requires `defaults: 2`", "set `defaults: 2`");
         }
         if !slots.is_empty() {
@@ -135,7 +138,7 @@ fn read_slots(fields: &mut Fields<'_>, engine: &Engine, databases: &[Database]) 
 
 /// Refuses the changes that existing slots cannot follow.
 pub fn may_become(old: &Settings, new: &Settings) -> Result<(), Problem> {
-    if old.logical.enabled && new.defaults < Defaults::V2 {
+    if old.logical.enabled && defaults_1::lacks_replication_monitor(new.defaults) {
         let message = "the logical slots must be dropped before the service can return to `defaults: 1`";
         return Err(Problem::new("defaults", message, "remove `slots` and `wal_level` and apply that first"));
     }

@@ -2,9 +2,9 @@
 
 use muster_model::spec::{ServiceSpec, Size};
 
+use super::defaults_1;
 use super::settings::Settings;
 use super::{parameters, render};
-use crate::kind::defaults::Defaults;
 use crate::kind::parts::{self, MIB};
 use crate::kind::settings::Fields;
 
@@ -70,14 +70,16 @@ pub fn shm_bytes(spec: &ServiceSpec, settings: &Settings) -> u64 {
     let first = render::LIMITS.shm_bytes.max(budget.limit / 4);
     // Smaller buffers do not change the container.
     let left = budget.left(budget.shared_buffers().max(budget.limit / 4)) / MIB * MIB;
-    let derived = if settings.defaults >= Defaults::V2 { first.max(left) } else { first };
+    let derived = if defaults_1::has_small_shm(settings.defaults) { first } else { first.max(left) };
     settings.shm_size.unwrap_or(derived)
 }
 
 /// Lines for the member's own parameters in `patroni.yml`, which take precedence over the dynamic ones. A container with a
 /// new memory limit then starts with the matching buffers, and needs no second restart.
 pub fn local_parameters(spec: &ServiceSpec, settings: &Settings) -> String {
-    if settings.defaults < Defaults::V2 || settings.parameters.contains_key("shared_buffers") {
+    if defaults_1::lacks_local_buffers(settings.defaults)
+        || settings.parameters.contains_key("shared_buffers")
+    {
         return String::new();
     }
     format!("\n    shared_buffers: {}MB", Budget::of(spec, settings).shared_buffers() / MIB)

@@ -6,11 +6,11 @@ use muster_model::ids::Name;
 use muster_model::plan::OnChange;
 use muster_model::spec::ServiceSpec;
 
+use super::defaults_1;
 use super::settings::{Mode, Settings};
 use super::{PORT, REST_PORT};
 use crate::exporter::relay::{self, Page};
 use crate::exporter::{self, AGAIN};
-use crate::kind::defaults::Defaults;
 use crate::kind::metrics::{self, PASSWORD_FILE, Source, USER};
 use crate::kind::{Child, Peer, parts};
 use crate::{etcd, haproxy};
@@ -49,7 +49,7 @@ pub fn source(service: &Name, settings: &Settings, member: &Peer) -> Source {
     // The exporter of Muster's image reads columns that PostgreSQL 17 removed, and would log an error at every scrape.
     let is_ours = settings.metrics.as_ref().is_some_and(|wanted| wanted.image == metrics::IMAGE);
     let has_columns = settings.engine.version.is_none_or(|version| version.name == "15");
-    if settings.defaults >= Defaults::V2 && is_ours && !has_columns {
+    if !defaults_1::keeps_bgwriter_collector(settings.defaults) && is_ours && !has_columns {
         command.push("--no-collector.bgwriter".to_owned());
     }
     Source {

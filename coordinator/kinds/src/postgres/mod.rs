@@ -8,6 +8,7 @@ mod connection;
 mod databases;
 mod decide;
 mod declared;
+mod defaults_1;
 mod extensions;
 mod fencing;
 mod front;
@@ -131,6 +132,7 @@ impl Kind for Postgres {
                 update: spec.update.clone(),
                 replace_after: None,
                 renamed_from: None,
+                corrections: Default::default(),
                 backup: None,
                 settings: map.into(),
                 routes: Vec::new(),
@@ -298,13 +300,7 @@ impl Configurable for Postgres {
     }
 
     fn newer_defaults(&self, _spec: &ServiceSpec) -> Option<Vec<&'static str>> {
-        Some(vec![
-            "proxies keep the sessions of a slow or lagging member, and follow `max_connections`",
-            "with `detection: lan`, etcd elects a new leader sooner, which shortens a failover",
-            "parallel queries may use all memory that `shared_buffers` leaves",
-            "the WAL kept for replicas grows with the disk, and copies get longer timeouts",
-            "database owners own their extensions, and users can be given rights such as `createdb`",
-        ])
+        Some(defaults_1::missing_fixes())
     }
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {

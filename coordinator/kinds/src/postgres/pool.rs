@@ -78,6 +78,7 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Option<Chi
         update: spec.update.clone(),
         replace_after: None,
         renamed_from: None,
+        corrections: Default::default(),
         backup: None,
         settings: own.as_object().cloned().unwrap_or_default().into(),
         routes: Vec::new(),

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::defaults_1;
 use super::settings::{RESERVED, Target};
 use crate::kind::accounts::is_identifier;
 use crate::kind::settings::Fields;
@@ -50,7 +51,11 @@ impl Role {
             replication: flag("replication"),
             roles: read_roles(user, target),
         };
-        target.needs_newer_defaults(user, &["createdb", "createrole", "bypassrls", "replication", "roles"]);
+        defaults_1::refuse_fields(
+            target.defaults,
+            user,
+            &["createdb", "createrole", "bypassrls", "replication", "roles"],
+        );
         if role.createrole && target.is_before(16) {
             user.problem(
                 "createrole",

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use muster_model::plan::{FileSpec, OnChange, hash_of};
 use serde_json::{Value, json};
 
+use super::defaults_1;
 use super::extensions;
 use super::roles::Role;
 use super::settings::Settings;
-use crate::kind::defaults::Defaults;
 use crate::kind::parts;
 
 /// The command that runs the script.
@@ -29,7 +29,7 @@ pub fn files(settings: &Settings) -> Vec<FileSpec> {
     let file = |(name, text): (&str, &str)| {
         parts::file(&format!("/muster/{name}.py"), text.to_owned(), 0o444, OnChange::None)
     };
-    if settings.defaults < Defaults::V2 {
+    if defaults_1::has_base_script_only(settings.defaults) {
         return vec![file(("converge", FIRST))];
     }
     let base = ("converge_base", FIRST.trim_end_matches("main()\n"));
@@ -45,7 +45,7 @@ pub fn wanted(settings: &Settings) -> Value {
     if settings.metrics.is_some() {
         wanted["metrics"] = json!(true);
     }
-    if settings.defaults < Defaults::V2 {
+    if defaults_1::has_base_script_only(settings.defaults) {
         return wanted;
     }
     let mut roles: BTreeMap<String, Role> = settings.roles.clone();

@@ -158,19 +158,6 @@ impl Target<'_> {
     pub fn is_before(&self, major: u32) -> bool {
         self.major().is_some_and(|own| own < major)
     }
-
-    /// Refuses these fields under `defaults: 1`.
-    pub fn needs_newer_defaults(&self, fields: &mut Fields<'_>, keys: &[&str]) {
-        for key in keys {
-            if self.defaults < Defaults::V2 && fields.has(key) {
-                fields.problem(
-                    key,
-                    format!("`{key}` needs `defaults: 2`"),
-                    "set `defaults: 2` for this service",
-                );
-            }
-        }
-    }
 }
 
 impl Settings {
@@ -208,7 +195,7 @@ impl Settings {
         let defaults = Defaults::read(fields);
         let engine = VERSIONS.read(fields);
         let etcd_image = parts::image(fields, "etcd_image", etcd::IMAGE);
-        let proxy = if defaults >= Defaults::V2 { "muster/haproxy:3.0" } else { haproxy::IMAGE };
+        let proxy = haproxy::image(defaults);
         let proxy_image = parts::image(fields, "proxy_image", proxy);
         let synchronous = fields.get("synchronous", "use true or false").unwrap_or(true) && mode == Mode::Ha;
         let strict = fields.get("synchronous_strict", "use true or false").unwrap_or(false);

@@ -6,9 +6,9 @@ use muster_model::observed::TaskOutcome;
 use muster_model::reason::Reason;
 use muster_model::time::Millis;
 
+use super::defaults_1;
 use super::settings::{Mode, Settings};
 use super::{Redis, forced_election, reason, replicas, term};
-use crate::kind::defaults::Defaults;
 use crate::kind::{Fencing, HostLoss, MemberFacts, Promotion, ServiceFacts, growth, parts};
 
 /// For how long after its host went down a primary's last report shows which replicas are in sync. A primary can outlive its
@@ -31,7 +31,7 @@ impl Fencing for Redis {
 
     fn may_fence(&self, loss: &HostLoss<'_>, primaries: &[MemberId]) -> Result<(), Reason> {
         let (service, settings) = (loss.service, Settings::of(loss.service.spec));
-        if settings.defaults < Defaults::V2 {
+        if defaults_1::lacks_replica_report(settings.defaults) {
             return Err(reason::fence_needs_defaults());
         }
         for old in service.members.iter().filter(|member| primaries.contains(&member.member)) {

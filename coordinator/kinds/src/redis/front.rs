@@ -4,9 +4,9 @@
 use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
 
+use super::defaults_1;
 use super::settings::{Mode, Settings};
 use super::{PORT, TLS_PORT, render};
-use crate::kind::defaults::Defaults;
 use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, Vital};
 use crate::kind::tls::Tls;
 use crate::kind::{Child, Peer, parts, publish};
@@ -56,11 +56,9 @@ pub fn front(name: &Name, settings: &Settings, members: &[Peer]) -> Front {
     };
     let write = "The one that says that it takes writes: nobody does unless the platform told it so.";
     let read = "Any member that has the master's data, or is the master.";
-    let masters = || match settings.defaults {
-        Defaults::V1 => check(&["rstring role:master"]),
-        // Only the reply of a replica is a refusal. An error, such as BUSY during a script, counts as no response.
-        Defaults::V2 => check(&["rstring role:(master|slave)", "error-status L7STS string role:master"]),
-    };
+    // Only the reply of a replica is a refusal. An error, such as BUSY during a script, counts as no response.
+    let expected = ["rstring role:(master|slave)", "error-status L7STS string role:master"];
+    let masters = || check(defaults_1::primary_check(settings.defaults).unwrap_or(&expected));
     let readable = || check(&["rstring role:master|master_link_status:up"]);
     let mut listeners = Vec::new();
     if settings.tls != Tls::Required {

@@ -6,6 +6,7 @@ mod conditions;
 mod config;
 mod connection;
 mod decide;
+mod defaults_1;
 mod fencing;
 mod forced_election;
 #[cfg(test)]
@@ -273,23 +274,7 @@ impl Configurable for Redis {
     }
 
     fn newer_defaults(&self, spec: &ServiceSpec) -> Option<Vec<&'static str>> {
-        let mut changes = vec![
-            "client buffers are bounded, so that slow clients cannot exhaust the server's memory",
-            "if a rewrite exhausts the memory, the rewrite is ended and not the server",
-            "users may run CLIENT LIST and RESTORE, and `parameters` can be set",
-        ];
-        let mode = Settings::of(spec).mode;
-        if mode != Mode::Single {
-            changes.push("replication buffers and timeouts grow with `maxmemory`");
-            changes.push("a replica counts as in sync only if its primary confirms it");
-        }
-        if mode == Mode::Cluster {
-            changes.push("after a host is lost and fenced, the election does not wait for `node_timeout`");
-        }
-        if mode == Mode::Replicated {
-            changes.push("the proxies keep sessions open while the primary is busy");
-        }
-        Some(changes)
+        Some(defaults_1::missing_fixes(spec))
     }
 
     fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {

@@ -11,10 +11,10 @@ use muster_model::plan::{
 use muster_model::spec::ServiceSpec;
 
 use super::config::tuning::{self, Memory};
+use super::defaults_1;
 use super::release::release;
 use super::settings::{Mode, Settings};
 use super::{BUS_PORT, PORT, TLS_PORT, master, metrics, replicas};
-use crate::kind::defaults::Defaults;
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
 use crate::kind::{RenderContext, parts, publish};
@@ -156,10 +156,9 @@ fn probes(service: &Name, settings: &Settings) -> Vec<ProbeSpec> {
         Mode::Cluster => (info(), vec![cluster_info(), table()]),
     };
     // A script keeps the server silent until it answers `BUSY`. The first check fails only after two timeouts in a row.
-    let (info, timeout_ms, write_timeout_ms) = match settings.defaults {
-        Defaults::V1 => (info, 2_000, 2_000),
-        Defaults::V2 => (in_detail(info), 3_000, 6_000),
-    };
+    let (timeout_ms, write_timeout_ms) =
+        defaults_1::probe_timeouts_ms(settings.defaults).unwrap_or((3_000, 6_000));
+    let info = if defaults_1::lacks_replica_report(settings.defaults) { info } else { in_detail(info) };
     let calls = std::iter::once(info).chain(others).collect();
     vec![
         parts::probe("redis", 1_000, timeout_ms, Ask::Resp(admin(service, calls))),
@@ -172,7 +171,7 @@ fn actions(settings: &Settings) -> BTreeMap<String, ActionSpec> {
         ("users".to_owned(), script_action("/muster/users.sh", USERS_MS)),
         (TLS_ACTION.to_owned(), script_action("/muster/tls.sh", TLS_MS)),
     ]);
-    if settings.defaults >= Defaults::V2 {
+    if !defaults_1::lacks_tuning(settings.defaults) {
         actions.insert(PARAMETERS_ACTION.to_owned(), script_action("/muster/parameters.sh", PARAMETERS_MS));
     }
     actions
@@ -276,7 +275,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     if settings.tls != Tls::None {
         files.push(tls::file(context.service, TLS_ACTION));
     }
-    if settings.defaults >= Defaults::V2 {
+    if !defaults_1::lacks_tuning(settings.defaults) {
         let limit = parts::limits(context.spec, &LIMITS).memory_bytes;
         let live = tuning::live(settings, Memory { limit, data: memory(context.spec, settings) });
         files.extend([
@@ -314,9 +313,10 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .replace("@MIN_REPLICAS@", &settings.min_replicas.to_string())
         .replace("@NODE_TIMEOUT@", &settings.node_timeout.0.to_string())
         .replace("@ADDRESS@", &address.to_string());
-    match settings.defaults {
-        Defaults::V1 => text,
-        Defaults::V2 => text + &tuning::at_start(settings, address),
+    if defaults_1::lacks_tuning(settings.defaults) {
+        text
+    } else {
+        text + &tuning::at_start(settings, address)
     }
 }
 

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use super::config::parameters::Parameters;
 use super::config::rights::Rights;
 use super::config::tuning;
+use super::defaults_1;
 use crate::haproxy;
 use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::{Engine, Version, Versions};
@@ -203,8 +204,7 @@ impl Settings {
         let network = parts::network(fields, "cachenet", platform);
         let defaults = Defaults::read(fields);
         let engine = flavour.versions().read(fields);
-        let proxy_image = if defaults >= Defaults::V2 { "muster/haproxy:3.0" } else { haproxy::IMAGE };
-        let proxy_image = parts::image(fields, "proxy_image", proxy_image);
+        let proxy_image = parts::image(fields, "proxy_image", haproxy::image(defaults));
         let node_timeout = node_timeout(fields);
         let min_replicas = fields.number("min_replicas", 0, 5).unwrap_or(0) as u32;
         let failover = fields.get("failover", "use manual or automatic").unwrap_or(FailoverPolicy::Manual);
@@ -277,7 +277,7 @@ impl Settings {
         if !self.is_automatic() {
             return;
         }
-        if self.defaults < Defaults::V2 {
+        if defaults_1::lacks_replica_report(self.defaults) {
             let message = "needs `defaults: 2`, with which a primary reports which replicas are in sync";
             fields.problem("failover", message, "add `defaults: 2` to this service");
         } else if self.min_replicas == self.replicas {

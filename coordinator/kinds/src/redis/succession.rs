@@ -8,19 +8,17 @@ use muster_model::time::{Millis, Timestamp};
 use muster_state::state::command::TaskDraft;
 use serde_json::Value;
 
+use super::defaults_1;
 use super::repair::start_time;
 use super::settings::Settings;
 use super::term::{self, KEY, PRIMARY_PENDING, RECORD, Term};
 use super::{fencing, master, occupied, reason, render};
-use crate::kind::defaults::Defaults;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
 /// The time within which an exited container usually runs again.
 const GRACE: Millis = Millis::seconds(4);
 /// The grace period for a server that runs but does not respond.
-const GRACE_HUNG: Millis = Millis::seconds(15);
-/// The health check of `defaults: 2` takes 2 s longer to report a silent server.
-const GRACE_HUNG_V2: Millis = Millis::seconds(13);
+const GRACE_HUNG: Millis = Millis::seconds(13);
 /// Offsets are read again if they are older than this, or predate the loss of the primary.
 const FRESH: Millis = Millis::seconds(30);
 /// The pause after an attempt that returned no usable offsets.
@@ -225,8 +223,7 @@ fn is_fresh(service: &ServiceFacts<'_>, at: Timestamp, loss: Loss, old: Option<&
 fn grace(settings: &Settings, loss: Loss) -> Option<Millis> {
     match loss {
         Loss::Ended => Some(GRACE),
-        Loss::Hung if settings.defaults >= Defaults::V2 => Some(GRACE_HUNG_V2),
-        Loss::Hung => Some(GRACE_HUNG),
+        Loss::Hung => Some(defaults_1::grace_hung(settings.defaults).unwrap_or(GRACE_HUNG)),
         Loss::Emptied | Loss::Halted | Loss::Silent | Loss::Gone => None,
     }
 }

@@ -4,9 +4,9 @@ use muster_model::ids::Name;
 use muster_model::spec::ServiceSpec;
 use serde_json::json;
 
+use super::defaults_1;
 use super::settings::Settings;
 use super::{CONSOLE_PORT, CONSOLE_TLS_PORT, PORT, TLS_PORT, capacity, metrics};
-use crate::kind::defaults::Defaults;
 use crate::kind::front::{self, Check, Front, Listener, Mode, Port, Role, Server, Vital, hold};
 use crate::kind::tls::Tls;
 use crate::kind::{Child, Peer, parts};
@@ -54,18 +54,17 @@ pub fn child(owner: &ServiceSpec, settings: &Settings) -> Child {
 pub fn front(name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
     let settings = Settings::of(spec);
     let (objects, console) = (objects(name, settings, members), console(name, settings, members));
-    let listeners = match settings.defaults {
-        Defaults::V1 => vec![objects, console],
-        Defaults::V2 => {
-            let share = |requests: u32| (requests / settings.proxies.max(1)).max(1);
-            let (uploads, others) = capacity::uploads_and_others(spec);
-            let mut uploads = tracking(&objects, UPLOADS, "Uploads need more memory.", queue(share(uploads)));
-            // The server may have completed an upload whose response was lost.
-            uploads.options.extend([RETRY, "http-request disable-l7-retry if METH_POST"].map(str::to_owned));
-            let unqueued = tracking(&objects, UNQUEUED, "Health checks do not wait.", Vec::new());
-            let quorum = quorum(&objects);
-            vec![uploads, unqueued, queued(objects, share(others)), console, quorum]
-        }
+    let listeners = if defaults_1::lacks_request_limits(settings.defaults) {
+        vec![objects, console]
+    } else {
+        let share = |requests: u32| (requests / settings.proxies.max(1)).max(1);
+        let (uploads, others) = capacity::uploads_and_others(spec);
+        let mut uploads = tracking(&objects, UPLOADS, "Uploads need more memory.", queue(share(uploads)));
+        // The server may have completed an upload whose response was lost.
+        uploads.options.extend([RETRY, "http-request disable-l7-retry if METH_POST"].map(str::to_owned));
+        let unqueued = tracking(&objects, UNQUEUED, "Health checks do not wait.", Vec::new());
+        let quorum = quorum(&objects);
+        vec![uploads, unqueued, queued(objects, share(others)), console, quorum]
     };
     let vital = Vital { listener: LISTENER, stands: "servers", fails: "no server" };
     Front {

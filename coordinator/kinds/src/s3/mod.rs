@@ -8,6 +8,7 @@ mod decide;
 mod declare;
 #[cfg(test)]
 mod declare_tests;
+mod defaults_1;
 mod erasure;
 mod front;
 mod heal;
@@ -265,15 +266,7 @@ impl Configurable for S3 {
     }
 
     fn newer_defaults(&self, spec: &ServiceSpec) -> Option<Vec<&'static str>> {
-        let rights =
-            "users may also list multipart uploads, tag objects, and read the settings of their buckets";
-        let limits = match Settings::of(spec).mode {
-            Mode::Distributed => {
-                "a slow server no longer interrupts transfers, and excess requests wait in the proxies"
-            }
-            Mode::Single => "the server refuses excess requests before it runs out of memory",
-        };
-        Some(vec![rights, limits])
+        Some(defaults_1::missing_fixes(spec))
     }
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {

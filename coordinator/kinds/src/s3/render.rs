@@ -11,9 +11,9 @@ use muster_model::plan::{
 };
 use muster_model::spec::ServiceSpec;
 
+use super::defaults_1;
 use super::settings::{Mode, Settings};
 use super::{CONSOLE_PORT, GATE_PORT, PORT, capacity};
-use crate::kind::defaults::Defaults;
 use crate::kind::tls::Tls;
 use crate::kind::{RenderContext, parts};
 
@@ -164,7 +164,7 @@ fn environment(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, Stri
         // restrict access instead.
         environment.insert("MINIO_PROMETHEUS_AUTH_TYPE".to_owned(), "public".to_owned());
     }
-    if settings.defaults >= Defaults::V2 && settings.mode == Mode::Single {
+    if !defaults_1::lacks_request_limits(settings.defaults) && settings.mode == Mode::Single {
         // No proxy limits the requests of a single server.
         environment.insert("MINIO_API_REQUESTS_MAX".to_owned(), capacity::requests(spec).to_string());
     }

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::defaults_1;
 use crate::kind::defaults::Defaults;
 
 /// What a user may do with its buckets.
@@ -85,7 +86,7 @@ impl Rights<'_> {
             Access::ReadOnly => vec!["s3:GetObject"],
             Access::WriteOnly => vec!["s3:PutObject", "s3:AbortMultipartUpload"],
         };
-        if self.defaults >= Defaults::V2 || self.manages {
+        if !defaults_1::has_basic_rights(self.defaults) || self.manages {
             if self.access != Access::WriteOnly {
                 on_bucket.extend(READ_BUCKET);
                 on_object.extend(READ_OBJECT);

@@ -147,7 +147,7 @@ impl Settings {
         let names_image = fields.has("image");
         let image = parts::image(fields, "image", IMAGE);
         let image = if names_image { image } else { FIRST_IMAGE.to_owned() };
-        let haproxy = if defaults >= Defaults::V2 { "muster/haproxy:3.0" } else { haproxy::IMAGE };
+        let haproxy = haproxy::image(defaults);
         let proxy_image = parts::image(fields, "proxy_image", haproxy);
         let proxies = fields.number("proxies", 1, 9).unwrap_or(2) as u32;
         let console_network = read_console_network(fields, platform, mode);

@@ -11,7 +11,10 @@ pub const HISTORY: &[(u32, &str)] = &[
     (1, "first"),
     (2, "hosts at rest, a new CA, members that are shut out"),
     (PINS_FORMAT, "image pins, image settings, registry logins, typed reasons, jobs, drains"),
-    (FORMAT_4, "outages, file revisions, served revisions, lineage origins, backup warnings, setup ledgers"),
+    (
+        FORMAT_4,
+        "outages, file revisions, served revisions, lineage origins, backup warnings, setup ledgers, corrections",
+    ),
 ];
 
 /// The format that `Init` sets in every version. A new platform raises it in its next entry. In an upgrade, the leader raises it

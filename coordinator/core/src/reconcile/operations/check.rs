@@ -57,8 +57,10 @@ fn newest_rendering(turn: &Turn<'_>, facts: &ServiceFacts<'_>, id: MemberId) -> 
     let newest = draft.render(draft.inputs())?;
     let present = member.rendering.as_ref()?;
     let planned = member.pending.as_ref().unwrap_or(present);
+    // A pending rendering of an earlier version has the same inputs, but can lack corrections.
+    let is_planned = planned.inputs == newest.inputs || planned.container_hash == newest.container_hash;
     // A member that has not started has an earlier revision meanwhile, and nothing pending.
-    (planned.container_hash == newest.container_hash || !member.started).then_some(newest)
+    (is_planned || !member.started).then_some(newest)
 }
 
 /// Waits for the verdict.

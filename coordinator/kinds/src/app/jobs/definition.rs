@@ -100,6 +100,7 @@ impl Definition {
             update: app.update.clone(),
             replace_after: None,
             renamed_from: None,
+            corrections: Default::default(),
             backup: None,
             routes: Vec::new(),
             settings: settings.into(),

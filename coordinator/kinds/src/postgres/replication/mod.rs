@@ -7,8 +7,8 @@ use muster_model::plan::{Ask, OnChange, Rendered};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::defaults_1;
 use super::settings::{Mode, Settings};
-use crate::kind::defaults::Defaults;
 use crate::kind::{Peer, RenderContext, parts};
 
 const PROBE: &str = "replication";
@@ -31,7 +31,7 @@ const OWN_CLONE: &str = "\n  create_replica_methods: [muster]\n  muster:\n    \
 
 /// Adds the scripts to a member's rendering.
 pub fn with_monitor(context: &RenderContext<'_>, settings: &Settings, mut rendered: Rendered) -> Rendered {
-    if settings.defaults < Defaults::V2 {
+    if defaults_1::lacks_replication_monitor(settings.defaults) {
         return rendered;
     }
     let name = |peer: &Peer| parts::member_name(context.service, peer.slot, peer.member);
@@ -58,7 +58,7 @@ pub fn with_monitor(context: &RenderContext<'_>, settings: &Settings, mut render
 
 /// Adjusts Muster's server parameters. Those of the spec are applied afterwards.
 pub fn adjust_parameters(settings: &Settings, parameters: &mut BTreeMap<String, Value>) {
-    if settings.defaults < Defaults::V2 {
+    if defaults_1::lacks_replication_monitor(settings.defaults) {
         return;
     }
     // The monitor sets it from the size of each member's disk.

@@ -9,6 +9,7 @@ use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::Engine;
 use crate::kind::parts::MIB;
 use crate::kind::settings::Fields;
+use crate::redis::defaults_1;
 
 const KEY: &str = "parameters";
 const PARAMETERS_MAX: usize = 100;
@@ -39,7 +40,7 @@ impl Parameters {
         let mut parameters = Self::default();
         if written.len() > PARAMETERS_MAX {
             fields.problem(KEY, format!("more than {PARAMETERS_MAX} parameters"), help);
-        } else if !written.is_empty() && defaults < Defaults::V2 {
+        } else if !written.is_empty() && defaults_1::lacks_tuning(defaults) {
             fields.problem(KEY, "not supported with `defaults: 1`", "set `defaults: 2`");
         } else {
             for (name, value) in &written {

@@ -4,6 +4,7 @@ use super::command_names::{self, GRANTABLE, REDIS_8, SINCE_7_2, VALKEY_8, lists}
 use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::Engine;
 use crate::kind::settings::Fields;
+use crate::redis::defaults_1;
 use crate::redis::settings::Flavour;
 
 const ENTRIES_MAX: usize = 50;
@@ -14,7 +15,7 @@ const ENTRY_LEN_MAX: usize = 200;
 const ORDINARY: &str = "+@all -@admin -@dangerous +info +keys +sort +role +cluster|slots +cluster|shards \
                         +cluster|nodes +cluster|info +cluster|myid +cluster|keyslot +cluster|countkeysinslot";
 /// What job queues, dashboards and migration tools need in addition.
-const SINCE_V2: &str = "+client|list +restore +sort_ro +lastsave +cluster|replicas +module|list";
+const TOOLS: &str = "+client|list +restore +sort_ro +lastsave +cluster|replicas +module|list";
 /// Scripts and functions are shared by all users, so a restricted user must not replace or end them.
 const RESTRICTED: &str = "-function|load -function|delete -function|flush -function|restore -function|kill \
                           -script|flush -script|kill -client|list";
@@ -56,7 +57,7 @@ impl Rights {
         rules.extend(patterns('&', self.channels.as_deref()));
         let sets = [
             (true, ORDINARY),
-            (defaults >= Defaults::V2, SINCE_V2),
+            (!defaults_1::lacks_tool_commands(defaults), TOOLS),
             (restricted, RESTRICTED),
             (self.read_only, READ_ONLY),
         ];

@@ -1,0 +1,70 @@
+//! Offers corrections in plans, and records in the spec those that the owner accepts (ADR 41).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use muster_model::ids::Name;
+use muster_model::plan::Rendered;
+use muster_model::spec::PlatformSpec;
+use muster_model::view::{PlanView, Topic};
+
+use super::engine_review::cost;
+use crate::kinds;
+use crate::state::format::FORMAT_4;
+use crate::state::{Member, State};
+
+const OFFER: Topic =
+    ("corrections", "Corrections for existing members; take them with `muster apply FILE --upgrade-members`");
+
+/// Gives each service the corrections that it has accepted in `present`. With `accept`, adds those of its kind and its
+/// children's kinds.
+pub(super) fn complete(spec: &mut PlatformSpec, present: Option<&PlatformSpec>, accept: bool) {
+    for (name, service) in &mut spec.services {
+        let stored = present.and_then(|present| present.services.get(name));
+        service.corrections = stored.map(|stored| stored.corrections.clone()).unwrap_or_default();
+        if let Some(stored) = stored.filter(|_| accept) {
+            let children = kinds::children(name, stored);
+            let all = children.iter().map(|child| &child.spec).chain([stored]).flat_map(kinds::corrections);
+            service.corrections.extend(all.map(|correction| correction.code.to_owned()));
+        }
+    }
+}
+
+/// Lists the corrections that members still lack in `after`, the state with `spec` applied, and the restarts that they cost.
+/// `trial` computes that state for another spec.
+pub(super) fn offer(
+    (state, after): (&State, &State),
+    spec: &PlatformSpec,
+    trial: impl FnOnce(&Arc<PlatformSpec>) -> State,
+    view: &mut PlanView,
+) {
+    let mut lacking = Vec::new();
+    for (name, service) in &after.services {
+        for correction in kinds::corrections(&service.spec) {
+            let members = after.members.of(name).filter_map(|(id, member)| Some((id, planned(member)?)));
+            let without = members.filter(|(_, rendered)| !(correction.is_in)(rendered));
+            lacking.extend(without.map(|(id, _)| (after.root(name), id, correction)));
+        }
+    }
+    if lacking.is_empty() || state.format < FORMAT_4 {
+        return;
+    }
+    let mut accepted = spec.clone();
+    complete(&mut accepted, state.spec().map(Arc::as_ref), true);
+    let taken = trial(&Arc::new(accepted));
+    lacking
+        .retain(|(_, id, correction)| taken.members.get(id).and_then(planned).is_some_and(correction.is_in));
+    let offered: BTreeSet<(&Name, &str)> = lacking.iter().map(|(name, _, it)| (*name, it.summary)).collect();
+    let mut previous = None;
+    for (name, summary) in offered {
+        if previous.replace(name) != Some(name) {
+            view.note(OFFER, format!("{name}: `--upgrade-members` {}", cost(after, &taken, name)));
+        }
+        view.note(OFFER, format!("{name}: * {summary}"));
+    }
+}
+
+/// The rendering that a member has once its service is updated.
+fn planned(member: &Member) -> Option<&Rendered> {
+    Some(&member.pending.as_ref().or(member.rendering.as_ref())?.rendered)
+}

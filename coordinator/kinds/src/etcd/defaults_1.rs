@@ -1,0 +1,8 @@
+//! Everything in which `defaults: 1` differs from the current rendering and behavior (ADR 41).
+
+use crate::kind::defaults::Defaults;
+
+/// The election timers are the same for every `detection`.
+pub fn ignores_detection(defaults: Defaults) -> bool {
+    defaults == Defaults::V1
+}
