@@ -40,6 +40,11 @@ pub trait Drillable: Sync {
         false
     }
 
+    /// Whether this cause of reduced health is repaired by a procedure that starts only after the drill has ended.
+    fn is_repaired_afterwards(&self, _cause: &Reason) -> bool {
+        false
+    }
+
     /// Whether a drill may freeze a member now.
     fn may_freeze(&self, _service: &ServiceFacts<'_>) -> Result<(), Reason> {
         Ok(())

@@ -403,6 +403,10 @@ impl Drillable for S3 {
         WriterEngine::S3
     }
 
+    fn is_repaired_afterwards(&self, cause: &Reason) -> bool {
+        cause.code() == reason::awaits_heal("").code()
+    }
+
     fn writes_as(&self, spec: &ServiceSpec) -> Result<Option<String>, Reason> {
         let settings = Settings::of(spec);
         let user = settings.writer().ok_or_else(reason::no_drill_user)?;

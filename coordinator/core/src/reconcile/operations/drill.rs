@@ -394,7 +394,9 @@ impl Drill<'_> {
         let state = self.turn.state;
         let problem = |kind: &dyn Kind, facts: &ServiceFacts<'_>| {
             let health = kind.health(facts);
-            let unhealthy = health.word != HealthWord::Healthy;
+            let is_deferred = |cause| kind.drillable().is_some_and(|kind| kind.is_repaired_afterwards(cause));
+            let unhealthy = health.word != HealthWord::Healthy
+                && !matches!(&health.reasons[..], [only] if is_deferred(only));
             let why = unhealthy.then(|| reason::unhealthy(health.word, &join(&health.reasons)));
             why.or_else(|| hosts::fenced(state, facts.name))
         };
