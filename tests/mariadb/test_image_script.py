@@ -116,7 +116,7 @@ class ImageScript(fakes.MemberTest):
             self.assertEqual(self.state.check_write(proxy, self.now) == OPEN, member.serves("/write", proxy), step)
             self.assertEqual(self.state.check_read(self.now) == OPEN, member.serves("/read", proxy), step)
             status = self.state.status(self.volume.inspect(), self.now)
-            self.assertEqual({key: status[key] for key in status.keys() - {"max_connections", "full", "throttled"}}, member.status(), step)
+            self.assertEqual({key: status[key] for key in status.keys() - {"max_connections", "full", "throttled", "clears_bans"}}, member.status(), step)
             seen |= {key for key, value in status.items() if value} | {change.split()[0] for change in twin.changes}
         self.assertLessEqual({"awaits", "followed", "donor", "KILL", "UPDATE", "SET"}, seen)
         kill.assert_called()

@@ -83,6 +83,12 @@ class Roles(fakes.MemberTest):
         self.assertEqual([endpoints.post(self.state, f"/gone/{NODE_B}", client).code for client in ("127.0.0.3", "127.0.0.2")], [503, 200])
         self.assertEqual(len(self.db.ran(f"evs.evict={NODE_B}")), 1)
 
+    def test_no_node_is_evicted_while_a_member_could_not_clear_the_eviction(self):
+        self.poll("b")
+        for third, code in (({"version": "11.8.3"}, 503), ({"version": "10.11.0"}, 200), ({"version": "11.8.3", "clears_bans": True}, 200)):
+            self.peers = {"b": {"name": "b"}, "c": fakes.peer(**third)}
+            self.assertEqual(endpoints.post(self.state, f"/gone/{NODE_B}", "127.0.0.2").code, code, third)
+
     def test_every_promotion_converges_the_accounts_once(self):
         check, converge = maintenance.WriteCheck(self.state), self.patch("muster_mariadb.accounts.converge")
         for writer in "aaba":

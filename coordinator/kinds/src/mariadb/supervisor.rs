@@ -50,7 +50,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
 /// Replaces the scripts of Muster 0.2. The entry point has the same path, so commands and actions do not change.
 pub const PACKAGE: Correction = Correction {
     code: "mariadb-supervisor",
-    summary: "the supervisor is replaced by one that no longer extends the image's script",
+    summary: "a new supervisor, with which 11.8 resumes writes after a server's crash without waiting for the suspect timeout",
     is_in: |rendered| !extends_image_script(rendered),
     parts: &[Part::Directory(DIRECTORY)],
 };

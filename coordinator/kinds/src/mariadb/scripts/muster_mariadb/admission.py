@@ -88,6 +88,11 @@ def may_report_exit(members: int, peers: Statuses) -> bool:
     return len(peers) >= members - 1 and all("bans" in peer and peer["size"] <= members for peer in peers.values())
 
 
+def may_evict(peers: Statuses) -> bool:
+    """Under the supervisors of Muster 0.1 and 0.2, only MariaDB 10 can clear an eviction."""
+    return all(peer.get("clears_bans") or peer.get("version", "").startswith("10.") for peer in in_primary(peers))
+
+
 def donors(peers: Statuses) -> str:
     """Prefers replicas. The trailing comma allows any other donor."""
     return ",".join(name for name in sorted(peers) if peers[name].get("synced") and not peers[name].get("writer")) + ","

@@ -5,7 +5,7 @@ import re
 import time
 from typing import NamedTuple
 
-from . import galera, handover, sql
+from . import admission, galera, handover, peers, sql
 from .log import log
 from .protocol import CLOSED, NIL_UUID, OPEN
 from .state import State
@@ -45,7 +45,7 @@ def post(state: State, path: str, client: str) -> Response:
     """With /gone/UUID, a restarted member requests the eviction of its previous server."""
     gone = re.fullmatch(r"/gone/([0-9a-f-]{36})", path)
     try:
-        if gone and state.current(time.monotonic()).get("primary"):
+        if gone and state.current(time.monotonic()).get("primary") and admission.may_evict(peers.statuses()):
             with sql.connect() as db:
                 return verdict(OPEN if galera.evict(db, gone[1], client) else CLOSED)
     except sql.ERRORS as error:

@@ -31,6 +31,7 @@ def sample(values: dict[str, str], gcache_bytes: int) -> Status:
         "paused": float(values["wsrep_flow_control_paused"]),
         "reach_hours": round(gcache_bytes / per_hour, 1) if per_hour > 0 else None,
         "bans": bool(values.get("wsrep_evs_evict_list")),
+        "clears_bans": True,
         "writer": False,
         "members": [],
     }

@@ -46,6 +46,7 @@ class Status(TypedDict, total=False):
     paused: float
     reach_hours: float | None  # the downtime that the gcache covers
     bans: bool  # the eviction list is not empty
+    clears_bans: bool  # the server runs without the wsrep-provider plugin
     writer: bool
     awaits: bool  # proxies may still use an earlier writer
     version: str

@@ -10,11 +10,13 @@ from .protocol import Position
 from .volume import Volume, sync_directory
 
 DEFAULTS = f"--defaults-file={SERVER_OPTIONS}"
+# In 11.8 this plugin makes wsrep_provider_options read-only, which prevents evictions.
+NO_PROVIDER_PLUGIN = "--loose-plugin-wsrep-provider=OFF"
 RECOVERY_LOG = Path("/tmp/recover.log")
 
 
 def start(arguments: list[str]) -> subprocess.Popen[bytes]:
-    return subprocess.Popen(["mariadbd", DEFAULTS, *arguments])
+    return subprocess.Popen(["mariadbd", DEFAULTS, NO_PROVIDER_PLUGIN, *arguments])
 
 
 def initialize(volume: Volume) -> None:
