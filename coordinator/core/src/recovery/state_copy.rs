@@ -2,7 +2,7 @@
 //! It omits transient data, secrets and what host plans contain. See `docs/development/adr/0017-rebuild-from-agents.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufReader, Read};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -97,7 +97,8 @@ impl StateCopy {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut packed = ZlibEncoder::new(Vec::new(), Compression::fast());
-        serde_json::to_writer(&mut packed, self).expect("plain data always has a JSON form");
+        let json = serde_json::to_vec(self).expect("plain data always has a JSON form");
+        packed.write_all(&json).expect("memory takes all bytes");
         STANDARD.encode(packed.finish().expect("memory takes all bytes")).into_bytes()
     }
 
@@ -115,11 +116,12 @@ impl StateCopy {
             format: u32,
         }
         let unreadable = |source| FormatError::Unreadable { what: "keepsake", source };
-        let outer: Outer = serde_json::from_reader(unpacked(bytes)).map_err(unreadable)?;
+        let json = unpacked(bytes).map_err(serde_json::Error::io).map_err(unreadable)?;
+        let outer: Outer = serde_json::from_slice(&json).map_err(unreadable)?;
         if outer.state.format > STATE_FORMAT {
             return Err(FormatError::Newer { found: outer.state.format });
         }
-        serde_json::from_reader(unpacked(bytes)).map_err(unreadable)
+        serde_json::from_slice(&json).map_err(unreadable)
     }
 
     /// The state as it was, with what the hosts' own plans say of their members. A host without a plan keeps its members;
@@ -149,13 +151,14 @@ impl StateCopy {
     }
 }
 
-/// The JSON of it; the first version did not pack it.
-fn unpacked(bytes: &[u8]) -> Box<dyn Read + '_> {
+/// The JSON of a copy; the first format is not compressed. Parsing from a reader would compile a second parser for the whole state.
+fn unpacked(bytes: &[u8]) -> io::Result<Vec<u8>> {
     if bytes.starts_with(b"{") {
-        return Box::new(bytes);
+        return Ok(bytes.to_vec());
     }
-    let packed = DecoderReader::new(bytes, &STANDARD);
-    Box::new(BufReader::new(ZlibDecoder::new(packed).take(UNPACKED_MAX)))
+    let mut json = Vec::new();
+    ZlibDecoder::new(DecoderReader::new(bytes, &STANDARD)).take(UNPACKED_MAX).read_to_end(&mut json)?;
+    Ok(json)
 }
 
 /// Every host stores this copy.

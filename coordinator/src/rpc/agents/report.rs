@@ -30,7 +30,7 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     let mut report: Report = if longest_string(json) > ANSWER_LEN_MAX {
         let mut value: Value = serde_json::from_slice(json)?;
         cut(&mut value, ANSWER_LEN_MAX);
-        serde_json::from_value(value)?
+        serde_json::from_slice(&serde_json::to_vec(&value)?)?
     } else {
         serde_json::from_slice(json)?
     };
