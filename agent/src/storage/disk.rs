@@ -126,7 +126,7 @@ impl Disk {
             code: code.to_owned(),
             text: format!(
                 "the disk of {root} is more than {passed} % full: {effect}; free up space, for example \
-                 with `docker image prune` or by deleting unneeded data in {root}/quarantine"
+                 with `docker image prune` or `muster data rm`"
             ),
         })
     }

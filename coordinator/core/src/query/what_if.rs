@@ -154,7 +154,7 @@ fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_wor
     if needs_word {
         return "when the host returns, or after `muster op continue`".to_owned();
     }
-    if !layout.has_data {
+    if !layout.has_data && row.spec.replace_after.is_none_or(|span| span.0.0 == 0) {
         return "elsewhere, at once".to_owned();
     }
     let span = row.spec.replace_after.map_or(REPLACE_DATA_AFTER, |span| span.0);
