@@ -90,15 +90,7 @@ impl Cluster {
         first.start();
         let cluster = Self { nodes: vec![first], context, clock: SystemClock::shared(), root };
         cluster.voters(1).await;
-        cluster.bootstrapped().await;
         cluster
-    }
-
-    /// Waits until the CA's key is only in the log. The first coordinator reports a status before that, but cannot sign.
-    pub async fn bootstrapped(&self) {
-        let bootstrap = self.nodes[0].dir.join("bootstrap");
-        until("the CA's key is gone", async || if bootstrap.exists() { Err("still there") } else { Ok(()) })
-            .await;
     }
 
     /// The directory of everything.

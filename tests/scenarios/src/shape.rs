@@ -49,6 +49,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("upgrade-ssh", "it runs this version"),
     ("upgrade-release", "a host has failed, and its repository is gone"),
     ("tour", "its ACME server is gone"),
+    ("tutorial", "its ACME server and its repository are gone"),
     ("upgrade-paused", "it runs this version"),
     ("rebuild-without", "a host is lost for good, and one coordinator is left"),
     ("host-remove", "the keys of a host are revoked"),

@@ -162,7 +162,7 @@ async fn an_interrupted_first_run_is_finished_by_the_next_one() {
         std::fs::rename(other.dir.join("bootstrap"), to).expect("files of an unfinished run");
         cluster.nodes[0].start();
         cluster.status(0).await;
-        cluster.bootstrapped().await;
+        assert!(!cluster.nodes[0].dir.join("bootstrap").exists(), "the CA's key is still on disk");
         // The recorded key is the one in use, not the one that was found.
         let token = cluster.token("host").await;
         let at = cluster.nodes[0].address;

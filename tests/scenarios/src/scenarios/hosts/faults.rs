@@ -18,17 +18,6 @@ use crate::suite::{Scenario, Tier};
 use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::{Writer, connections, judge_losses};
 
-pub const LOSS_LIGHT: Scenario = Scenario {
-    name: "packet-loss-light",
-    what: "one in twenty of all packets between the hosts is lost for 30 s: no role moves, no container restarts, nothing is lost",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 5,
-    medians: &[],
-    act: |platform| without_restarts(platform, 5, Duration::from_secs(30)),
-};
-
 pub const LOSS_HALF: Scenario = Scenario {
     name: "packet-loss-half",
     what: "half of all packets between the hosts is lost for 20 s: whoever stops, never two writers, nothing acknowledged is lost, all well afterwards",

@@ -118,6 +118,11 @@ fn update_images(platform: &Platform, spec: &str) -> Result<()> {
     let path = platform.write_spec("spec.yaml", spec)?;
     platform.cli.run(&["--yes", "apply", "--upgrade-backups", &path.to_string_lossy()])?;
     ensure!(named()? == [false; 2], "status still names an update");
+    let has_package =
+        || exec(platform, "rows", &["ls", "/muster/scripts"]).map(|it| it.contains("muster_mariadb"));
+    ensure!(!has_package()?, "MariaDB has its correction without --upgrade-members");
+    platform.cli.run(&["--yes", "apply", "--upgrade-members", &path.to_string_lossy()])?;
+    ensure!(has_package()?, "MariaDB lacks its correction after --upgrade-members");
     Ok(())
 }
 

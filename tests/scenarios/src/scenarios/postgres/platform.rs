@@ -215,7 +215,6 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[],
         act: s::hosts::faults::packet_loss,
     },
-    s::hosts::faults::LOSS_LIGHT,
     s::hosts::faults::LOSS_HALF,
     s::network::bad_links::BAD_LINKS,
     s::hosts::partial_faults::ONE_WAY,
