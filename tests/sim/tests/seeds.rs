@@ -123,7 +123,7 @@ fn one_seed_is_one_run() {
 
 /// The seed that caught each bug last; another one is looked for if it does so no more.
 const CAUGHT: [u64; 27] =
-    [15, 3, 24, 13, 7, 0, 2, 14, 9, 35, 61, 285, 32, 28, 48, 28, 28, 100, 15, 15, 2, 2, 263, 103, 3, 3, 3];
+    [15, 3, 24, 27, 7, 0, 2, 14, 9, 35, 61, 285, 32, 28, 48, 28, 28, 100, 15, 15, 2, 2, 263, 103, 3, 3, 3];
 
 #[test]
 fn every_planted_bug_is_caught() {
