@@ -126,6 +126,8 @@ struct Member {
     slot: String,
     host: String,
     state: String,
+    /// A job's run keeps its container after it has ended.
+    is_job: bool,
 }
 
 #[derive(Debug, Default)]
@@ -169,9 +171,11 @@ impl Shape {
             (format!("operation {} of {}", op.kind, op.service), Part { made: String::new(), wrong })
         });
         let coordinators = ("coordinators".to_owned(), Part::of_coordinators(&status.coordinators));
-        let members = status.services.iter().flat_map(|service| &service.members).map(|one| {
+        let members =
+            status.services.iter().flat_map(|service| service.members.iter().map(move |one| (service, one)));
+        let members = members.map(|(service, one)| {
             let (slot, host, state) = (one.slot.to_string(), one.host.to_string(), one.state.clone());
-            (one.member, Member { slot, host, state })
+            (one.member, Member { slot, host, state, is_job: service.kind.as_str() == "job" })
         });
         Self {
             parts: hosts.chain(services).chain(questions).chain([coordinators]).collect(),
@@ -209,12 +213,12 @@ impl Shape {
             let left = engine.data.iter().filter(|id| !is_here(id));
             found.extend(left.map(|id| format!("data of member {id} on {host} is of no member there")));
         }
-        for (id, Member { slot, host, state }) in &self.members {
+        for (id, Member { slot, host, state, is_job }) in &self.members {
             let Some(engine) = self.engines.get(host) else { continue };
             let own = engine.containers.iter().filter(|one| one.member == *id);
             let run = own.clone().filter(|one| one.runs).count();
             let stopped = own.count() - run;
-            if state == LEAVES || (run, stopped) != (1, 0) {
+            if state == LEAVES || !matches!((run, stopped, is_job), (1, 0, _) | (0, 1, true)) {
                 found.push(format!("{slot} on {host} is {state}: {run} containers run, {stopped} do not"));
             }
         }
@@ -310,7 +314,7 @@ mod tests {
         let [slot, host, state] = ["db/1", "h1", "running"].map(str::to_owned);
         let mut shape = Shape {
             parts: parts.map(|(name, part)| (name.to_owned(), part)).into(),
-            members: BTreeMap::from([(MemberId(7), Member { slot, host, state })]),
+            members: BTreeMap::from([(MemberId(7), Member { slot, host, state, is_job: false })]),
             engines: BTreeMap::new(),
         };
         on(&mut shape, "h1").containers.push(container(7, true));
