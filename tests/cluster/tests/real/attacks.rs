@@ -112,7 +112,7 @@ async fn thousand_silent(node: &Node) -> Vec<TcpStream> {
 }
 
 /// The time within which 99 of 100 answers come over an open connection beside what `attack` makes. The best of three rounds
-/// counts: the attack is made anew for each, while other processes are busy only now and then.
+/// counts: the attack is repeated for each, while other processes are busy only now and then.
 async fn p99<T>(operator: &Operator, mut attack: impl AsyncFnMut() -> T) -> Duration {
     let mut best = Duration::MAX;
     for _ in 0..3 {

@@ -471,7 +471,7 @@ pub fn stop_all(platform: &Platform, service: &ServiceView) -> Result<()> {
     Ok(())
 }
 
-/// No member keeps its last view after an orderly stop, so that they would wait for each other for good.
+/// No member keeps its last view after an orderly stop, so they would wait for each other indefinitely.
 fn cold_start(platform: &Platform) -> Result<Value> {
     let (writer, ..) = writing(platform, "cold-start")?;
     let service = healthy(platform)?;
