@@ -1,6 +1,7 @@
 //! How scenarios are declared, selected, run and reported.
 
 mod junit;
+mod logs;
 pub mod run;
 mod selection;
 pub mod show;

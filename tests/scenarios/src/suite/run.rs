@@ -18,7 +18,7 @@ use crate::shape::{ends_the_platform, judged};
 pub struct Options {
     #[command(flatten)]
     selection: Selection,
-    /// Write the results to this file after each scenario.
+    /// Write the results to this file after each scenario, and the logs of failures to `failed/` beside it.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
     /// Skip the scenarios that have passed according to that file.
@@ -56,6 +56,13 @@ pub fn run(options: &Options) -> Result<bool> {
             failed.extend(result.is_err().then_some(scenario.name));
             report.record(scenario.name, start.elapsed(), &result);
             options.junit.iter().try_for_each(|path| report.write(path))?;
+            if let (Err(_), Some(path)) = (&result, &options.junit) {
+                let directory = path.with_file_name("failed").join(scenario.name);
+                match super::logs::save(&platform, &directory) {
+                    Ok(()) => println!("--- logs: {}", directory.display()),
+                    Err(error) => println!("--- the logs were not saved: {error:#}"),
+                }
+            }
         }
     }
     if !options.keep {
