@@ -1,7 +1,11 @@
 //! Which images a run builds and seeds into its hosts: only those that its scenarios declare.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
+
+use anyhow::Result;
+use muster_testbed::{Config, archives};
 
 use crate::suite::Scenario;
 
@@ -52,6 +56,19 @@ pub fn selected() -> Vec<String> {
     let selected = SELECTED.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let names = selected.unwrap_or_else(|| COMMON.iter().chain(ENGINES).copied().collect());
     names.into_iter().map(str::to_owned).collect()
+}
+
+/// Builds the selected images, and returns their archives. Checking the recipes takes seconds, so each is checked once.
+pub fn build(config: &Config) -> Result<Vec<PathBuf>> {
+    static BUILT: Mutex<BTreeMap<String, PathBuf>> = Mutex::new(BTreeMap::new());
+    let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
+    let names = selected();
+    let missing: Vec<_> =
+        names.iter().filter(|name| !built.contains_key(*name)).map(String::as_str).collect();
+    if !missing.is_empty() {
+        built.extend(missing.iter().map(|name| (*name).to_owned()).zip(archives(config, &missing)?));
+    }
+    Ok(names.iter().map(|name| built[name].clone()).collect())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use muster_model::reason;
 use muster_model::view::{HealthWord, HostView, Liveness, MemberView, PlatformView, ServiceView};
-use muster_testbed::{Host, Testbed, archives};
+use muster_testbed::{Host, Testbed};
 
 use crate::cli::Cli;
 use crate::clock::{step, wait};
@@ -81,12 +81,7 @@ impl Platform {
     /// # Errors
     /// A build failed.
     pub fn seed_into(&self, testbed: &Testbed) -> Result<()> {
-        let names = crate::image_sets::selected();
-        if names.is_empty() {
-            return Ok(());
-        }
-        let archives =
-            archives(self.testbed.config(), &names.iter().map(String::as_str).collect::<Vec<_>>())?;
+        let archives = crate::image_sets::build(self.testbed.config())?;
         testbed.seed(&archives.iter().map(PathBuf::as_path).collect::<Vec<_>>()).map(drop)
     }
 

@@ -1,4 +1,4 @@
-//! The golden image store: images loaded once, shared by every new host through hard links; never touches an existing host.
+//! The golden image store: images loaded once, shared by every new host through links; never touches an existing host.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,6 +27,8 @@ type Content = BTreeMap<String, String>;
 /// The store below the testbed's folder; there is one for each Docker version and image store.
 pub struct Golden {
     dir: PathBuf,
+    /// The files of overlay2 layers. Hosts have symbolic links to them, so they outlive a replacement of the store.
+    layers: PathBuf,
     store: Store,
 }
 
@@ -46,7 +48,8 @@ struct ManifestEntry {
 impl Golden {
     pub fn new(config: &Config) -> Self {
         let (docker, store) = (config.flavor.docker, config.flavor.store);
-        Self { dir: config.dir.join(format!("golden/{}-{}", docker.name(), store.name())), store }
+        let dir = config.dir.join(format!("golden/{}-{}", docker.name(), store.name()));
+        Self { layers: dir.with_extension("layers"), dir, store }
     }
 
     /// Fills a new host's /var/lib/docker. Layers are only ever read, so hard links are safe; databases are copied.
@@ -98,9 +101,30 @@ impl Golden {
             fs::rename(scratch.disk().dir.join("docker").join(part), with_parent(self.dir.join(part))?)
                 .with_context(|| format!("storing {part}"))?;
         }
+        self.share_layers().context("sharing the layers")?;
         let draft = self.dir.join("content.new");
         fs::write(&draft, serde_json::to_string_pretty(&content)?)?;
         fs::rename(draft, self.content_file()).context("storing the list of contents")
+    }
+
+    /// Replaces each new layer's files with one symbolic link, so that the time to create a host does not depend on them.
+    fn share_layers(&self) -> Result<()> {
+        for layer in self.dir.join("overlay2").read_dir().into_iter().flatten().flatten() {
+            let files = layer.path().join("diff");
+            if files.is_dir() && !files.is_symlink() {
+                let shared = with_parent(self.layers.join(layer.file_name()))?;
+                fs::rename(&files, &shared)?;
+                std::os::unix::fs::symlink(shared, files)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the layers that the store no longer has. No host may exist.
+    pub fn prune(&self) -> Result<()> {
+        let layers = self.layers.read_dir().into_iter().flatten().flatten();
+        let mut unused = layers.filter(|layer| !self.dir.join("overlay2").join(layer.file_name()).exists());
+        unused.try_for_each(|layer| remove_tree(&layer.path()))
     }
 
     fn remove(&self) -> Result<()> {

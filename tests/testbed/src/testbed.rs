@@ -183,7 +183,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// Puts images into the golden store, which hosts made from now on share by hard links. Archives whose images are
+    /// Puts images into the golden store, which hosts made from now on share. Archives whose images are
     /// all in it already are a no-op. Returns whether anything was done.
     pub fn seed(&self, archives: &[&Path]) -> Result<bool> {
         let _lock = self.lock()?;
@@ -203,6 +203,7 @@ impl Testbed {
         if self.hosts()?.is_empty() {
             self.wan().down()?;
             Cgroups::detect()?.remove(&self.config.cgroup(), GONE)?;
+            golden.prune()?;
         }
         stored.map(|()| true)
     }

@@ -90,9 +90,9 @@ fn images_are_shared(hosts: &[Host]) {
         assert!(id.starts_with("sha256:"));
         let found = Command::new("find")
             .arg(host.dir().join("docker/overlay2"))
-            .args(["-path", "*/diff/*", "-name", "sleep", "-links", "+3"])
+            .args(["-name", "diff", "-type", "l", "-xtype", "d"])
             .output();
-        assert!(!found.unwrap().stdout.is_empty(), "{}'s image is not a hard link", host.name());
+        assert!(!found.unwrap().stdout.is_empty(), "{}'s image is not shared", host.name());
     }
 }
 
