@@ -8,6 +8,7 @@ use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
 use super::Mariadb;
+use super::render::DONOR;
 use super::supervisor::{DIRECTORY, PACKAGE};
 use super::tests::{UUID, cluster};
 use crate::golden::{
@@ -70,6 +71,15 @@ fn a_member_with_the_earlier_scripts_keeps_its_container_when_a_peer_moves() {
     assert_eq!(kept.container_hash(), stored.container_hash());
     assert_ne!(current.container_hash(), stored.container_hash());
     assert!(file(&kept, "/muster/peers.cnf").contains("172.31.10.36"));
+}
+
+#[test]
+fn the_donor_correction_only_reloads_the_tls_options() {
+    let current = owner_of(&with("")).render(0);
+    let stored = correction::withhold(&[&DONOR], &current, &current);
+    assert_eq!(file(&stored, "/muster/tls.cnf"), "[mysqld]\nrequire-secure-transport=OFF\n");
+    assert!(DONOR.is_added(&stored, &current));
+    assert_eq!(current.container_hash(), stored.container_hash());
 }
 
 #[test]

@@ -156,7 +156,11 @@ impl Kind for Mariadb {
     }
 
     fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
-        if Settings::of(spec).defaults == Defaults::V1 { &[] } else { &[supervisor::PACKAGE] }
+        if Settings::of(spec).defaults == Defaults::V1 {
+            &[render::DONOR]
+        } else {
+            &[supervisor::PACKAGE, render::DONOR]
+        }
     }
 
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {

@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 use super::router::choice::Router;
 use super::settings::{Mode, Settings};
 use super::{CHECK_PORT, MONITOR, PORT, backup, defaults_1, supervisor, tuning};
+use crate::kind::correction::{Correction, Part};
 use crate::kind::defaults::Defaults;
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
@@ -40,6 +41,20 @@ const SERVER_TLS: &str = "
 ssl-cert=/muster/tls.pem
 ssl-key=/muster/tls.pem
 !include /muster/tls.cnf";
+const TLS_OPTIONS: &str = "/muster/tls.cnf";
+/// Since 11.4, `mariadb-backup` verifies the server even on its Unix socket, and rejects the cross-signed chain that
+/// follows a CA rotation.
+const DONOR_TLS: &str = "[mariabackup]\nloose-skip-ssl-verify-server-cert\n";
+
+/// Adds [`DONOR_TLS`]. Each state transfer reads the file, so nothing restarts.
+pub const DONOR: Correction = Correction {
+    code: "mariadb-donor-tls",
+    summary: "state transfers of 11.8 work after a CA rotation",
+    is_in: |rendered| {
+        rendered.files.iter().any(|file| file.path == TLS_OPTIONS && file.content.contains(DONOR_TLS))
+    },
+    parts: &[Part::Text { path: TLS_OPTIONS, old: "", new: DONOR_TLS }],
+};
 
 /// The timeout of each action.
 pub const CONVERGE_MS: u64 = 30_000;
@@ -162,12 +177,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
         files.push(parts::file(PEERS_FILE, addresses(&peers), 0o444, OnChange::None));
     }
     if settings.tls != Tls::None {
-        files.push(parts::file(
-            "/muster/tls.cnf",
-            tls_requirement(settings.tls),
-            0o444,
-            OnChange::Reload(TLS.to_owned()),
-        ));
+        files.push(parts::file(TLS_OPTIONS, tls_options(settings), 0o444, OnChange::Reload(TLS.to_owned())));
         files.push(tls::file(context.service, TLS));
         files.push(tls::own_ca_file());
     }
@@ -188,9 +198,10 @@ fn addresses(peers: &Map<String, Value>) -> String {
 
 /// The option file that sets whether clients must use TLS. The supervisor and state transfers are exempt,
 /// because they use the Unix socket.
-fn tls_requirement(tls: Tls) -> String {
-    let on = if tls == Tls::Required { "ON" } else { "OFF" };
-    format!("[mysqld]\nrequire-secure-transport={on}\n")
+fn tls_options(settings: &Settings) -> String {
+    let on = if settings.tls == Tls::Required { "ON" } else { "OFF" };
+    let donor = if settings.mode == Mode::Ha { DONOR_TLS } else { "" };
+    format!("{donor}[mysqld]\nrequire-secure-transport={on}\n")
 }
 
 fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String {

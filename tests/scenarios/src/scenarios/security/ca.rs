@@ -35,6 +35,9 @@ const WHOLE: Duration = Duration::from_secs(180);
 const ROTATED_MAX: Duration = Duration::from_secs(60);
 /// Longest gap of a client that was connected before.
 const GAP_MAX_MS: u64 = 500;
+/// What a Galera donor runs. Its client gets the server's cross-signed chain.
+const STATE_TRANSFER: &str =
+    "mariadb-backup --defaults-file=/muster/mariadb.cnf --backup --user=mysql --stream=mbstream >/dev/null";
 
 /// A writer is connected throughout; one begins with the CA of before, one with the new one.
 pub fn rotate(platform: &Platform) -> Result<Value> {
@@ -111,6 +114,8 @@ fn all_engines(platform: &Platform) -> Result<Value> {
     let after = all_starts(&hosts)?;
     ensure!(after == started, "containers were restarted: {started:?} became {after:?}");
     ensure!(self::sessions(&hosts)? == sessions, "agents dialled again");
+    let donor = format!("{}/1", platform.settings.mariadb);
+    platform.cli.run(&["exec", &donor, "--", "sh", "-c", STATE_TRANSFER])?;
     Ok(json!({ "took_ms": took.as_millis(), "writes": writes, "writes_afterwards": again }))
 }
 
