@@ -10,7 +10,6 @@ use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::postgres::fenced::{FENCEABLE_AFTER, fence_events, on_a_lan};
-use crate::scenarios::s3::cluster::wait_redundant;
 use crate::specs;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses_within};
 
@@ -93,7 +92,7 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
 fn gap(platform: &Platform, engine: &Engine, round: usize) -> Result<f64> {
     wait_whole(platform)?;
     // A second host loss before the heal is a double fault.
-    wait_redundant(platform, SERVICE)?;
+    platform.wait_healthy(SERVICE, Duration::from_secs(240))?;
     sleep(FENCEABLE_AFTER);
     let members = platform.service(SERVICE)?.members;
     let primaries: Vec<_> =

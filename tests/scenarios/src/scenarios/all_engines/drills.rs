@@ -72,7 +72,7 @@ pub const S3: Scenario = Scenario {
 fn all(platform: &Platform, service: &str) -> Result<Value> {
     let mut reports = Map::new();
     for (name, fault, rto_max_ms) in DRILLS {
-        cluster::wait_redundant(platform, service)?;
+        platform.wait_healthy(service, WHOLE)?;
         let rest = "writes_per_second: 50\nwarmup: 8s\nobserve: 180s\nthresholds: { lost: 0 }\n";
         let file = drills::file_for(platform, service, name, &format!("{fault}{rest}"))?;
         let report: Value = platform.cli.json(&["--yes", "drill", "run", &file])?;

@@ -325,12 +325,7 @@ pub fn full_stop(platform: &Platform) -> Result<Value> {
 
 /// Healthy, and every drive has what was written while its server was away: any host may be lost.
 pub fn wait_whole(platform: &Platform) -> Result<()> {
-    wait_redundant(platform, name(platform))
-}
-
-/// The same for any service.
-pub fn wait_redundant(platform: &Platform, service: &str) -> Result<()> {
-    platform.wait_healthy(service, WHOLE).map(drop)
+    platform.wait_healthy(name(platform), WHOLE).map(drop)
 }
 
 /// A host that does not come back: its member is replaced on a spare one with an empty drive, healed, and no other

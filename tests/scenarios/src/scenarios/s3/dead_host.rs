@@ -27,7 +27,7 @@ pub const COMPARED: Scenario = Scenario {
 };
 
 const WHOLE: Duration = Duration::from_secs(240);
-/// Servers give up a host by themselves well before.
+/// How long the servers run without agents. They stop writing to a lost peer after about 30 s.
 const ALONE: Duration = Duration::from_secs(75);
 
 /// Times of one loss: the last answer before the longest pause since, and the first one after it.
@@ -36,7 +36,10 @@ struct Pause {
     to: u64,
 }
 
-fn longest(all: &[u64], since: u64) -> Result<Pause> {
+/// A pause that still lasts counts until now. Without resets, MinIO never marks a lost peer offline for reads whose
+/// client gives up before the 10 s dial timeout.
+fn longest(answers: &[u64], since: u64) -> Result<Pause> {
+    let all = [answers, &[now_ms()]].concat();
     let pairs = all.windows(2).filter(|pair| pair[1] > since);
     let pair = pairs.max_by_key(|pair| pair[1] - pair[0]).context("nothing was answered")?;
     Ok(Pause { from: pair[0], to: pair[1] })
@@ -66,6 +69,10 @@ fn compared(platform: &Platform) -> Result<Value> {
     );
     let with = longest(&acknowledged, at)?;
     let reads_with = longest(&reader.reads()?, at)?;
+    ensure!(
+        reader.reads()?.last().is_some_and(|last| *last > down),
+        "nothing was read while the host was down"
+    );
     platform.testbed.start(victim.name())?;
     platform.wait_healthy(name(platform), WHOLE)?;
     sleep(Duration::from_secs(5));

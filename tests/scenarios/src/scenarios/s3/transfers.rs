@@ -8,7 +8,7 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::cluster::{Login, name, wait_whole};
-use crate::clock::{now_ms, wait};
+use crate::clock::now_ms;
 use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::suite::{Scenario, Tier};
@@ -26,7 +26,6 @@ pub const TRANSFERS: Scenario = Scenario {
 };
 
 const WHOLE: Duration = Duration::from_secs(240);
-const READABLE: Duration = Duration::from_secs(30);
 const FILE: &str = "/var/lib/muster/s3-transfer";
 /// Larger than the socket buffers on the way, so that a server is still sending when the host is lost.
 const SIZE: &str = "40M";
@@ -94,20 +93,14 @@ fn transfers(platform: &Platform) -> Result<Value> {
     victim.start()?;
     read_while_down.context("an acknowledged upload is not readable while the host is down")?;
     platform.wait_healthy(name(platform), WHOLE)?;
-    let mut failed_reads = 0_u32;
     for key in &acknowledged {
-        // A server that has just started can answer 404 for an existing object.
-        wait("an acknowledged upload", READABLE, || {
-            client.download(key, "0").inspect_err(|_| failed_reads += 1)
-        })?;
+        client.download(key, "0").context("an acknowledged upload is not readable after the heal")?;
     }
     let completed = |all: &[Result<()>]| all.iter().filter(|outcome| outcome.is_ok()).count();
     let expected = EACH - EACH.div_ceil(servers.len());
     ensure!(completed(&uploads) >= expected, "fewer than {expected} uploads completed: {uploads:?}");
     ensure!(completed(&downloads) >= expected, "fewer than {expected} downloads completed: {downloads:?}");
-    Ok(
-        json!({ "each": EACH, "uploads": completed(&uploads), "downloads": completed(&downloads), "failed_reads": failed_reads }),
-    )
+    Ok(json!({ "each": EACH, "uploads": completed(&uploads), "downloads": completed(&downloads) }))
 }
 
 fn join(threads: Vec<thread::ScopedJoinHandle<'_, Result<()>>>) -> Vec<Result<()>> {
