@@ -93,6 +93,7 @@ impl Consensus {
             check,
             check_snapshot,
             heard: LastContact::now(),
+            leader_silences: watch::Sender::default(),
         });
         let first_session = u64::from_be_bytes(random()?);
         let service = RaftService::new(Arc::downgrade(&core), first_session);
@@ -228,12 +229,15 @@ impl Consensus {
                 async move { link.client.read_index(request).await }
             })
             .await;
-        match reply.map(|reply| reply.into_inner().outcome) {
-            Ok(Some(read_index_reply::Outcome::Index(index))) => Ok(index),
-            Ok(Some(read_index_reply::Outcome::NoQuorum(_))) => Err(ReadRefusal::NoQuorum),
-            Ok(Some(read_index_reply::Outcome::NotLeader(_)) | None) | Err(_) => {
-                Err(ReadRefusal::NotLeader(None))
+        let reply = reply.map_err(|_| ReadRefusal::NotLeader(None))?.into_inner();
+        match reply.outcome {
+            Some(read_index_reply::Outcome::Index(index)) => {
+                let silences = reply.silent_ms.into_iter().map(|(id, ms)| (id, Duration::from_millis(ms)));
+                self.core.leader_silences.send_replace(silences.collect());
+                Ok(index)
             }
+            Some(read_index_reply::Outcome::NoQuorum(_)) => Err(ReadRefusal::NoQuorum),
+            Some(read_index_reply::Outcome::NotLeader(_)) | None => Err(ReadRefusal::NotLeader(None)),
         }
     }
 

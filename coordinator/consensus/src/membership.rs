@@ -1,12 +1,12 @@
 //! Membership changes, leadership transfer and group status. Must not choose the members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
 use openraft::raft::ClientWriteResponse;
-use openraft::{ChangeMembers, Instant as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::consensus::Consensus;
@@ -183,8 +183,15 @@ impl Consensus {
         }
     }
 
+    /// The time since each member had last responded to the leader, as of this follower's last linearizable read.
+    /// Empty if the leader did not report it.
+    pub fn leader_silences(&self) -> BTreeMap<NodeId, Duration> {
+        self.core.leader_silences.borrow().clone()
+    }
+
     /// The local view of the group, not confirmed by a quorum.
     pub fn status(&self) -> Status {
+        let silences = self.core.silences();
         let metrics = self.core.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -193,17 +200,13 @@ impl Consensus {
             let replicated = metrics.replication.as_ref()?.get(id)?.as_ref()?;
             Some(replicated.index)
         };
-        let heard = |id: &NodeId| {
-            let at = (*metrics.heartbeat.as_ref()?.get(id)?)?;
-            Some(at.elapsed())
-        };
         let members = membership
             .nodes()
             .map(|(id, address)| Member {
                 node: address.node(*id),
                 voter: voters.contains(id),
                 matched: matched(id),
-                heard: heard(id),
+                heard: silences.get(id).copied(),
             })
             .collect();
         let leadership = *self.leadership.borrow();

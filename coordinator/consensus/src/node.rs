@@ -1,12 +1,13 @@
 //! Proposals and reads on the local node. Must not forward them to another node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardReason, LinearizableReadError, RaftError};
-use openraft::{ReadPolicy, ServerState};
+use openraft::{Instant as _, ReadPolicy, ServerState};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -63,9 +64,19 @@ pub(crate) struct Core {
     pub check: Check,
     pub check_snapshot: Check,
     pub heard: LastContact,
+    /// The leader's [`Self::silences`] at the last read that this node forwarded.
+    pub leader_silences: watch::Sender<BTreeMap<NodeId, Duration>>,
 }
 
 impl Core {
+    /// The time since each member last responded to this node, if it is the leader.
+    pub fn silences(&self) -> BTreeMap<NodeId, Duration> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let responses = metrics.heartbeat.iter().flatten();
+        responses.filter_map(|(id, at)| Some((*id, at.as_ref()?.elapsed()))).collect()
+    }
+
     /// Whether this node is the leader and has applied an entry of its own term. If so, it has applied everything
     /// acknowledged so far, unless it was deposed, in which case it can no longer commit.
     pub fn is_ready_leader(&self) -> bool {

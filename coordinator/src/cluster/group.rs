@@ -54,16 +54,19 @@ pub fn successor(status: &Status, able: &[u64]) -> Option<u64> {
     others.first().copied().filter(|_| others.len() > half)
 }
 
-/// What operators are shown.
+/// The coordinators as the leader sees them. A follower must have made a linearizable read just before.
 #[must_use]
 pub fn views(consensus: &Consensus) -> Vec<CoordinatorView> {
     let status = consensus.status();
+    let silences = consensus.leader_silences();
+    let leader_reaches =
+        |id| (!silences.is_empty()).then(|| silences.get(&id).is_some_and(|ago| *ago < SILENCE));
     let view = |member: &Member| CoordinatorView {
         id: member.node.id,
         endpoint: member.node.endpoint.clone(),
         leader: status.leader == Some(member.node.id),
         voter: member.voter,
-        reachable: reachable(&status, member),
+        reachable: reachable(&status, member).or_else(|| leader_reaches(member.node.id)),
     };
     status.members.iter().map(view).collect()
 }

@@ -254,7 +254,10 @@ impl RaftRpc for RaftService {
             Err(ReadRefusal::NoQuorum) => read_index_reply::Outcome::NoQuorum(true),
             Err(ReadRefusal::Stopped) => return Err(Status::unavailable("this node has stopped")),
         };
-        Ok(Response::new(ReadIndexReply { outcome: Some(outcome) }))
+        let silences = core.silences().into_iter().chain([(core.id, Duration::ZERO)]);
+        let silent_ms =
+            silences.map(|(id, time)| (id, time.as_millis().try_into().unwrap_or(u64::MAX))).collect();
+        Ok(Response::new(ReadIndexReply { outcome: Some(outcome), silent_ms }))
     }
 }
 

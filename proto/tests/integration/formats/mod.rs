@@ -40,7 +40,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 4] {
         ("agents", vec![agents::first(), agents::second()]),
         ("control", vec![control::first(), control::second(), control::third()]),
         ("identity", vec![identity::first(), identity::second()]),
-        ("raft", vec![raft::first()]),
+        ("raft", vec![raft::first(), raft::second()]),
     ]
 }
 

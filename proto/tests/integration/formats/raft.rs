@@ -6,7 +6,8 @@ use super::example::Example;
 
 pub fn first() -> Vec<Example> {
     let proposed = proposed().map(|outcome| Example::of(ProposeReply { outcome: Some(outcome) }));
-    let read = read().map(|outcome| Example::of(ReadIndexReply { outcome: Some(outcome) }));
+    let read =
+        read().map(|outcome| Example::of(ReadIndexReply { outcome: Some(outcome), ..Default::default() }));
     messages().into_iter().chain(proposed).chain(read).collect()
 }
 
@@ -37,6 +38,11 @@ fn proposed() -> [propose_reply::Outcome; 6] {
         propose_reply::Outcome::TooLarge(true),
         propose_reply::Outcome::Unreadable(true),
     ]
+}
+
+/// With the leader's contact to the members.
+pub fn second() -> Vec<Example> {
+    vec![Example::of(ReadIndexReply { outcome: None, silent_ms: [(3, 2_500)].into() })]
 }
 
 fn read() -> [read_index_reply::Outcome; 3] {

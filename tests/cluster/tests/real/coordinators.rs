@@ -136,6 +136,27 @@ async fn a_dead_coordinator_is_replaced_and_its_ghost_stops_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_of_a_follower_shows_a_dead_coordinator() {
+    bounded(Box::pin(async {
+        let mut cluster = Cluster::three().await;
+        let leader = cluster.leader().await;
+        let (follower, dead) = ((leader + 1) % 3, (leader + 2) % 3);
+        cluster.nodes[dead].kill().await;
+        let endpoint = cluster.nodes[dead].address.to_string();
+        until("only the dead coordinator is unreachable", async || {
+            let all = cluster.status(follower).await.coordinators;
+            if all.iter().all(|one| one.reachable == Some(one.endpoint != endpoint)) {
+                Ok(())
+            } else {
+                Err(all)
+            }
+        })
+        .await;
+    }))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_the_list_is_still_there() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
