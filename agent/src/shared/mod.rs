@@ -47,7 +47,7 @@ use crate::shared::peers::Peers;
 use crate::shared::span_recorder::Recorder;
 use crate::shared::target::Target;
 use crate::state::bundle;
-use crate::state::faults::{FaultKind, LASTS_MAX};
+use crate::state::faults::{self, FaultKind, LASTS_MAX};
 use crate::state::persistent::{Accepted, PlanRefused};
 use crate::state::secrets::{SecretStore, SecretsError};
 use crate::state::store::Store;
@@ -334,11 +334,12 @@ impl Shared {
         }
     }
 
-    /// Whether a `kill-host` fault is active, including the time before the agent has acknowledged it.
+    /// Whether a `kill-host` fault is requested or active.
     #[must_use]
     pub fn emulates_power_loss(&self) -> bool {
-        let now = self.clock.now();
-        self.state().host.ledger.faults.iter().any(|fault| fault.silences(now, &[]))
+        let (now, state) = (self.clock.now(), self.state());
+        let tasks = state.host.plan().map_or(&[][..], |plan| &plan.tasks);
+        faults::emulates_power_loss(&state.host.ledger.faults, now, tasks)
     }
 
     fn is_silenced(&self) -> bool {

@@ -40,9 +40,18 @@ impl ActiveFault {
     /// `tasks` of its plan.
     #[must_use]
     pub fn silences(&self, now: Timestamp, tasks: &[Task]) -> bool {
-        let asked = tasks.iter().any(|task| matches!(task.what, TaskKind::KillHost { .. }));
-        self.what == FaultKind::Dark && !asked && (self.since..self.until).contains(&now)
+        self.what == FaultKind::Dark && !kills_host(tasks) && (self.since..self.until).contains(&now)
     }
+}
+
+fn kills_host(tasks: &[Task]) -> bool {
+    tasks.iter().any(|task| matches!(task.what, TaskKind::KillHost { .. }))
+}
+
+/// Whether a `kill-host` fault is requested or active. Its task marks the target member as busy before the fault is recorded.
+#[must_use]
+pub fn emulates_power_loss(faults: &[ActiveFault], now: Timestamp, tasks: &[Task]) -> bool {
+    kills_host(tasks) || faults.iter().any(|fault| fault.silences(now, tasks))
 }
 
 #[cfg(test)]
@@ -68,5 +77,8 @@ mod tests {
         let task = |what| Task { id: TaskId(1), member: MemberId(1), guard: None, what, timeout_ms: 30_000 };
         assert!(!DARK.silences(Timestamp(20_000), &[task(TaskKind::KillHost { for_ms: 30_000 })]));
         assert!(DARK.silences(Timestamp(20_000), &[task(TaskKind::Kill { hold_ms: 0 })]));
+        let before_the_fault = |what| emulates_power_loss(&[], Timestamp(4_000), &[task(what)]);
+        assert!(before_the_fault(TaskKind::KillHost { for_ms: 30_000 }));
+        assert!(!before_the_fault(TaskKind::Kill { hold_ms: 0 }));
     }
 }
