@@ -157,7 +157,7 @@ pub trait Kind: Lifecycle {
     /// Derives a member's role and readiness from its container state and probe results.
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed;
 
-    /// Completes a new observation from the last one, for a member that responds but cannot report its role at present.
+    /// Completes a new observation from the last one, where one report alone would mislead.
     fn carry_over(&self, _last: &Observed, new: Observed) -> Observed {
         new
     }

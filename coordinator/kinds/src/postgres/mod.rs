@@ -199,7 +199,7 @@ impl Kind for Postgres {
     }
 
     fn carry_over(&self, last: &Observed, new: Observed) -> Observed {
-        witness::carry_over(last, new)
+        witness::carry_over(last, observe::carry_over(last, new))
     }
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {

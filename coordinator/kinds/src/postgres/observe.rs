@@ -36,6 +36,8 @@ pub const FULL: &str = "connections-full";
 pub const REPLAY_PAUSED: &str = "replay-paused";
 /// The fact that a member is cloning the primary.
 const CLONING: &str = "takes-a-copy";
+/// The fact with the replay position of a replica that does not stream, in units of [`REPLAYED`].
+const POSITION: &str = "replayed";
 /// The size of a WAL segment, in bytes.
 const SEGMENT: u64 = 16 * parts::MIB;
 /// The granularity of reported replay progress, in bytes.
@@ -127,11 +129,14 @@ fn replica(
     let (state, streaming) = (&body["state"], body["replication_state"] == "streaming");
     let paused = body["xlog"]["paused"] == true;
     seen.ready = state == "running" && streaming;
-    seen.caught_up = seen.ready && !paused && is_close(status, body) == Some(true);
-    if state == "running" && !streaming {
+    let close = is_close(status, body);
+    seen.caught_up = seen.ready && !paused && close == Some(true);
+    let [received, replayed] =
+        ["received_location", "replayed_location"].map(|key| body["xlog"][key].as_u64().unwrap_or_default());
+    let waits_for_wal = close == Some(false) && received.saturating_sub(replayed) <= LAG_MAX;
+    if state == "running" && (!streaming || waits_for_wal) {
         // A replica that is still replaying local WAL is making progress, however long that takes.
-        let at = body["xlog"]["replayed_location"].as_u64().unwrap_or_default() / REPLAYED;
-        seen.facts.insert("replayed".to_owned(), at.to_string());
+        seen.facts.insert(POSITION.to_owned(), (replayed / REPLAYED).to_string());
     }
     if state == "creating replica" {
         seen.facts.insert(CLONING.to_owned(), "yes".to_owned());
@@ -150,6 +155,17 @@ fn replica(
     }
     let lags = if paused { "replay is paused" } else { "high replication lag" };
     (state == "running" && !seen.caught_up).then_some(lags)
+}
+
+/// A replica that is far behind streams again only once its position advances. PostgreSQL reports `streaming` during
+/// every connection attempt, even if the primary no longer has the WAL, which would reset the timer for a re-clone.
+pub fn carry_over(last: &Observed, mut new: Observed) -> Observed {
+    let position = new.ready.then(|| new.facts.remove(POSITION)).flatten();
+    if position.is_none() || last.ready || last.facts.get(POSITION) != position.as_ref() {
+        return new;
+    }
+    let Observed { ready, system_id, facts, detail, flags, .. } = last.clone();
+    Observed { ready, system_id, facts, detail, flags, ..new }
 }
 
 /// Whether a member is cloning the primary, which it would have to repeat if stopped. A member whose clones fail

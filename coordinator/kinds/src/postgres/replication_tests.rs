@@ -61,6 +61,18 @@ fn at(received: u64, replayed: u64) -> Value {
     json!({ "received_location": received * MIB, "replayed_location": replayed * MIB, "paused": false })
 }
 
+#[test]
+fn a_connection_attempt_without_progress_is_not_streaming() {
+    let body = json!({ "state": "running", "role": "replica", "xlog": at(48, 50) });
+    let stuck = observed(3, &[("patroni", true, body)]).seen.unwrap();
+    let after = |xlog| Postgres.carry_over(&stuck, replica(3, xlog, json!({})).seen.unwrap());
+    assert_eq!(after(at(48, 50)), stuck);
+    for xlog in [at(70, 70), at(90, 50), at(140, 140)] {
+        assert!(after(xlog).ready);
+    }
+    assert_eq!(after(at(70, 70)), after(at(90, 50)), "the position of a streaming replica is not stored");
+}
+
 fn slot_is(state: &str) -> Value {
     json!({ "slots": { "cdc": state } })
 }
