@@ -96,7 +96,7 @@ impl Kind for Haproxy {
         Policy {
             // Clients' writes may be there until it leaves.
             follows_outgoing: true,
-            // 1: the request filter of S3.
+            // 1: the request filter of S3, and no shutdown of sessions that are still connecting.
             file_revision: 1,
             ..Policy::DEFAULT
         }

@@ -11,6 +11,8 @@
 local TICK_MS, FAST_TICK_MS = 100, 20
 -- New clients wait this long for a stalled server, and this long after any other loss of a backend's last server.
 local STALL_MS, OUTAGE_MS = 30000, 3000
+-- Longer than `timeout connect`.
+local CONNECT_MS = 600
 -- A fallback is not used until the preferred backend has had this long for its first checks.
 local STARTUP_MS = 600
 -- Sessions end if their server accepts no check connection for this long. TCP would retransmit for 15 minutes.
@@ -92,19 +94,28 @@ local function verdict(backend, server, now)
   end
 end
 
-local function end_sessions(backend, server, why)
-  local count = server.handle:get_stats().scur
-  if count > 0 then
-    server.handle:shut_sess()
-    core.log(core.notice, ("Closing %d sessions of %s/%s: %s."):format(count, backend.name, server.name, why))
+local function admit(server, admitted, now)
+  if admitted == server.admitted then
+    return
   end
-end
-
-local function admit(handle, admitted)
+  server.admitted, server.was_admitted, server.changed_at = admitted, admitted or server.was_admitted, now
+  local handle = server.handle
   handle:set_weight(admitted and "1" or "0")
   -- A new weight does not make a server take requests from the queue, but setting its limit does.
   if admitted and handle:get_maxconn() > 0 then
     handle:set_maxconn(tostring(handle:get_maxconn()))
+  end
+end
+
+-- If a session is shut down while it connects to its server, HAProxy 3.0 never closes the client's connection. Such
+-- sessions therefore first connect, or time out and go to another server. `lastsess` is in whole seconds.
+local function end_sessions(backend, server, why, now)
+  admit(server, false, now)
+  local stats = server.handle:get_stats()
+  local may_be_connecting = stats.lastsess < 2 and now - server.changed_at < (server.refused and TICK_MS or CONNECT_MS)
+  if stats.scur > 0 and not may_be_connecting then
+    server.handle:shut_sess()
+    core.log(core.notice, ("Closing %d sessions of %s/%s: %s."):format(stats.scur, backend.name, server.name, why))
   end
 end
 
@@ -115,13 +126,10 @@ local function enforce(backend, checked, now)
     local seen = checked.servers[name]
     server.verdict = verdict(checked, seen, now)
     if server.verdict and server.was_admitted then
-      end_sessions(backend, server, server.verdict)
+      end_sessions(backend, server, server.verdict, now)
     end
     local admitted = (seen.up and not server.verdict) or false
-    if admitted ~= server.admitted then
-      admit(server.handle, admitted)
-    end
-    server.admitted, server.was_admitted = admitted, admitted or server.was_admitted
+    admit(server, admitted, now)
     backend.available = backend.available or admitted
     backend.stalled = backend.stalled or (seen.stalled and not server.verdict)
   end
@@ -171,7 +179,7 @@ local function follow(pid, now)
       server.unknown_since = not why and (server.unknown_since or now) or nil
       why = why or (has_expired(server.unknown_since, now) and "it is no longer a member")
       if why and why ~= "" and server.was_admitted then
-        end_sessions(backend, server, why)
+        end_sessions(backend, server, why, now)
       end
     end
   end

@@ -2,6 +2,7 @@
 
 pub mod bootstrap;
 pub mod bulk_load;
+pub mod connecting;
 pub mod drill_faults;
 pub mod drills;
 pub mod etcd;

@@ -85,6 +85,7 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[("rto_ms", 2_500.0)],
         act: s::postgres::drills::kill_primary,
     },
+    super::connecting::SCENARIO,
     Scenario {
         name: "kill-primary-held",
         what: "the same with its restart made impossible",
