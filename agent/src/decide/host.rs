@@ -69,6 +69,13 @@ impl Host {
             memory.had_container |= container.is_some();
             if let Some(container) = container {
                 memory.setup.clone_from(&container.setup);
+                // A corrected definition does not wait for the back-off of the one that failed.
+                if !running
+                    && container.hash != member.container_hash()
+                    && diff::may_stop(&plan, &self.ledger)
+                {
+                    memory.next_start = Timestamp::default();
+                }
             }
             if member.rendered.options.run_once {
                 if matches!(memory.phase, Phase::Crashed(_)) {
@@ -338,6 +345,20 @@ mod tests {
         assert_eq!(state.memory[&steps[0].member].releases, 1);
         let steps = state.steps(Timestamp(22), &[], &gates());
         assert_eq!(steps[0].kind, StepKind::Create { first: false });
+    }
+
+    #[test]
+    fn a_new_definition_does_not_wait_for_the_back_off() {
+        let (mut state, seen) = started(|_| ());
+        state.memory.get_mut(&M).unwrap().crashes = 6;
+        let mut next = |hash: &str| {
+            let seen =
+                [ContainerStatus { hash: hash.to_owned(), state: ContainerPhase::Created, ..seen.clone() }];
+            state.observe(Timestamp(20), &seen);
+            state.steps(Timestamp(20), &seen, &gates()).remove(0).kind
+        };
+        assert!(matches!(next(&seen.hash), StepKind::Wait { why: Refusal::BackingOff { .. } }));
+        assert_eq!(next("earlier"), StepKind::Remove);
     }
 
     #[test]
