@@ -17,10 +17,8 @@ use crate::state::{OperationKind, Outcome, Step, TaskRow, restarted_key};
 
 /// Timeout of the step, including the round trip to the agents.
 const SPAN: Millis = Millis::seconds(180);
-/// A step lasts this long before a failed start is blamed on the settings.
+/// A step lasts this long before a failed start is blamed on the settings. The agent has read the log by then.
 const FAILURE_GRACE: Millis = Millis::seconds(15);
-/// The longest wait for that member's log lines, which arrive later if its container was slow to start.
-const LOG_WAIT: Millis = Millis::seconds(30);
 
 /// The next step once all members are at the newest revision.
 pub fn finish(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
@@ -108,10 +106,6 @@ pub fn roll_back_failed_settings(turn: &Turn<'_>) -> Option<Advance> {
     let is_published = facts.members.iter().any(|member| member.revision == facts.revision && member.current)
         && facts.members.iter().all(|member| member.current || !parts::has_role(member, "leader"));
     let failed = settings::failed_member(service, &facts).filter(|_| is_published)?;
-    let result = turn.evidence_of(Some(failed.member));
-    if result.is_none() && turn.now.since(operation.step_since) < LOG_WAIT {
-        return None;
-    }
     let back = rollback_of(turn.state, name);
     let revision = match back {
         OperationKind::RollbackTo { revision } => revision,
@@ -121,6 +115,7 @@ pub fn roll_back_failed_settings(turn: &Turn<'_>) -> Option<Advance> {
     let helps = check.subject(service.spec_at(revision)?) != check.subject(&service.spec);
     (helps && rollback_refusal(turn.state, name, &back).is_none()).then(|| {
         let end = turn.end(Outcome::RolledBack, reason::taken_back(&parts::title(&facts, failed), revision));
+        let result = turn.evidence_of(Some(failed.member));
         Advance { result, ..end.with_acts(name, vec![Act::GoBackTo { revision }]) }
     })
 }
