@@ -128,11 +128,13 @@ impl Run {
             _ => ("redis", "replicated", "module.option"),
         };
         let on_failure = if self.seed.is_multiple_of(5) { "rollback" } else { "pause" };
+        // A short deadline pauses the restart before the failed start is blamed on the settings.
+        let deadline = if value == FATAL && self.seed % 8 == 4 { "10s" } else { "30s" };
         let service = json!({
             "kind": kind, "mode": if self.seed.is_multiple_of(7) && !self.is_postgres() { "single" } else { mode },
             "defaults": if kind == "redis" { 2 } else { 1 },
             "image": format!("demo/{kind}:good-{}", self.image), "parameters": { parameter: value },
-            "update": { "deadline": "30s", "soak": "1s", "on_failure": on_failure },
+            "update": { "deadline": deadline, "soak": "1s", "on_failure": on_failure },
             "replace_after": if self.seed % 16 < 8 { "15s" } else { "15m" },
         });
         let spec =

@@ -17,8 +17,10 @@ use crate::state::{OperationKind, Outcome, Step, TaskRow, restarted_key};
 
 /// Timeout of the step, including the round trip to the agents.
 const SPAN: Millis = Millis::seconds(180);
-/// A step lasts this long before a failed start is blamed on the settings. The agent has read the log by then.
+/// A step lasts this long before a failed start is blamed on the settings.
 const FAILURE_GRACE: Millis = Millis::seconds(15);
+/// The longest wait for that member's log lines, which arrive later if its container was slow to start.
+const LOG_WAIT: Millis = Millis::seconds(30);
 
 /// The next step once all members are at the newest revision.
 pub fn finish(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<Advance> {
@@ -91,14 +93,17 @@ fn confirmed(turn: &Turn<'_>) -> Advance {
 }
 
 /// Rolls back shared settings with which a server does not start, whatever `update.on_failure` says: every other member has
-/// them too, and would fail at its next restart.
+/// them too, and would fail at its next restart. This also ends a paused operation.
 pub fn roll_back_failed_settings(turn: &Turn<'_>) -> Option<Advance> {
     let (name, operation) = (&turn.operation.service, turn.operation);
     let service = turn.state.services.get(name).filter(|row| settings::unconfirmed(row).is_some())?;
     let applies = matches!(operation.kind, OperationKind::Update | OperationKind::Restart { .. })
         || operation.is_housekeeping();
     let is_newest = service.rolled_back != Some(service.revision) && !settings::are_held(turn.state, name);
-    if !applies || !is_newest || turn.now.since(operation.step_since) < FAILURE_GRACE {
+    // No wait outlasts the deadline, because `apply` would report a pause instead of the rollback.
+    let is_late = operation.deadline.is_some_and(|deadline| turn.now >= deadline);
+    let waits = |span: Millis| !is_late && turn.now.since(operation.step_since) < span;
+    if !applies || !is_newest || waits(FAILURE_GRACE) {
         return None;
     }
     let facts = service_facts(turn.state, name, turn.now)?;
@@ -106,6 +111,10 @@ pub fn roll_back_failed_settings(turn: &Turn<'_>) -> Option<Advance> {
     let is_published = facts.members.iter().any(|member| member.revision == facts.revision && member.current)
         && facts.members.iter().all(|member| member.current || !parts::has_role(member, "leader"));
     let failed = settings::failed_member(service, &facts).filter(|_| is_published)?;
+    let result = turn.evidence_of(Some(failed.member));
+    if result.is_none() && waits(LOG_WAIT) {
+        return None;
+    }
     let back = rollback_of(turn.state, name);
     let revision = match back {
         OperationKind::RollbackTo { revision } => revision,
@@ -115,7 +124,6 @@ pub fn roll_back_failed_settings(turn: &Turn<'_>) -> Option<Advance> {
     let helps = check.subject(service.spec_at(revision)?) != check.subject(&service.spec);
     (helps && rollback_refusal(turn.state, name, &back).is_none()).then(|| {
         let end = turn.end(Outcome::RolledBack, reason::taken_back(&parts::title(&facts, failed), revision));
-        let result = turn.evidence_of(Some(failed.member));
         Advance { result, ..end.with_acts(name, vec![Act::GoBackTo { revision }]) }
     })
 }

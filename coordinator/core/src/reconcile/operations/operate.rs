@@ -64,11 +64,11 @@ fn next(turn: &Turn<'_>) -> Option<Advance> {
     if let Some(end) = confirm::superseded_restart(turn) {
         return Some(end);
     }
-    let nested = procedure::start_nested(turn);
-    match turn.operation.needs_operator {
-        Some(_) => nested.or_else(|| procedure::changed(turn)).or_else(|| resumed(turn)),
-        None => nested.or_else(|| confirm::roll_back_failed_settings(turn)).or_else(|| dispatch(turn)),
-    }
+    let urgent = procedure::start_nested(turn).or_else(|| confirm::roll_back_failed_settings(turn));
+    urgent.or_else(|| match turn.operation.needs_operator {
+        Some(_) => procedure::changed(turn).or_else(|| resumed(turn)),
+        None => dispatch(turn),
+    })
 }
 
 /// Resumes paused rollouts whose spec has changed. A pause inside a procedure is excluded: it may need a confirmation
