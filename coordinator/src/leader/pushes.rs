@@ -210,6 +210,10 @@ impl Pushes {
         let mut all = self.all();
         let Some(push) = all.get_mut(sha256).filter(|push| push.ready) else { return false };
         let Some(progress) = push.hosts.get_mut(host) else { return false };
+        // The load was interrupted and the host no longer has the archive, so it queues for another turn.
+        if progress.state == PushState::Loading {
+            progress.state = PushState::Wanted;
+        }
         if progress.state != PushState::Receiving {
             return false;
         }

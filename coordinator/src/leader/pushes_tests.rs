@@ -190,3 +190,15 @@ fn what_arrived_of_an_archive_is_kept_for_the_next_push_when_the_time_is_up() {
     assert!(pushes.over(at(1800)).is_empty());
     assert_eq!(states(&pushes, "a"), [PushState::Failed]);
 }
+
+#[test]
+fn a_host_whose_load_was_interrupted_downloads_the_archive_again() {
+    let (pushes, hosts) = (Pushes::default(), [host(1)]);
+    pushes.begin(order("a", 1), at(0)).unwrap();
+    pushes.arrived("a", true);
+    pushes.answered(&hosts[0], "a", PushState::Loading, "", at(1));
+    assert_eq!(pushes.due(&hosts, at(61)).len(), 1);
+    assert!(!pushes.may_fetch(&hosts[0], "a", 0, at(61)), "it waits for a turn");
+    assert_eq!(pushes.due(&hosts, at(62)).len(), 1);
+    assert!(pushes.may_fetch(&hosts[0], "a", 0, at(62)));
+}
