@@ -83,14 +83,13 @@ pub fn switching(
     }
 }
 
-/// Whether the script that resumes the poolers still runs. The next step may stop its container, which would leave them
-/// paused until their timers expire.
+/// Whether the switchover's script still runs. After the role has moved, it resumes the poolers or lets the proxies follow,
+/// and the next step may stop its container.
 fn is_script_running(turn: &Turn<'_>, facts: &ServiceFacts<'_>) -> bool {
     let mut open =
         turn.state.tasks.values().filter(|row| row.operation == Some(turn.id) && row.answer.is_none());
     let is_up = |id| facts.members.iter().any(|member| member.member == id && member.host_up);
-    facts.children.keys().any(|role| role.as_str() == "pool")
-        && turn.operation.deadline.is_some_and(|deadline| turn.now < deadline)
+    turn.operation.deadline.is_some_and(|deadline| turn.now < deadline)
         && open.any(|row| matches!(row.task.what, TaskKind::Exec { .. }) && is_up(row.task.member))
 }
 
@@ -116,9 +115,13 @@ fn complete(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, leader: 
 
 #[cfg(test)]
 mod tests {
+    use muster_model::ids::{HostId, TaskId};
+    use muster_model::plan::Task;
+
     use super::*;
     use crate::kind::MemberFacts;
     use crate::kinds::golden::{facts, member, name};
+    use crate::state::TaskRow;
     use crate::state::command::{Command, CommandKind};
     use crate::tests::{World, spec};
 
@@ -171,6 +174,32 @@ mod tests {
         };
         assert_eq!(outcome(&[11, 21]), Some(Outcome::Failed));
         assert_eq!(outcome(&[11]), None, "the others may not be seen yet");
+    }
+
+    #[test]
+    fn it_completes_only_after_its_script_has_ended() {
+        let outcome = |answer: Option<TaskOutcome>| {
+            let step = |turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind| {
+                let (mut state, mut operation) = (turn.state.clone(), turn.operation.clone());
+                let what = TaskKind::Exec { argv: Vec::new() };
+                let task =
+                    Task { id: TaskId(1), member: facts.members[0].member, guard: None, what, timeout_ms: 1 };
+                let (host, answer) =
+                    (HostId::new("0000000000000001").unwrap(), answer.map(|it| (turn.now, it)));
+                state.tasks.insert(task.id, TaskRow { host, task, operation: Some(turn.id), answer });
+                operation.deadline = Some(turn.now.after(SWITCH_SPAN));
+                switching(
+                    &Turn { state: &state, operation: &operation, ..*turn },
+                    facts,
+                    kind,
+                    Some(11),
+                    Some(12),
+                )
+            };
+            next("admin", &[12], step).outcome
+        };
+        assert_eq!(outcome(None), None);
+        assert_eq!(outcome(Some(TaskOutcome::Interrupted)), Some(Outcome::Done));
     }
 
     #[test]
