@@ -7,6 +7,7 @@ UPGRADE = {"action": "upgrade", "to": "17"}
 DATA = r"""
 CREATE ROLE app LOGIN PASSWORD 'secret';
 CREATE DATABASE "my shop=1" TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de' LOCALE 'C.UTF-8';
+ALTER ROLE postgres SET extension_destdir = '';
 CREATE DATABASE latin TEMPLATE template0 ENCODING LATIN1 LOCALE 'C';
 CREATE EXTENSION pg_stat_statements;
 CREATE COLLATION natural_order (provider = icu, locale = 'en-u-kn');
@@ -59,6 +60,7 @@ class Upgrade(PostgresLab):
                    \\connect "dbname='my shop=1'"
                 """
         self.assertEqual(self.upgraded_sql(worker, facts), "17|3|0|b1")
+        self.assertEqual(self.upgraded_sql(worker, "SELECT count(*) FROM pg_db_role_setting"), "0")
         self.assertIn("the logical slot changes was not carried over", report["checks"])
         self.assertIn("my shop=1: rebuilt 1 indexes whose collation has a new version", report["checks"])
         self.assertEqual(worker.exec("ls", "/data").split(), ["pgdata"])

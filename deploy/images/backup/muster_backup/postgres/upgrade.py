@@ -39,6 +39,8 @@ SELECT format('ALTER DATABASE %I REFRESH COLLATION VERSION', datname) FROM pg_da
 WHERE datname = current_database() AND datcollversion <> pg_database_collation_actual_version(oid)
 \gexec
 """
+# Muster sets this parameter of Debian's builds, which PostgreSQL 18 rejects. The new primary sets the one that its version has.
+RESET_EXTENSION_PATH = r"SELECT format('ALTER ROLE postgres RESET %I', name) FROM pg_settings WHERE name = 'extension_destdir' \gexec"
 OUTDATED_EXTENSIONS = "SELECT quote_ident(name), default_version FROM pg_available_extensions WHERE installed_version <> default_version ORDER BY 1"
 
 
@@ -74,6 +76,7 @@ def _upgrade(config: Config, run: Run, source: Path, to: str, consume: bool) -> 
         server.start()
         notes = [f"the logical slot {name} was not carried over" for (name,) in server.query(LOGICAL_SLOTS)]
         recorded = {name: server.query(RECORDED, name) for (name,) in server.query(DATABASES)}
+        server.query(RESET_EXTENSION_PATH)
         server.stop()
     handover.clean(old)
     _pg_upgrade(run, (old, version), (new, to), control, parameters)
@@ -158,7 +161,9 @@ def _refusal(output: list[str], reports: Path) -> Failure:
               if "ERROR:" in line or "FATAL:" in line]
     print(*output, *logged, sep="\n", flush=True)
     passed = max((index for index, line in enumerate(output) if line.rstrip().endswith(" ok")), default=-1)
-    detail = " ".join(" ".join([*listed, *([] if listed else logged[-1:]), *output[passed + 1:]]).split())
+    # After an error, pg_upgrade stops the server, which ends the other jobs' sessions with FATAL.
+    causes = [line for line in logged if "ERROR:" in line] or logged
+    detail = " ".join(" ".join([*listed, *([] if listed else causes[-1:]), *output[passed + 1:]]).split())
     return Failure("upgrade-refused", f"pg_upgrade failed: {detail}", "change this in the running service, and rehearse the upgrade again")
 
 
