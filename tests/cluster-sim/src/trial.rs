@@ -1,6 +1,7 @@
 //! One trial: a platform of three is made, clients write and read through all of it while things go wrong, then nothing
 //! goes wrong any more and everything must be as it was told. In every second trial a coordinator is replaced meanwhile.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +26,8 @@ use crate::platform::{Ended, Platform};
 const VOTES: usize = 3;
 const CLIENTS: usize = 4;
 const HOSTS: usize = 2;
-/// Beside the value that clients write: a container on each host.
+/// The network of [`service`].
 const NETWORK: &str = "  web: {subnet: 172.29.0.0/24}\n";
-const SERVICE: &str =
-    "  web: {kind: app, image: 'web:1', command: [sleep, '1'], networks: [web], replicas: 2}\n";
 /// Longest wait for a platform of three, and for everything to be well again.
 const SOON: Duration = Duration::from_secs(40);
 /// How long things go wrong.
@@ -51,6 +50,16 @@ pub struct Outcome {
     pub replaced: bool,
     /// Digest of everything that happened, in its order: the same for the same seed.
     pub trace: u64,
+}
+
+/// An app with a container on each host. It runs as the owner of `folder`, because only root can give its files to another user.
+fn service(folder: &Path) -> Result<String, String> {
+    let owner = folder.metadata().map_err(|error| error.to_string())?;
+    Ok(format!(
+        "  web: {{kind: app, image: 'web:1', command: [sleep, '1'], networks: [web], replicas: 2, user: '{}:{}'}}\n",
+        owner.uid(),
+        owner.gid()
+    ))
 }
 
 const fn is_running(state: &ContainerPhase) -> bool {
@@ -95,7 +104,8 @@ impl Trial {
         let mut trial = Self { random, platform, replacement };
         trial.form()?;
         let clock = || turmoil::sim_elapsed().unwrap_or_default();
-        let register = Arc::new(Register::new(seed, History::timed(clock)).beside(NETWORK, SERVICE));
+        let register =
+            Arc::new(Register::new(seed, History::timed(clock)).beside(NETWORK, &service(folder)?));
         let hosts = trial.hosts(folder)?;
         let clients = trial.clients(&register)?;
         let faults = trial.endanger()?;

@@ -8,14 +8,14 @@ use std::sync::OnceLock;
 #[must_use]
 pub fn coordinator() -> &'static Path {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
-    FOUND.get_or_init(|| find("muster-coordinator", "muster-coordinator"))
+    FOUND.get_or_init(|| find("muster-coordinator"))
 }
 
 /// `muster`.
 #[must_use]
 pub fn cli() -> &'static Path {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
-    FOUND.get_or_init(|| find("muster-cli", "muster"))
+    FOUND.get_or_init(|| find("muster"))
 }
 
 /// The library that moves a program's clock, if it is installed.
@@ -26,7 +26,7 @@ pub fn faketime() -> Option<PathBuf> {
     libraries.into_iter().find(|library| library.exists())
 }
 
-fn find(package: &str, program: &str) -> PathBuf {
+fn find(program: &str) -> PathBuf {
     if let Some(folder) = std::env::var_os("MUSTER_BIN_DIR") {
         return Path::new(&folder).join(program);
     }
@@ -38,11 +38,22 @@ fn find(package: &str, program: &str) -> PathBuf {
         Some(other) => other,
     };
     let target = folder.parent().expect("the profile's folder is in the target folder");
-    let built = Command::new(env!("CARGO"))
-        .args(["build", "--quiet", "--package", package, "--profile", profile, "--target-dir"])
+    // The same features and environment as in `cargo test` for the workspace, so that nothing is compiled a second time.
+    let mut cargo = Command::new(env!("CARGO"));
+    for (name, _) in std::env::vars_os() {
+        if name
+            .to_str()
+            .is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
+        {
+            cargo.env_remove(name);
+        }
+    }
+    let built = cargo
+        .args(["build", "--quiet", "--workspace", "--test", "real", "--bin", program, "--profile", profile])
+        .arg("--target-dir")
         .arg(target)
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .status();
-    assert!(built.is_ok_and(|status| status.success()), "{package} cannot be built");
+    assert!(built.is_ok_and(|status| status.success()), "{program} cannot be built");
     folder.join(program)
 }

@@ -27,7 +27,7 @@ const TRIES: usize = 6;
 pub struct Register {
     seed: u64,
     /// What else is in the spec: indented lines below `networks` and `services`.
-    beside: (&'static str, &'static str),
+    beside: (String, String),
     /// What they were told.
     pub history: History,
     /// The last value that anybody took.
@@ -55,13 +55,13 @@ impl Register {
 
     /// The same beside networks and services that are always there, as indented lines.
     #[must_use]
-    pub const fn beside(mut self, networks: &'static str, services: &'static str) -> Self {
-        self.beside = (networks, services);
+    pub fn beside(mut self, networks: &str, services: &str) -> Self {
+        self.beside = (networks.to_owned(), services.to_owned());
         self
     }
 
     fn yaml(&self, value: u64) -> String {
-        let ((high, low), (networks, services)) = ((value >> 8 & 0x7f, value & 0xff), self.beside);
+        let ((high, low), (networks, services)) = ((value >> 8 & 0x7f, value & 0xff), &self.beside);
         let services = if services.is_empty() { String::new() } else { format!("services:\n{services}") };
         format!(
             "muster: 1\nplatform: shop\nnetworks:\n  register: {{subnet: 10.{high}.{low}.0/24}}\n{networks}{services}"
