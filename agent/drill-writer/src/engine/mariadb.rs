@@ -18,6 +18,8 @@ use crate::secured;
 const READY_TIMEOUT: Duration = Duration::from_millis(2_500);
 const INSERT_TIMEOUT: Duration = Duration::from_millis(2_000);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// `ER_OPTION_PREVENTS_STATEMENT`.
+const READ_ONLY: u16 = 1290;
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS muster_drill \
     (run VARCHAR(160), seq BIGINT, id VARCHAR(200) NOT NULL, hash VARCHAR(200) NOT NULL, \
@@ -88,7 +90,11 @@ impl Engine for Server {
     async fn connect(&self) -> Result<Box<dyn Session>, String> {
         let ready = async {
             let mut connection = Conn::new(self.options.clone()).await.map_err(|error| told(&error))?;
-            connection.query_drop(TABLE).await.map_err(|error| told(&error))?;
+            match connection.query_drop(TABLE).await {
+                // A replica rejects the statement even if the table exists, but it serves reads.
+                Err(mysql_async::Error::Server(error)) if error.code == READ_ONLY => {}
+                result => result.map_err(|error| told(&error))?,
+            }
             // A router may have nobody for this question, and somebody for the writes.
             let member = connection.query_first(MEMBER).await.ok().flatten();
             Ok(Box::new(MariadbSession { connection, member }) as Box<dyn Session>)
