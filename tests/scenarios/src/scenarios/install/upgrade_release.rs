@@ -39,6 +39,7 @@ const S3_UPDATE: &str = "service update files --image muster/minio:2026-02-12-p1
 const WITH_DATA: [&str; 5] = ["db", "rows", "keys", "files", "shop"];
 const SERVICES: &str = r#"  db: { kind: postgres }
   rows: { kind: mariadb, mode: single }
+  kept: { kind: mariadb, mode: single }
   keys: { kind: redis, mode: single }
   files: { kind: s3 }
   edge: { kind: gateway, drain: { delay: 0s, timeout: 1s } }
@@ -118,8 +119,9 @@ fn update_images(platform: &Platform, spec: &str) -> Result<()> {
     let path = platform.write_spec("spec.yaml", spec)?;
     platform.cli.run(&["--yes", "apply", "--upgrade-backups", &path.to_string_lossy()])?;
     ensure!(named()? == [false; 2], "status still names an update");
+    // `kept` is never restored. A restore creates a new member, which has every correction.
     let has_package =
-        || exec(platform, "rows", &["ls", "/muster/scripts"]).map(|it| it.contains("muster_mariadb"));
+        || exec(platform, "kept", &["ls", "/muster/scripts"]).map(|it| it.contains("muster_mariadb"));
     ensure!(!has_package()?, "MariaDB has its correction without --upgrade-members");
     platform.cli.run(&["--yes", "apply", "--upgrade-members", &path.to_string_lossy()])?;
     ensure!(has_package()?, "MariaDB lacks its correction after --upgrade-members");

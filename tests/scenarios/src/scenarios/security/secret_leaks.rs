@@ -209,7 +209,8 @@ fn shown_to_operators(platform: &Platform, status: &PlatformView) -> Result<BTre
     let mut shown = BTreeMap::new();
     for service in status.services.iter().filter(|service| service.owner.is_none()) {
         let by_role: BTreeMap<String, Vec<String>> = platform.cli.json(&["conn", service.name.as_str()])?;
-        for url in by_role.values().flatten() {
+        // The S3 console has a login form, so its URL has no password.
+        for url in by_role.iter().filter(|(role, _)| *role != "console").flat_map(|(_, urls)| urls) {
             let login =
                 url.split_once("://").and_then(|(_, rest)| rest.split_once('@')).map(|(login, _)| login);
             let login = login.and_then(|login| login.split_once(':'));

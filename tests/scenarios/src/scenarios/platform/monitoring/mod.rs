@@ -242,7 +242,14 @@ fn lose_primary_host(platform: &Platform, receivers: &Receivers) -> Result<Value
     step("the host returns, and its alerts are resolved", || {
         host.start()?;
         notified(webhook, "resolved", &host_down)?;
-        notified(webhook, "resolved", &[("alertname", "ServiceAtRisk"), ("service", database)])?;
+        // A restarted Alertmanager can resolve a group without listing all of its alerts.
+        wait("the end of ServiceAtRisk", WHOLE, || {
+            let last = webhook.last_of_group("ServiceAtRisk").context("no notification")?;
+            ensure!(last["status"] == "resolved", "the last notification is {last}");
+            let at_risk = prometheus::query(platform, "muster:service:at_risk")?;
+            ensure!(at_risk.is_empty(), "still at risk: {}", json!(at_risk));
+            Ok(())
+        })?;
         platform.wait_healthy(database, WHOLE)
     })?;
     Ok(samples)

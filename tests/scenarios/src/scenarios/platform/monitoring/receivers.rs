@@ -61,9 +61,18 @@ impl Receiver {
     /// The alerts in a webhook's notifications that have this status, `firing` or `resolved`. An alert appears once
     /// for each notification that lists it.
     pub fn alerts(&self, status: &str) -> Vec<Value> {
-        let bodies = self.messages().into_iter().filter_map(|body| serde_json::from_str::<Value>(&body).ok());
-        let alerts = bodies.flat_map(|body| body["alerts"].as_array().cloned().unwrap_or_default());
+        let alerts =
+            self.notifications().flat_map(|body| body["alerts"].as_array().cloned().unwrap_or_default());
         alerts.filter(|alert| alert["status"] == status).collect()
+    }
+
+    /// The latest notification about the alerts with this name.
+    pub fn last_of_group(&self, name: &str) -> Option<Value> {
+        self.notifications().rfind(|body| body["groupLabels"]["alertname"] == name)
+    }
+
+    fn notifications(&self) -> impl DoubleEndedIterator<Item = Value> {
+        self.messages().into_iter().filter_map(|body| serde_json::from_str(&body).ok())
     }
 }
 
