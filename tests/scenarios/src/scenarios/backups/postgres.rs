@@ -67,13 +67,13 @@ pub fn settled(platform: &Platform) -> Result<String> {
 /// Starts a writer on [`SERVICE`].
 pub fn start_writer(platform: &Platform, port: u16) -> Result<Writer> {
     // A host without a member may have no route into the service's network.
-    let (_, host) = platform.leader(SERVICE)?;
+    let (_, host) = wait("a primary", SOON, || platform.leader(SERVICE))?;
     let writer = Writer::start(host, "backup", &connections_of(platform, SERVICE, "write")?, port)?;
     writer.wait_steady().map(|()| writer)
 }
 
 fn fail_over(platform: &Platform, writer: &Writer) -> Result<()> {
-    let (old, host) = platform.leader(SERVICE)?;
+    let (old, host) = wait("a primary", SOON, || platform.leader(SERVICE))?;
     host.docker(&["kill", &container(&host, &old)?], SOON)?;
     wait("another primary", SOON, || {
         ensure!(platform.leader(SERVICE)?.0.slot != old.slot, "{} is still the primary", old.slot);
