@@ -87,6 +87,7 @@ pub fn member(number: u64) -> MemberPlan {
         has_data: false,
         inherits: None,
         images: Default::default(),
+        watchdog: None,
         hash: Default::default(),
         links: Default::default(),
     }

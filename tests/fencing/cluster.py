@@ -11,6 +11,7 @@ from lab import Lab, docker, free_port, wait
 from relay import Relay
 
 HERE = Path(__file__).resolve().parent
+KINDS = HERE.parents[1] / "coordinator/kinds/src"
 GOLDEN = HERE.parent / "golden"
 PREFIX = "/muster/test/db/"
 UID = 5432
@@ -35,7 +36,7 @@ class Member:
         self.database_link, self.rest_link = lab.relay(self.port), lab.relay(self.rest_port)
         self.etcd_link, self.hooks = lab.relay(lab.etcd_port), lab.directory(UID)
         settings = json.loads((GOLDEN / "postgres/ha-1/muster_converge.json").read_text())["settings"]
-        settings["postgresql"]["parameters"]["shared_buffers"] = "16MB"
+        settings["postgresql"]["parameters"] |= {"shared_buffers": "16MB", "wal_level": "logical"}
         config = {
             "scope": "db", "namespace": "/muster/test/", "name": name,
             "restapi": {"listen": f"{lab.host}:{self.rest_port}", "connect_address": self.rest_link.address,
@@ -52,7 +53,8 @@ class Member:
                            for source, rule in (("local", "trust"), ("host", "127.0.0.0/8 scram-sha-256"))],
             },
         }
-        files = lab.files({"patroni.yml": json.dumps(config), "launcher.py": (HERE / "launcher.py").read_text(),
+        extensions = {"extensions.py": (KINDS / "postgres/launcher.py").read_text()} if lab.is_extended else {}
+        files = lab.files({**extensions, "patroni.yml": json.dumps(config), "launcher.py": (HERE / "launcher.py").read_text(),
                            "secrets/probe": PASSWORD, "secrets/restapi": PASSWORD})
         mounts = {"/muster:ro": files, "/data": lab.directory(UID), "/hooks": self.hooks}
         self.container = lab.start("postgres-17", UID, mounts, "python", "/muster/launcher.py", "/muster/patroni.yml",
@@ -102,6 +104,7 @@ class Cluster(Lab):
     """Starts with `leader` and its synchronous `standby`."""
 
     settings: dict[str, Any] = {"loop_wait": 1}  # noqa: RUF012
+    is_extended = True
 
     def setUp(self) -> None:
         super().setUp()
@@ -145,6 +148,10 @@ class Cluster(Lab):
 
     def _range(self, name: str) -> Any:
         return http(f"http://{self.etcd}/v3/kv/range", {"key": base64.b64encode((PREFIX + name).encode()).decode()})
+
+    def put(self, name: str, value: str) -> None:
+        entry = {"key": PREFIX + name, "value": value}
+        http(f"http://{self.etcd}/v3/kv/put", {field: base64.b64encode(text.encode()).decode() for field, text in entry.items()})
 
     def revision(self) -> int:
         return int(self._range("leader")["header"]["revision"])

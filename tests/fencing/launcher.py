@@ -1,5 +1,6 @@
 """Runs Patroni with hooks. While /hooks/hold-POINT exists, Patroni stops before that call and creates /hooks/at-POINT."""
 import functools
+import importlib
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -33,4 +34,6 @@ if __name__ == "__main__":
 
     hook(AbstractDCS, "write_sync_state", "sync")
     hook(Ha, "acquire_lock", "lock")
+    if Path("/muster/extensions.py").exists():
+        importlib.import_module("extensions").extend()
     main()

@@ -3,10 +3,9 @@ import json
 import re
 import subprocess
 
-from cluster import GOLDEN, HERE, PASSWORD, UID, Cluster
+from cluster import GOLDEN, KINDS, PASSWORD, UID, Cluster
 from lab import docker, free_port, wait
 
-KINDS = HERE.parents[1] / "coordinator/kinds/src"
 PGBENCH = "echo \"INSERT INTO ledger VALUES (gen_random_uuid());\" | exec pgbench -n -M prepared -c 4 -R 50 -f - \"$@\""
 
 
@@ -53,10 +52,11 @@ class Switchover(Cluster):
         return client
 
     def script(self, poolers: list[str], candidate: str | None = None, drain_seconds: float = 5) -> list[str]:
-        """The arguments of `docker`, as `paused_switchover` in pool.rs gives them to the agent."""
+        """The arguments of `docker`, as `scripted` in switchover.rs gives them to the agent."""
         plan = {"patroni": f"{self.host}:{self.leader.rest_port}", "candidate": f"{self.host}:{self.standby.port}",
                 "request": json.dumps({"leader": self.leader.name, "candidate": candidate or self.standby.name}),
-                "poolers": poolers, "proxies": [f"{self.host}:{self.proxy_port}"], "drain_seconds": drain_seconds, "pause_seconds": 30}
+                "poolers": poolers, "proxies": [f"{self.host}:{self.proxy_port}"], "drain_seconds": drain_seconds, "pause_seconds": 30,
+                "standbys": None}
         return ["exec", self.leader.container, "python", "-c", (KINDS / "postgres/switchover.py").read_text(), json.dumps(plan)]
 
     def switch_over(self, poolers: list[str], drain_seconds: float = 5) -> str:

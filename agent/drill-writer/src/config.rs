@@ -1,5 +1,6 @@
 //! What a writer is told: where to write, how fast, where its ledger is. Reads and judges one file.
 
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
@@ -23,6 +24,9 @@ pub struct Config {
     /// Writes per second.
     #[serde(default = "default_rate")]
     pub writes_per_second: u32,
+    /// Bytes per second that are also written to scratch data.
+    #[serde(default)]
+    pub load: Option<NonZeroU32>,
     /// Ask nothing of a server but that it answers: it may be a replica.
     #[serde(skip)]
     pub any_server: bool,

@@ -4,6 +4,7 @@ mod config;
 mod engine;
 mod latency;
 mod ledger;
+mod load;
 mod reads;
 mod run;
 mod secured;
@@ -82,7 +83,12 @@ async fn main() -> anyhow::Result<()> {
         Verb::Run { which } => run::run(&load(&which)?).await,
         Verb::Read { which } => reads::read(&load(&which)?.of_any_server()).await,
         Verb::Verify { which } => {
-            println!("{}", verify::verify(&load(&which)?).await?);
+            let config = load(&which)?;
+            let mut summary = verify::verify(&config).await?;
+            if config.load.is_some() {
+                summary["load_bytes"] = load::written(&config).into();
+            }
+            println!("{summary}");
             Ok(())
         }
         Verb::Samples { which, from, count } => {

@@ -11,6 +11,7 @@ use tokio::time::MissedTickBehavior;
 use crate::config::Config;
 use crate::engine::{self, Engine, Item, Outcome, Session};
 use crate::ledger::Ledger;
+use crate::load;
 use crate::status::Status;
 
 /// Between two tries to connect, after every server was tried.
@@ -36,13 +37,16 @@ pub async fn run(config: &Config) -> anyhow::Result<()> {
     };
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let writer = Writer { config, servers, status: &status, ledger, seq: last };
-    tokio::select! {
+    let writer = Writer { config, servers: &servers, status: &status, ledger, seq: last };
+    let result = tokio::select! {
         result = writer.write() => result,
+        Err(error) = load::generate(config, &servers) => Err(error.into()),
         () = serve => Ok(()),
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
-    }
+    };
+    load::remove(config, &servers).await;
+    result
 }
 
 /// The item of this number.
@@ -54,7 +58,7 @@ fn item(run: &str, seq: u64) -> Item {
 
 struct Writer<'a> {
     config: &'a Config,
-    servers: Vec<Box<dyn Engine>>,
+    servers: &'a [Box<dyn Engine>],
     status: &'a Status,
     ledger: Ledger,
     seq: u64,

@@ -1,6 +1,8 @@
 //! Containers: how a member's plan becomes one, and the interface to Docker.
 
+pub mod activity;
 pub(crate) mod dns;
+pub mod freezer;
 pub mod hints;
 pub mod host_mounts;
 #[cfg(test)]

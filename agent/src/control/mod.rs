@@ -2,6 +2,7 @@
 
 pub mod enroll;
 pub mod exec;
+mod inbox;
 pub mod logs;
 pub mod renew;
 pub mod session;

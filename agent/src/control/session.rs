@@ -8,17 +8,12 @@ use std::time::Duration;
 
 use muster_model::ids::{HostId, Name};
 use muster_model::link::Links;
-use muster_model::observed::{Condition, Report};
-use muster_model::plan::HostPlan;
+use muster_model::observed::{Impairment, Report};
 use muster_model::time::Timestamp;
 use muster_proto::agents::agents_client::AgentsClient;
-use muster_proto::agents::{
-    AgentHello, Beat, FromAgent, Keepsake, LogChunk, PlanUpdate, ToAgent, from_agent, to_agent,
-};
+use muster_proto::agents::{AgentHello, Beat, FromAgent, LogChunk, ToAgent, from_agent, to_agent};
 use muster_proto::identity::identity_client::IdentityClient;
 use muster_proto::{PROTOCOL_MAX, PROTOCOL_MIN};
-use muster_runtime::host_bundle::Kept;
-use muster_runtime::secret::Secret;
 use muster_runtime::simulated;
 use muster_runtime::tasks::{OnError, TaskGroup};
 use muster_runtime::{dial, rpc};
@@ -28,17 +23,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Streaming};
 
-use crate::container::secrets::SecretMap;
 use crate::control::exec::ExecSessions;
+use crate::control::inbox::Inbox;
 use crate::control::logs::Readers;
 use crate::control::silent_coordinators::{SilentHosts, is_worth_trying};
 use crate::control::tunnel::Tunnels;
 use crate::decide::down_hosts::DownHost;
 use crate::images::queries::Queries;
+use crate::shared::Shared;
 use crate::shared::handshake::hello;
-use crate::shared::{Shared, UpdateError};
-use crate::state::identity_dir::{Coordinator, Link};
-use crate::state::persistent::Accepted;
+use crate::state::identity_dir::Link;
 
 /// Beats come at this interval unless the coordinator asks for another one.
 const BEAT: Duration = Duration::from_millis(500);
@@ -68,8 +62,6 @@ const UNDISPUTED: Duration = Duration::from_secs(10);
 /// Most reasons that are logged between two sessions.
 const SAID_MAX: usize = 16;
 
-/// A plan that the disk refused is tried again after this.
-const STORE_AGAIN: Duration = Duration::from_secs(10);
 /// Addresses of one host's members; more are not believed.
 const DOWN_ADDRESSES_MAX: usize = 1_000;
 
@@ -90,17 +82,18 @@ enum End {
 /// # Errors
 /// Never.
 pub async fn run(shared: Arc<Shared>, link: Arc<Link>, group: TaskGroup) -> Result<(), Infallible> {
-    sessions(&shared, &link, &group.token()).await;
+    let inbox = Inbox::start(&shared, &link, &group);
+    sessions(&shared, &link, &inbox, &group.token()).await;
     Ok(())
 }
 
-async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, over: &CancellationToken) {
+async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &CancellationToken) {
     let (mut wait, mut said) = (AGAIN.0, BTreeSet::new());
     let mut refused: Option<Instant> = None;
     loop {
         over.run_until_cancelled(shared.until_silent(false)).await;
         let local = TaskGroup::new();
-        let end = over.run_until_cancelled(session(shared, link, &local)).await;
+        let end = over.run_until_cancelled(session(shared, link, inbox, &local)).await;
         // At the agent's end too: programs of operators are hung up on here.
         local.drain(Duration::from_secs(1)).await.ok();
         let Some(end) = end else { return };
@@ -163,7 +156,7 @@ fn jittered(span: Duration) -> Duration {
     span / 2 + span / 2 * u32::from(byte[0]) / u32::from(u8::MAX)
 }
 
-async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> End {
+async fn session(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, local: &TaskGroup) -> End {
     let opened = open(shared, link).await;
     let (mut inbound, out, beat) = match opened {
         Ok(opened) => opened,
@@ -191,8 +184,6 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
     let (mut answered, mut heard) = (began, began);
     // Connecting moves the endpoints that failed to the end.
     let coordinator = link.endpoints.list().first().cloned().unwrap_or_default();
-    // The newest plan, while the disk refuses it: the leader has sent it, and sends it no second time.
-    let mut unstored: Option<(PlanUpdate, Instant)> = None;
     loop {
         let until = (heard + SILENCE).min(answered + UNANSWERED);
         let word = tokio::select! {
@@ -222,27 +213,21 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, local: &TaskGroup) -> E
                 shared.images.leader_says(ack.quiet);
                 shared.images.leader_needs(ack.images);
                 link.ca_says(&ack.ca);
-                shared.tell_down(ack.down.iter().filter_map(down_host).collect());
-                let addresses = ack.coordinators.into_iter();
-                let learned =
-                    link.learn(addresses.map(|address| Coordinator { address, key: None }).collect());
-                if let Err(error) = learned {
-                    tracing::warn!(%error, "cannot save the coordinator addresses");
-                }
-                if let Some((update, _)) = unstored.take_if(|(_, tried)| tried.elapsed() >= STORE_AGAIN) {
-                    unstored = take_plan(shared, link, update).await;
-                }
+                let fenced =
+                    ack.fenced.iter().take(DOWN_ADDRESSES_MAX).filter_map(|address| address.parse().ok());
+                shared.tell_down(ack.down.iter().filter_map(down_host).collect(), fenced.collect());
+                inbox.put(|pending| pending.coordinators = Some(ack.coordinators));
             }
-            Some(to_agent::Message::Plan(update)) => {
-                unstored = take_plan(shared, link, update).await;
-            }
+            Some(to_agent::Message::Plan(update)) => inbox.put(|pending| pending.plan = Some(update)),
             Some(to_agent::Message::Log(request)) => readers.handle(&request),
             Some(to_agent::Message::Program(request)) => programs.begin(request),
             Some(to_agent::Message::Tunnel(request)) => tunnels.begin(request),
             Some(to_agent::Message::Image(offer)) => shared.images.offer(offer),
             Some(to_agent::Message::ImageRequest(request)) => queries.handle(request),
             Some(to_agent::Message::Traces(parents)) => shared.traces.tell(&parents),
-            Some(to_agent::Message::Keepsake(keepsake)) => keep(shared, keepsake).await,
+            Some(to_agent::Message::Keepsake(keepsake)) => {
+                inbox.put(|pending| pending.keepsake = Some(keepsake));
+            }
             Some(to_agent::Message::NotLeader(hint)) => return End::NotLeader(hint.leader),
             Some(to_agent::Message::Welcome(_)) | None => {}
         }
@@ -320,53 +305,8 @@ fn down_host(said: &muster_proto::agents::DownHost) -> Option<DownHost> {
         host: HostId::new(said.host.as_str()).ok()?,
         name: Name::new(said.name.as_str()).ok()?,
         addresses: addresses.collect::<Result<_, _>>().ok()?,
+        impaired: said.impaired,
     })
-}
-
-/// Gives it back, with the time of this try, if it could not be stored and may be later.
-async fn take_plan(shared: &Shared, link: &Link, update: PlanUpdate) -> Option<(PlanUpdate, Instant)> {
-    let plan: HostPlan = match serde_json::from_slice(&update.plan) {
-        Ok(plan) => plan,
-        Err(error) => {
-            let text = format!(
-                "cannot parse the host plan: {error}; upgrade this agent if it is older than the \
-                 coordinators"
-            );
-            shared.say("plan", vec![Condition { code: "foreign-plan".to_owned(), text }]);
-            return None;
-        }
-    };
-    let generation = plan.generation;
-    let secrets = update.secrets.iter().map(|(name, value)| (name.clone(), Secret::new(value.to_vec())));
-    let secrets: SecretMap = secrets.collect();
-    match shared.accept(plan, secrets).await {
-        Ok(Accepted::Newer) => {
-            tracing::info!(%generation, "plan accepted");
-            shared.images.bell.notify_one();
-            shared.images.supply_wake.notify_one();
-            if let Err(error) = link.adoption_done() {
-                tracing::warn!(%error, "cannot record the adoption");
-            }
-        }
-        Ok(Accepted::Same) => {}
-        Err(UpdateError::Refused(error)) => tracing::warn!(%error, "plan rejected"),
-        Err(error) => {
-            tracing::error!(%error, "cannot store the plan");
-            let text = format!("{error}; the host continues with its previous plan");
-            shared.say("plan", vec![Condition { code: "plan-not-stored".to_owned(), text }]);
-            return Some((update, Instant::now()));
-        }
-    }
-    None
-}
-
-/// A disk that refuses is told by what matters more; the coordinator sends it again with its next change.
-async fn keep(shared: &Shared, keepsake: Keepsake) {
-    let Ok(body) = String::from_utf8(keepsake.body.to_vec()) else { return };
-    let kept = Kept { incarnation: keepsake.incarnation, index: keepsake.index, body };
-    if let Err(error) = shared.keep(kept).await {
-        tracing::warn!(%error, "cannot store the recovery copy of the platform state");
-    }
 }
 
 /// The outgoing half: beats first, then reports, then logs.
@@ -439,12 +379,20 @@ impl Speaker {
         let silences = self.shared.peers.silences.borrow();
         let silent_ms = silences.iter().map(|(host, silence)| (host.to_string(), silence.0)).collect();
         drop(silences);
+        let state = self.shared.state();
+        let loss_percent =
+            state.packet_loss.iter().map(|(host, percent)| (host.to_string(), *percent)).collect();
+        let disk = state.disk.fault();
+        drop(state);
         from_agent::Message::Beat(Beat {
             sequence,
             incarnation: generation.incarnation,
             plan_counter: generation.counter,
             ca: self.link.tls.credentials().map(|own| own.ca().to_owned()).unwrap_or_default(),
             silent_ms,
+            loss_percent,
+            disk_fault_ms: disk.map_or(0, |(_, lasted)| lasted.0),
+            disk_failing: disk.is_some_and(|(cause, _)| cause == Impairment::DiskFailing),
         })
     }
 }
@@ -463,23 +411,6 @@ fn comparable(report: &Report) -> Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures;
-
-    /// The leader sends a plan once.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_plan_that_the_disk_refused_is_kept_for_another_try() {
-        let dir = tempfile::tempdir().unwrap();
-        let (shared, link) = (fixtures::agent(dir.path()), fixtures::link(dir.path()));
-        let plan = serde_json::to_vec(&fixtures::plan(1, Vec::new())).unwrap();
-        let update = PlanUpdate { plan: plan.into(), ..PlanUpdate::default() };
-        let in_the_way = dir.path().join("plan.json/full");
-        std::fs::create_dir_all(&in_the_way).unwrap();
-        let (kept, _) = take_plan(&shared, &link, update).await.expect("it can be stored later");
-        assert_eq!(shared.generation().counter, 0);
-        std::fs::remove_dir_all(in_the_way.parent().unwrap()).unwrap();
-        assert_eq!(take_plan(&shared, &link, kept).await, None);
-        assert_eq!(shared.generation().counter, 1);
-    }
 
     #[test]
     fn a_wait_is_spread_over_its_upper_half() {

@@ -24,6 +24,8 @@ pub struct DownHost {
     pub name: Name,
     /// Addresses of its members.
     pub addresses: BTreeSet<Ipv4Addr>,
+    /// It was taken out of service, for a cause that the coordinators report.
+    pub impaired: bool,
 }
 
 /// What is known of the other hosts.
@@ -31,6 +33,7 @@ pub struct DownHost {
 pub struct Tracker {
     told: Vec<DownHost>,
     told_at: Timestamp,
+    fenced: BTreeSet<Ipv4Addr>,
     /// When each host was asked first without a pause since, and when it answered last.
     asked: BTreeMap<HostId, Timestamp>,
     asked_last: Timestamp,
@@ -42,6 +45,11 @@ impl Tracker {
     pub fn tell(&mut self, told: Vec<DownHost>, now: Timestamp) {
         self.told = told;
         self.told_at = now;
+    }
+
+    /// Records the addresses that the leader fences although they may respond. They expire like the list of [`Self::tell`].
+    pub fn fence(&mut self, addresses: BTreeSet<Ipv4Addr>) {
+        self.fenced = addresses;
     }
 
     /// These hosts are asked for an echo from now on, and no others. To be said before each judgement: after
@@ -92,7 +100,8 @@ impl Tracker {
     #[must_use]
     pub fn reset(&self, now: Timestamp) -> BTreeSet<Ipv4Addr> {
         let dark = self.down(now).filter(|down| self.dark(&down.host, now));
-        dark.flat_map(|down| down.addresses.iter().copied()).collect()
+        let fenced = self.fenced.iter().filter(|_| now.since(self.told_at) < COUNTS_FOR);
+        dark.flat_map(|down| &down.addresses).chain(fenced).copied().collect()
     }
 
     /// What an operator should know.
@@ -124,7 +133,7 @@ impl Tracker {
             };
             Some(Condition { code: code.to_owned(), text })
         };
-        self.down(now).filter_map(condition).collect()
+        self.down(now).filter(|down| !down.impaired).filter_map(condition).collect()
     }
 }
 
@@ -139,6 +148,7 @@ mod tests {
     fn down(number: u64) -> DownHost {
         let address = Ipv4Addr::new(172, 31, 10, u8::try_from(number).unwrap());
         DownHost {
+            impaired: false,
             host: host(number),
             name: Name::new(format!("h{number}")).unwrap(),
             addresses: [address].into(),

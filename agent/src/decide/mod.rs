@@ -1,12 +1,15 @@
 //! The agent's decisions, as pure functions of the plan, the observations and the time, so that the simulator can run them.
 
 pub mod diff;
+pub mod disk_health;
 pub(crate) mod down_hosts;
 pub(crate) mod egress;
 pub mod failures;
 pub mod host;
 pub mod network_problem;
+pub(crate) mod packet_loss;
 pub mod release;
 pub mod report;
 pub mod restart;
 pub(crate) mod silence;
+pub mod watchdog;

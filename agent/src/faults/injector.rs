@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_model::ids::{MemberId, TaskId};
-use muster_model::plan::{HOST_FAULT_DELAY, HostFault, HostPlan};
+use muster_model::plan::{HOST_FAULT_DELAY, HostFault, HostPlan, MemberPlan};
 use muster_model::time::Millis;
 use muster_runtime::tasks::TaskGroup;
 
-use crate::faults::freezer;
+use crate::container::freezer;
 use crate::faults::units::{self, Daemon};
 use crate::network::dark;
 use crate::probes::action::NotDone;
@@ -25,12 +25,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// # Errors
 /// It does not run, or cannot be frozen; then it is not.
 pub async fn freeze(shared: &Shared, member: MemberId, lasts: Millis) -> Result<String, NotDone> {
-    let failed = |error: String| NotDone::Failed(error);
-    let container =
-        shared.target(member).container.ok_or_else(|| failed("the member is not running".to_owned()))?;
-    let process =
-        shared.runtime.first_process(&container).await.map_err(|error| failed(error.to_string()))?;
-    let switch = freezer::switch(process).map_err(failed)?;
+    let switch = freezer::switch(first_process(shared, member).await?).map_err(NotDone::Failed)?;
     begin(shared, lasts, FaultKind::Frozen { switch }).await
 }
 
@@ -48,22 +43,42 @@ pub async fn darken(shared: &Shared, lasts: Millis) -> Result<String, NotDone> {
 /// It could not be armed; then it does not start.
 pub async fn host_fault(
     shared: &Shared,
-    task: TaskId,
+    (task, member): (TaskId, &MemberPlan),
     fault: &HostFault,
     lasts: Millis,
 ) -> Result<String, NotDone> {
     let lasts = lasts.min(LASTS_MAX);
-    let daemon = match fault {
+    let total = Millis(HOST_FAULT_DELAY.0 + lasts.0);
+    let armed = match fault {
         HostFault::Partition(partition) => {
-            let total = Millis(HOST_FAULT_DELAY.0 + lasts.0);
             return begin(shared, total, FaultKind::Partition(partition.clone())).await;
         }
-        HostFault::StopDocker => Daemon::Docker,
-        HostFault::StopAgent => Daemon::Agent,
-        HostFault::KillCoordinator => Daemon::Coordinator,
+        HostFault::LosePackets => {
+            dark::lose_packets(total).await.map_err(|error| NotDone::Failed(error.to_string()))
+        }
+        HostFault::StallDisk => units::stall_disk(shared.state_dir(), task, lasts).await,
+        HostFault::HangProcess => {
+            let port = member
+                .rendered
+                .ports
+                .first()
+                .ok_or_else(|| NotDone::Refused("the member has no port".to_owned()))?;
+            units::hang(first_process(shared, member.member).await?, port.port, task, lasts).await
+        }
+        HostFault::StopDocker => units::stop_for(Daemon::Docker, task, lasts).await,
+        HostFault::StopAgent => units::stop_for(Daemon::Agent, task, lasts).await,
+        HostFault::KillCoordinator => units::stop_for(Daemon::Coordinator, task, lasts).await,
     };
-    tracing::warn!(?daemon, %lasts, "injecting drill fault");
-    units::stop_for(daemon, task, lasts).await.map(|()| "done".to_owned())
+    tracing::warn!(?fault, %lasts, ?armed, "injecting drill fault");
+    armed.map(|()| "done".to_owned())
+}
+
+async fn first_process(shared: &Shared, member: MemberId) -> Result<u32, NotDone> {
+    let container = shared
+        .target(member)
+        .container
+        .ok_or_else(|| NotDone::Failed("the member is not running".to_owned()))?;
+    shared.runtime.first_process(&container).await.map_err(|error| NotDone::Failed(error.to_string()))
 }
 
 // Safety of this order: what is on disk is undone by the next agent too, so it is there before anything is done.

@@ -1,5 +1,4 @@
 //! Fault injection for drills.
 
-pub mod freezer;
 pub mod injector;
 mod units;

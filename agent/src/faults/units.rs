@@ -1,5 +1,8 @@
-//! Stops a daemon for a drill. A transient systemd unit stops it, and starts it again in `ExecStopPost=`, which runs
+//! Faults that a transient systemd unit injects for a drill. It undoes them in `ExecStopPost=`, which runs
 //! however that unit ends. So the undo exists before the fault, cannot overtake it, and does not need the agent.
+
+use std::fs;
+use std::path::Path;
 
 use muster_model::ids::TaskId;
 use muster_model::plan::HOST_FAULT_DELAY;
@@ -45,36 +48,108 @@ pub async fn stop_for(daemon: Daemon, task: TaskId, lasts: Millis) -> Result<(),
         )));
     }
     let with_socket = daemon == Daemon::Docker && is_active(DOCKER_SOCKET).await;
-    let arguments = arguments(daemon, with_socket, task, lasts);
+    start(&arguments(daemon, with_socket, task, lasts)).await
+}
+
+/// Suspends the processes that listen on a port in the network namespace of `first`.
+pub async fn hang(first: u32, port: u16, task: TaskId, lasts: Millis) -> Result<(), NotDone> {
+    let words = ["-t", &first.to_string(), "-n", "ss", "-ltnpH", "sport", "=", &format!(":{port}")];
+    let sockets = run("nsenter", &words, "").await.map_err(|error| NotDone::Failed(error.to_string()))?;
+    let owners =
+        sockets.split(r#"",pid="#).skip(1).filter_map(|rest| rest.split(',').next()?.parse::<u32>().ok());
+    // A program chooses its own name in that output, so each number is checked.
+    let namespace = |process: u32| fs::read_link(format!("/proc/{process}/ns/pid")).ok();
+    let owners: Vec<String> =
+        owners.filter(|owner| namespace(*owner) == namespace(first)).map(|it| it.to_string()).collect();
+    if owners.is_empty() {
+        return Err(NotDone::Refused(format!("no process of the member listens on port {port}")));
+    }
+    let owners = owners.join(" ");
+    start(&unit(task, lasts, &format!("kill -STOP {owners}"), &format!("sh -c 'kill -CONT {owners}'"))).await
+}
+
+/// Suspends writes to the file system of `directory`. Reads continue, so the undo can be started from the same one.
+pub async fn stall_disk(directory: &Path, task: TaskId, lasts: Millis) -> Result<(), NotDone> {
+    let words = [
+        "--noheadings",
+        "--raw",
+        "--output",
+        "FSROOT,FSTYPE,TARGET",
+        "--target",
+        &directory.to_string_lossy(),
+    ];
+    let mounts = run("findmnt", &words, "").await.map_err(|error| NotDone::Failed(error.to_string()))?;
+    let Some(mount) = freezable(&mounts) else {
+        let why =
+            format!("{} must be on an ext4 or XFS file system that is not a bind mount", directory.display());
+        return Err(NotDone::Refused(why));
+    };
+    start(&unit(task, lasts, &format!("fsfreeze --freeze {mount}"), &format!("fsfreeze --unfreeze {mount}")))
+        .await
+}
+
+/// Safety: freezing a bind mount would freeze a file system that belongs to something else, such as a container's host.
+fn freezable(mounts: &str) -> Option<&str> {
+    let is_plain =
+        |path: &str| path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
+    match mounts.lines().last()?.split(' ').collect::<Vec<_>>()[..] {
+        ["/", "ext4" | "xfs", mount] if is_plain(mount) => Some(mount),
+        _ => None,
+    }
+}
+
+async fn start(arguments: &[String]) -> Result<(), NotDone> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     run("systemd-run", &arguments, "").await.map(drop).map_err(|error| NotDone::Failed(error.to_string()))
 }
 
-/// The arguments of `systemd-run`. Only constants and numbers reach the shell.
 fn arguments(daemon: Daemon, with_socket: bool, task: TaskId, lasts: Millis) -> Vec<String> {
     let units =
         if with_socket { format!("{DOCKER_SOCKET} {}", daemon.unit()) } else { daemon.unit().to_owned() };
-    let (delay, hold) = (HOST_FAULT_DELAY.0.div_ceil(1_000), lasts.0.div_ceil(1_000));
+
     let kill = match daemon {
         Daemon::Coordinator => format!("systemctl kill --signal=SIGKILL {units}; "),
         Daemon::Docker | Daemon::Agent => String::new(),
     };
+    unit(
+        task,
+        lasts,
+        &format!("{kill}systemctl stop {units}"),
+        &format!("systemctl start --no-block {units}"),
+    )
+}
+
+/// The arguments of `systemd-run`. Only constants, numbers and checked paths reach the shell.
+fn unit(task: TaskId, lasts: Millis, fault: &str, undo: &str) -> Vec<String> {
+    let (delay, hold) = (HOST_FAULT_DELAY.0.div_ceil(1_000), lasts.0.div_ceil(1_000));
     vec![
         format!("--unit=muster-drill-{}", task.0),
         "--collect".to_owned(),
         "--quiet".to_owned(),
         format!("--property=RuntimeMaxSec={}", delay + hold + STOP_SPAN_S),
-        format!("--property=ExecStopPost=/usr/bin/env systemctl start --no-block {units}"),
+        format!("--property=ExecStopPost=/usr/bin/env {undo}"),
         "--".to_owned(),
         "/bin/sh".to_owned(),
         "-c".to_owned(),
-        format!("sleep {delay}; {kill}systemctl stop {units} && sleep {hold}"),
+        format!("sleep {delay}; {fault} && sleep {hold}"),
     ]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_whole_file_system_with_a_plain_path_is_frozen() {
+        assert_eq!(freezable("/ ext4 /\n"), Some("/"));
+        assert_eq!(
+            freezable("/hosts/h1 ext4 /var/lib/muster\n/ xfs /var/lib/muster\n"),
+            Some("/var/lib/muster")
+        );
+        for mounts in ["/hosts/h1 ext4 /var/lib/muster", "/ overlay /", "/ ext4 /mnt/a;b", ""] {
+            assert_eq!(freezable(mounts), None, "{mounts}");
+        }
+    }
 
     #[test]
     fn exactly_the_units_that_are_stopped_are_started_again() {

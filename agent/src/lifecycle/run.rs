@@ -24,7 +24,7 @@ use crate::control::{renew, session};
 use crate::faults::injector;
 use crate::images::{self, ImageManager};
 use crate::network::{Network, balancer, dns, links, reset};
-use crate::probes::prober;
+use crate::probes::{disk, prober, watchdog};
 use crate::reconcile::upkeep::{keep_disk, keep_network};
 use crate::reconcile::worker;
 use crate::shared::{Ours, Shared};
@@ -92,6 +92,8 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("network", OnError::Shutdown, keep_network(same(), Box::new(network), group.clone()));
     group.spawn("disk", OnError::Shutdown, keep_disk(same(), Disk::new(state), group.clone()));
     group.spawn("prober", OnError::Shutdown, prober::run(same(), group.clone()));
+    group.spawn("write-check", OnError::Shutdown, disk::run(same(), group.clone()));
+    group.spawn("watchdog", OnError::Shutdown, watchdog::run(same(), group.clone()));
     group.spawn("faults", OnError::Shutdown, injector::run(same(), group.clone()));
     group.spawn("reset", OnError::Shutdown, reset::run(same(), group.clone()));
     group.spawn("balancer", OnError::Shutdown, balancer::run(same(), group.clone()));
@@ -143,6 +145,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             muster_model::plan::HOST_FAULTS_FEATURE.to_owned(),
             muster_model::plan::QUARANTINE_FEATURE.to_owned(),
             ALLOW_LISTS_FEATURE.to_owned(),
+            muster_model::plan::PARTIAL_FAILURES_FEATURE.to_owned(),
             muster_model::plan::TELEMETRY_FEATURE.to_owned(),
             muster_model::host_mount::HOST_ACCESS_FEATURE.to_owned(),
         ],

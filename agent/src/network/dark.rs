@@ -26,6 +26,18 @@ pub async fn partition(partition: &Partition, ends: Millis) -> Result<(), Comman
     run("nft", &["-f", "-"], &partition_script(partition, ends)).await.map(drop)
 }
 
+/// Drops [`LOSS_PERCENT`] of the packets from the mesh, for the same time as [`partition`].
+///
+/// # Errors
+/// nft failed; nothing is dropped.
+pub async fn lose_packets(ends: Millis) -> Result<(), CommandError> {
+    let rule = format!("iifname \"{}\" numgen random mod 100 < {LOSS_PERCENT} drop", names::DEVICE);
+    run("nft", &["-f", "-"], &timed_table(&chain("prerouting", &[rule]), ends)).await.map(drop)
+}
+
+/// The packet loss of the `lossy-network` drill.
+pub const LOSS_PERCENT: u32 = 30;
+
 /// Everything passes again.
 ///
 /// # Errors
@@ -67,23 +79,6 @@ fn script(plan: &HostNetwork, lasts: Millis) -> String {
 /// Only Muster's own device and ports are matched, so SSH works on any port and through any host.
 fn partition_script(partition: &Partition, ends: Millis) -> String {
     let mesh = names::DEVICE;
-    let timer = |name: &str, span: Millis| {
-        // A timeout of zero would mean none.
-        let ms = span.0.max(1);
-        format!(
-            "\tset {name} {{ type nf_proto; flags timeout; elements = {{ ipv4 timeout {ms}ms, ipv6 timeout {ms}ms }}; }}\n"
-        )
-    };
-    let chain = |hook: &str, rules: &[String]| {
-        let rules: String = rules.iter().map(|rule| format!("\t\t{rule}\n")).collect();
-        format!(
-            "\tchain {hook} {{
-		type filter hook {hook} priority -30; policy accept;
-		meta nfproto != @armed accept
-		meta nfproto @delayed accept
-{rules}\t}}\n"
-        )
-    };
     // `way` is the remote end's side of a packet: its source, or its destination.
     let control = |interface: &str, way: char, other_way: char| {
         let remote = partition.coordinators.iter().map(move |address: &SocketAddr| {
@@ -103,8 +98,31 @@ fn partition_script(partition: &Partition, ends: Millis) -> String {
         let outgoing = format!("oifname \"{mesh}\" meta l4proto != icmp drop");
         chains.push_str(&chain("output", &[vec![outgoing], control("oifname", 'd', 's')].concat()));
     }
+    timed_table(&(chains + &chain("forward", &forward)), ends)
+}
+
+/// A table whose chains apply from [`HOST_FAULT_DELAY`] on, until `ends` from now.
+fn timed_table(chains: &str, ends: Millis) -> String {
+    let timer = |name: &str, span: Millis| {
+        // A timeout of zero would mean none.
+        let ms = span.0.max(1);
+        format!(
+            "\tset {name} {{ type nf_proto; flags timeout; elements = {{ ipv4 timeout {ms}ms, ipv6 timeout {ms}ms }}; }}\n"
+        )
+    };
     let (armed, delayed) = (timer("armed", ends), timer("delayed", HOST_FAULT_DELAY));
-    format!("{CLEAR}table inet muster_drill {{\n{armed}{delayed}{chains}{}}}\n", chain("forward", &forward))
+    format!("{CLEAR}table inet muster_drill {{\n{armed}{delayed}{chains}}}\n")
+}
+
+fn chain(hook: &str, rules: &[String]) -> String {
+    let rules: String = rules.iter().map(|rule| format!("\t\t{rule}\n")).collect();
+    format!(
+        "\tchain {hook} {{
+		type filter hook {hook} priority -30; policy accept;
+		meta nfproto != @armed accept
+		meta nfproto @delayed accept
+{rules}\t}}\n"
+    )
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use muster_model::observed::{Answer, Condition, ProbeResult};
 use muster_model::plan::{Ask, HostPlan, Probe};
 use muster_model::time::Millis;
 use muster_runtime::tasks::TaskGroup;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::probes::{request, setup};
@@ -27,6 +28,8 @@ const SYSTEM_ID_PERIOD: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(250);
 /// Checks at multiples of this interval start together: every wakeup of an idle process has a cost of its own.
 const GRID_MS: u64 = 1_000;
+/// Checks up to this interval keep their connection. The number of connections of their user is limited.
+const FREQUENT: Duration = Duration::from_secs(1);
 /// Longest system id.
 const SYSTEM_ID_MAX: usize = 128;
 
@@ -38,6 +41,7 @@ struct Due {
     key: Key,
     every: Duration,
     probe: Probe,
+    session: Arc<Mutex<Option<request::Session>>>,
 }
 
 /// The checks of the running members, and what they were derived from.
@@ -115,7 +119,9 @@ fn on_grid(origin: Instant, at: Instant, step: Duration) -> Instant {
 
 async fn question(shared: &Arc<Shared>, due: Due, origin: Instant, started: Instant) -> (Key, Instant) {
     let target = shared.target(due.key.0);
-    let answer = request::ask(shared.runtime.as_ref(), &target, &due.probe).await;
+    let mut session = due.session.lock().await.take();
+    let answer = request::ask_again(shared.runtime.as_ref(), &target, &due.probe, &mut session).await;
+    *due.session.lock().await = session.filter(|_| due.every <= FREQUENT);
     let took = started.elapsed();
     // Never after a failure: two attempts in quick succession would count one short outage twice.
     let is_aligned = answer.ok && Millis::from(due.every).0.is_multiple_of(GRID_MS);
@@ -141,10 +147,16 @@ fn checks(plan: &HostPlan, running: &[MemberId]) -> Vec<Due> {
                 key: (member.member, Some(spec.name.clone())),
                 every: Duration::from_millis(spec.every_ms).max(SHORTEST),
                 probe: spec.probe.clone(),
+                session: Arc::default(),
             });
         }
         if let Some(probe) = &member.rendered.system_id {
-            due.push(Due { key: (member.member, None), every: SYSTEM_ID_PERIOD, probe: probe.clone() });
+            due.push(Due {
+                key: (member.member, None),
+                every: SYSTEM_ID_PERIOD,
+                probe: probe.clone(),
+                session: Arc::default(),
+            });
         }
     }
     due

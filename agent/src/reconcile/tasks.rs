@@ -183,7 +183,7 @@ async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
         TaskKind::Freeze { for_ms } => injector::freeze(shared, task.member, Millis(*for_ms)).await,
         TaskKind::KillHost { for_ms } => injector::darken(shared, Millis(*for_ms)).await,
         TaskKind::HostFault { fault, for_ms } => {
-            injector::host_fault(shared, task.id, fault, Millis(*for_ms)).await
+            injector::host_fault(shared, (task.id, &member), fault, Millis(*for_ms)).await
         }
         TaskKind::Kill { hold_ms } => kill(shared, task.member, Millis(*hold_ms)).await,
     }

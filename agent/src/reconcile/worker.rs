@@ -11,6 +11,7 @@ use muster_model::network::HostNetwork;
 use muster_model::observed::{Condition, EngineStatus, Refusal};
 use muster_model::plan::{HostPlan, MemberPlan, Run};
 use muster_model::time::Timestamp;
+use muster_runtime::simulated;
 use muster_runtime::tasks::{OnError, TaskGroup};
 use tokio::time::Instant;
 
@@ -164,7 +165,8 @@ async fn round_at(shared: &Arc<Shared>, group: &TaskGroup, depth: Depth) -> Dura
         shared.changed.notify_one();
         return PERIOD;
     };
-    let gates = gates(shared, &plan, &seen, images);
+    // It reads the volumes, and a stalled disk must not block the heartbeats.
+    let gates = simulated::in_place(|| gates(shared, &plan, &seen, images));
     let now = shared.clock.now();
     let Some(decided) = decide(shared, turn, seen, gates, now) else { return Duration::ZERO };
     shared.state().looked = Some(turn);

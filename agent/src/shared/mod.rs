@@ -11,6 +11,7 @@ mod spans;
 pub mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,6 +37,7 @@ use crate::container::runtime::ContainerRuntime;
 use crate::container::secrets::SecretMap;
 use crate::container::status::ContainerStatus;
 use crate::decide::diff::{Facts, Gates, Step};
+use crate::decide::disk_health::DiskHealth;
 use crate::decide::down_hosts::{DownHost, Tracker};
 use crate::decide::egress;
 use crate::decide::host::Host;
@@ -127,6 +129,10 @@ pub struct State {
     pub facts: HostFacts,
     /// The way to the other hosts, as measured last.
     pub links: Option<Links>,
+    /// The lasting packet loss to other hosts, in percent.
+    pub packet_loss: BTreeMap<HostId, u32>,
+    /// The result of the test writes.
+    pub disk: DiskHealth,
     /// Members with a task under way.
     pub tasks_under_way: BTreeSet<MemberId>,
     /// Containers that the engine is starting, with their members; one that was just made is in no list yet.
@@ -263,6 +269,8 @@ impl Shared {
             network: None,
             facts: HostFacts::default(),
             links: None,
+            packet_loss: BTreeMap::new(),
+            disk: DiskHealth::default(),
             tasks_under_way: BTreeSet::new(),
             starting: BTreeMap::new(),
             turns: 0,
@@ -358,8 +366,9 @@ impl Shared {
         self.resets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in which other hosts are down, as the leader says.
-    pub fn tell_down(&self, down: Vec<DownHost>) {
+    /// Records which other hosts are down and which addresses are fenced, according to the leader.
+    pub fn tell_down(&self, down: Vec<DownHost>, fenced: BTreeSet<Ipv4Addr>) {
+        self.resets().fence(fenced);
         self.resets().tell(down, self.clock.now());
         self.down_wake.notify_one();
     }

@@ -29,6 +29,8 @@ pub struct Fill {
     pub free: u64,
     /// Bytes of ballast that are not on it: they are no room for anything else.
     pub owed: u64,
+    /// The share of the inodes that is in use.
+    pub inodes_percent: u64,
 }
 
 impl Fill {
@@ -47,7 +49,7 @@ impl Fill {
     /// Whether nothing new may be started.
     #[must_use]
     pub fn full(self) -> bool {
-        self.used_percent() >= FULL_PERCENT
+        self.used_percent().max(self.inodes_percent) >= FULL_PERCENT
     }
 }
 
@@ -94,6 +96,12 @@ impl Disk {
             bytes: (used + free).saturating_mul(stat.f_frsize),
             free: free.saturating_mul(stat.f_frsize),
             owed: if self.ballast.exists() { 0 } else { BALLAST_BYTES },
+            inodes_percent: stat
+                .f_files
+                .saturating_sub(stat.f_ffree)
+                .saturating_mul(100)
+                .checked_div(stat.f_files)
+                .unwrap_or_default(),
         })
     }
 
@@ -106,7 +114,8 @@ impl Disk {
     /// What an operator should know.
     #[must_use]
     pub fn condition(&self, fill: Fill) -> Option<Condition> {
-        let used = fill.used_percent();
+        let used = fill.used_percent().max(fill.inodes_percent);
+        let what = if used > fill.used_percent() { "inode table" } else { "disk" };
         let root = self.root.display();
         // The limit that was passed, not the figure of the moment: the text must not change with every percent.
         let (code, passed, effect) = match used {
@@ -125,7 +134,7 @@ impl Disk {
         Some(Condition {
             code: code.to_owned(),
             text: format!(
-                "the disk of {root} is more than {passed} % full: {effect}; free up space, for example \
+                "the {what} of {root} is more than {passed} % full: {effect}; free up space, for example \
                  with `docker image prune` or `muster data rm`"
             ),
         })
@@ -139,13 +148,14 @@ mod tests {
     #[test]
     fn thresholds() {
         let disk = Disk::new(Path::new("/x"));
-        let at = |used: u64| Fill { bytes: 1000, free: 1000 - used, owed: 0 };
+        let at = |used: u64| Fill { inodes_percent: 0, bytes: 1000, free: 1000 - used, owed: 0 };
         assert_eq!(disk.condition(at(840)), None);
         assert_eq!(disk.condition(at(850)).unwrap().code, "disk-nearly-full");
         assert_eq!(disk.condition(at(950)).unwrap().code, "disk-full");
         assert!(at(950).full() && !at(949).full());
         assert_eq!(at(850).free_percent(), 15);
-        let mib = |used: u64, owed| Fill { bytes: 1000 << 20, free: (1000 - used) << 20, owed };
+        let mib =
+            |used: u64, owed| Fill { inodes_percent: 0, bytes: 1000 << 20, free: (1000 - used) << 20, owed };
         assert!(mib(900, BALLAST_BYTES).full(), "a full disk whose ballast was let go stays full");
         assert!(!mib(886, 0).full() && mib(1000, BALLAST_BYTES).full());
     }

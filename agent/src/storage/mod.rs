@@ -7,3 +7,4 @@ pub mod known_volumes;
 mod unpack;
 pub mod volume_check;
 pub mod volumes;
+pub mod write_check;

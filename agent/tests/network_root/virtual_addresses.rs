@@ -92,7 +92,8 @@ async fn silent_target(scene: &mut Scene, remote: &Member) {
 
 impl Scene {
     async fn round(&mut self) -> Vec<Ipv4Addr> {
-        let lost = self.balancer.record(&self.clients, balancer::check(&self.clients).await);
+        let results = self.balancer.check(&self.clients).await;
+        let lost = self.balancer.record(&self.clients, results, |_| false);
         self.balancer.apply(&self.clients).await.unwrap();
         lost.into_iter().collect()
     }
@@ -126,6 +127,7 @@ fn client(attachments: &[(&str, Ipv4Addr)]) -> Client {
         ports: vec![(5432, 5000)],
         targets: vec![LOCAL, REMOTE],
         unready: Vec::new(),
+        election: None,
     };
     Client { attachments: attachments.iter().map(attachment).collect(), links: vec![link] }
 }

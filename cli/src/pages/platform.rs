@@ -42,7 +42,14 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
         text.push_str(&format!("\n{}\n", paint.tone(Tone::Strong, "Operations")));
         text.push_str(&indent(&operations(&view.operations, view.at, paint)));
     }
-    let notices = view.notices.iter().map(|notice| paint.tone(Tone::Warn, &clean(notice)));
+    // The hosts' conditions are already shown above.
+    let conditions = || view.hosts.iter().flat_map(|host| &host.conditions);
+    let is_shown = |notice: &str| conditions().any(|condition| notice.ends_with(&condition.text));
+    let notices = view
+        .notices
+        .iter()
+        .filter(|notice| !is_shown(notice))
+        .map(|notice| paint.tone(Tone::Warn, &clean(notice)));
     section(&mut text, paint, "Notices", notices.collect::<Vec<_>>());
     text
 }

@@ -2,9 +2,11 @@
 
 mod encryption;
 mod failure;
+mod impairment;
 
 pub use encryption::Encryption;
 pub use failure::*;
+pub use impairment::Impairment;
 
 use std::fmt;
 use std::net::Ipv4Addr;

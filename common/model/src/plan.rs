@@ -8,6 +8,7 @@ mod options;
 mod quarantine;
 mod setup;
 mod telemetry;
+mod watchdog;
 
 pub use ask::*;
 pub use fencing::*;
@@ -17,6 +18,7 @@ pub use options::*;
 pub use quarantine::*;
 pub use setup::*;
 pub use telemetry::*;
+pub use watchdog::*;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -134,6 +136,9 @@ pub struct MemberPlan {
     /// Names and addresses of the services that it uses.
     #[serde(default, skip_serializing_if = "Links::is_empty")]
     pub links: Links,
+    /// When it is restarted although it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watchdog: Option<Watchdog>,
     /// Of [`Self::container_hash`].
     #[serde(skip)]
     pub hash: Once,

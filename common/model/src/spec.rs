@@ -218,6 +218,9 @@ pub struct ServiceSpec {
     /// How long a member's host may be down before the member is replaced on another host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_after: Option<Span>,
+    /// `false` keeps Muster from restarting its hung members, and from fencing those on a host with a disk or network fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_repair: Option<bool>,
     /// The name that this service had before. It brings no data along, and is refused while a service of that name exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renamed_from: Option<Name>,

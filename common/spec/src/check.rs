@@ -258,8 +258,17 @@ fn check_labels(name: &Name, service: &ServiceSpec, places: &Places, found: &mut
         }
     }
     // The names a mistyped common field is most often meant to be; kinds judge all others.
-    let common =
-        ["kind", "place", "survive", "resources", "update", "replace_after", "renamed_from", "backup"];
+    let common = [
+        "kind",
+        "place",
+        "survive",
+        "resources",
+        "update",
+        "replace_after",
+        "auto_repair",
+        "renamed_from",
+        "backup",
+    ];
     for key in service.settings.keys() {
         if let Some(known) = nearest(key, common).filter(|known| strsim::damerau_levenshtein(known, key) <= 1)
         {

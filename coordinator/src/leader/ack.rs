@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use muster_consensus::Consensus;
+use muster_core::facts::impaired;
 use muster_core::kinds::WRITER_IMAGE;
 use muster_core::state::State;
 use muster_model::ca::mark;
@@ -23,6 +24,7 @@ pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -
         sequence,
         coordinators: group::endpoints(consensus),
         down: down_hosts(state, host),
+        fenced: impaired::fenced_addresses(state).iter().map(ToString::to_string).collect(),
         ca: state.ca.as_ref().map(|ca| mark(&ca.bundle())).unwrap_or_default(),
         quiet: state.operations.values().all(|operation| operation.outcome.is_some()),
         images: if sequence % IMAGES_EVERY == 1 { images(state) } else { Vec::new() },
@@ -37,6 +39,7 @@ fn down_hosts(state: &State, asking: &HostId) -> Vec<DownHost> {
         DownHost {
             host: id.to_string(),
             name: host.name.to_string(),
+            impaired: host.impaired.is_some(),
             addresses: addresses.map(|attachment| attachment.address.to_string()).collect(),
         }
     });

@@ -38,7 +38,7 @@ impl Leader {
         for (host, session) in self.parts.sessions.views() {
             // A host that the state does not know as up is in another boot, or was just heard of: it waits.
             let row = state.hosts.get(&host);
-            let row = row.filter(|row| row.is_up() && row.boot.as_ref() == Some(&session.boot));
+            let row = row.filter(|row| row.is_attended() && row.boot.as_ref() == Some(&session.boot));
             // What was sent is not put together once more only to see that: plans are long.
             if row.is_none_or(|row| session.sent == Generation { incarnation, counter: row.plan_counter }) {
                 continue;

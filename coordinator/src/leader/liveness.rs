@@ -56,6 +56,7 @@ impl Heard {
                 tracker.beat(&host, &heartbeat.boot, at);
                 if let Some(silent) = heartbeat.silent {
                     tracker.echoes(&host, silent, at);
+                    tracker.vitals(&host, heartbeat.vitals, at);
                 }
             }
         });
@@ -71,13 +72,13 @@ impl Leader {
             let state = self.parts.replica.state();
             let changes = heard.with(|tracker| {
                 tracker
-                    .as_ref()
+                    .as_mut()
                     .map(|tracker| tracker.transitions(&state, monotonic(clock)))
                     .unwrap_or_default()
             });
             drop(state);
             let (liveness, silences): (Vec<_>, Vec<_>) =
-                changes.iter().partition(|change| matches!(change.what, CommandKind::HostLiveness { .. }));
+                changes.iter().partition(|change| !matches!(change.what, CommandKind::HostSilence { .. }));
             for change in &liveness {
                 self.propose_command(change).await;
             }

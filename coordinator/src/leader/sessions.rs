@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use muster_core::observe::impairment::Vitals;
 use muster_model::ids::{BootId, Generation, HostId};
-use muster_model::observed::{Condition, Report};
+use muster_model::observed::{Condition, Impairment, Report};
 use muster_model::time::Millis;
-use muster_proto::agents::{LogChunk, LogRequest, NotLeader, ToAgent, to_agent};
+use muster_proto::agents::{Beat, LogChunk, LogRequest, NotLeader, ToAgent, to_agent};
 use tokio::sync::{Notify, mpsc, watch};
 
 pub use clones::AgentRun;
@@ -34,6 +35,7 @@ struct Session {
     beat: Duration,
     /// The hosts that do not respond to its pings; absent before its first heartbeat.
     silent: Option<BTreeMap<HostId, Millis>>,
+    vitals: Vitals,
     /// Newest plan that was handed to the session.
     sent: Generation,
     report: Option<Arc<Report>>,
@@ -139,6 +141,8 @@ pub struct Heartbeat {
     pub at: Duration,
     /// The hosts that do not respond to the agent's pings; absent before the first heartbeat.
     pub silent: Option<BTreeMap<HostId, Millis>>,
+    /// The state of its disk and links.
+    pub vitals: Vitals,
 }
 
 /// A session as the leader's duties see it.
@@ -228,6 +232,7 @@ impl Sessions {
             to,
             beat: now,
             silent: None,
+            vitals: Vitals::default(),
             sent: Generation::default(),
             report: None,
             ca: String::new(),
@@ -270,6 +275,17 @@ impl Sessions {
         true
     }
 
+    /// Records what a heartbeat reports about the host's disk and links. Invalid ids are ignored.
+    pub fn vitals(&self, host: &HostId, number: u64, beat: &Beat) {
+        let read = |(id, percent): (&String, &u32)| Some((HostId::new(id.as_str()).ok()?, *percent));
+        let cause = if beat.disk_failing { Impairment::DiskFailing } else { Impairment::DiskStalled };
+        let vitals = Vitals {
+            disk: (beat.disk_fault_ms > 0).then_some((cause, Millis(beat.disk_fault_ms))),
+            loss_percent: beat.loss_percent.iter().take(SILENT_MAX).filter_map(read).collect(),
+        };
+        self.with(host, number, |session| session.vitals = vitals);
+    }
+
     /// Records the silent hosts of a heartbeat. Invalid ids are ignored.
     pub fn silences(&self, host: &HostId, number: u64, silent_ms: &HashMap<String, u64>) {
         let read = |(id, ms): (&String, &u64)| Some((HostId::new(id.as_str()).ok()?, Millis(*ms)));
@@ -295,6 +311,7 @@ impl Sessions {
             boot: session.run.boot.clone(),
             at: session.beat,
             silent: session.silent.clone(),
+            vitals: session.vitals.clone(),
         };
         self.tables().by_host.iter().map(|(host, session)| (host.clone(), last(session))).collect()
     }

@@ -268,6 +268,7 @@ impl Reader {
             from_agent::Message::Hello(_) => false,
             from_agent::Message::Beat(beat) => {
                 let known = self.sessions.beat(&self.host, self.number, self.clock.monotonic(), ca_of(&beat));
+                self.sessions.vitals(&self.host, self.number, &beat);
                 self.sessions.silences(&self.host, self.number, &beat.silent_ms);
                 let ack = ack(&self.consensus, &self.replica.state(), &self.host, beat.sequence);
                 known && self.to.send(ToAgent { message: Some(ack) }).await.is_ok()

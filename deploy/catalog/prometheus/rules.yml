@@ -272,7 +272,7 @@ groups:
       - alert: HostProblem
         expr: |
           max by (host, code) (
-            muster_host_condition{code!~"disk-.*|engine-not-answering|images-removed|host-dark|agent-silent|no-echo"}
+            muster_host_condition{code!~"disk-.*full|engine-not-answering|images-removed|host-dark|agent-silent|no-echo"}
           )
         for: 15m
         keep_firing_for: 1m

@@ -63,7 +63,7 @@ enum Command {
     BesidePgbackrest(peers::pgbackrest::Sizes),
     /// CPU time and memory of agents and coordinators on an idle platform with four engines, on three hosts.
     Idle(peers::idle::Span),
-    /// The write gap of each engine when its primary's host loses power, on three hosts.
+    /// The write gap of each engine in five faults of a host, on three hosts.
     Failover(peers::failover::Runs),
     /// Repeat one scenario, print its samples, and compare their medians with its targets.
     Show {

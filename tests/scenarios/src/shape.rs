@@ -20,6 +20,11 @@ use crate::suite::Scenario;
 const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("down", "nothing of it is left"),
     ("all-engines-host-loss", "its services stay"),
+    ("direct-path", "its services stay"),
+    ("hung-app", "its services stay"),
+    ("partial-failure-drills", "its services stay"),
+    ("impaired-host", "its services stay"),
+    ("busy-hosts", "its services stay"),
     ("monitoring", "its services stay, and Prometheus remembers the alerts"),
     ("backup-recover", "it has one host, and its repository is gone"),
     ("backup-postgres", "its services stay, and their repository is gone"),

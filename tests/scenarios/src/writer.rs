@@ -221,7 +221,7 @@ pub struct Acknowledged {
 }
 
 /// The rows of a ledger of which it is known when they were acknowledged.
-fn acknowledged(ledger: &str) -> Vec<Acknowledged> {
+pub fn acknowledged(ledger: &str) -> Vec<Acknowledged> {
     let (mut sent, mut by, mut writes) = (0, String::new(), Vec::new());
     for line in ledger.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
         if let Some(at) = line["sent"]["at"].as_u64() {

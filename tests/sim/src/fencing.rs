@@ -1,4 +1,4 @@
-//! Seeds in which the host of PostgreSQL's primary repeatedly loses power, is partitioned or is paused (`--fencing`).
+//! Seeds in which the host of PostgreSQL's primary repeatedly loses power, is partitioned, paused or impaired (`--fencing`).
 //!
 //! The model of Patroni checks that no acknowledged row is lost, and [`crate::fences`] that no fence is lifted early.
 
@@ -88,8 +88,10 @@ impl Run {
                 self.world.weather =
                     Weather { lost: rng.below(150), doubled: rng.below(150), delay: rng.between(50, 1_000) };
             }
-            match self.world.rng.below(12) {
+            match self.world.rng.below(16) {
                 0 => self.short_pause()?,
+                12 => self.harmless_stall()?,
+                13..=15 => self.impairment()?,
                 1 | 2 if self.synchronous => self.lost_response()?,
                 3..=5 if self.synchronous => self.leaking_fence()?,
                 6 | 7 => {
@@ -140,6 +142,51 @@ impl Run {
             self.world.fences.counts.started > before && fence.is_some_and(|it| it.isolated_at.is_some());
         match was_confirmed || self.roles().0 != Some((primary, at)) {
             true => Err("a pause shorter than the detection timeout caused a failover".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// A short disk stall, or one that all hosts share, must cause no failover.
+    fn harmless_stall(&mut self) -> Result<(), String> {
+        let (primary @ Some((_, at)), _) = self.roles() else { return Ok(()) };
+        let (now, is_shared) =
+            (self.world.now, self.world.rng.chance(500) && self.world.hosts.iter().all(|host| host.fencing));
+        let span = if is_shared { 30_000 } else { self.world.rng.between(TICK, self.preset + 2_000) };
+        for (_, host) in
+            self.world.hosts.iter_mut().enumerate().filter(|(other, _)| is_shared || *other == at)
+        {
+            host.disk_stall = now..now + span;
+        }
+        self.world.run(Millis(span + 3_000))?;
+        match self.world.state.hosts.values().all(|host| host.is_up()) && self.roles().0 == primary {
+            true => Ok(()),
+            false => Err("a short or shared disk stall took a host out of service".to_owned()),
+        }
+    }
+
+    /// The primary's host keeps sending heartbeats with a stalled disk, lossy links or no mesh. After a stall or a cut, the
+    /// role must move even if the fence is declined.
+    fn impairment(&mut self) -> Result<(), String> {
+        let (primary @ Some((_, at)), _) = self.roles() else { return Ok(()) };
+        let (now, lasts) = (self.world.now, self.world.rng.chance(500));
+        let until = now + if lasts { 55_000 } else { self.world.rng.between(self.preset, 20_000) };
+        let (fault, host) = (self.world.rng.below(4), &mut self.world.hosts[at]);
+        match fault {
+            0 => host.lossy_until = until,
+            1 => host.mesh_at = until,
+            _ => host.disk_stall = now..until,
+        }
+        self.take_coordinator();
+        if !lasts {
+            if self.synchronous {
+                self.stall_both();
+            }
+            return self.run_until(until);
+        }
+        self.world.run(Millis(until - now - TICK))?;
+        let must_move = fault != 0 && self.world.hosts.iter().all(|host| host.fencing);
+        match must_move && [primary, None].contains(&self.roles().0) {
+            true => Err("the primary stayed on an impaired host".to_owned()),
             false => Ok(()),
         }
     }

@@ -1,6 +1,8 @@
 //! A fake host: power, links, an engine with containers, volumes, and the real agent's pure parts deciding what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::ops::Range;
 
 use muster_agent::container::status::{ContainerPhase, ContainerStatus, container_name};
 use muster_agent::decide::diff::{Gates, Step, StepKind};
@@ -80,6 +82,12 @@ pub struct FakeHost {
     pub leaks_until: u64,
     /// Until this time none of its processes runs. Only the model of PostgreSQL supports this.
     pub paused_until: u64,
+    /// While its disk is stalled, its agent stores no plan and takes no step. Only the model of PostgreSQL stalls too.
+    pub disk_stall: Range<u64>,
+    /// Until this time the other hosts measure a high packet loss to it.
+    pub lossy_until: u64,
+    /// The addresses that the leader's last acknowledgement fenced.
+    pub fenced: Vec<Ipv4Addr>,
     /// Its agent has the fencing feature.
     pub fencing: bool,
     /// The time of the first unanswered echo request to each silent peer.
@@ -118,6 +126,9 @@ impl FakeHost {
             mesh_peer: None,
             leaks_until: 0,
             paused_until: 0,
+            disk_stall: 0..0,
+            lossy_until: 0,
+            fenced: Vec::new(),
             fencing: false,
             unanswered: BTreeMap::new(),
             kept_off: 0,
@@ -149,13 +160,16 @@ impl FakeHost {
         (self.mesh_at, self.heard_at, self.hears_at) = (until, until, until);
     }
 
-    /// Whether its plan fences off a container of this service on the other host.
+    /// Whether its agent fences off a container of this service on the other host.
     #[must_use]
     pub fn refuses(&self, other: &Self, service: &str) -> bool {
-        self.agent.plan().into_iter().flat_map(|plan| &plan.network.shut_out).any(|refused| {
-            let mut there = other.containers.values().filter(|it| it.seen.slot.service.as_str() == service);
-            there.any(|it| it.seen.addresses.values().any(|address| address == refused))
-        })
+        self.agent.plan().into_iter().flat_map(|plan| &plan.network.shut_out).chain(&self.fenced).any(
+            |refused| {
+                let mut there =
+                    other.containers.values().filter(|it| it.seen.slot.service.as_str() == service);
+                there.any(|it| it.seen.addresses.values().any(|address| address == refused))
+            },
+        )
     }
 
     /// Its engine answers.
@@ -192,6 +206,7 @@ impl FakeHost {
         self.boots += 1;
         self.steps.clear();
         self.unanswered.clear();
+        self.fenced.clear();
         let mut ledger = std::mem::take(&mut self.agent.ledger);
         self.backup = Some(ledger.clone());
         ledger.resume(self.stamp(now));

@@ -254,10 +254,15 @@ impl World {
             if !self.hosts[at].awake(now) {
                 continue;
             }
-            let mut moment = Moment { hosts: &mut self.hosts, now, rng: &mut self.rng };
-            let replies = self.engines.reply(&mut moment, at);
-            self.hosts[at].round(now, &mut self.rng, &mut self.engines, &replies);
-            self.tasks(at);
+            if !self.hosts[at].disk_stall.contains(&now) {
+                let mut moment = Moment { hosts: &mut self.hosts, now, rng: &mut self.rng };
+                let replies = self.engines.reply(&mut moment, at);
+                self.hosts[at].round(now, &mut self.rng, &mut self.engines, &replies);
+                self.tasks(at);
+            }
+            if self.leads() && self.hosts[at].fencing && self.hosts[at].hears_at <= now {
+                self.hosts[at].fenced = muster_core::facts::impaired::fenced_addresses(&self.state);
+            }
             let silent = self.hosts[at].fencing.then(|| silent_peers(&mut self.hosts, at, now));
             let host = &self.hosts[at];
             if self.leads() && host.heard_at <= now && now.is_multiple_of(500) {
@@ -265,6 +270,7 @@ impl World {
                 self.tracker.beat(&host.id, &host.boot(), heard);
                 if let Some(silent) = silent {
                     self.tracker.echoes(&host.id, silent, heard);
+                    self.tracker.vitals(&host.id, crate::echoes::vitals(&self.hosts, host, now), heard);
                 }
             }
             if now.is_multiple_of(REPORT_EVERY) && host.heard_at <= now {
@@ -404,7 +410,8 @@ impl World {
         if !self.leads() {
             return;
         }
-        for command in self.tracker.transitions(&self.state, self.monotonic(self.now)) {
+        let monotonic = self.monotonic(self.now);
+        for command in self.tracker.transitions(&self.state, monotonic) {
             let _ = self.agree(&command);
         }
         // Only an entry can have something need a secret that is not there.
@@ -462,7 +469,10 @@ impl World {
         for (due, at, plan) in std::mem::take(&mut self.plans) {
             if due > now {
                 self.plans.push((due, at, plan));
-            } else if self.hosts[at].awake(now) && self.hosts[at].hears_at <= now {
+            } else if self.hosts[at].awake(now)
+                && self.hosts[at].hears_at <= now
+                && !self.hosts[at].disk_stall.contains(&now)
+            {
                 plant::on_plan(self.plant, &mut self.hosts[at]);
                 self.hosts[at].take_plan(plan);
             }

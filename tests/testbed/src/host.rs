@@ -105,6 +105,7 @@ impl Host {
         let (top, name) = (self.config.cgroup(), &self.name);
         let (wan, cgroups, path) = (Wan::new(&self.config), self.cgroups()?, format!("{top}/{name}"));
         wan.unplug(self.index)?;
+        self.repair_disk();
         if let Some(pid) = self.pid() {
             signal(pid, Signal::KILL)?;
             // The signal reaches a frozen process only when it thaws.

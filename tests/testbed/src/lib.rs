@@ -11,6 +11,7 @@ mod cgroup;
 mod command;
 mod config;
 mod control;
+mod data_disk;
 mod detour;
 mod disk;
 mod doctor;

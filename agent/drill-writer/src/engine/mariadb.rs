@@ -20,6 +20,7 @@ const INSERT_TIMEOUT: Duration = Duration::from_millis(2_000);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// `ER_OPTION_PREVENTS_STATEMENT`.
 const READ_ONLY: u16 = 1290;
+const NO_SUCH_TABLE: u16 = 1146;
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS muster_drill \
     (run VARCHAR(160), seq BIGINT, id VARCHAR(200) NOT NULL, hash VARCHAR(200) NOT NULL, \
@@ -128,6 +129,27 @@ impl Session for MariadbSession {
                 count => Outcome::Unknown(format!("{count} rows written")),
             },
         }
+    }
+
+    async fn write_scratch(&mut self, slot: u8, value: &[u8]) -> Result<(), String> {
+        let upsert =
+            "INSERT INTO muster_drill_load VALUES (?, ?) ON DUPLICATE KEY UPDATE value = VALUE(value)";
+        let result = self.connection.exec_drop(upsert, (slot, value)).await;
+        // Only if it is missing: DDL stalls the whole cluster.
+        if slot == 0
+            && matches!(&result, Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE)
+        {
+            let create = "CREATE TABLE IF NOT EXISTS muster_drill_load (slot INT PRIMARY KEY, value MEDIUMBLOB) ENGINE=InnoDB";
+            self.connection.query_drop(create).await.map_err(|error| told(&error))?;
+        }
+        result.map_err(|error| told(&error))
+    }
+
+    async fn remove_scratch(&mut self) -> Result<(), String> {
+        self.connection
+            .query_drop("DROP TABLE IF EXISTS muster_drill_load")
+            .await
+            .map_err(|error| told(&error))
     }
 
     async fn present(&mut self, run: &str, _items: &[Item]) -> Result<BTreeMap<u64, String>, String> {

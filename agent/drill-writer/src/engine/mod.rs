@@ -16,6 +16,8 @@ use crate::config::Config;
 
 /// The engine that requests an app through its gateway, and stores nothing.
 pub const HTTP: &str = "http";
+/// The number of values in the scratch data.
+pub const SCRATCH_SLOTS: u8 = 64;
 
 /// One value to be written: a row, a key or an object, as the engine has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +59,16 @@ pub trait Session {
 
     /// Writes one item on its own, within two seconds. After [`Outcome::Unknown`] the connection is of no use.
     async fn write(&mut self, run: &str, item: &Item) -> Outcome;
+
+    /// Overwrites one value of the scratch data. Slot 0 is written first.
+    async fn write_scratch(&mut self, _slot: u8, _value: &[u8]) -> Result<(), String> {
+        Err("this engine stores nothing".to_owned())
+    }
+
+    /// Removes the scratch data.
+    async fn remove_scratch(&mut self) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Number and value of the items of a run that are there. Those of `items` were sent, perhaps not all of them; an
     /// engine that can list a run need not ask for each.

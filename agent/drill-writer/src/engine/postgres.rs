@@ -205,6 +205,22 @@ impl Session for PostgresSession {
         }
     }
 
+    async fn write_scratch(&mut self, slot: u8, value: &[u8]) -> Result<(), String> {
+        if slot == 0 {
+            let create = "CREATE TABLE IF NOT EXISTS muster_drill_load (slot int PRIMARY KEY, value bytea)";
+            for statement in [create, "VACUUM (SKIP_LOCKED, TRUNCATE false) muster_drill_load"] {
+                self.wire.drive(self.client.batch_execute(statement)).await?;
+            }
+        }
+        let upsert =
+            "INSERT INTO muster_drill_load VALUES ($1, $2) ON CONFLICT (slot) DO UPDATE SET value = $2";
+        self.wire.drive(self.client.execute(upsert, &[&i32::from(slot), &value])).await.map(drop)
+    }
+
+    async fn remove_scratch(&mut self) -> Result<(), String> {
+        self.wire.drive(self.client.batch_execute("DROP TABLE IF EXISTS muster_drill_load")).await
+    }
+
     async fn present(&mut self, run: &str, _items: &[Item]) -> Result<BTreeMap<u64, String>, String> {
         let values: [&(dyn ToSql + Sync); 1] = [&run];
         let query = self.wire.drive(self.client.query(SELECT, &values));

@@ -14,7 +14,7 @@ use redis::cluster_async::ClusterConnection;
 use redis::{AsyncConnectionConfig, Client, Cmd, RedisError, TlsCertificates, Value};
 use tokio::time::timeout;
 
-use super::{Engine, Item, Outcome, Session};
+use super::{Engine, Item, Outcome, SCRATCH_SLOTS, Session};
 use crate::config::Config;
 use crate::secured;
 
@@ -167,6 +167,18 @@ impl<C: Ask> Session for Keys<C> {
             Ok(Ok(answers)) if answers.iter().all(|answer| *answer == Value::Okay) => Outcome::Acked,
             Ok(Ok(answers)) => Outcome::Unknown(format!("{answers:?}").chars().take(200).collect()),
         }
+    }
+
+    async fn write_scratch(&mut self, slot: u8, value: &[u8]) -> Result<(), String> {
+        self.all(vec![Cmd::set_ex(format!("muster-drill-load/{slot}"), value, LIFE_S.into())])
+            .await
+            .map(drop)
+            .map_err(|error| told(&error))
+    }
+
+    async fn remove_scratch(&mut self) -> Result<(), String> {
+        let deletions = (0..SCRATCH_SLOTS).map(|slot| Cmd::del(format!("muster-drill-load/{slot}")));
+        self.all(deletions.collect()).await.map(drop).map_err(|error| told(&error))
     }
 
     /// An item is there with the value that all of its keys have.

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::wire::{self, Wire};
-use super::{Engine, Item, Outcome, ReadBack, Session};
+use super::{Engine, Item, Outcome, ReadBack, SCRATCH_SLOTS, Session};
 use crate::config::Config;
 use crate::secured;
 
@@ -190,6 +190,20 @@ impl Session for Connection {
         }
     }
 
+    async fn write_scratch(&mut self, slot: u8, value: &[u8]) -> Result<(), String> {
+        match self.call("PUT", &format!("muster-drill-load/{slot}"), value.to_vec()).await? {
+            (200, _) => Ok(()),
+            (status, body) => Err(told(status, &body)),
+        }
+    }
+
+    async fn remove_scratch(&mut self) -> Result<(), String> {
+        for slot in 0..SCRATCH_SLOTS {
+            self.call("DELETE", &format!("muster-drill-load/{slot}"), Vec::new()).await?;
+        }
+        Ok(())
+    }
+
     async fn present(&mut self, run: &str, items: &[Item]) -> Result<BTreeMap<u64, String>, String> {
         let found = self.read_back(run, items).await?;
         match found.unavailable.len() {
@@ -244,6 +258,7 @@ mod tests {
             ledger: "/data/ledger".into(),
             listen: None,
             writes_per_second: 20,
+            load: None,
             any_server: false,
         };
         let named = servers(&config("http://app:k@10.0.0.1:9000,10.0.0.2:9000/photos")).unwrap();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use muster_model::plan::VirtualAddress;
 use tokio::time::Instant;
 
+use super::election::Elections;
 use super::probe::Answer;
 
 /// A target is lost after this much silence, and this many checks: a pause of the agent alone proves nothing.
@@ -24,7 +25,10 @@ struct Streak {
 
 /// What the checks found.
 #[derive(Debug, Default)]
-pub struct Health(BTreeMap<SocketAddrV4, Streak>);
+pub struct Health {
+    ports: BTreeMap<SocketAddrV4, Streak>,
+    pub elections: Elections,
+}
 
 /// The ports to check for a virtual address. A single target is used whatever its health, so it is not checked.
 pub fn checked(link: &VirtualAddress) -> impl Iterator<Item = SocketAddrV4> + '_ {
@@ -35,7 +39,7 @@ pub fn checked(link: &VirtualAddress) -> impl Iterator<Item = SocketAddrV4> + '_
 impl Health {
     /// Takes in one round of checks, and forgets the targets that were not part of it.
     pub fn record(&mut self, results: Vec<(SocketAddrV4, Option<Answer>)>, now: Instant) {
-        let before = std::mem::take(&mut self.0);
+        let before = std::mem::take(&mut self.ports);
         for (target, answer) in results {
             let streak = match (before.get(&target), answer) {
                 (Some(last), Some(answer)) if last.answer == answer => {
@@ -45,37 +49,60 @@ impl Health {
                 (Some(last), None) => *last,
                 (None, None) => continue,
             };
-            self.0.insert(target, streak);
+            self.ports.insert(target, streak);
         }
     }
 
     /// The targets that passed their last check.
     pub fn open(&self, link: &VirtualAddress) -> Vec<Ipv4Addr> {
-        let open = |target: &SocketAddrV4| self.0.get(target).is_some_and(|last| last.answer == Answer::Open);
+        let open =
+            |target: &SocketAddrV4| self.ports.get(target).is_some_and(|last| last.answer == Answer::Open);
         checked(link).filter(open).map(|target| *target.ip()).collect()
     }
 
-    /// The targets for new connections: the open ones, or all if none is; and of those the ready ones, if any is.
+    /// The targets for new connections: the open ones, of those the ones with a primary, and of those the ready ones. A
+    /// preference that no target meets is ignored.
     pub fn select(&self, link: &VirtualAddress) -> Vec<Ipv4Addr> {
-        let open = self.open(link);
-        let usable = if open.is_empty() { link.targets.clone() } else { open };
-        let ready: Vec<_> = usable.iter().filter(|target| !link.unready.contains(target)).copied().collect();
-        if ready.is_empty() { usable } else { ready }
+        let (open, mut selected) = (self.open(link), link.targets.clone());
+        let mut prefer = |is_preferred: &dyn Fn(&Ipv4Addr) -> bool| {
+            if selected.iter().any(is_preferred) {
+                selected.retain(is_preferred);
+            }
+        };
+        prefer(&|target| open.contains(target));
+        prefer(&|target| self.elections.has_primary(link, *target));
+        prefer(&|target| !link.unready.contains(target));
+        selected
+    }
+
+    /// The primary to which new connections go without a proxy.
+    pub fn direct(&self, link: &VirtualAddress) -> Option<SocketAddrV4> {
+        let is_open =
+            |server: &SocketAddrV4| self.ports.get(server).is_some_and(|last| last.answer == Answer::Open);
+        self.elections.unanimous(link).filter(is_open)
     }
 
     /// Targets that have been silent for long while another one responds. Each is returned once for each outage.
+    /// A congested link delays handshakes too, so `is_congested` excludes targets on other hosts that respond to ping.
     pub fn newly_lost<'a>(
         &mut self,
         links: impl Iterator<Item = &'a VirtualAddress>,
+        is_congested: impl Fn(Ipv4Addr) -> bool,
         now: Instant,
     ) -> BTreeSet<Ipv4Addr> {
-        let replaceable: Vec<_> =
-            links.filter(|link| !self.open(link).is_empty()).flat_map(checked).collect();
+        let replaceable: Vec<_> = links
+            .filter(|link| !self.open(link).is_empty())
+            .flat_map(|link| checked(link).chain(self.elections.last(link)))
+            .collect();
         let mut lost = BTreeSet::new();
         for target in replaceable {
-            let Some(last) = self.0.get_mut(&target) else { continue };
+            let Some(last) = self.ports.get_mut(&target) else { continue };
             let long = last.checks >= LOST_CHECKS && now.duration_since(last.since) >= LOST_AFTER;
-            if last.answer == Answer::Silent && long && !std::mem::replace(&mut last.reported_lost, true) {
+            if last.answer == Answer::Silent
+                && long
+                && !is_congested(*target.ip())
+                && !std::mem::replace(&mut last.reported_lost, true)
+            {
                 lost.insert(*target.ip());
             }
         }
@@ -91,7 +118,7 @@ mod tests {
 
     fn round(health: &mut Health, answers: [Option<Answer>; 2], now: Instant) -> BTreeSet<Ipv4Addr> {
         health.record(checked(&link()).zip(answers).collect(), now);
-        health.newly_lost([&link()].into_iter(), now)
+        health.newly_lost([&link()].into_iter(), |_| false, now)
     }
 
     #[test]

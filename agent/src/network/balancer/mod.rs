@@ -6,10 +6,12 @@
 //! |---|---|
 //! | the nftables table | `table.rs` |
 //! | which targets get connections | `health.rs`, `probe.rs` |
+//! | the primary that gets connections without a proxy | `election.rs` |
 //! | connections to a failed target | `conntrack.rs`, `connections.rs` |
 
 pub(super) mod connections;
 mod conntrack;
+mod election;
 mod health;
 mod probe;
 mod table;
@@ -21,6 +23,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use muster_model::ids::MemberId;
 use muster_model::observed::Condition;
 use muster_model::plan::{Attachment, VirtualAddress};
@@ -53,14 +56,13 @@ pub struct Client {
 pub type Clients = BTreeMap<MemberId, Client>;
 
 /// The results of one round of health checks.
-pub struct Results(Vec<(SocketAddrV4, Option<Answer>)>);
+pub struct Results {
+    ports: Vec<(SocketAddrV4, Option<Answer>)>,
+    votes: Vec<(SocketAddrV4, election::Vote)>,
+}
 
-/// Checks each target that has an alternative.
-pub async fn check(clients: &Clients) -> Results {
-    let links = clients.values().flat_map(|client| &client.links);
-    let targets: BTreeSet<SocketAddrV4> = links.flat_map(checked).collect();
-    let probes = targets.into_iter().map(|target| async move { (target, probe::probe(target).await) });
-    Results(futures::future::join_all(probes).await)
+fn links(clients: &Clients) -> impl Iterator<Item = &VirtualAddress> {
+    clients.values().flat_map(|client| &client.links)
 }
 
 /// The health of the targets, and the table that follows it.
@@ -73,11 +75,32 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// Takes in the results of [`check`]. Returns the targets that have now been silent for so long that their
-    /// connections are to be closed.
-    pub fn record(&mut self, clients: &Clients, results: Results) -> BTreeSet<Ipv4Addr> {
-        self.health.record(results.0, Instant::now());
-        self.health.newly_lost(clients.values().flat_map(|client| &client.links), Instant::now())
+    /// Checks each target that has an alternative, and asks proxies for their primary.
+    pub fn check(&self, clients: &Clients) -> impl Future<Output = Results> + use<> {
+        let ports = links(clients).flat_map(|link| checked(link).chain(self.health.elections.last(link)));
+        let (ports, voters): (BTreeSet<_>, BTreeSet<_>) =
+            (ports.collect(), links(clients).flat_map(election::voters).collect());
+        async move {
+            let ports =
+                join_all(ports.into_iter().map(|target| async move { (target, probe::probe(target).await) }));
+            let votes =
+                join_all(voters.into_iter().map(|proxy| async move { (proxy, election::ask(proxy).await) }));
+            let (ports, votes) = tokio::join!(ports, votes);
+            Results { ports, votes }
+        }
+    }
+
+    /// Takes in the results of [`Self::check`]. Returns the addresses whose connections are to be closed: former primaries,
+    /// and silent targets other than those whose host `responds` to ping.
+    pub fn record(
+        &mut self,
+        clients: &Clients,
+        results: Results,
+        responds: impl Fn(Ipv4Addr) -> bool,
+    ) -> BTreeSet<Ipv4Addr> {
+        self.health.record(results.ports, Instant::now());
+        let deposed = self.health.elections.record(links(clients), results.votes);
+        &deposed | &self.health.newly_lost(links(clients), responds, Instant::now())
     }
 
     /// Brings the table up to date, and sends unanswered connection attempts to a target that is still selected.
@@ -86,12 +109,13 @@ impl Balancer {
     /// The table cannot be loaded; the previous one stays.
     pub async fn apply(&mut self, clients: &Clients) -> Result<(), CommandError> {
         self.table.ensure(table::text(clients, &self.health)).await?;
-        let links = clients.values().flat_map(|client| &client.links);
+        table::renew(links(clients).filter_map(|link| self.health.direct(link)));
         let pairs = |link: &VirtualAddress| {
             let address = link.address;
-            self.health.select(link).into_iter().map(move |target| (address, target))
+            let direct = self.health.direct(link).map(|server| *server.ip());
+            self.health.select(link).into_iter().chain(direct).map(move |target| (address, target))
         };
-        let selected: BTreeSet<_> = links.flat_map(pairs).collect();
+        let selected: BTreeSet<_> = links(clients).flat_map(pairs).collect();
         let dropped: BTreeSet<_> = self.selected.difference(&selected).copied().collect();
         self.selected = selected;
         if !dropped.is_empty() {
@@ -119,10 +143,10 @@ async fn keep(shared: &Shared) {
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let checked = known.clone();
+        let check = balancer.check(&known);
         let mut round = pin!(async {
             ticks.tick().await;
-            check(&checked).await
+            check.await
         });
         // A new member's addresses must be there before its program, so they do not wait for a silent target.
         let results = loop {
@@ -135,10 +159,13 @@ async fn keep(shared: &Shared) {
             }
         };
         known = clients(shared, &known);
-        let lost = balancer.record(&known, results);
+        let lost = balancer.record(&known, results, |target| responds(shared, target));
         apply(shared, &mut balancer, &known).await;
         if !lost.is_empty() {
-            tracing::warn!(?lost, "targets do not respond; closing the connections to them");
+            tracing::info!(
+                ?lost,
+                "closing connections to targets that do not respond or are not the primary"
+            );
             connections::close_in_members(shared, &lost).await;
         }
         // Only a new plan brings clients. The timeout retries a removal of the table that failed.
@@ -147,6 +174,14 @@ async fn keep(shared: &Shared) {
             apply(shared, &mut balancer, &known).await;
         }
     }
+}
+
+/// Whether the address is on another host, and that host responds to ping.
+fn responds(shared: &Shared, address: Ipv4Addr) -> bool {
+    let plan = shared.plans.borrow().clone();
+    let mut peers = plan.iter().filter_map(|plan| plan.network.mesh.as_ref()).flat_map(|mesh| &mesh.peers);
+    let peer = peers.find(|peer| peer.blocks.iter().any(|block| block.contains(&address)));
+    peer.is_some_and(|peer| !shared.peers.silences.borrow().contains_key(&peer.host))
 }
 
 async fn apply(shared: &Shared, balancer: &mut Balancer, clients: &Clients) {
@@ -158,11 +193,15 @@ async fn apply(shared: &Shared, balancer: &mut Balancer, clients: &Clients) {
 
 /// The plan's clients, and those of `before` that have left it and are still shutting down.
 fn clients(shared: &Shared, before: &Clients) -> Clients {
+    let refused = shared.resets().reset(shared.clock.now());
     let state = shared.state();
     let planned = state.host.plan().map_or(&[][..], |plan| &plan.members);
     let mut clients = Clients::new();
     for member in planned.iter().filter(|member| !member.links.addresses.is_empty()) {
-        let client = Client { attachments: member.addresses.clone(), links: member.links.addresses.clone() };
+        let mut client =
+            Client { attachments: member.addresses.clone(), links: member.links.addresses.clone() };
+        // The agent's own checks still reach a fenced target, and a host with a stalled disk gets no new plan.
+        client.links.iter_mut().for_each(|link| link.targets.retain(|target| !refused.contains(target)));
         clients.insert(member.member, client);
     }
     for (id, client) in before {
@@ -192,6 +231,7 @@ mod tests {
             ports: vec![(5432, 5000)],
             targets: vec![FIRST, SECOND],
             unready: Vec::new(),
+            election: None,
         }
     }
 

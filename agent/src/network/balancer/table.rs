@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::time::Duration;
 
 use muster_model::plan::{VIRTUAL_ADDRESSES, VirtualAddress};
@@ -20,6 +20,10 @@ const CLEAR: &str = "table inet muster_links\ndelete table inet muster_links\n";
 const VERIFY_EVERY: Duration = Duration::from_secs(2);
 /// The same without a notification.
 const VERIFY_AT_REST: Duration = Duration::from_secs(60);
+
+/// How long connections bypass the proxies after the last [`renew`].
+const LEASE_SECONDS: u32 = 2;
+const DISCARD_PORT: u16 = 9;
 
 /// What was loaded last.
 #[derive(Default)]
@@ -58,7 +62,7 @@ impl Table {
 }
 
 async fn listing() -> Result<String, CommandError> {
-    run("nft", &["-s", "list", "table", "inet", "muster_links"], "").await
+    run("nft", &["-s", "--terse", "list", "table", "inet", "muster_links"], "").await
 }
 
 /// The table for these clients; empty if there are none.
@@ -67,6 +71,7 @@ pub fn text(clients: &Clients, health: &Health) -> String {
         return String::new();
     }
     let mut text = String::from("table inet muster_links {\n");
+    leases(&mut text, &super::links(clients).filter_map(|link| health.direct(link)).collect());
     let (mut jumps, mut redundant) = (Vec::new(), BTreeSet::new());
     // The reply of a target on this host must pass the host again, which it would not on the client's own bridge.
     let mut sources = vec![
@@ -77,7 +82,9 @@ pub fn text(clients: &Clients, health: &Health) -> String {
     ];
     for (id, client) in clients {
         let name = format!("member_{}", id.0);
-        let rules = client.links.iter().flat_map(|link| translations(link, &health.select(link)));
+        let rules = client.links.iter().flat_map(|link| {
+            direct(link, health).into_iter().chain(translations(link, &health.select(link)))
+        });
         chain(&mut text, &name, None, rules);
         jumps.extend(client.attachments.iter().map(|own| {
             let bridge = bridge(&own.network);
@@ -102,6 +109,47 @@ pub fn text(clients: &Clients, health: &Health) -> String {
     });
     chain(&mut text, "errors", Some("filter hook postrouting priority 0"), hide);
     text + "}\n"
+}
+
+/// The translation to a primary applies only while its set has an element. That expires in the kernel, so without this
+/// agent, new connections go to the proxies.
+fn leases(text: &mut String, primaries: &BTreeSet<SocketAddrV4>) {
+    let mut rules = Vec::new();
+    for primary in primaries {
+        let (set, address) = (lease(*primary), primary.ip());
+        let _ = writeln!(
+            text,
+            "\tset {set} {{ type nf_proto; size 4; flags dynamic,timeout; timeout {LEASE_SECONDS}s; }}"
+        );
+        rules.push(format!(
+            "ip daddr {address} udp dport {DISCARD_PORT} update @{set} {{ meta nfproto }} drop"
+        ));
+    }
+    if !rules.is_empty() {
+        chain(text, "leases", Some("filter hook output priority -20"), rules);
+    }
+}
+
+fn lease(primary: SocketAddrV4) -> String {
+    format!("lease_{:08x}", primary.ip().to_bits())
+}
+
+/// Renews the leases with a datagram each, which is much cheaper than running `nft`.
+pub fn renew(primaries: impl Iterator<Item = SocketAddrV4>) {
+    for primary in primaries {
+        // The rule drops the datagram, which the kernel reports as an error.
+        let _ = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
+            .and_then(|socket| socket.send_to(&[], (*primary.ip(), DISCARD_PORT)));
+    }
+}
+
+fn direct(link: &VirtualAddress, health: &Health) -> Option<String> {
+    let (primary, (port, _)) = (health.direct(link)?, link.ports.first()?);
+    Some(format!(
+        "ip daddr {} tcp dport {port} meta nfproto @{} dnat ip to {primary}",
+        link.address,
+        lease(primary)
+    ))
 }
 
 /// Each rule takes an equal share of what the rules before it left. Only the listed ports are translated: a masqueraded

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_model::ids::HostId;
-use muster_model::observed::Condition;
+use muster_model::observed::{Condition, Impairment};
 use muster_runtime::tasks::TaskGroup;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::echo::Echo;
+use crate::decide::packet_loss::PacketLoss;
 use crate::decide::silence::{Requests, Silences};
 use crate::network::{balancer, dead};
 use crate::shared::Shared;
@@ -72,6 +73,7 @@ async fn keep(shared: &Shared) {
         };
         shared.resets().asked_nobody();
         shared.peers.publish(Silences::new());
+        publish_loss(shared, BTreeMap::new());
         shared.peers.closed.lock().await.clear();
         if logged.is_none_or(|at| at.elapsed() >= RETRY * 60) {
             logged = Some(Instant::now());
@@ -92,6 +94,7 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
     let (mut requests, mut peers) = (Requests::default(), addresses(shared));
     let mut due = Instant::now();
     let mut all_due = due;
+    let mut loss = PacketLoss::default();
     loop {
         tokio::select! {
             answer = echo.answer() => match answer {
@@ -99,6 +102,7 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
                     if let Some(host) = peers.get(&address) {
                         shared.resets().answer(host, shared.clock.now());
                         requests.answered(host);
+                        loss.answered(host);
                     }
                 }
                 Err(error) => return error,
@@ -109,6 +113,9 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
                     peers = addresses(shared);
                     requests.retain(&peers.values().cloned().collect());
                     all_due = due + ASK_EVERY;
+                    if let Some(percent) = loss.evaluate(shared.clock.now()) {
+                        publish_loss(shared, percent);
+                    }
                 }
                 let suspects: BTreeSet<HostId> = requests.suspects().cloned().collect();
                 let hosts: Vec<_> = peers.iter().filter(|(_, host)| all || suspects.contains(*host)).collect();
@@ -117,6 +124,7 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
                         return error;
                     }
                     requests.sent(host, shared.clock.now());
+                    loss.sent(host);
                 }
                 if all {
                     pinged.notify_one();
@@ -128,6 +136,15 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
         }
         shared.peers.publish(requests.silences());
     }
+}
+
+fn publish_loss(shared: &Shared, percent: BTreeMap<HostId, u32>) {
+    let condition = (!percent.is_empty()).then(|| Condition {
+        code: Impairment::LossyNetwork.code().to_owned(),
+        text: "some of its links to other hosts keep losing packets; see `muster net check`".to_owned(),
+    });
+    shared.state().packet_loss = percent;
+    shared.say("packet-loss", condition.into_iter().collect());
 }
 
 /// Rejects and closes connections to the hosts that are down and unreachable.

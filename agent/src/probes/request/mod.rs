@@ -19,6 +19,8 @@ use muster_runtime::net;
 use crate::container::runtime::ContainerRuntime;
 use crate::shared::target::Target;
 
+pub use self::sql::Session;
+
 /// Longest deadline that a plan can give.
 const LONGEST: Duration = Duration::from_secs(600);
 
@@ -33,19 +35,35 @@ pub fn deadline(ms: u64) -> Duration {
 
 /// Asks, and answers in any case: what failed is an answer that is not ok.
 pub async fn ask(runtime: &dyn ContainerRuntime, target: &Target, probe: &Probe) -> Answer {
-    let answer = ask_whole(runtime, target, probe).await;
+    ask_again(runtime, target, probe, &mut None).await
+}
+
+/// Like [`ask`], with the connection of the previous call if the protocol allows that.
+pub async fn ask_again(
+    runtime: &dyn ContainerRuntime,
+    target: &Target,
+    probe: &Probe,
+    kept: &mut Option<Session>,
+) -> Answer {
+    let answer = ask_whole(runtime, target, probe, kept).await;
     Answer { body: cut(answer.body), ..answer }
 }
 
 /// The answer as far as it was read: guards must see more than what is reported.
-async fn ask_whole(runtime: &dyn ContainerRuntime, target: &Target, probe: &Probe) -> Answer {
+async fn ask_whole(
+    runtime: &dyn ContainerRuntime,
+    target: &Target,
+    probe: &Probe,
+    kept: &mut Option<Session>,
+) -> Answer {
     let limit = deadline(probe.timeout_ms);
     // What runs inside has its own end, and is cleared away then.
     let patience = if matches!(probe.ask, Ask::Exec { .. }) { limit + CLEARING } else { limit };
-    let answered = match tokio::time::timeout(patience, ask_it(runtime, target, &probe.ask, limit)).await {
-        Ok(answered) => answered,
-        Err(_) => Err(format!("no response within {limit:?}")),
-    };
+    let answered =
+        match tokio::time::timeout(patience, ask_it(runtime, target, &probe.ask, limit, kept)).await {
+            Ok(answered) => answered,
+            Err(_) => Err(format!("no response within {limit:?}")),
+        };
     answered.unwrap_or_else(|body| Answer { ok: false, code: None, body })
 }
 
@@ -54,7 +72,7 @@ async fn ask_whole(runtime: &dyn ContainerRuntime, target: &Target, probe: &Prob
 /// # Errors
 /// It does not hold: which one, and what was seen.
 pub async fn check(runtime: &dyn ContainerRuntime, target: &Target, guard: &Guard) -> Result<(), String> {
-    let answer = ask_whole(runtime, target, &guard.probe).await;
+    let answer = ask_whole(runtime, target, &guard.probe, &mut None).await;
     if guard.accept.holds(&answer) {
         Ok(())
     } else {
@@ -68,6 +86,7 @@ async fn ask_it(
     target: &Target,
     ask: &Ask,
     limit: Duration,
+    kept: &mut Option<Session>,
 ) -> Result<Answer, String> {
     match ask {
         Ask::Http(ask) => http::ask(target, ask, limit).await,
@@ -87,7 +106,7 @@ async fn ask_it(
                 body: String::from_utf8_lossy(&exited.output).into_owned(),
             })
         }
-        Ask::Sql(ask) => sql::ask(target, ask, limit).await,
+        Ask::Sql(ask) => sql::ask(target, ask, limit, kept).await,
         Ask::Resp(ask) => resp::ask(target, ask, limit).await,
         Ask::S3(ask) => s3::ask(target, ask, limit).await,
         Ask::Setup(ask) => super::setup::ask(target, ask).await,

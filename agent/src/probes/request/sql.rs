@@ -1,24 +1,49 @@
-//! One SQL statement over a connection of its own. No TLS yet: it never leaves the host's bridge.
+//! One SQL statement. There is no TLS, because it never leaves the host's bridge.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, select};
 use muster_model::observed::Answer;
 use muster_model::plan::{SqlAsk, SqlEngine};
 use muster_runtime::net;
 use muster_runtime::secret::Secret;
+use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 use crate::shared::target::Target;
 
-/// Asks; the first row comes back as a JSON array of texts.
-pub(super) async fn ask(target: &Target, ask: &SqlAsk, limit: Duration) -> Result<Answer, String> {
-    match ask.engine {
-        SqlEngine::Postgres => postgres(target, ask, limit).await,
-    }
+/// A login costs the server a process and a key derivation. It is still repeated, because it can fail while sessions work.
+const SESSION_AGE_MAX: Duration = Duration::from_millis(4_500);
+
+/// An open connection, which a frequent health check reuses.
+pub struct Session {
+    client: tokio_postgres::Client,
+    connection: BoxFuture<'static, ()>,
+    opened: Instant,
 }
 
-async fn postgres(target: &Target, ask: &SqlAsk, limit: Duration) -> Result<Answer, String> {
+/// Returns the first row as a JSON array of texts. The session is left in `kept` unless the statement fails.
+pub(super) async fn ask(
+    target: &Target,
+    ask: &SqlAsk,
+    limit: Duration,
+    kept: &mut Option<Session>,
+) -> Result<Answer, String> {
+    let is_usable = |session: &mut Session| {
+        session.opened.elapsed() < SESSION_AGE_MAX && (&mut session.connection).now_or_never().is_none()
+    };
+    let reused = kept.take().take_if(is_usable);
+    let session = match (reused, ask.engine) {
+        (Some(session), _) => session,
+        (None, SqlEngine::Postgres) => connect(target, ask, limit).await?,
+    };
+    query(session, &ask.statement, kept).await
+}
+
+async fn connect(target: &Target, ask: &SqlAsk, limit: Duration) -> Result<Session, String> {
     let missing = || format!("secret {} has not been received", ask.secret);
     let password = target.secrets.get(&ask.secret).ok_or_else(missing)?;
     let address = target.at(None, ask.port)?;
@@ -39,24 +64,27 @@ async fn postgres(target: &Target, ask: &SqlAsk, limit: Duration) -> Result<Answ
         (Err(_), Some(previous)) => login(previous).await??,
         (Err(refused), None) => return Err(refused),
     };
-    let query = async {
-        let rows = client.simple_query(&ask.statement).await.map_err(|error| text(&error))?;
-        let row = rows.iter().find_map(|message| match message {
-            SimpleQueryMessage::Row(row) => Some(row),
-            _ => None,
-        });
-        let values = row.map(|row| (0..row.len()).map(|at| row.get(at)).collect::<Vec<_>>());
-        Ok(Answer {
-            ok: values.is_some(),
-            code: None,
-            body: values.map(|values| serde_json::json!(values).to_string()).unwrap_or_default(),
-        })
-    };
-    tokio::pin!(query);
-    tokio::select! {
-        done = &mut query => done,
-        _ = connection => query.await,
-    }
+    Ok(Session { client, connection: connection.map(drop).boxed(), opened: Instant::now() })
+}
+
+async fn query(mut session: Session, statement: &str, kept: &mut Option<Session>) -> Result<Answer, String> {
+    let (rows, is_open) =
+        match select(pin!(session.client.simple_query(statement)), &mut session.connection).await {
+            Either::Left((rows, _)) => (rows, true),
+            Either::Right(((), query)) => (query.await, false),
+        };
+    let rows = rows.map_err(|error| text(&error))?;
+    *kept = is_open.then_some(session);
+    let row = rows.iter().find_map(|message| match message {
+        SimpleQueryMessage::Row(row) => Some(row),
+        _ => None,
+    });
+    let values = row.map(|row| (0..row.len()).map(|at| row.get(at)).collect::<Vec<_>>());
+    Ok(Answer {
+        ok: values.is_some(),
+        code: None,
+        body: values.map(|values| serde_json::json!(values).to_string()).unwrap_or_default(),
+    })
 }
 
 /// The server's own words: the driver's `Display` is only "db error".

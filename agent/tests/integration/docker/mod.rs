@@ -120,6 +120,7 @@ fn member() -> MemberPlan {
         has_data: false,
         inherits: None,
         images: Default::default(),
+        watchdog: None,
         hash: Default::default(),
         links: Default::default(),
     }

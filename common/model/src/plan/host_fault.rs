@@ -24,6 +24,12 @@ pub enum HostFault {
     StopAgent,
     /// Kills the host's coordinator and keeps it stopped.
     KillCoordinator,
+    /// Suspends the member's process that listens on its first port. Needs [`super::PARTIAL_FAILURES_FEATURE`], like the following.
+    HangProcess,
+    /// Suspends all writes to the file system of the members' data.
+    StallDisk,
+    /// Drops a share of the packets that arrive through the mesh.
+    LosePackets,
 }
 
 /// The traffic that a partition drops besides that of the mesh.

@@ -1,6 +1,6 @@
 //! How a member reaches the services that it uses: one name and the standard port for each.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,18 @@ pub struct VirtualAddress {
     /// Targets that the coordinators do not know to be ready. They are used only if no other one responds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unready: Vec<Ipv4Addr>,
+    /// Lets connections to the first port bypass the targets, which are proxies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub election: Option<Election>,
+}
+
+/// How an agent learns which server the proxies route to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Election {
+    /// The port at which each proxy responds to `GET /primary` with that server's address and port.
+    pub port: u16,
+    /// The servers that can be elected.
+    pub candidates: Vec<SocketAddrV4>,
 }
 
 impl MemberPlan {

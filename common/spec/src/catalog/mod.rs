@@ -16,7 +16,7 @@ pub const MANIFESTS_MAX: usize = 32;
 pub const SUPPLIED_LEN_MAX: usize = 2 << 20;
 
 /// The fields that every catalog service takes, whatever its manifest says.
-pub const COMMON_FIELDS: [&str; 11] = [
+pub const COMMON_FIELDS: [&str; 12] = [
     "kind",
     "image",
     "env",
@@ -25,6 +25,7 @@ pub const COMMON_FIELDS: [&str; 11] = [
     "update",
     "survive",
     "replace_after",
+    "auto_repair",
     "renamed_from",
     "routes",
     "backup",

@@ -15,6 +15,7 @@ use crate::facts::{kind_of, reason as general, service_facts};
 use crate::kind::parts::{all_serve, title};
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
 use crate::model::drill::{DrillSpec, Fault, Hand, Target};
+use crate::state::format::FORMAT_4;
 use crate::state::{OperationKind, State};
 
 /// Health is not believed before this: reports of the time before the fault may still be on their way.
@@ -59,10 +60,17 @@ pub fn unsupported(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Re
     if kind.drillable().is_none() && kind.routable().is_none() {
         return Some(general::drill_kind_unsupported(kind.name()));
     }
-    if (spec.fault.needs_format_3() || kind.drillable().is_none()) && !state.pins_images() {
+    if (spec.fault.needs_format_3() || kind.drillable().is_none()) && !state.pins_images()
+        || (spec.fault.needs_format_4() || spec.load.is_some()) && state.format < FORMAT_4
+    {
         return Some(reason::coordinators_too_old());
     }
-    let Some(drillable) = kind.drillable() else { return writer::main_request(state, spec).err() };
+    let Some(drillable) = kind.drillable() else {
+        return spec
+            .load
+            .map(|_| reason::load_needs_database(&spec.service))
+            .or_else(|| writer::main_request(state, spec).err());
+    };
     if spec.fault == Fault::KillGatewayHost {
         return Some(reason::needs_app("`fault: kill-gateway-host`", &spec.service));
     }
@@ -114,8 +122,7 @@ pub fn refusal(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Reason
         return None;
     }
     match aim(state, spec, now) {
-        Ok(aim) if spec.fault.is_host_fault() => hosts::refusal(state, &aim.host, spec, now),
-        Ok(_) => None,
+        Ok(aim) => hosts::refusal(state, &aim.host, spec, now),
         Err(why) => Some(why),
     }
 }
@@ -150,7 +157,7 @@ impl Aim {
 pub fn may_lose_writes(state: &State, spec: &DrillSpec) -> Option<String> {
     let spares_primaries = match spec.fault {
         Fault::StopAgent | Fault::KillCoordinator => true,
-        Fault::KillContainer | Fault::Freeze => spec.target != Target::Leader,
+        Fault::KillContainer | Fault::Freeze | Fault::HangProcess => spec.target != Target::Leader,
         _ => false,
     };
     let hit =

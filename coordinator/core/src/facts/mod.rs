@@ -7,6 +7,7 @@ pub mod drill_schedule;
 pub(crate) mod fences;
 pub(crate) mod fencing;
 pub mod growth;
+pub mod impaired;
 pub mod jobs;
 pub mod per_host;
 pub mod prerequisites;

@@ -4,14 +4,17 @@
 use std::collections::BTreeMap;
 
 use muster_model::ids::{BootId, HostId};
+use muster_model::observed::Impairment;
 use muster_model::plan::FENCING;
 use muster_model::spec::Detection;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view;
 
-use crate::facts::brake;
+use super::impairment::{Probation, Symptom, Vitals};
+use crate::facts::{brake, impaired};
 use crate::state::command::{Command, CommandKind};
-use crate::state::{Host, Liveness, Member, Silence, State};
+use crate::state::format::FORMAT_4;
+use crate::state::{Host, Impaired, Liveness, Member, Silence, State};
 
 /// Silence after which a host is shown as *suspect*; nothing moves because of it.
 pub const SUSPECT_AFTER: Millis = Millis(1_500);
@@ -20,6 +23,8 @@ pub const SUSPECT_AFTER: Millis = Millis(1_500);
 const UNREACHABLE_AFTER: Millis = Millis::seconds(1);
 /// Time that every agent has to reach a new leader, whatever the others report about its host.
 const RECONNECT: Millis = Millis::seconds(1);
+/// Time for the mesh to follow after a host's heartbeats have resumed. WireGuard repeats a handshake every 5 s.
+const MESH_GRACE: Millis = Millis::seconds(15);
 
 /// The same State, with every host that is down as if it had gone down at `at`, if that is later; absent = nothing is different.
 #[must_use]
@@ -107,6 +112,8 @@ impl Outages {
 #[derive(Debug, Clone)]
 struct Heard {
     last: Timestamp,
+    /// When its heartbeats last resumed.
+    since: Timestamp,
     /// The agent's run; absent = not heard under this leader.
     boot: Option<BootId>,
     /// Its session is open.
@@ -128,6 +135,8 @@ pub struct Tracker {
     hosts: BTreeMap<HostId, Heard>,
     /// By reporting host: the time of its last report, and the hosts that did not respond to its pings.
     echoes: BTreeMap<HostId, (Timestamp, BTreeMap<HostId, Millis>)>,
+    vitals: BTreeMap<HostId, (Timestamp, Vitals)>,
+    probation: Probation,
     began: Timestamp,
 }
 
@@ -136,18 +145,33 @@ impl Tracker {
     /// report it as silent.
     #[must_use]
     pub const fn new(now: Timestamp) -> Self {
-        Self { hosts: BTreeMap::new(), echoes: BTreeMap::new(), began: now }
+        Self {
+            hosts: BTreeMap::new(),
+            echoes: BTreeMap::new(),
+            vitals: BTreeMap::new(),
+            probation: Probation::new(),
+            began: now,
+        }
     }
 
     /// A beat, or the beginning of a session.
     pub fn beat(&mut self, host: &HostId, boot: &BootId, now: Timestamp) {
-        let heard = Heard { last: now, boot: Some(boot.clone()), connected: true };
+        let is_continuous = |heard: &&Heard| {
+            heard.boot.as_ref() == Some(boot) && now.since(heard.last) < Detection::Lan.down_after()
+        };
+        let since = self.hosts.get(host).filter(is_continuous).map_or(now, |heard| heard.since);
+        let heard = Heard { last: now, since, boot: Some(boot.clone()), connected: true };
         self.hosts.insert(host.clone(), heard);
     }
 
     /// Records for how long other hosts have not responded to the pings of `from`. It reaches those that are not listed.
     pub fn echoes(&mut self, from: &HostId, silent: BTreeMap<HostId, Millis>, now: Timestamp) {
         self.echoes.insert(from.clone(), (now, silent));
+    }
+
+    /// Records the state of a host's disk and links.
+    pub fn vitals(&mut self, from: &HostId, vitals: Vitals, now: Timestamp) {
+        self.vitals.insert(from.clone(), (now, vitals));
     }
 
     /// A session ended. Ignored if the host has begun another one with another boot since.
@@ -177,13 +201,24 @@ impl Tracker {
         self.silence(host, now) >= self.limit(host, detection)
     }
 
-    /// What the other hosts that are up report about a host.
-    fn testimony(&self, state: &State, host: &HostId, detection: Detection, now: Timestamp) -> Testimony {
-        let is_witness = |(id, row): &(&HostId, &Host)| {
+    /// The other hosts whose pings count.
+    fn witnesses<'a>(
+        &'a self,
+        state: &'a State,
+        host: &'a HostId,
+        detection: Detection,
+        now: Timestamp,
+    ) -> impl Iterator<Item = &'a HostId> {
+        let is_witness = move |(id, row): &(&HostId, &Host)| {
             *id != host && row.is_up() && row.facts.supports(FENCING) && !self.is_overdue(id, detection, now)
         };
+        state.hosts.iter().filter(is_witness).map(|(id, _)| id)
+    }
+
+    /// What the other hosts that are up report about a host.
+    fn testimony(&self, state: &State, host: &HostId, detection: Detection, now: Timestamp) -> Testimony {
         let (mut shortest, mut complete) = (None::<Millis>, true);
-        for (witness, _) in state.hosts.iter().filter(is_witness) {
+        for witness in self.witnesses(state, host, detection, now) {
             match self.echoes.get(witness).filter(|(at, _)| now.since(*at) < SUSPECT_AFTER) {
                 Some((_, silent)) => {
                     let silence = silent.get(host).copied().unwrap_or_default();
@@ -208,15 +243,104 @@ impl Tracker {
             && self.testimony(state, host, detection, now) == Testimony::Known(Some(Silence::Lost))
     }
 
+    /// A disk fault can block the agent too, so it lasts until a heartbeat reports its end.
+    fn disk_symptom(
+        &self,
+        id: &HostId,
+        host: &Host,
+        detection: Detection,
+        now: Timestamp,
+    ) -> Option<Symptom> {
+        let Some((at, vitals)) = self.vitals.get(id) else {
+            let cause = host.impaired.as_ref().map(|it| it.cause).filter(|cause| cause.is_of_disk())?;
+            return Some(Symptom { cause, is_severe: true });
+        };
+        let (cause, lasted) = vitals.disk?;
+        Some(Symptom::of_disk(cause, Millis(lasted.0.saturating_add(now.since(*at).0)), detection))
+    }
+
+    /// What all other hosts observe. A single witness cannot tell which end of its link is at fault.
+    fn network_symptom(
+        &self,
+        state: &State,
+        id: &HostId,
+        detection: Detection,
+        now: Timestamp,
+    ) -> Option<Symptom> {
+        let witnesses = || self.witnesses(state, id, detection, now);
+        let second = witnesses().nth(1)?;
+        let is_missed = self.echoes.get(second).is_some_and(|(_, silent)| silent.contains_key(id));
+        if is_missed && let Testimony::Known(Some(silence)) = self.testimony(state, id, detection, now) {
+            let is_steady =
+                |heard: &Heard| now.since(heard.last) < SUSPECT_AFTER && now.since(heard.since) >= MESH_GRACE;
+            let is_severe = silence == Silence::Lost && self.hosts.get(id).is_some_and(is_steady);
+            return Some(Symptom { cause: Impairment::MeshUnreachable, is_severe });
+        }
+        let loss = |witness| self.vitals.get(witness)?.1.loss_percent.get(id).copied();
+        Symptom::of_loss(witnesses().try_fold(u32::MAX, |lowest, witness| Some(lowest.min(loss(witness)?)))?)
+    }
+
+    /// The hosts that are to be out of service.
+    fn impairments<'a>(
+        &mut self,
+        state: &'a State,
+        detection: Detection,
+        now: Timestamp,
+    ) -> BTreeMap<&'a HostId, Impairment> {
+        if state.format < FORMAT_4 {
+            return BTreeMap::new();
+        }
+        let is_lost = |id: &HostId| {
+            self.is_overdue(id, detection, now)
+                && self.testimony(state, id, detection, now) == Testimony::Known(Some(Silence::Lost))
+        };
+        let running: Vec<(&HostId, &Host)> = state.hosts.iter().filter(|(id, _)| !is_lost(id)).collect();
+        self.vitals.retain(|id, _| running.binary_search_by_key(&id, |(running, _)| running).is_ok());
+        let symptoms = running.iter().filter_map(|(id, host)| {
+            let found = [
+                self.network_symptom(state, id, detection, now),
+                self.disk_symptom(id, host, detection, now),
+            ];
+            Some((*id, found.into_iter().flatten().max_by_key(|symptom| symptom.is_severe)?))
+        });
+        let symptoms = symptoms.collect();
+        running
+            .iter()
+            .filter_map(|(id, _)| Some((*id, self.probation.verdict(state, id, &symptoms, now)?)))
+            .collect()
+    }
+
     /// Hosts whose state is no longer what the coordinators agreed on. A host's silence follows its liveness.
     #[must_use]
-    pub fn transitions(&self, state: &State, now: Timestamp) -> Vec<Command> {
+    pub fn transitions(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
         let Some(detection) = state.spec().map(|spec| spec.detection) else { return Vec::new() };
         let (mut commands, mut silences) = (Vec::new(), Vec::new());
+        let impairments = self.impairments(state, detection, now);
         for (id, host) in &state.hosts {
             let silent =
                 self.is_overdue(id, detection, now) || self.is_lost_unheard(state, id, detection, now);
             let boot = self.hosts.get(id).and_then(|heard| heard.boot.clone()).filter(|_| !silent);
+            if let Some(&cause) = impairments.get(id) {
+                if host.impaired.is_none() || boot.is_some() && boot != host.boot {
+                    let impaired = host
+                        .impaired
+                        .clone()
+                        .or_else(|| Some(Impaired { cause, services: impaired::services(state, id) }));
+                    commands.push(Command::internal(CommandKind::HostImpaired {
+                        host: id.clone(),
+                        impaired,
+                        boot,
+                    }));
+                }
+                continue;
+            }
+            if silent && host.impaired.is_some() {
+                commands.push(Command::internal(CommandKind::HostImpaired {
+                    host: id.clone(),
+                    impaired: None,
+                    boot: None,
+                }));
+            }
             let is_down = silent || (!host.is_up() && boot.is_none());
             if is_down
                 && state.pins_images()

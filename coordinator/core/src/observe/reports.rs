@@ -15,15 +15,18 @@ use crate::state::{Host, Member, Phase, State};
 /// them, and every change of the list goes into the log.
 const FOUND_MAX: usize = 50;
 
-/// What a report changes; empty = nothing. Nothing is said for a host that is unknown, down, or in another boot.
+/// What a report changes; empty = nothing. Nothing is said for a host that is unknown, down, or in another boot. Of an
+/// impaired host only the facts count.
 #[must_use]
 pub fn from_report(state: &State, id: &HostId, report: &Report) -> Vec<Command> {
-    let present = |host: &&Host| host.is_up() && host.boot.as_ref() == Some(&report.boot);
+    let present = |host: &&Host| host.is_attended() && host.boot.as_ref() == Some(&report.boot);
     let Some(host) = state.hosts.get(id).filter(present) else { return Vec::new() };
     let mut commands = Vec::new();
     commands.extend(facts(id, host, report));
-    commands.extend(observation(state, id, report));
-    commands.extend(inventory(state, id, host, report));
+    if host.is_up() {
+        commands.extend(observation(state, id, report));
+        commands.extend(inventory(state, id, host, report));
+    }
     commands
 }
 

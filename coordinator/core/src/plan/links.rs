@@ -7,7 +7,8 @@ use std::net::Ipv4Addr;
 use muster_model::ids::{Name, Revision};
 use muster_model::network::{Audience, Protocol};
 use muster_model::plan::{
-    FileSpec, LINKS_FEATURE, Links, OnChange, VIRTUAL_ADDRESSES, VirtualAddress, mark_of,
+    Election, FileSpec, LINKS_FEATURE, Links, OnChange, PARTIAL_FAILURES_FEATURE, VIRTUAL_ADDRESSES,
+    VirtualAddress, mark_of,
 };
 
 use super::placeholders;
@@ -16,6 +17,7 @@ use crate::facts::restore::refuses_clients;
 use crate::facts::{child_peers, kind_of, peers_of};
 use crate::kind::connection::{Connection, ServiceAddress};
 use crate::kind::{CA_SECRET, parts, tls};
+use crate::state::format::FORMAT_4;
 use crate::state::{Member, State};
 
 const HOSTS: &str = "/etc/hosts";
@@ -53,6 +55,14 @@ impl<'a> AllLinks<'a> {
             return Links::default();
         }
         let mut links = shared.clone();
+        if !self
+            .state
+            .hosts
+            .get(&member.host)
+            .is_some_and(|host| host.facts.supports(PARTIAL_FAILURES_FEATURE))
+        {
+            links.addresses.iter_mut().for_each(|link| link.election = None);
+        }
         let rendered = |path: &str| rendering.rendered.files.iter().find(|file| file.path == path);
         links.files.retain(|file| rendered(&file.path).is_none());
         links.addresses.retain(|link| member.addresses.iter().any(|own| own.network == link.network));
@@ -82,7 +92,14 @@ fn of_service(state: &State, service: &Name, revision: Revision) -> Links {
         let offered =
             provider.addresses(name, addressed_spec(state, name).unwrap_or(&used.spec), &peers, &children);
         let offered = offered.into_iter().filter(|address| !taken(&address.name));
-        addresses.extend(offered.map(|address| with_targets(state, name, address)));
+        for address in offered {
+            let mut link = with_targets(state, name, address);
+            // A pooled switchover resumes the poolers when the proxies have followed, so poolers use the proxies.
+            if link.name == name.as_str() && !link.targets.is_empty() && state.root(service) != name {
+                link.election = election(state, name);
+            }
+            addresses.push(link);
+        }
         // A pooler's own ports would lead back to itself.
         let pool = provider.pool_address(name, &used.spec, &children).filter(|_| state.root(service) != name);
         addresses.extend(pool.map(|address| with_targets(state, name, address)));
@@ -98,6 +115,13 @@ fn of_service(state: &State, service: &Name, revision: Revision) -> Links {
     links.files.extend(tls::ca_file(&links.files, OnChange::None));
     links.addresses = numbered(addresses);
     links
+}
+
+/// How agents find the primary of a service whose clients may bypass its proxies.
+pub fn election(state: &State, name: &Name) -> Option<Election> {
+    let service = state.services.get(name).filter(|_| state.format >= FORMAT_4)?;
+    let spec = addressed_spec(state, name).unwrap_or(&service.spec);
+    kind_of(service)?.provider()?.election(spec, &peers_of(state, name))
 }
 
 /// One file for each part. A part whose secret does not exist is left out, because it would hold up the host's whole plan.
@@ -129,9 +153,14 @@ fn with_targets(state: &State, service: &Name, offered: ServiceAddress) -> Virtu
             Some((member.addresses.iter().find(|own| targets.contains(&own.address))?.address, member))
         })
         .collect();
+    // A proxy that cannot reach the primary is ready, but of no use while another one can.
+    let writes = |member: &Member| member.seen().filter(|seen| seen.ready).and_then(|seen| seen.writes);
+    let any_writes =
+        state.format >= FORMAT_4 && members.iter().any(|(_, member)| writes(member) == Some(true));
     let is_ready = |member: &Member| {
         state.hosts.get(&member.host).is_some_and(|host| host.works())
             && member.seen().is_some_and(|seen| seen.ready)
+            && !(any_writes && writes(member) == Some(false))
     };
     let mut unready: Vec<_> = members.iter().filter(|(_, row)| !is_ready(row)).map(|(at, _)| *at).collect();
     if unready.len() == targets.len() {
@@ -144,7 +173,7 @@ fn with_targets(state: &State, service: &Name, offered: ServiceAddress) -> Virtu
         others.retain(|other| ports.iter().all(|(port, _)| port != other));
         ports.extend(others.into_iter().map(|port| (port, port)));
     }
-    VirtualAddress { name, address: Ipv4Addr::UNSPECIFIED, network, ports, targets, unready }
+    VirtualAddress { name, address: Ipv4Addr::UNSPECIFIED, network, ports, targets, unready, election: None }
 }
 
 fn open_ports(member: &Member, network: &Name) -> Option<BTreeSet<u16>> {
@@ -203,6 +232,7 @@ mod tests {
             ports: Vec::new(),
             targets: Vec::new(),
             unready: Vec::new(),
+            election: None,
         };
         numbered(names.map(link).collect()).iter().map(|link| link.address).collect()
     }

@@ -13,6 +13,7 @@ pub(crate) mod rules;
 pub(crate) mod secret_versions;
 pub mod secrets;
 pub mod telemetry;
+mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ use muster_model::image::pin::MemberImages;
 use muster_model::network::{HostNetwork, Mesh, MeshPeer, NetworkPlan};
 use muster_model::plan::{
     Act, Ask, Attachment, Guard, HostPlan, HttpAsk, Links, MemberPlan, Once, Probe, Rendered, RespAsk, Run,
-    S3Ask, S3What, Task, TaskKind, Telemetry, hash_of, mark_of,
+    S3Ask, S3What, Task, TaskKind, Telemetry, Watchdog, hash_of, mark_of,
 };
 use serde::Serialize;
 
@@ -137,6 +138,7 @@ impl<'a> Plans<'a> {
                 .map(|(id, _)| *id)
                 .collect(),
             probes: active.iter().filter_map(|(id, row)| Some((*id, fences::probe(state, row)?))).collect(),
+            watchdogs: active.iter().filter_map(|(id, row)| Some((*id, watchdog::of(state, row)?))).collect(),
             outdated_setups: active
                 .iter()
                 .filter(|(_, row)| has_outdated_setup(state, row))
@@ -173,6 +175,8 @@ struct Outline<'a> {
     probes: Vec<(MemberId, muster_model::plan::ProbeSpec)>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     outdated_setups: Vec<MemberId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    watchdogs: Vec<(MemberId, Watchdog)>,
     discard: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     purge: Vec<muster_model::plan::Purge>,
@@ -264,6 +268,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
         has_data: member.has_data,
         inherits: member.inherits,
         images: images::of_member(state, member),
+        watchdog: watchdog::of(state, member),
         hash: Once::default(),
         links: links.of_member(member),
     })

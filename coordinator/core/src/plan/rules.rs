@@ -17,13 +17,21 @@ pub fn rules(state: &State, members: &[(MemberId, &Member)]) -> Vec<PortRule> {
     for (_, member) in members {
         let Some(rendering) = &member.rendering else { continue };
         let is_closed = restore::refuses_clients(state, &member.slot.service);
+        let election = super::links::election(state, state.root(&member.slot.service));
         for port in &rendering.rendered.ports {
             let audience = if is_closed { Audience::Members } else { port.audience };
             let restricted = port.publish.filter(|_| !port.allow.is_empty());
             let allow = restricted.map(|published| AllowList { published, sources: port.allow.clone() });
             let here = |network| port.only.as_ref().is_none_or(|only| only == network);
             for place in member.addresses.iter().filter(|place| here(&place.network)) {
-                let Some(sources) = sources(state, member, &place.network, audience) else { continue };
+                let Some(mut sources) = sources(state, member, &place.network, audience) else { continue };
+                if election.as_ref().is_some_and(|election| election.port == port.port) {
+                    // The agents of all hosts that can have clients ask the proxies for the primary.
+                    let agents = state.hosts.keys().filter_map(|host| state.gateway(&place.network, host));
+                    sources.extend(agents.map(Ipv4Net::from));
+                    sources.sort_unstable();
+                    sources.dedup();
+                }
                 rules.push(PortRule {
                     network: place.network.clone(),
                     address: place.address,

@@ -72,7 +72,8 @@ pub fn slot(state: &State, slot: &Slot, now: Timestamp) -> Option<ExplainView> {
 pub fn host(state: &State, id: &HostId, now: Timestamp) -> Option<ExplainView> {
     let row = state.hosts.get(id)?;
     let mut sections = Vec::new();
-    let up = if row.is_up() { "up" } else { "down (no heartbeat)" };
+    let cause = row.impaired.as_ref().map_or("no heartbeat", |it| it.cause.text());
+    let up = if row.is_up() { "up".to_owned() } else { format!("down ({cause})") };
     let mut lines = vec![
         format!("{up} for {}", now.since(row.since)),
         format!("scheduling: {}", format!("{:?}", row.scheduling).to_lowercase()),

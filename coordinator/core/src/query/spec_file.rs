@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use muster_model::ids::Name;
-use muster_model::spec::PlatformSpec;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Diagnostic;
 use muster_spec::catalog::{self, Supplied};
 use muster_spec::{MISTAKES_MAX, Parsed, Places};
@@ -89,6 +89,12 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
     if upgrade_members && options.before_format_4 {
         let message = "`--upgrade-members` requires that all coordinators run this version";
         return Err(vec![expanded.places.diagnostic("services", message, "run `muster upgrade` first")]);
+    }
+    let is_too_new = |service: &ServiceSpec| options.before_format_4 && service.auto_repair.is_some();
+    if let Some((name, _)) = expanded.spec.services.iter().find(|(_, service)| is_too_new(service)) {
+        let (path, message) =
+            (format!("services.{name}.auto_repair"), "requires that all coordinators run this version");
+        return Err(vec![expanded.places.diagnostic(&path, message, "run `muster upgrade` first")]);
     }
     corrections::complete(&mut expanded.spec, options.present, upgrade_members);
     super::drill_schedules::entries::complete(expanded)

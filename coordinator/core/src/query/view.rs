@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use muster_model::compat;
 use muster_model::ids::{HostId, MemberId, Name, OperationId, Revision};
+use muster_model::observed::{Condition, Impairment};
 use muster_model::reason::{Reason, UNTYPED};
 use muster_model::time::Timestamp;
 use muster_model::view::{
@@ -25,7 +26,7 @@ use crate::query::creating::is_creating;
 use crate::query::detail::details;
 use crate::query::reason;
 use crate::reconcile::{held_updates, may_start, rests, surplus_waits};
-use crate::state::{DrillReport, FAILURE_KEY, Host, Member, Operation, Phase, Service, State};
+use crate::state::{DrillReport, FAILURE_KEY, Host, Impaired, Member, Operation, Phase, Service, State};
 
 /// What only the leader knows, beside State.
 #[derive(Debug, Clone, Default)]
@@ -139,8 +140,7 @@ pub fn endpoints(state: &State, name: &Name, user: Option<&str>) -> Vec<Endpoint
 
 fn host(state: &State, local: &Local, id: &HostId, host: &Host) -> HostView {
     let agreed = if host.is_up() { Liveness::Ready } else { Liveness::Down };
-    let mut conditions = host.conditions.clone();
-    conditions.sort();
+    let conditions = conditions(state, host);
     HostView {
         id: id.clone(),
         name: host.name.clone(),
@@ -156,6 +156,31 @@ fn host(state: &State, local: &Local, id: &HostId, host: &Host) -> HostView {
         members: u32::try_from(state.members_on(id).count()).unwrap_or(u32::MAX),
         conditions,
     }
+}
+
+/// A host's conditions, starting with the cause for which it is out of service.
+fn conditions(state: &State, host: &Host) -> Vec<Condition> {
+    let mut conditions = host.conditions.clone();
+    conditions.sort();
+    // Every other host sees the packet loss of an impaired one.
+    if state
+        .hosts
+        .values()
+        .filter_map(|it| it.impaired.as_ref())
+        .any(|it| it.cause == Impairment::LossyNetwork)
+    {
+        conditions.retain(|it| it.code != Impairment::LossyNetwork.code());
+    }
+    let Some(Impaired { cause, services }) = &host.impaired else { return conditions };
+    let reported = conditions.extract_if(.., |it| it.code == cause.code()).next();
+    let what = reported.as_ref().map_or_else(|| cause.text(), |it| &it.text);
+    let names: Vec<&str> = services.iter().map(Name::as_str).collect();
+    let affected =
+        if names.is_empty() { String::new() } else { format!(", with its members of {}", names.join(", ")) };
+    let text =
+        format!("{what}, so it is out of service{affected}; it returns automatically after the fault ends");
+    conditions.insert(0, Condition { code: cause.code().to_owned(), text });
+    conditions
 }
 
 /// Owners by name, each followed by its children. Internal services are not shown.
@@ -354,7 +379,7 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
             )
         });
     }
-    for host in state.hosts.values() {
+    for host in state.hosts.values().filter(|host| host.impaired.is_none()) {
         if !host.is_up() {
             let what = if host.boot.is_some() { "has been down" } else { "has not connected" };
             notices.push(format!("host {} {what} for {}", host.name, local.now.since(host.since)));
@@ -375,7 +400,9 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
         format!("the update of {name} was stopped before all members were updated; resume it with `muster service update {name}`")
     }));
     for host in state.hosts.values() {
-        let lines = host.conditions.iter().map(|c| format!("host {}: {}: {}", host.name, c.code, c.text));
+        let lines = conditions(state, host)
+            .into_iter()
+            .map(|c| format!("host {}: {}: {}", host.name, c.code, c.text));
         notices.extend(lines);
     }
     // `muster-backup` waits for every secret that its sidecars wait for, and a held owner for its children.

@@ -186,6 +186,7 @@ fn host_row(host: &Host) -> Host {
         returned: false,
         silence: None,
         lost_at: None,
+        impaired: None,
         boot: None,
         facts: Arc::new(facts),
         engine: (true, Timestamp(0)),

@@ -221,7 +221,7 @@ fn an_app_is_requested_on_a_route_that_admits_the_writer() {
     ]);
     let world = routed(2, &routes);
     let url = |path: Option<&str>| {
-        let load = writer::Load { service: &name("web"), path, rate: 50 };
+        let load = writer::Load { background: None, service: &name("web"), path, rate: 50 };
         let spec = writer::spec(&world.state, load, &host_id(1), &[]).map_err(|why| why.code().to_owned())?;
         let url = spec.settings["url"].as_str().unwrap();
         Ok::<_, String>(format!("{} {}", url.split('@').next().unwrap(), url.rsplit(":8443").next().unwrap()))

@@ -37,6 +37,7 @@ mod host_access;
 mod host_drills;
 mod host_entries;
 mod identity;
+mod impairments;
 mod jenkins;
 mod jobs;
 mod leaving;

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{PortSpec, Rendered};
+use muster_model::plan::{PortSpec, Rendered, Watchdog};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
@@ -35,8 +35,8 @@ use serde_json::Value;
 use crate::kind::prerequisites::Prerequisites;
 use crate::kind::settings_schema::describe;
 use crate::kind::{
-    Child, Configurable, HostPort, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
-    Survivability, UpdateStep, crash_hint, parts,
+    Child, Configurable, Correction, HostPort, Kind, Layout, Lifecycle, Policy, Problem, RenderContext,
+    ServiceFacts, Survivability, UpdateStep, crash_hint, parts, watchdog,
 };
 
 /// The kind `app`.
@@ -90,7 +90,15 @@ impl Kind for App {
     }
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
-        render::render(context)
+        watchdog::with_app_restarts(render::render(context))
+    }
+
+    fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
+        if Settings::of(spec).probe.is_some() { &[watchdog::APP_RESTARTS] } else { &[] }
+    }
+
+    fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {
+        watchdog::of_app(rendered)
     }
 
     /// Ready = its probe succeeds, or, without one, it runs.

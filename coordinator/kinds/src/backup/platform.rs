@@ -20,6 +20,7 @@ pub fn spec() -> ServiceSpec {
         resources: ResourceSpec::default(),
         update: UpdateSpec::default(),
         replace_after: None,
+        auto_repair: None,
         renamed_from: None,
         corrections: Default::default(),
         routes: Vec::new(),

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::Rendered;
+use muster_model::plan::{Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec, declared_secret};
 use muster_model::view::Health;
@@ -31,8 +31,8 @@ use super::app::settings::Settings;
 use crate::kind::prerequisites::Prerequisites;
 use crate::kind::routing::Routable;
 use crate::kind::{
-    Child, Configurable, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, SecretNeed, SecretRotation,
-    ServiceFacts, Survivability, UpdateStep, parts, setup,
+    Child, Configurable, Correction, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, SecretNeed,
+    SecretRotation, ServiceFacts, Survivability, UpdateStep, parts, setup,
 };
 
 /// The one setting that an application does not have. If it is false, each replica's volumes can be lost with its host.
@@ -141,6 +141,14 @@ impl Kind for Catalog {
 
     fn try_render(&self, context: &RenderContext<'_>) -> Option<Rendered> {
         render::render(context).ok()
+    }
+
+    fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
+        App.corrections(spec)
+    }
+
+    fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {
+        App.watchdog(rendered)
     }
 
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {

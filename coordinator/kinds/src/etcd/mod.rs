@@ -15,7 +15,7 @@ mod tests;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Act, Guard, HttpAsk, Rendered, TaskKind};
+use muster_model::plan::{Act, Guard, HttpAsk, Rendered, TaskKind, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::{Health, HealthWord};
@@ -30,7 +30,7 @@ use crate::kind::settings::Fields;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
     Kind, Layout, Lifecycle, Policy, Problem, ProcedureStep, Procedures, RenderContext, ServiceFacts,
-    Survivability, UpdateStep, parts, quorum,
+    Survivability, UpdateStep, parts, quorum, watchdog,
 };
 
 /// The image if the spec names none.
@@ -109,7 +109,8 @@ impl Kind for Etcd {
     }
 
     fn policy(&self, _spec: &ServiceSpec) -> Policy {
-        Policy { release_line: Some(LINE), elects_leader: true, ..Policy::DEFAULT }
+        // File revision 1: the timers of `vps`, which apply from a member's next start.
+        Policy { release_line: Some(LINE), elects_leader: true, file_revision: 1, ..Policy::DEFAULT }
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -131,6 +132,10 @@ impl Kind for Etcd {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context, Settings::of(context.spec))
+    }
+
+    fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {
+        Some(watchdog::of_server(CLIENT_PORT, &["health"]))
     }
 
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {

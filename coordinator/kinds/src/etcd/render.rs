@@ -22,12 +22,12 @@ pub const QUOTA: u64 = 512 * parts::MIB;
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 2379, gid: 2379 };
 
-/// Timers with which an election starts within the detection timeout of `vps`.
+/// The timers for `wan`, and those of generation 1.
 const SLOW_TIMERS: &str = "\
     # Between rented servers: slower than the defaults (100/1000 ms), so that a busy neighbour causes no election.\n\
     heartbeat-interval: 250\n\
     election-timeout: 2500";
-/// The same for `lan`, from generation 2 on.
+/// With these, an election ends before Patroni's retries do. Otherwise a healthy primary can demote itself.
 const FAST_TIMERS: &str = "heartbeat-interval: 100\nelection-timeout: 1000";
 
 pub const LIMITS: Limits =
@@ -41,7 +41,8 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
         })
     };
     // The file also lists the peers, so a change of it restarts no member. This variable does.
-    let marker = has_fast_timers(context, settings).then(|| ("MUSTER_TIMERS".to_owned(), "lan".to_owned()));
+    let is_lan = has_fast_timers(context, settings) && context.platform.detection == Detection::Lan;
+    let marker = is_lan.then(|| ("MUSTER_TIMERS".to_owned(), "lan".to_owned()));
     Rendered {
         image: settings.image.clone(),
         content: None,
@@ -73,7 +74,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
 }
 
 fn has_fast_timers(context: &RenderContext<'_>, settings: &Settings) -> bool {
-    !defaults_1::ignores_detection(settings.defaults) && context.platform.detection == Detection::Lan
+    !defaults_1::ignores_detection(settings.defaults) && context.platform.detection != Detection::Wan
 }
 
 fn config(context: &RenderContext<'_>, settings: &Settings) -> String {

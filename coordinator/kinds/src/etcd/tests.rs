@@ -38,14 +38,16 @@ fn a_changed_peer_needs_no_new_container() {
 }
 
 #[test]
-fn only_the_second_generation_on_a_lan_gets_fast_timers_and_restarts_for_them() {
+fn the_second_generation_gets_fast_timers_and_restarts_for_them_only_on_a_lan() {
     let render = |defaults: u32, detection| {
         let mut scene = child_of_postgres(&format!(r#"{{"kind":"postgres","defaults":{defaults}}}"#), "etcd");
         scene.platform.detection = detection;
         scene.render(0)
     };
     let (slow, fast) = (render(1, Detection::Vps), render(2, Detection::Lan));
-    assert_eq!([&render(1, Detection::Lan), &render(2, Detection::Vps)], [&slow, &slow]);
+    assert_eq!([&render(1, Detection::Lan), &render(2, Detection::Wan)], [&slow, &slow]);
+    let rented = render(2, Detection::Vps);
+    assert_eq!((&rented.files, rented.container_hash()), (&fast.files, slow.container_hash()));
     assert!(fast.files[0].content.contains("\nheartbeat-interval: 100\nelection-timeout: 1000\n"));
     assert_ne!(fast.container_hash(), slow.container_hash());
 }

@@ -95,6 +95,7 @@ pub fn child(owner: &ServiceSpec, metrics: &Metrics, network: &Name, slots: Vec<
         resources: Default::default(),
         update: owner.update.clone(),
         replace_after: None,
+        auto_repair: None,
         renamed_from: None,
         corrections: Default::default(),
         backup: None,

@@ -19,7 +19,7 @@ pub use settings::{Acme, Settings};
 use muster_model::ids::{MemberId, Name};
 use muster_model::network::Protocol;
 use muster_model::observed::MemberStatus;
-use muster_model::plan::Rendered;
+use muster_model::plan::{Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{GATEWAY_KIND, PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -29,7 +29,7 @@ use serde_json::Value;
 use crate::kind::settings_schema::describe;
 use crate::kind::{
     Configurable, HostPort, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
-    Survivability, UpdateStep, parts,
+    Survivability, UpdateStep, parts, watchdog,
 };
 
 /// The kind `gateway`.
@@ -69,6 +69,10 @@ impl Kind for Gateway {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render_traced(context.spec, context.routing, super::tracing::gateway::render(context))
+    }
+
+    fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {
+        Some(watchdog::of_proxy(render::INTERNAL_PORT, render::PROBE, rendered))
     }
 
     /// Ready = a route of the dynamic configuration responds. Traefik's own ping succeeds without any.

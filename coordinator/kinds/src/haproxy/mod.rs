@@ -8,7 +8,7 @@ mod tests;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::Rendered;
+use muster_model::plan::{Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -21,7 +21,10 @@ use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
 use crate::kind::{
     Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts,
+    watchdog,
 };
+
+pub use self::render::HEALTH_PORT;
 
 /// The image if the spec names none.
 pub const IMAGE: &str = "muster/haproxy:2.6";
@@ -36,7 +39,7 @@ const DETAIL_MAX: usize = 40;
 
 /// What a service's proxies tell of themselves; absent if they cannot have their name.
 pub fn page(owner: &Name) -> Option<Page> {
-    Page::of_child(owner, "proxy", "haproxy", render::HEALTH_PORT)
+    Page::of_child(owner, "proxy", "haproxy", HEALTH_PORT)
 }
 
 /// The kind `haproxy`.
@@ -96,7 +99,7 @@ impl Kind for Haproxy {
         Policy {
             // Clients' writes may be there until it leaves.
             follows_outgoing: true,
-            // 1: the request filter of S3, and no shutdown of sessions that are still connecting.
+            // 1: the request filter of S3, `/primary`, and no shutdown of sessions that are still connecting.
             file_revision: 1,
             ..Policy::DEFAULT
         }
@@ -120,6 +123,10 @@ impl Kind for Haproxy {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context, Settings::of(context.spec))
+    }
+
+    fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {
+        Some(watchdog::of_proxy(HEALTH_PORT, "alive", rendered))
     }
 
     /// Ready = it works; whether anybody serves behind it is its owner's health, and holds up no update of it.

@@ -198,6 +198,13 @@ local function is_one_too_many(pid, age, now)
   return younger >= OLD_PROCESSES_MAX
 end
 
+local function respond(applet, body)
+  applet:set_status(200)
+  applet:add_header("content-length", tostring(#body))
+  applet:start_response()
+  applet:send(body)
+end
+
 -- Answers an old process with lines of "ROLE SERVER=REASON". An empty reason keeps the sessions.
 core.register_service("sessions", "http", function(applet)
   local pid, age = applet.qs:match("^(%d+),(%d+)$")
@@ -213,11 +220,13 @@ core.register_service("sessions", "http", function(applet)
       table.insert(lines, ("primary *=%s is the primary\n"):format(backend.primary.name))
     end
   end
-  local body = table.concat(lines)
-  applet:set_status(200)
-  applet:add_header("content-length", tostring(#body))
-  applet:start_response()
-  applet:send(body)
+  respond(applet, table.concat(lines))
+end)
+
+-- Answers an agent with the address and port of the primary that gets new sessions, or with nothing.
+core.register_service("primary", "http", function(applet)
+  local primary = backends[1].primary
+  respond(applet, primary and primary.admitted and primary.handle:get_addr() or "")
 end)
 
 -- Whether a new client should wait. `names` lists the backends that can serve it, the preferred one first.

@@ -54,6 +54,7 @@ pub fn child(owner: &ServiceSpec, network: &Name, replicas: u32, image: &str) ->
         resources: Default::default(),
         update: owner.update.clone(),
         replace_after: None,
+        auto_repair: None,
         renamed_from: None,
         corrections: Default::default(),
         backup: None,

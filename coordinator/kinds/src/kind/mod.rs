@@ -42,6 +42,7 @@ pub(crate) mod settings_schema;
 pub mod setup;
 pub mod tls;
 pub mod versions;
+pub mod watchdog;
 
 pub use configurable::{Configurable, Problem};
 pub use context::{Peer, RenderContext, Used};
@@ -64,7 +65,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::{HostId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::Rendered;
+use muster_model::plan::{Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -152,6 +153,11 @@ pub trait Kind: Lifecycle {
     /// The changes to [`Self::render`] for this spec that members of a released version can lack, oldest first.
     fn corrections(&self, _spec: &ServiceSpec) -> &'static [Correction] {
         &[]
+    }
+
+    /// When the agent restarts a member that runs but does not work.
+    fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {
+        None
     }
 
     /// Derives a member's role and readiness from its container state and probe results.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster_model::ids::Name;
+use muster_model::plan::Election;
 use muster_model::spec::ServiceSpec;
 
 use super::Peer;
@@ -35,6 +36,12 @@ pub trait Provider: Sync {
         children: &BTreeMap<Name, Vec<Peer>>,
         user: Option<&str>,
     ) -> Vec<Endpoint>;
+
+    /// Set if clients of its own name may connect directly to the primary that its proxies have elected. A former primary
+    /// must be unable to acknowledge writes.
+    fn election(&self, _spec: &ServiceSpec, _peers: &[Peer]) -> Option<Election> {
+        None
+    }
 
     /// Its names inside the platform.
     fn addresses(

@@ -75,6 +75,7 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child>
         resources: Default::default(),
         update: spec.update.clone(),
         replace_after: None,
+        auto_repair: None,
         renamed_from: None,
         corrections: Default::default(),
         backup: None,

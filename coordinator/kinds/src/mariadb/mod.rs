@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name, TaskId};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Ask, Guard, Predicate, Probe, Rendered, Task, TaskKind};
+use muster_model::plan::{Ask, Guard, Predicate, Probe, Rendered, Task, TaskKind, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -53,13 +53,13 @@ use crate::kind::metrics::{Source, WHAT};
 use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::{self, Rotation};
 use crate::kind::settings_schema::describe;
-use crate::kind::tls;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
     Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
     ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
     Survivability, UpdateStep, WriterEngine, growth, parts,
 };
+use crate::kind::{tls, watchdog};
 
 /// The client port of a member, and the proxies' port that leads to the writer.
 pub const PORT: u16 = 3306;
@@ -161,6 +161,14 @@ impl Kind for Mariadb {
         } else {
             &[supervisor::PACKAGE, render::DONOR]
         }
+    }
+
+    fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {
+        // The supervisor responds in any case, and omits `synced` if the server does not.
+        let synced = [true, false]
+            .map(|value| Predicate::Equals { pointer: "/synced".to_owned(), value: value.into() });
+        let probes = vec![("status".to_owned(), Predicate::Any(synced.to_vec()))];
+        Some(Watchdog { probes, ..watchdog::of_server(PORT, &[]) })
     }
 
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {

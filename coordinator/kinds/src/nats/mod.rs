@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Guard, Rendered};
+use muster_model::plan::{Guard, Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -28,7 +28,7 @@ use crate::kind::settings_schema::describe;
 use crate::kind::{
     Child, Configurable, Endpoint, Kind, Layout, Lifecycle, MemberFacts, Peer, Policy, Problem,
     ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, ServiceFacts, Survivability, UpdateStep,
-    parts, quorum,
+    parts, quorum, watchdog,
 };
 
 /// Longest part of a server's own words that is passed on, in characters.
@@ -88,6 +88,10 @@ impl Kind for Nats {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
+    }
+
+    fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {
+        Some(watchdog::of_server(render::CLIENT_PORT, &["health"]))
     }
 
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {

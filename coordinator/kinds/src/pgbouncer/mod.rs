@@ -4,7 +4,7 @@ mod render;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::Rendered;
+use muster_model::plan::{Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::kind::settings::Fields;
 use crate::kind::tls::{self, Tls};
 use crate::kind::{
-    Kind, Layout, Lifecycle, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts,
+    Kind, Layout, Lifecycle, Problem, RenderContext, ServiceFacts, Survivability, UpdateStep, parts, watchdog,
 };
 
 /// The image if the spec names none.
@@ -134,6 +134,10 @@ impl Kind for Pgbouncer {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context, Settings::of(context.spec))
+    }
+
+    fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {
+        Some(watchdog::of_proxy(PORT, render::ALIVE, rendered))
     }
 
     /// Whether there is a primary behind it is part of its owner's health.

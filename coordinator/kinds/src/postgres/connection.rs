@@ -1,14 +1,17 @@
 //! The names and single-host connections of a `postgres` service.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
 
 use muster_model::ids::Name;
+use muster_model::plan::Election;
 
 use super::settings::{Mode, Settings};
-use super::{PORT, READ_PORT, WRITE_PORT};
+use super::{PORT, READ_PORT, WRITE_PORT, defaults_1};
+use crate::haproxy;
 use crate::kind::connection::{Connection, Entrance, Login, ServiceAddress, proxies, select_user};
 use crate::kind::tls::{self, Tls};
-use crate::kind::{Peer, accounts};
+use crate::kind::{Peer, accounts, parts};
 
 pub fn addresses(
     name: &Name,
@@ -27,6 +30,15 @@ pub fn addresses(
                 .with_reads(name, vec![(PORT, READ_PORT)])
         }
     }
+}
+
+pub fn election(settings: &Settings, peers: &[Peer]) -> Option<Election> {
+    let candidates =
+        peers.iter().map(|peer| SocketAddrV4::new(parts::address(peer, &settings.network), PORT));
+    let is_safe = settings.mode == Mode::Ha
+        && settings.synchronous
+        && !defaults_1::lacks_direct_path(settings.defaults);
+    is_safe.then(|| Election { port: haproxy::HEALTH_PORT, candidates: candidates.collect() })
 }
 
 /// The URL has no parameters but `sslmode` and `sslrootcert`: drivers without libpq send unknown ones to the server,

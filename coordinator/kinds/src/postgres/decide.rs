@@ -309,19 +309,18 @@ pub fn candidate<'a>(
     settings: &Settings,
     to: Option<u32>,
 ) -> Result<&'a MemberFacts, Reason> {
+    // The switchover makes a requested replica synchronous first.
+    let needs_standby = settings.synchronous && to.is_none();
     let fits = |m: &&MemberFacts| {
-        let has_role = if settings.synchronous {
-            confirm::is_sync_standby(service, m)
-        } else {
-            parts::has_role(m, REPLICA)
-        };
+        let has_role =
+            if needs_standby { confirm::is_sync_standby(service, m) } else { !parts::has_role(m, LEADER) };
         has_role && confirm::streams(service, m) && m.seen.as_ref().is_some_and(|s| s.caught_up)
     };
     let is_requested = |m: &&MemberFacts| to.is_none_or(|slot| m.slot == slot);
     let mut good: Vec<&MemberFacts> = service.members.iter().filter(is_requested).filter(fits).collect();
     let has_slots = |m: &MemberFacts| logical_state::may_promote(service, settings, m);
     good.sort_by_key(|m| (has_slots(m).is_err(), !m.current, m.slot));
-    let role = if settings.synchronous { "synchronous standby" } else { "replica" };
+    let role = if needs_standby { "synchronous standby" } else { "replica" };
     let best = good.first().copied().ok_or_else(|| match to {
         Some(slot) => reason::not_a_candidate(service.name, slot, role),
         None => reason::no_candidate(service.name, role),

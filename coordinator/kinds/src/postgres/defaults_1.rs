@@ -7,7 +7,7 @@ use crate::kind::settings::Fields;
 pub fn missing_fixes() -> Vec<&'static str> {
     vec![
         "proxies keep the sessions of a slow or lagging member, and follow `max_connections`",
-        "with `detection: lan`, etcd elects a new leader sooner, which shortens a failover",
+        "unless `detection` is `wan`, etcd elects a new leader sooner, which shortens a failover",
         "parallel queries may use all memory that `shared_buffers` leaves",
         "the WAL kept for replicas grows with the disk, and copies get longer timeouts",
         "database owners own their extensions, and users can be given rights such as `createdb`",
@@ -28,7 +28,7 @@ pub fn has_base_script_only(defaults: Defaults) -> bool {
     defaults == Defaults::V1
 }
 
-/// Members have no replication scripts, and therefore a fixed WAL limit and no logical slots.
+/// Members have no replication scripts, and therefore a fixed WAL limit, no logical slots, and an unmodified Patroni.
 pub fn lacks_replication_monitor(defaults: Defaults) -> bool {
     defaults == Defaults::V1
 }
@@ -50,5 +50,10 @@ pub fn lacks_local_buffers(defaults: Defaults) -> bool {
 
 /// The exporter runs this collector even if the server lacks its columns.
 pub fn keeps_bgwriter_collector(defaults: Defaults) -> bool {
+    defaults == Defaults::V1
+}
+
+/// The proxies do not report their primary, so every connection passes through them.
+pub fn lacks_direct_path(defaults: Defaults) -> bool {
     defaults == Defaults::V1
 }

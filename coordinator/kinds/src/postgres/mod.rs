@@ -12,6 +12,7 @@ mod defaults_1;
 mod extensions;
 mod fencing;
 mod front;
+mod launcher;
 mod logical;
 mod logical_state;
 mod lower;
@@ -35,6 +36,7 @@ mod rotate;
 mod scripts;
 mod settings;
 mod slots;
+mod switchover;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -46,7 +48,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Guard, Rendered, Task};
+use muster_model::plan::{Election, Guard, Rendered, Task, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -67,13 +69,13 @@ use crate::kind::metrics::{Source, WHAT};
 use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
-use crate::kind::tls;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
     Child, Configurable, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, MemberFacts, Peer,
     Policy, Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation,
     ServiceFacts, Survivability, UpdateStep, WriterEngine, parts,
 };
+use crate::kind::{Correction, tls, watchdog};
 
 /// PostgreSQL's port, for clients and replication.
 pub const PORT: u16 = 5432;
@@ -131,6 +133,7 @@ impl Kind for Postgres {
                 resources: Default::default(),
                 update: spec.update.clone(),
                 replace_after: None,
+                auto_repair: None,
                 renamed_from: None,
                 corrections: Default::default(),
                 backup: None,
@@ -192,6 +195,18 @@ impl Kind for Postgres {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
+    }
+
+    fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
+        if defaults_1::lacks_replication_monitor(Settings::of(spec).defaults) {
+            &[]
+        } else {
+            &[launcher::CORRECTION]
+        }
+    }
+
+    fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {
+        Some(watchdog::of_server(PORT, &["patroni", "write"]))
     }
 
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
@@ -381,8 +396,9 @@ impl Failover for Postgres {
         }
         let to = decide::candidate(service, settings, to)?;
         let pair = |member: &MemberFacts| (member.slot, member.member);
-        let task = release::switchover(service.name, settings, pair(from), pair(to));
-        Ok(pool::paused_switchover(service, settings, to, task))
+        let is_standby = parts::has_role(to, observe::SYNC_STANDBY);
+        let task = release::switchover(service.name, is_standby, pair(from), pair(to));
+        Ok(switchover::scripted(service, settings, to, task))
     }
 }
 
@@ -510,6 +526,10 @@ impl Provider for Postgres {
         children: &BTreeMap<Name, Vec<Peer>>,
     ) -> Vec<ServiceAddress> {
         connection::addresses(name, Settings::of(spec), peers, children)
+    }
+
+    fn election(&self, spec: &ServiceSpec, peers: &[Peer]) -> Option<Election> {
+        connection::election(Settings::of(spec), peers)
     }
 
     fn pool_address(

@@ -1,29 +1,22 @@
-//! The `pool` setting: a PgBouncer child service, its address, and its pause during a switchover.
+//! The `pool` setting: a PgBouncer child service, and its address.
 
 use std::collections::BTreeMap;
 
 use muster_model::ids::Name;
-use muster_model::plan::{Act, Task, TaskKind};
 use muster_model::spec::ServiceSpec;
 use muster_state::state::ChildOrder;
 use serde_json::{Value, json};
 
 use super::settings::{Mode, Settings};
-use super::{PORT, REST_PORT, WRITE_PORT};
 use crate::kind::connection::{Connection, Login, ServiceAddress};
 use crate::kind::settings::Fields;
-use crate::kind::{Child, MemberFacts, Peer, ServiceFacts, parts};
-use crate::pgbouncer::{self, Pool, PoolMode};
+use crate::kind::{Child, Peer, parts};
+use crate::pgbouncer::{self, Pool};
 
 /// The child's role.
 pub const ROLE: &str = "pool";
 /// Server connections that are left for Muster's own users.
 const RESERVED_CONNECTIONS: u64 = 10;
-const SWITCHOVER: &str = include_str!("switchover.py");
-/// Seconds that open transactions get to finish before a switchover. All other clients wait meanwhile.
-const DRAIN_SECONDS: f64 = 5.0;
-/// The same in session mode, where a server connection is not released until its client leaves.
-const SESSION_DRAIN_SECONDS: f64 = 0.1;
 
 fn poolers(mode: Mode) -> u64 {
     if mode == Mode::Ha { 2 } else { 1 }
@@ -77,6 +70,7 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Option<Chi
         resources: Default::default(),
         update: spec.update.clone(),
         replace_after: None,
+        auto_repair: None,
         renamed_from: None,
         corrections: Default::default(),
         backup: None,
@@ -117,48 +111,15 @@ pub fn remark(name: &Name, settings: &Settings) -> Option<String> {
     })
 }
 
-/// Wraps Patroni's switchover request in a script that pauses the poolers around it. Without a ready pooler, the task is
-/// unchanged. One task does it all, so that the pause includes no round trip to the coordinators and needs none to end.
-pub fn paused_switchover(
-    service: &ServiceFacts<'_>,
-    settings: &Settings,
-    to: &MemberFacts,
-    task: Task,
-) -> Task {
-    let address = |member: &MemberFacts, port: u16| {
-        Some(format!("{}:{port}", member.addresses.get(&settings.network)?))
-    };
-    let ready = |role: &str, port: u16| -> Vec<String> {
-        let members =
-            service.children.get(&parts::known_name(role)).into_iter().flat_map(|child| &child.members);
-        members.filter(|member| parts::is_ready(member)).filter_map(|member| address(member, port)).collect()
-    };
-    let poolers = ready(ROLE, pgbouncer::PORT);
-    let (Some(pool), Some(candidate), TaskKind::Act { act: Act::Http(request) }, false) =
-        (&settings.pool, address(to, PORT), &task.what, poolers.is_empty())
-    else {
-        return task;
-    };
-    let plan = json!({
-        "patroni": format!("127.0.0.1:{REST_PORT}"),
-        "request": request.body,
-        "candidate": candidate,
-        "poolers": poolers,
-        "proxies": ready("proxy", WRITE_PORT),
-        "drain_seconds": if pool.mode == PoolMode::Session { SESSION_DRAIN_SECONDS } else { DRAIN_SECONDS },
-        "pause_seconds": pgbouncer::PAUSE_LIMIT_SECONDS,
-    });
-    let argv = ["/opt/patroni/bin/python", "-c", SWITCHOVER, &plan.to_string()].map(str::to_owned).to_vec();
-    // The script's checkpoint comes before the pause.
-    Task { what: TaskKind::Exec { argv }, timeout_ms: task.timeout_ms + 10_000, ..task }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::Postgres;
+    use muster_model::plan::{Act, Task, TaskKind};
+
     use super::*;
     use crate::golden::{facts, member, name, spec};
     use crate::kind::Failover;
+    use crate::kind::MemberFacts;
 
     /// The switchover of a service with these settings, whose poolers have this readiness.
     fn switchover(settings: &str, poolers: [bool; 2]) -> Task {

@@ -95,10 +95,10 @@ pub fn stop_guard(context: &RenderContext<'_>, settings: &Settings) -> Option<Gu
 }
 
 /// The switchover task. Its guard checks the candidate again immediately before the request.
-pub fn switchover(service: &Name, settings: &Settings, from: (u32, MemberId), to: (u32, MemberId)) -> Task {
+pub fn switchover(service: &Name, to_standby: bool, from: (u32, MemberId), to: (u32, MemberId)) -> Task {
     let leader = parts::member_name(service, from.0, from.1);
     let candidate = parts::member_name(service, to.0, to.1);
-    let role = if settings.synchronous { "sync_standby" } else { "replica" };
+    let role = if to_standby { "sync_standby" } else { "replica" };
     let member = |parts: Vec<Predicate>| Predicate::Count {
         pointer: "/members".to_owned(),
         accept: Box::new(Predicate::All(parts)),

@@ -1,6 +1,6 @@
-"""Performs a switchover while the service's poolers are paused. Runs in the primary's container.
+"""Performs a switchover to any replica, while the service's poolers are paused. Runs in the primary's container.
 
-The argument is the JSON of `paused_switchover` in pool.rs. A pooler or proxy that fails never prevents the switchover.
+The argument is the JSON of `scripted` in switchover.rs. A pooler or proxy that fails never prevents the switchover.
 If this process dies, each pooler's own timer resumes it.
 """
 import base64
@@ -11,7 +11,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,7 @@ import psycopg  # type: ignore[import-not-found]
 
 PLAN = json.loads(sys.argv[1])
 CHECKPOINT_SECONDS = 10
+SYNCHRONIZE_SECONDS = 15
 # The longest wait for a pooler's console, and for the other proxies once one of them leads to the primary.
 STRAGGLER_SECONDS = 2
 POLL_SECONDS = 0.02
@@ -75,14 +76,38 @@ class Pooler:
         self.resuming.execute("RESUME")
 
 
+def patroni(method: str, path: str, body: str = "") -> str:
+    login = base64.b64encode(f"muster:{secret('restapi')}".encode()).decode()
+    request = urllib.request.Request(f"http://{PLAN['patroni']}{path}", body.encode() or None,
+                                     {"Authorization": f"Basic {login}", "Content-Type": "application/json"}, method=method)
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+        return str(response.read().decode())
+
+
+@contextlib.contextmanager
+def synchronous_candidate() -> Iterator[None]:
+    """Patroni promotes only a synchronous standby, and cannot be told which replica to pick. So it picks all of them.
+
+    If this process dies, converge.py resets the number at the next change of a role or of the settings.
+    """
+    candidate, deadline = json.loads(PLAN["request"])["candidate"], time.monotonic() + SYNCHRONIZE_SECONDS
+    try:
+        while time.monotonic() < deadline:
+            # Each request also starts a cycle.
+            patroni("PATCH", "/config", json.dumps({"synchronous_node_count": PLAN["standbys"]}))
+            time.sleep(0.5)
+            if any((it["name"], it["role"]) == (candidate, "sync_standby") for it in json.loads(patroni("GET", "/cluster"))["members"]):
+                break
+        yield
+    finally:
+        with contextlib.suppress(OSError):
+            patroni("PATCH", "/config", json.dumps({"synchronous_node_count": None}))
+
+
 def switch_over() -> tuple[bool, str]:
     """Whether Patroni reports success, and its response."""
-    login = base64.b64encode(f"muster:{secret('restapi')}".encode()).decode()
-    request = urllib.request.Request(f"http://{PLAN['patroni']}/switchover", PLAN["request"].encode(),
-                                     {"Authorization": f"Basic {login}", "Content-Type": "application/json"})
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
-            return True, response.read().decode()
+        return True, patroni("POST", "/switchover", PLAN["request"])
     except urllib.error.HTTPError as error:
         return False, f"{error.code}: {error.read().decode()}"
 
@@ -131,4 +156,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    with synchronous_candidate() if PLAN["standbys"] else contextlib.nullcontext():
+        sys.exit(main())

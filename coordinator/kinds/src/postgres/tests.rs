@@ -373,7 +373,10 @@ fn answer(body: Value) -> Answer {
 fn a_switchover_names_both_and_is_guarded() {
     let parts = parts();
     let it = service(&parts, trio());
-    assert!(Postgres.switchover(&it, Some(3)).is_err(), "slot 3 is not synchronous");
+    let TaskKind::Exec { argv } = Postgres.switchover(&it, Some(3)).unwrap().what else {
+        panic!("no script")
+    };
+    assert!(argv[3].contains(r#""standbys":2"#), "slot 3 becomes synchronous first: {}", argv[3]);
     assert!(Postgres.switchover(&it, Some(1)).is_err(), "slot 1 leads");
     let task = Postgres.switchover(&it, None).unwrap();
     assert_eq!(task.member, MemberId(1));

@@ -50,7 +50,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Guard, Rendered, Task};
+use muster_model::plan::{Guard, Rendered, Task, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -68,13 +68,13 @@ use crate::kind::metrics::{Source, WHAT};
 use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
-use crate::kind::tls;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
     Child, Configurable, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, Peer, Policy,
     Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
     Survivability, UpdateStep, WriterEngine, growth, parts,
 };
+use crate::kind::{tls, watchdog};
 
 /// The plaintext client port.
 pub const PORT: u16 = 6379;
@@ -156,6 +156,10 @@ impl Kind for Redis {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
+    }
+
+    fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {
+        Some(watchdog::of_server(PORT, &["redis"]))
     }
 
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {

@@ -115,6 +115,9 @@ pub fn interpret(settings: &Settings, status: &MemberStatus) -> Observed {
         replicas::observe_loading(&mut seen, &body["info"]);
     } else if info("aof_last_write_status") == "err" {
         seen.detail = "cannot write to its append-only file".to_owned();
+        if master && mode != Mode::Single {
+            replicas::observe_primary(&mut seen, &body["info"]);
+        }
     } else if master {
         if mode != Mode::Single {
             replicas::observe_primary(&mut seen, &body["info"]);

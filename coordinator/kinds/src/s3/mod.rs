@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Guard, Rendered, hash_of};
+use muster_model::plan::{Guard, Rendered, Watchdog, hash_of};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -50,12 +50,12 @@ use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::Front;
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
-use crate::kind::tls;
 use crate::kind::{
     CONSOLE, Child, Configurable, Drillable, Endpoint, Kind, Layout, Lifecycle, Peer, Policy, Problem,
     ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
     Survivability, UpdateStep, WriterEngine, parts,
 };
+use crate::kind::{tls, watchdog};
 
 /// The port of the S3 API on servers and proxies. Servers also use it among themselves.
 pub(super) const PORT: u16 = 9000;
@@ -162,6 +162,10 @@ impl Kind for S3 {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
+    }
+
+    fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {
+        Some(watchdog::of_server(PORT, &["live", "gate"]))
     }
 
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {

@@ -28,8 +28,9 @@ use crate::kind::{
 pub const IMAGE: &str = "muster/writer:0.1.0";
 const PROGRAM: &str = "/usr/local/bin/muster-writer";
 const CONFIG: &str = "/muster/writer.json";
-/// The writer of Muster 0.1 exits when it is configured for HTTP.
-const OUTDATED: &str = "the writer exits; if Muster 0.1 built its image, run `muster image build writer`";
+/// The writer of Muster 0.1 exits when it is configured for HTTP, and that of 0.2 with a load.
+const OUTDATED: &str =
+    "the writer exits; if an earlier Muster built its image, run `muster image build writer`";
 const STATUS_PORT: u16 = 9_099;
 /// Fewer would not see a gap of half a second.
 const WRITES_MIN: u64 = 20;
@@ -50,6 +51,8 @@ struct Settings {
     network: Name,
     image: String,
     writes_per_second: u64,
+    /// Bytes per second of background writes.
+    load: Option<u64>,
 }
 
 impl Settings {
@@ -61,7 +64,8 @@ impl Settings {
         let image = parts::image(&mut fields, "image", IMAGE);
         let writes_per_second =
             fields.number("writes_per_second", WRITES_MIN, 1_000).unwrap_or(WRITES_DEFAULT);
-        (Self { target, url, network, image, writes_per_second }, fields.finish())
+        let load = fields.number("load", 1, 1 << 30);
+        (Self { target, url, network, image, writes_per_second, load }, fields.finish())
     }
 
     fn of(spec: &ServiceSpec) -> &Self {
@@ -92,7 +96,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         Some(url) => (Some(WriterEngine::Http), Some(url.clone())),
         None => (known.and_then(|(_, _, kind)| Some(kind.drillable()?.writer())), write),
     };
-    let config = json!({
+    let mut config = json!({
         "engine": engine,
         "endpoints": endpoint.into_iter().collect::<Vec<String>>(),
         "run": format!("{}-{}", context.service, context.me.member),
@@ -100,6 +104,9 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         "listen": format!("0.0.0.0:{STATUS_PORT}"),
         "writes_per_second": settings.writes_per_second,
     });
+    if let Some(bytes) = settings.load {
+        config["load"] = bytes.into();
+    }
     format!("{config:#}\n")
 }
 
@@ -184,7 +191,7 @@ impl Kind for Writer {
         let mut seen = parts::observed(status);
         let is_http = Settings::of(spec).url.is_some();
         if !seen.running {
-            if is_http && status.restarts > 0 {
+            if (is_http || Settings::of(spec).load.is_some()) && status.restarts > 0 {
                 OUTDATED.clone_into(&mut seen.detail);
             }
             return seen;

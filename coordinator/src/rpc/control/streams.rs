@@ -52,7 +52,7 @@ fn first_member_in(state: &State, slot: &Slot, phases: &[Phase]) -> Result<(Memb
     let found = phases.iter().find_map(in_phase);
     let (id, member) = found.ok_or_else(|| Status::not_found(format!("there is no member in {slot}")))?;
     // "Unavailable" would be asked again, and blamed on the coordinators.
-    if let Some(host) = state.hosts.get(&member.host).filter(|host| !host.is_up()) {
+    if let Some(host) = state.hosts.get(&member.host).filter(|host| !host.is_attended()) {
         let what = format!(
             "host {} is down, so {slot} is unreachable; `muster ps` lists the other members",
             host.name

@@ -6,10 +6,11 @@ use muster_model::reason::Reason;
 
 use super::{Refusal, event, operation, touch_services_on, unknown};
 use crate::state::command::LogMeta;
+use crate::state::format::FORMAT_4;
 use crate::state::{Fence, FenceChange, FenceStage, FenceTimes, Silence, State};
 
 muster_model::reasons! {
-    "fence-started" fn started(host: &str) => "fencing its members on host {host}, which is unreachable";
+    "fence-started" fn started(host: &str) => "fencing its members on host {host}, which is down";
     "fence-confirmed" fn confirmed(host: &str) => "host {host} is lost and fenced; promoting a replica";
     "fence-outcome-unknown" fn outcome_unknown(host: &str, why: &Reason) =>
         "the promotion may not have happened: {why}; host {host} stays fenced, and the engine's own timeout applies";
@@ -68,6 +69,9 @@ pub fn change(
         }
         FenceChange::Hold { uncertain } => {
             hold(state, &mut fence, meta);
+            if uncertain.is_none() && state.format >= FORMAT_4 {
+                fence.members.retain(|id| !is_lock_store(state, *id));
+            }
             uncertain.as_ref().map(|why| outcome_unknown(&host_name, why))
         }
         FenceChange::FallBack { reason, abandon } => {
@@ -85,6 +89,13 @@ pub fn change(
         service.fences.insert(host.clone(), fence);
     }
     Ok(())
+}
+
+/// Whether this is a member of a database's etcd. A completed promotion does not depend on fencing it (ADR 47), and its
+/// vote may be needed long before the old primary's restart is confirmed.
+fn is_lock_store(state: &State, id: MemberId) -> bool {
+    let service = state.members.get(&id).and_then(|member| state.services.get(&member.slot.service));
+    service.is_some_and(|service| service.spec.kind.as_str() == "etcd")
 }
 
 fn hold(state: &mut State, fence: &mut Fence, meta: LogMeta) {

@@ -10,8 +10,8 @@ use muster_model::view::Scheduling;
 
 use super::{Refusal, event, fresh, reason, refusals, touch_services_on, unfit, unknown};
 use crate::state::command::{HostRegistration, LogMeta, NewBlock, Rejected};
-use crate::state::key_holders;
 use crate::state::{Host, Liveness, Member, Phase, State};
+use crate::state::{Impaired, key_holders};
 
 /// Most hosts of one platform.
 const HOSTS_MAX: usize = 256;
@@ -48,6 +48,7 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
         returned: false,
         silence: None,
         lost_at: None,
+        impaired: None,
         boot: None,
         scheduling: Scheduling::Open,
         outage_accepted: false,
@@ -125,6 +126,7 @@ pub fn liveness(
         (host.silence, host.lost_at) = (None, None);
         host.returned = host.is_up() && host.boot.is_some() && !host.is_in_maintenance();
     }
+    let was_impaired = host.impaired.take().is_some();
     let other_boot = boot.is_some() && host.boot.as_ref() != boot;
     if let Some(boot) = boot {
         host.boot = Some(boot.clone());
@@ -141,10 +143,39 @@ pub fn liveness(
     touch_services_on(state, id, meta.index);
     let text = match (liveness, other_boot) {
         (Liveness::Down, _) => reason::host_went_down(),
+        (Liveness::Up, _) if was_impaired => reason::host_returned_to_service(),
         (Liveness::Up, true) => reason::agent_started(),
         (Liveness::Up, false) => reason::heartbeat_resumed(),
     };
     event(state, meta, &name, &text);
+    Ok(())
+}
+
+pub fn impair(
+    state: &mut State,
+    id: &HostId,
+    impaired: Option<&Impaired>,
+    boot: Option<&BootId>,
+    meta: LogMeta,
+) -> Result<(), Refusal> {
+    let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
+    let before = std::mem::replace(&mut host.impaired, impaired.cloned());
+    host.boot = boot.or(host.boot.as_ref()).cloned();
+    host.version = meta.index;
+    let name = host.name.to_string();
+    if host.is_up() && impaired.is_some() {
+        (host.liveness, host.since, host.returned) = (Liveness::Down, meta.at, false);
+        for member in state.members.values_mut().filter(|member| member.host == *id) {
+            let last = member.observed.take().filter(|seen| seen.running && super::primaries::has_role(seen));
+            member.last_primary = last.map(Box::new).or_else(|| member.last_primary.take());
+        }
+        super::primaries::note_all_vacancies(state, meta.at);
+    }
+    touch_services_on(state, id, meta.index);
+    if before.as_ref() != impaired {
+        let text = impaired.map_or_else(reason::host_went_down, |it| reason::host_impaired(it.cause.text()));
+        event(state, meta, &name, &text);
+    }
     Ok(())
 }
 

@@ -44,7 +44,7 @@ use muster_model::view::EventView;
 pub use reason::{DOCKER_STOPPED, HOST_DOWN, MEMBER_CHANGED, MEMBER_READY, SERVICE_CREATED};
 pub use swap::supersedes;
 
-use crate::state::command::{Caller, Command, CommandKind, LogMeta, Rejected, Reply};
+use crate::state::command::{Act, Caller, Command, CommandKind, LogMeta, Rejected, Reply};
 use crate::state::{EVENTS_KEPT, State};
 
 /// Who acts when nobody asked.
@@ -98,6 +98,9 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::HostLiveness { host, liveness, boot } => {
             host::liveness(state, host, *liveness, boot.as_ref(), meta)?;
         }
+        Kind::HostImpaired { host, impaired, boot } => {
+            host::impair(state, host, impaired.as_ref(), boot.as_ref(), meta)?;
+        }
         Kind::HostSilence { host, silence } => fence::silence(state, host, *silence, meta)?,
         Kind::HostFacts { host, boot, facts, engine, conditions } => {
             host::facts(state, host, boot, facts, *engine, conditions, meta)?;
@@ -118,10 +121,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         }
         Kind::RaiseFormat { to } => raise_format(state, *to, meta),
         Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
-        Kind::Service { service, seen, acts } => {
-            fresh(state, service, *seen)?;
-            acts::all(state, &[(service.clone(), acts.clone())], meta)?;
-        }
+        Kind::Service { service, seen, acts } => act_on(state, service, *seen, acts, meta)?,
         Kind::Observe(observation) => observe::observe(state, observation, meta)?,
         Kind::PublishPlan { host, counter, hash, dropped, told } => {
             host::publish(state, host, *counter, hash, (dropped, told))?;
@@ -208,6 +208,17 @@ fn remember(state: &mut State, caller: &Caller, reply: &Reply, meta: LogMeta) {
     if row.replies.len() > REPLIES_KEPT {
         row.replies.pop_front();
     }
+}
+
+fn act_on(
+    state: &mut State,
+    service: &Name,
+    seen: LogIndex,
+    acts: &[Act],
+    meta: LogMeta,
+) -> Result<(), Refusal> {
+    fresh(state, service, seen)?;
+    acts::all(state, &[(service.clone(), acts.to_vec())], meta)
 }
 
 /// Refuses a decision that was taken on an older state of the service's family.

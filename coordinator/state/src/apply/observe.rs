@@ -8,6 +8,7 @@ use super::host::of_present_boot;
 use super::{Refusal, event, reason, unknown};
 use crate::model::observed::Observed;
 use crate::state::command::{LogMeta, Observation};
+use crate::state::format::FORMAT_4;
 use crate::state::{Member, Phase, Start, State};
 
 /// The names that engines give to the primary's role.
@@ -16,6 +17,10 @@ pub(super) const PRIMARY_ROLES: [&str; 2] = ["leader", "master"];
 pub fn observe(state: &mut State, seen: &Observation, meta: LogMeta) -> Result<(), Refusal> {
     let host = state.hosts.get(&seen.host).ok_or_else(|| unknown("host", &seen.host))?;
     of_present_boot(host, &seen.boot)?;
+    if host.impaired.is_some() {
+        // It was proposed just before the host was taken out of service.
+        return Ok(());
+    }
     for (id, observed) in &seen.members {
         note_member(state, seen, *id, observed.as_ref(), meta);
     }
@@ -61,6 +66,9 @@ fn note_member(
     member.seen_under = under;
     let text = difference(member, observed);
     note_start(member, observed, meta.at);
+    if state.format >= FORMAT_4 {
+        note_unresponsive_primary(member, observed);
+    }
     member.observed = observed.cloned();
     member.observed_at = meta.at;
     let service: Name = member.slot.service.clone();
@@ -72,6 +80,17 @@ fn note_member(
     if let Some(text) = text {
         event(state, meta, &about, &text);
     }
+}
+
+/// A primary on a stalled disk stops reporting its role before its host is taken out of service. The fence needs its last
+/// observation, which is valid only for the same run of the container.
+fn note_unresponsive_primary(member: &mut Member, new: Option<&Observed>) {
+    let last =
+        member.observed.as_ref().filter(|seen| super::primaries::has_role(seen)).cloned().map(Box::new);
+    let unresponsive = new.filter(|new| new.running && new.role.is_none());
+    let last = last.or_else(|| member.last_primary.take());
+    member.last_primary =
+        last.filter(|last| unresponsive.is_some_and(|new| new.started_at == last.started_at));
 }
 
 /// What is seen again of a container that runs on is no new start.

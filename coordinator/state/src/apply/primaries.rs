@@ -39,11 +39,15 @@ pub fn note_all_vacancies(state: &mut State, at: Timestamp) {
 /// Records which shards have lost or regained their primary, after the observations of a service have changed.
 pub fn note_vacancies(state: &mut State, name: &Name, at: Timestamp) {
     let Some(service) = state.services.get_mut(name).filter(|_| state.format >= FORMAT_4) else { return };
+    let is_galera = service.spec.kind.as_str() == "mariadb";
     let Primaries { slots, vacant_since, .. } = &mut service.primaries;
     for shard in slots.keys() {
         let mut members =
             state.members.of(name).filter(|(_, row)| Primaries::shard(row.slot.index) == *shard);
-        if members.any(|(_, row)| row.observed.as_ref().is_some_and(serves)) {
+        // Galera's writer is not ready while it is a donor, but continues to write.
+        let works =
+            |seen: &Observed| serves(seen) || has_role(seen) && seen.writes == Some(true) && is_galera;
+        if members.any(|(_, row)| row.observed.as_ref().is_some_and(works)) {
             vacant_since.remove(shard);
         } else {
             vacant_since.entry(*shard).or_insert(at);

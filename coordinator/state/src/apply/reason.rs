@@ -30,6 +30,8 @@ muster_model::reasons! {
     "inventory-complete" fn inventory_complete() => "inventory complete; normal management resumes";
     "inventory-has-unknown-members" fn inventory_has_unknown_members(members: &str) =>
         "found members that are not in the spec: {members}";
+    "host-impaired" fn host_impaired(cause: &str) => "taken out of service: {cause}";
+    "host-returned-to-service" fn host_returned_to_service() => "returned to service";
     "host-went-down" fn host_went_down() => "down: no heartbeat from its agent";
     "agent-started" fn agent_started() => "up: agent started";
     "heartbeat-resumed" fn heartbeat_resumed() => "up: heartbeat resumed";

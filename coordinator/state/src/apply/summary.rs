@@ -14,6 +14,9 @@ pub fn of(what: &CommandKind) -> String {
         }
         CommandKind::HostLiveness { host, liveness, .. } => format!("host {host} is {liveness:?}"),
         CommandKind::HostSilence { host, silence } => format!("silence of host {host}: {silence:?}"),
+        CommandKind::HostImpaired { host, impaired, .. } => {
+            format!("impairment of host {host}: {impaired:?}")
+        }
         CommandKind::HostFacts { host, .. } => format!("facts of host {host}"),
         CommandKind::HostInventory { host, found: None } => format!("inventory of host {host} is settled"),
         CommandKind::HostInventory { host, .. } => format!("inventory of host {host}"),
@@ -68,10 +71,7 @@ pub fn of(what: &CommandKind) -> String {
         CommandKind::RaftGroup { .. } => "record the coordinators for drills".to_owned(),
         CommandKind::RemoveCoordinator { node } => format!("remove coordinator {node}"),
         CommandKind::RemoveService { service, destroy } => {
-            format!(
-                "remove service {service}, {}",
-                if *destroy { "destroy its data" } else { "keep its data" }
-            )
+            format!("remove service {service}, {} its data", if *destroy { "destroy" } else { "keep" })
         }
         CommandKind::RequestBackup { service, change: crate::state::BackupChange::Request { .. } } => {
             format!("back up service {service}")

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{HostId, MemberId, Name};
 use muster_model::reason::Reason;
-use muster_model::spec::Span;
+use muster_model::spec::{Size, Span};
 use muster_model::time::{Millis, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,8 @@ const HOST_HOLD_LEAST: Millis = Millis::seconds(5);
 const HOLD_MAX: Millis = Millis::seconds(600);
 /// Longest time that a drill may take for any of its spans.
 const SPAN_MAX: Millis = Millis::seconds(3_600);
+const LOAD_LEAST: Size = Size(64 << 10);
+const LOAD_MAX: Size = Size(16 << 20);
 const PATH_LEN_MAX: usize = 512;
 const PATH_PUNCTUATION: &str = "-._~/?=&%+,:";
 
@@ -50,6 +52,9 @@ pub struct DrillSpec {
     /// Writes per second of the drill's writer.
     #[serde(default = "default_writes")]
     pub writes_per_second: u32,
+    /// For a database: bytes per second that are also written to scratch data, such as `4MiB`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<Size>,
     /// For an app: the path and query to request through the gateway. Absent = its HTTP probe, or else its route's path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
@@ -114,6 +119,12 @@ pub enum Fault {
     KillCoordinator,
     /// A host of the gateway that serves the app is lost. `target` is ignored.
     KillGatewayHost,
+    /// The target's server process is suspended, while the other processes of its container continue.
+    HangProcess,
+    /// Writes to the disk of the target's host do not complete.
+    SlowDisk,
+    /// The target's host loses 30 % of the packets that it receives through the mesh.
+    LossyNetwork,
 }
 
 /// Who does a fault.
@@ -152,7 +163,7 @@ impl Fault {
     /// It is done to a host or its daemons, rather than to containers of one service.
     #[must_use]
     pub const fn is_host_fault(self) -> bool {
-        !matches!(self, Self::KillContainer | Self::FullOutage | Self::Freeze)
+        !matches!(self, Self::KillContainer | Self::FullOutage | Self::Freeze | Self::HangProcess)
     }
 
     /// It affects the members of every service on its host.
@@ -170,7 +181,13 @@ impl Fault {
     /// It can take a coordinator out of the quorum.
     #[must_use]
     pub const fn hits_coordinators(self) -> bool {
-        matches!(self, Self::Partition | Self::PartitionOneWay | Self::KillCoordinator)
+        matches!(self, Self::Partition | Self::PartitionOneWay | Self::KillCoordinator | Self::SlowDisk)
+    }
+
+    /// Muster 0.2 does not know it.
+    #[must_use]
+    pub const fn needs_format_4(self) -> bool {
+        matches!(self, Self::HangProcess | Self::SlowDisk | Self::LossyNetwork)
     }
 
     /// Muster 0.1 does not know it.
@@ -214,6 +231,9 @@ impl DrillSpec {
                 format!("`writes_per_second` must be {WRITES_PER_SECOND_MIN} to {WRITES_PER_SECOND_MAX}");
             return Some(("writes_per_second", problem));
         }
+        if self.load.is_some_and(|load| !(LOAD_LEAST.0..=LOAD_MAX.0).contains(&load.0)) {
+            return Some(("load", format!("`load` must be {LOAD_LEAST} to {LOAD_MAX} (per second)")));
+        }
         if self.by == Hand::Outside && !self.fault.kills_host() {
             return Some((
                 "by",
@@ -227,7 +247,7 @@ impl DrillSpec {
             return Some(("path", problem));
         }
         let least = if self.fault.needs_format_3() { HOST_HOLD_LEAST } else { HOLD_LEAST };
-        let lasts = self.fault == Fault::Freeze || self.takes_a_host();
+        let lasts = matches!(self.fault, Fault::Freeze | Fault::HangProcess) || self.takes_a_host();
         if lasts && !(least..=HOLD_MAX).contains(&self.hold.0) {
             return Some((
                 "hold",

@@ -102,6 +102,15 @@ pub enum CommandKind {
         /// Absent if one of them reaches it.
         silence: Option<super::Silence>,
     },
+    /// Takes a host out of service. [`Self::HostLiveness`] returns it. Only in state format 4.
+    HostImpaired {
+        /// The host.
+        host: HostId,
+        /// Absent if it now counts as an ordinary host that is down.
+        impaired: Option<super::Impaired>,
+        /// The agent's run, if it sends heartbeats.
+        boot: Option<BootId>,
+    },
     /// What an agent says of its host.
     HostFacts {
         /// The host.

@@ -13,7 +13,8 @@ pub const HISTORY: &[(u32, &str)] = &[
     (PINS_FORMAT, "image pins, image settings, registry logins, typed reasons, jobs, drains"),
     (
         FORMAT_4,
-        "outages, file revisions, served revisions, lineage origins, backup warnings, setup ledgers, corrections",
+        "outages, file revisions, served revisions, lineage origins, backup warnings, setup ledgers, corrections, \
+         impaired hosts",
     ),
 ];
 

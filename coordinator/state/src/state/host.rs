@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use muster_model::ids::{BootId, LogIndex, Name};
-use muster_model::observed::{Condition, HostFacts};
+use muster_model::observed::{Condition, HostFacts, Impairment};
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub enum Liveness {
     /// It beats.
     Up,
-    /// Silent for longer than the preset, or never heard of.
+    /// Silent for longer than the preset, never heard of, or [`Impaired`].
     Down,
 }
 
@@ -28,6 +28,15 @@ pub enum Silence {
     Unreachable,
     /// For the detection timeout: its primaries may be replaced.
     Lost,
+}
+
+/// Why a host counts as down although it runs (ADR 48).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Impaired {
+    /// The fault.
+    pub cause: Impairment,
+    /// The services whose members on it are fenced, including those of their children.
+    pub services: Vec<Name>,
 }
 
 /// One host.
@@ -58,6 +67,9 @@ pub struct Host {
     /// Since when it is [`Silence::Lost`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_at: Option<Timestamp>,
+    /// Set while it is down because of a disk or network fault. Only in state format 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub impaired: Option<Impaired>,
     /// The agent's run; absent = never connected.
     pub boot: Option<BootId>,
     /// Written by operators.
@@ -100,6 +112,12 @@ impl Host {
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.liveness == Liveness::Up
+    }
+
+    /// Its agent gets plans and requests. An impaired host may need a new plan to recover.
+    #[must_use]
+    pub fn is_attended(&self) -> bool {
+        self.is_up() || self.impaired.is_some()
     }
 
     /// Its members can be counted on: its agent beats, and they are not stopped for maintenance.

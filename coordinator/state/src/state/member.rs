@@ -151,7 +151,8 @@ pub struct Member {
     pub inherits: Option<MemberId>,
     /// What was seen last in the present boot of its host; absent = unknown.
     pub observed: Option<Observed>,
-    /// While its host is down: the last observation, if it showed a running primary. Only in state format 3.
+    /// While its host is down, or from state format 4 on while it does not respond: the last observation, if that showed a
+    /// running primary. Absent in state format 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_primary: Option<Box<Observed>>,
     /// When `observed` last changed.

@@ -45,7 +45,7 @@ pub use blocks::{Block, Blocks};
 pub use ca::{CA_KEY, CaFollower, CaRotation, CaRow};
 pub use check::Violation;
 pub use fence::{Fence, FenceChange, FenceStage, FenceTimes};
-pub use host::{Host, Liveness, Silence};
+pub use host::{Host, Impaired, Liveness, Silence};
 pub use job::{JobChange, JobResult, JobRun, JobState, NextRun, RunEnd, Trigger};
 pub use kept::{KEPT_MAX, KeptSet};
 pub use member::{Drain, DrainChange, Member, Phase, Rendering, Start};

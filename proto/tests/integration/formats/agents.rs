@@ -44,6 +44,7 @@ fn said() -> [from_agent::Message; 4] {
 /// To an agent, in its session.
 fn told() -> [to_agent::Message; 8] {
     let down = DownHost {
+        impaired: false,
         host: "0123456789abcdef".into(),
         name: "host-2".into(),
         addresses: vec!["10.210.2.2".into(), "10.210.2.3".into()],
@@ -51,6 +52,7 @@ fn told() -> [to_agent::Message; 8] {
     [
         to_agent::Message::Welcome(Welcome { protocol: 1, beat_every_ms: 1_000 }),
         to_agent::Message::Ack(Ack {
+            fenced: Vec::new(),
             sequence: 5,
             coordinators: vec!["10.0.0.1:7400".into(), "10.0.0.2:7400".into()],
             down: vec![down],
@@ -159,5 +161,19 @@ pub fn second() -> Vec<Example> {
                 }],
             })),
         }),
+    ]
+}
+
+/// Impaired hosts.
+pub fn third() -> Vec<Example> {
+    vec![
+        Example::of(Beat {
+            loss_percent: HashMap::from([("0123456789abcdef".into(), 30)]),
+            disk_fault_ms: 8_000,
+            disk_failing: true,
+            ..Beat::default()
+        }),
+        Example::of(Ack { fenced: vec!["172.31.10.3".into()], ..Ack::default() }),
+        Example::of(DownHost { impaired: true, ..DownHost::default() }),
     ]
 }

@@ -37,7 +37,7 @@ struct Landed {
 /// in those of earlier formats a new field has its default.
 fn packages() -> [(&'static str, Vec<Vec<Example>>); 4] {
     [
-        ("agents", vec![agents::first(), agents::second()]),
+        ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("control", vec![control::first(), control::second(), control::third()]),
         ("identity", vec![identity::first(), identity::second()]),
         ("raft", vec![raft::first(), raft::second()]),

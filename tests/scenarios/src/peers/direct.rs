@@ -142,17 +142,24 @@ impl<'a> Bench<'a> {
     fn containers_cpu(&self) -> Result<[f64; 3]> {
         let mut seconds = [0.0; 3];
         for (sum, members) in seconds.iter_mut().zip(&self.groups) {
-            for member in members {
-                let host = self.platform.testbed.host(member.host.as_str())?;
-                let id = container(&host, member)?;
-                let url = format!("http://localhost/containers/{id}/stats?stream=false&one-shot=true");
-                let stats = exec(&host, &["curl", "-fsS", "--unix-socket", "/run/docker.sock", &url])?;
-                let stats: Value = serde_json::from_str(&stats)?;
-                *sum += stats["cpu_stats"]["cpu_usage"]["total_usage"].as_f64().context("no CPU time")? / 1e9;
-            }
+            *sum = cpu_seconds(self.platform, members)?;
         }
         Ok(seconds)
     }
+}
+
+/// The seconds of CPU time that these members have used.
+pub fn cpu_seconds(platform: &Platform, members: &[MemberView]) -> Result<f64> {
+    let mut sum = 0.0;
+    for member in members {
+        let host = platform.testbed.host(member.host.as_str())?;
+        let id = container(&host, member)?;
+        let url = format!("http://localhost/containers/{id}/stats?stream=false&one-shot=true");
+        let stats = exec(&host, &["curl", "-fsS", "--unix-socket", "/run/docker.sock", &url])?;
+        let stats: Value = serde_json::from_str(&stats)?;
+        sum += stats["cpu_stats"]["cpu_usage"]["total_usage"].as_f64().context("no CPU time")? / 1e9;
+    }
+    Ok(sum)
 }
 
 /// The seconds that the machine's CPUs have been busy, and idle.

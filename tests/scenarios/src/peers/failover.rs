@@ -1,140 +1,158 @@
-//! The write gap of each engine when its primary's host loses power, against its target.
+//! The longest gap in writes for each engine and fault, on the primary's host and on another, against its target.
 
+use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use muster_bench::rounds::{Measure, report};
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+use comfy_table::Table;
+use muster_testbed::Host;
 
+use super::databases::Database;
+use super::patroni::Patroni;
 use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
-use crate::scenarios::all_engines::platform::wait_whole;
-use crate::scenarios::postgres::fenced::{FENCEABLE_AFTER, fence_events, on_a_lan};
-use crate::specs;
-use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses_within};
+use crate::scenarios::partial_failures::client::longest_gap;
+use crate::scenarios::partial_failures::fault::{self, Fault};
+use crate::scenarios::partial_failures::round::{self, PATIENCE};
+use crate::scenarios::partial_failures::site::{self, ENGINES, Engine, POSTGRES};
+use crate::writer::Writer;
 
-const SERVICE: &str = "bench";
+const PLAIN: &str = "patroni";
 const WRITER_PORT: u16 = 9_372;
-const LONGEST: Duration = Duration::from_secs(120);
-/// After this many acknowledged writes, the outage is over.
-const AFTER: usize = 120;
-/// How much longer `detection: vps` waits than `lan`.
-const VPS_LATER_MS: f64 = 2_500.0;
-
-struct Engine {
-    name: &'static str,
-    kind: &'static str,
-    settings: &'static str,
-    target_ms: f64,
-    may_lose: u64,
-}
-
-const ENGINES: [Engine; 5] = [
-    Engine { name: "postgres", kind: "postgres", settings: "", target_ms: 4_000.0, may_lose: 0 },
-    Engine { name: "galera", kind: "mariadb", settings: "", target_ms: 4_000.0, may_lose: 0 },
-    Engine {
-        name: "redis-cluster",
-        kind: "redis",
-        settings: ", shards: 3, replicas: 1",
-        target_ms: 4_000.0,
-        may_lose: LAST_WRITES,
-    },
-    Engine {
-        name: "redis-replicated",
-        kind: "redis",
-        settings: ", mode: replicated, replicas: 2, min_replicas: 1, failover: automatic",
-        target_ms: 4_000.0,
-        may_lose: LAST_WRITES,
-    },
-    Engine { name: "s3", kind: "s3", settings: "", target_ms: 3_500.0, may_lose: 0 },
-];
 
 /// What is measured.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Runs {
-    /// Power losses for each engine.
-    #[arg(long, default_value_t = 7)]
+    /// Runs for each cell.
+    #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Use `detection: vps` instead of `lan`, and add the difference of the presets to the targets.
-    #[arg(long)]
-    vps: bool,
-    /// Only these engines.
-    #[arg(value_parser = ENGINES.map(|engine| engine.name))]
+    /// Only these faults.
+    #[arg(long, value_delimiter = ',', value_enum, default_values_t = Fault::value_variants().to_vec())]
+    faults: Vec<Fault>,
+    /// Only these columns. Muster's engines share one platform; `patroni` is PostgreSQL without Muster.
+    #[arg(value_parser = ENGINES.iter().map(|engine| engine.name).chain([PLAIN]).collect::<Vec<_>>())]
     engines: Vec<String>,
 }
 
-/// Prints the gaps, and returns the number of missed targets.
+/// Milliseconds by fault, by whether it hit a primary, and by column. `None` means that writes did not resume.
+type Gaps = BTreeMap<(Fault, bool, &'static str), Vec<Option<u64>>>;
+
+/// Prints the table, and returns the number of cells in which a run missed its target.
 ///
 /// # Errors
 /// A service does not start or recover, or loses more writes than it may.
 pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
-    let is_wanted =
-        |engine: &&Engine| runs.engines.is_empty() || runs.engines.iter().any(|it| it == engine.name);
-    let mut measures = Vec::new();
-    for engine in ENGINES.iter().filter(is_wanted) {
+    let is_wanted = |name: &str| runs.engines.is_empty() || runs.engines.iter().any(|it| it == name);
+    let engines: Vec<Engine> = ENGINES.into_iter().filter(|engine| is_wanted(engine.name)).collect();
+    let mut gaps = Gaps::new();
+    if !engines.is_empty() {
+        site::prepare(platform)?;
+        site::create(platform, &engines, "")?;
+        for fault in &runs.faults {
+            while next_round(platform, &engines, *fault, runs.rounds, &mut gaps)? {}
+        }
         platform.testbed.down(false, false)?;
-        platform.up()?;
-        let service = format!("  {SERVICE}: {{ kind: {}, survive: host{} }}\n", engine.kind, engine.settings);
-        let (spec, target_ms) = match runs.vps {
-            true => (specs::platform(&platform.settings, &[service]), engine.target_ms + VPS_LATER_MS),
-            false => (on_a_lan(platform, &[service]), engine.target_ms),
-        };
-        platform.apply(&spec)?;
-        let gaps = (0..runs.rounds).map(|round| Ok((gap(platform, engine, round)?, target_ms)));
-        measures
-            .push(Measure { pairs: gaps.collect::<Result<_>>()?, ..Measure::new(engine.name, 1.0, false) });
     }
-    platform.testbed.down(false, false)?;
-    report(&measures, "TARGET")
+    if is_wanted(PLAIN) {
+        let plain = Patroni::up(platform)?;
+        for fault in runs.faults.iter().flat_map(|fault| std::iter::repeat_n(*fault, runs.rounds)) {
+            for on_primary in [true, false] {
+                let gap = plain_round(&plain, fault, on_primary)?;
+                println!("{fault:?}, {PLAIN}, primary: {on_primary}: {gap:?}");
+                gaps.entry((fault, on_primary, PLAIN)).or_default().push(gap);
+            }
+        }
+        plain.down()?;
+    }
+    let columns: Vec<&str> =
+        engines.iter().map(|engine| engine.name).chain(is_wanted(PLAIN).then_some(PLAIN)).collect();
+    Ok(print(&gaps, &runs.faults, &columns))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "milliseconds of one outage")]
-fn gap(platform: &Platform, engine: &Engine, round: usize) -> Result<f64> {
-    wait_whole(platform)?;
-    // A second host loss before the heal is a double fault.
-    platform.wait_healthy(SERVICE, Duration::from_secs(240))?;
-    sleep(FENCEABLE_AFTER);
-    let members = platform.service(SERVICE)?.members;
-    let primaries: Vec<_> =
-        members.iter().filter(|it| matches!(it.role.as_deref(), Some("leader" | "master"))).collect();
-    // A cluster has several primaries, and S3 has none.
-    let candidates = if primaries.is_empty() { members.iter().collect() } else { primaries };
-    let victim = platform.testbed.host(candidates[round % candidates.len()].host.as_str())?;
-    let client =
-        platform.hosts()?.into_iter().find(|host| host.name() != victim.name()).context("one host")?;
-    let had_leader = platform.leading_coordinator()?.name() == victim.name();
-    let writer = Writer::of(
-        engine.kind,
-        client,
-        "failover",
-        &connections_of(platform, SERVICE, "write")?,
-        WRITER_PORT,
-    )?;
-    writer.wait_steady()?;
-    let begin = now_ms();
-    victim.kill()?;
-    // Polling would take CPU time from the failover.
-    sleep(Duration::from_secs(6));
-    let times = wait("writes after the power loss", LONGEST, || {
-        let times = writer.acknowledged()?;
-        ensure!(times.iter().filter(|at| **at > begin + 3_000).count() >= AFTER, "too few");
-        writer.wait_steady().map(|()| times)
-    })?;
-    let gaps = times.windows(2).filter(|pair| pair[1] > begin).map(|pair| pair[1].saturating_sub(pair[0]));
-    let longest = gaps.max().context("no write before the power loss")?;
-    let events = fence_events(platform, begin)?;
-    let summary = writer.finish()?;
-    judge_losses_within(engine.may_lose, &summary, 100)?;
-    println!(
-        "{} round {}: {longest} ms, {} lost, host had the leading coordinator: {had_leader}",
-        engine.name,
-        round + 1,
-        summary["acked_lost_count"]
-    );
-    for event in events {
-        println!("  {:>5} ms  {}", event.at.0 - begin, event.text);
+/// Hits the host that adds to the most incomplete cells. Returns false if there is none.
+fn next_round(
+    platform: &Platform,
+    engines: &[Engine],
+    fault: Fault,
+    rounds: usize,
+    gaps: &mut Gaps,
+) -> Result<bool> {
+    let (status, hosts) = (site::settle(platform)?, platform.hosts()?);
+    let cell = |engine: &Engine, host: &Host| {
+        (fault, engine.member_on(&status, host).is_ok_and(site::is_primary), engine.name)
+    };
+    let lacking = |host: &Host| -> usize {
+        engines
+            .iter()
+            .map(|engine| rounds.saturating_sub(gaps.get(&cell(engine, host)).map_or(0, Vec::len)))
+            .sum()
+    };
+    let has_standby = |host: &Host| {
+        POSTGRES.member_on(&status, host).is_ok_and(|it| it.role.as_deref() == Some("sync_standby"))
+    };
+    let (at, victim) = hosts
+        .iter()
+        .enumerate()
+        .max_by_key(|(_, host)| (lacking(host), has_standby(host)))
+        .context("no host")?;
+    if lacking(victim) == 0 {
+        return Ok(false);
     }
-    victim.start()?;
-    victim.wait_for_engine()?;
-    Ok(longest as f64)
+    let measured = round::run(platform, engines, fault, victim, &hosts[(at + 1) % hosts.len()])?;
+    print!("{fault:?} on {}:", victim.name());
+    for (engine, gap) in engines.iter().zip(measured) {
+        let role = engine.member_on(&status, victim)?.role.as_deref().unwrap_or("server");
+        print!("  {} ({role}) {gap} ms", engine.name);
+        gaps.entry(cell(engine, victim)).or_default().push(Some(gap));
+    }
+    println!();
+    Ok(true)
+}
+
+/// Plain Patroni has no mesh, so that fault isolates the host. Its client has no background load.
+fn plain_round(plain: &Patroni, fault: Fault, on_primary: bool) -> Result<Option<u64>> {
+    plain.wait_whole()?;
+    let at = plain.with_role(if on_primary { "leader" } else { "sync_standby" })?;
+    let (victim, home) = (&plain.hosts()[at], &plain.hosts()[(at + 1) % 3]);
+    let writer = Writer::start(home.clone(), "plain", &plain.endpoints()?, WRITER_PORT)?;
+    writer.wait_steady()?;
+    let (processes, begin) = (fault::processes(victim, "postgres", POSTGRES.program)?, now_ms());
+    match fault {
+        Fault::MeshCut => plain.testbed.isolate(victim)?,
+        _ => fault.inject(&plain.testbed, victim, &processes)?,
+    }
+    sleep(Duration::from_secs(20));
+    let gap = wait("writes", PATIENCE, || longest_gap(&writer.acknowledged()?, begin)).ok();
+    writer.stop()?;
+    if fault == Fault::ProcessHung {
+        victim.exec(&["sh", "-c", &format!("kill -CONT {}", processes.join(" "))])?;
+    }
+    fault.end(&plain.testbed, victim)?;
+    Ok(gap)
+}
+
+fn print(gaps: &Gaps, faults: &[Fault], columns: &[&'static str]) -> usize {
+    let (mut table, mut missed) = (Table::new(), 0);
+    table.load_style(comfy_table::presets::NOTHING);
+    table.set_header(["FAULT", "HOST OF", "TARGET"].iter().chain(columns));
+    for (fault, on_primary) in faults.iter().flat_map(|fault| [(*fault, true), (*fault, false)]) {
+        let place = if on_primary { "primary" } else { "replica" };
+        let mut row = vec![format!("{fault:?}"), place.to_owned(), fault.target().as_secs().to_string()];
+        for column in columns {
+            let runs = gaps.get(&(fault, on_primary, *column)).map_or(&[][..], Vec::as_slice);
+            let longest = runs.iter().map(|gap| gap.map_or(Duration::MAX, Duration::from_millis)).max();
+            let is_missed = *column != PLAIN && longest > Some(fault.target());
+            missed += usize::from(is_missed);
+            row.push(match longest {
+                None => "-".to_owned(),
+                Some(Duration::MAX) => "no recovery".to_owned(),
+                Some(gap) => format!("{:.1}{}", gap.as_secs_f64(), if is_missed { " MISSED" } else { "" }),
+            });
+        }
+        table.add_row(row);
+    }
+    println!("The longest gap in writes of all runs, in seconds:\n{table}");
+    missed
 }

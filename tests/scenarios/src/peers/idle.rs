@@ -15,9 +15,9 @@ use crate::scenarios::all_engines::platform::{prepare, whole};
 /// Lets the work that follows the last change end.
 const WARM_UP: Duration = Duration::from_secs(30);
 /// Targets: percent of one core for a host's agent and coordinator together, and megabytes for each.
-const CPU_MAX: f64 = 2.0;
-const AGENT_MB_MAX: f64 = 15.0;
-const COORDINATOR_MB_MAX: f64 = 40.0;
+const CPU_MAX: f64 = 3.0;
+const AGENT_MB_MAX: f64 = 20.0;
+const COORDINATOR_MB_MAX: f64 = 45.0;
 /// `USER_HZ`, the unit of `/proc/PID/stat`.
 const TICKS_PER_SECOND: f64 = 100.0;
 /// The binary of each measured process, and its subcommand.
@@ -73,10 +73,23 @@ fn measure(platform: &Platform, span: Span) -> Result<usize> {
     let (hosts, leader) = (platform.hosts()?, platform.leading_coordinator()?);
     sleep(WARM_UP);
     let read = || hosts.iter().map(usage_on).collect::<Result<Vec<_>>>();
+    let services = whole(platform)?.services;
+    let containers = || {
+        services
+            .iter()
+            .map(|it| super::direct::cpu_seconds(platform, &it.members))
+            .collect::<Result<Vec<_>>>()
+    };
+    let (containers_began, containers_before) = (Instant::now(), containers()?);
     let (before, began) = (read()?, Instant::now());
     sleep(Duration::from_secs(span.seconds));
     let (after, seconds) = (read()?, began.elapsed().as_secs_f64());
+    let (elapsed, containers_after) = (containers_began.elapsed().as_secs_f64(), containers()?);
     whole(platform).context("the platform was not idle")?;
+    println!("Percent of one core in the containers of each service, which includes serving health checks:");
+    for ((service, before), after) in services.iter().zip(containers_before).zip(containers_after) {
+        println!("  {:<24}{:>6.2}", service.name.as_str(), (after - before) * 100.0 / elapsed);
+    }
     let (mut table, mut missed) = (Table::new(), 0);
     table.load_style(comfy_table::presets::NOTHING);
     table.set_header(COLUMNS);

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::databases::Database;
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
+use crate::scenarios::partial_failures::site::DISK_GIB;
 use crate::specs;
 
 const CALL: Duration = Duration::from_secs(60);
@@ -21,7 +22,7 @@ const PASSWORD: &str = "beside";
 
 /// The cluster.
 pub struct Patroni {
-    testbed: Testbed,
+    pub testbed: Testbed,
     hosts: Vec<Host>,
 }
 
@@ -31,6 +32,10 @@ impl Patroni {
     pub fn up(platform: &Platform) -> Result<Self> {
         let testbed = super::another_testbed(platform, 'p')?;
         let hosts = testbed.up(3)?;
+        for host in &hosts {
+            host.add_data_disk(DISK_GIB)?;
+            exec(host, &["install", "-d", "-m", "777", "/var/lib/muster/etcd", "/var/lib/muster/postgres"])?;
+        }
         let plain = Self { testbed, hosts };
         step("a PostgreSQL of plain Patroni", || {
             (0..3).try_for_each(|at| plain.start_etcd(at, specs::ETCD))?;
@@ -55,7 +60,7 @@ impl Patroni {
             .map(|(n, url)| format!("e{n}={url}"))
             .collect();
         let (client, peer) = (format!("http://{address}:2379"), format!("http://{address}:2380"));
-        let mut words = run("etcd", "etcd-data");
+        let mut words = run("etcd", "/var/lib/muster/etcd:/data");
         words.extend([image, "/usr/local/bin/etcd", "--data-dir", "/data/etcd", "--name", &name]);
         words.extend(["--listen-client-urls", "http://0.0.0.0:2379", "--advertise-client-urls", &client]);
         words.extend(["--listen-peer-urls", "http://0.0.0.0:2380", "--initial-advertise-peer-urls", &peer]);
@@ -97,7 +102,7 @@ postgresql:
         let write = format!("mkdir -p /var/lib/muster && cat > {CONFIG} <<'END'\n{config}END");
         exec(host, &["sh", "-c", &write])?;
         let mount = format!("{CONFIG}:/patroni.yml:ro");
-        let mut words = run("postgres", "postgres-data");
+        let mut words = run("postgres", "/var/lib/muster/postgres:/data");
         words.extend(["--shm-size", "256m", "-v", &mount, specs::IMAGE, "patroni", "/patroni.yml"]);
         host.docker(&words, CALL).map(drop)
     }
@@ -115,6 +120,14 @@ postgresql:
         anyhow::bail!("no Patroni answers")
     }
 
+    /// The place of the host whose member has this role.
+    pub fn with_role(&self, role: &str) -> Result<usize> {
+        let members = self.members()?;
+        let found = members.iter().find(|member| member["role"] == role).context("no such member")?;
+        let address = found["host"].as_str().unwrap_or_default();
+        self.hosts.iter().position(|host| host.address().to_string() == address).context("an unknown host")
+    }
+
     /// Removes its hosts.
     ///
     /// # Errors
@@ -126,8 +139,7 @@ postgresql:
 
 /// How each container is run.
 fn run<'a>(name: &'a str, volume: &'static str) -> Vec<&'a str> {
-    let data = if volume == "etcd-data" { "etcd-data:/data" } else { "postgres-data:/data" };
-    vec!["run", "-d", "--name", name, "--restart", "always", "--network", "host", "-v", data]
+    vec!["run", "-d", "--name", name, "--restart", "always", "--network", "host", "-v", volume]
 }
 
 impl Database for Patroni {
@@ -138,10 +150,7 @@ impl Database for Patroni {
     }
 
     fn leader(&self) -> Result<usize> {
-        let members = self.members()?;
-        let leader = members.iter().find(|member| member["role"] == "leader").context("nobody leads")?;
-        let address = leader["host"].as_str().unwrap_or_default();
-        self.hosts.iter().position(|host| host.address().to_string() == address).context("an unknown host")
+        self.with_role("leader")
     }
 
     fn endpoints(&self) -> Result<Vec<String>> {

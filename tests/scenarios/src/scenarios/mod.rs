@@ -10,6 +10,7 @@ pub mod install;
 pub mod mariadb;
 pub mod nats;
 pub mod network;
+pub mod partial_failures;
 pub mod platform;
 pub mod postgres;
 pub mod redis;

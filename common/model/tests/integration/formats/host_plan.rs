@@ -251,6 +251,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         has_data: true,
         inherits: None,
         images: Default::default(),
+        watchdog: None,
         hash: Once::default(),
         links: Default::default(),
     }
@@ -335,6 +336,7 @@ fn links() -> Links {
         ports: vec![(5432, 5000)],
         targets: vec![ADDRESS],
         unready: vec![ADDRESS],
+        election: None,
     };
     Links { files: vec![file], addresses: vec![address] }
 }

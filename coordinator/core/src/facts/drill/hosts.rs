@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use muster_model::ids::{HostId, Name};
-use muster_model::plan::{HOST_FAULTS_FEATURE, HostFault};
+use muster_model::plan::{HOST_FAULTS_FEATURE, HostFault, PARTIAL_FAILURES_FEATURE};
 use muster_model::reason::Reason;
 use muster_model::spec::{FailureDomain, Span};
 use muster_model::time::{Millis, Timestamp};
@@ -19,9 +19,10 @@ use crate::state::{FenceStage, OperationKind, State};
 /// Why a fault may not be injected into this host now.
 pub(super) fn refusal(state: &State, id: &HostId, drill: &DrillSpec, now: Timestamp) -> Option<Reason> {
     let host = state.hosts.get(id)?;
+    let feature = if drill.fault.needs_format_4() { PARTIAL_FAILURES_FEATURE } else { HOST_FAULTS_FEATURE };
     match agent_fault(state, id, drill.fault) {
         Err(why) => return Some(why),
-        Ok(Some(_)) if !host.facts.supports(HOST_FAULTS_FEATURE) => {
+        Ok(Some(_)) if !host.facts.supports(feature) => {
             return Some(reason::agent_too_old(&host.name));
         }
         Ok(_) => {}
@@ -48,6 +49,9 @@ pub fn agent_fault(state: &State, host: &HostId, fault: Fault) -> Result<Option<
         Fault::Partition | Fault::PartitionOneWay => {
             HostFault::Partition(coordinators::partition(state, host, fault == Fault::PartitionOneWay)?)
         }
+        Fault::HangProcess => HostFault::HangProcess,
+        Fault::SlowDisk => HostFault::StallDisk,
+        Fault::LossyNetwork => HostFault::LosePackets,
         Fault::StopDocker => HostFault::StopDocker,
         Fault::StopAgent => HostFault::StopAgent,
         Fault::KillCoordinator => HostFault::KillCoordinator,

@@ -29,13 +29,20 @@ pub struct Load<'a> {
     pub path: Option<&'a str>,
     /// Writes or requests per second.
     pub rate: u32,
+    /// Bytes per second of background writes.
+    pub background: Option<u64>,
 }
 
 impl<'a> Load<'a> {
     /// That of a drill's own service.
     #[must_use]
     pub fn of(drill: &'a DrillSpec) -> Self {
-        Self { service: &drill.service, path: drill.path.as_deref(), rate: drill.writes_per_second }
+        Self {
+            service: &drill.service,
+            path: drill.path.as_deref(),
+            rate: drill.writes_per_second,
+            background: drill.load.map(|size| size.0),
+        }
     }
 }
 
@@ -123,6 +130,9 @@ pub fn spec(state: &State, load: Load<'_>, first: &HostId, hosts: &[Name]) -> Re
         "network": network,
         "writes_per_second": load.rate,
     });
+    if let Some(bytes) = load.background {
+        spec["load"] = bytes.into();
+    }
     if let Some(Request { host, path, .. }) = &request {
         let places =
             members.iter().flat_map(|member| &member.addresses).filter(|place| place.network == *network);

@@ -9,7 +9,7 @@ use muster_model::plan::FENCING;
 use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 
-use crate::facts::{fences, kind_of, service_facts};
+use crate::facts::{fences, impaired, kind_of, service_facts};
 use crate::kind::{Fencing, HostLoss, Promotion, parts};
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
@@ -25,6 +25,7 @@ muster_model::reasons! {
     "fence-host-reachable" fn reachable() => "another host can still reach it, or none reports that it cannot";
     "fence-primary-not-running" fn primary_not_running(member: &str) =>
         "the last report from that host did not show {member} as a running primary";
+    "fence-opted-out" fn opted_out() => "the service has `auto_repair: false`";
     "fence-second-host-down" fn second_host_down(host: &str) => "host {host} is down too";
     "fence-agent-too-old" fn agent_too_old(host: &str) =>
         "the agent of host {host} is too old to confirm a fence (see `muster upgrade`)";
@@ -40,8 +41,8 @@ pub fn fence(state: &State, now: Timestamp) -> Vec<Command> {
     let commands = state.services.iter().filter_map(|(name, service)| {
         let kind = kind_of(service)?.fencing()?;
         let is_lost = |member: &Member| {
-            member.last_primary.is_some()
-                || service.primaries.includes(member.slot.index) && is_down(state, &member.host)
+            (member.last_primary.is_some() || service.primaries.includes(member.slot.index))
+                && is_down(state, &member.host)
         };
         let lost = state.members.of(name).filter(|(_, member)| is_lost(member));
         let hosts: BTreeSet<&HostId> =
@@ -147,12 +148,18 @@ impl Case<'_> {
                 return Err(agent_too_old(&self.state.host_name(id)));
             }
         }
+        let is_impaired = self.state.hosts.get(self.host).is_some_and(|host| host.impaired.is_some());
+        if is_impaired && !impaired::allows_repair(self.state, self.name) {
+            return Err(opted_out());
+        }
         self.kind.may_fence(loss, primaries)?;
         self.silence().map(drop).ok_or_else(reachable)
     }
 
+    /// An impaired host counts as lost: the promotion's safety does not depend on its silence (ADR 47).
     fn silence(&self) -> Option<Silence> {
-        self.state.hosts.get(self.host)?.silence
+        let host = self.state.hosts.get(self.host)?;
+        if host.impaired.is_some() { Some(Silence::Lost) } else { host.silence }
     }
 
     /// The hosts that must confirm the fence.

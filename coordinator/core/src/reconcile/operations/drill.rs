@@ -189,7 +189,7 @@ impl Drill<'_> {
         let measures_others = self.spec.fault.hits_neighbours() && state.pins_images();
         let affected = if measures_others { hosts::affected(state, &aim.host) } else { Vec::new() };
         for service in affected.into_iter().filter(|service| *service != self.facts.name) {
-            let load = Load { service, path: None, rate: WRITES_PER_SECOND_MIN };
+            let load = Load { service, path: None, rate: WRITES_PER_SECOND_MIN, background: None };
             let spec = match progress.others.len() < OTHERS_MAX {
                 true => writer::spec(state, load, &aim.host, &places),
                 false => Err(reason::too_many_services(OTHERS_MAX)),
@@ -334,6 +334,9 @@ impl Drill<'_> {
             Fault::KillHost | Fault::KillGatewayHost => reason::killing_host(host),
             Fault::Partition => reason::partitioning(host),
             Fault::PartitionOneWay => reason::partitioning_one_way(host),
+            Fault::HangProcess => reason::hanging(service, target.slot),
+            Fault::SlowDisk => reason::stalling_disk(host),
+            Fault::LossyNetwork => reason::dropping_packets(host),
             Fault::StopDocker => reason::stopping_docker(host),
             Fault::StopAgent => reason::stopping_agent(host),
             Fault::KillCoordinator => reason::killing_coordinator(host),

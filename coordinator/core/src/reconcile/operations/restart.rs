@@ -7,6 +7,7 @@ use muster_model::ids::MemberId;
 use super::reason::update as reason;
 use super::step::Turn;
 use super::{redundancy, surge, switchover};
+use crate::apply::PLATFORM;
 use crate::kind::{Kind, ServiceFacts, why_not_ready};
 use crate::reconcile::members::unguard::order;
 use crate::state::command::{Act, Advance};
@@ -39,11 +40,15 @@ pub fn restart(
         // The agent may only be unreachable, and the member may be needed by the time the restart arrives.
         return turn.wait(policy.deadline.0, &why_not_ready(facts, next));
     }
+    // A member that an operator names, and that is not ready, has nothing to hand over and nothing to wait for.
+    let is_stuck = slot.is_some()
+        && turn.operation.actor != PLATFORM
+        && next.seen.as_ref().is_some_and(|seen| !seen.ready);
     let heir = kind.heir(facts, next.slot);
-    if leads(next.slot) && kind.switchover(facts, heir).is_ok() {
+    if !is_stuck && leads(next.slot) && kind.switchover(facts, heir).is_ok() {
         return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, heir) } else { None };
     }
-    if let Err(why) = kind.may_stop(facts, next.member) {
+    if !is_stuck && let Err(why) = kind.may_stop(facts, next.member) {
         return turn.wait(policy.deadline.0, &why);
     }
     if kind.stops_on_purpose(facts, next.member) {
@@ -51,7 +56,7 @@ pub fn restart(
         let why = reason::restart_blocked(facts.name, next.slot, turn.root());
         return Some(turn.end(Outcome::Failed, why));
     }
-    if let Err(why) = redundancy::may_disrupt(turn, facts.name, next.member) {
+    if !is_stuck && let Err(why) = redundancy::may_disrupt(turn, facts.name, next.member) {
         return turn.wait(policy.deadline.0, &why);
     }
     if let ControlFlow::Break(wait) = surge::drain(turn, next.member) {
@@ -62,7 +67,11 @@ pub fn restart(
     let step = Step::Settle { member: next.member, good_since: None };
     let status = reason::restarting(facts.name, next.slot);
     let advance = turn.to(step, Some(policy.deadline.0), status);
-    let acts = order(turn, facts, kind, next.member, Some(Act::Restart { member: next.member }));
+    let restart = Act::Restart { member: next.member };
+    let acts = match is_stuck {
+        true => vec![restart, Act::Unguard { member: next.member }],
+        false => order(turn, facts, kind, next.member, Some(restart)),
+    };
     Some(Advance { todo: Some(todo), ..advance.with_acts(facts.name, acts) })
 }
 

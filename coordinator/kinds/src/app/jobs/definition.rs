@@ -99,6 +99,7 @@ impl Definition {
             },
             update: app.update.clone(),
             replace_after: None,
+            auto_repair: None,
             renamed_from: None,
             corrections: Default::default(),
             backup: None,

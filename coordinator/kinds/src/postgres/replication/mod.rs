@@ -50,6 +50,7 @@ pub fn with_monitor(context: &RenderContext<'_>, settings: &Settings, mut render
     };
     rendered.files.extend(SCRIPTS.map(|(name, text)| file(name, text.to_owned())));
     rendered.files.push(file("config.json", format!("{config:#}\n")));
+    super::launcher::add_to(&mut rendered);
     let argv = ["/bin/sh", "-c", READ_REPORT].map(str::to_owned).to_vec();
     let every_ms = if settings.logical.enabled { 3_000 } else { 10_000 };
     rendered.probes.push(parts::probe(PROBE, every_ms, 5_000, Ask::Exec { argv }));

@@ -14,6 +14,8 @@ use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::network::audiences::container;
+use crate::scenarios::postgres::bootstrap;
+use crate::specs;
 use crate::suite::{Scenario, Tier};
 use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::{Writer, connections, judge_losses};
@@ -270,6 +272,8 @@ fn borne(platform: &Platform, percent: u32, span: Duration) -> Result<Value> {
 /// Killed while no synchronous standby streams: restarted in place, never released, nothing acknowledged is lost.
 pub fn kill_primary_alone(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
+    // The watchdog would restart the frozen standbys.
+    platform.apply(&bootstrap::spec_with(platform, specs::IMAGE, "    auto_repair: false\n")?)?;
     let service = platform.wait_healthy(name, WHOLE)?;
     let (leader, host) = platform.leader(name)?;
     let others: Vec<_> = service.members.iter().filter(|m| m.slot != leader.slot).collect();
@@ -293,6 +297,7 @@ pub fn kill_primary_alone(platform: &Platform) -> Result<Value> {
     ensure!(after.slot == leader.slot, "the leading role moved from {} to {}", leader.slot, after.slot);
     let summary = writer.finish()?;
     judge_losses(&summary, 100)?;
+    platform.apply(&bootstrap::spec_with(platform, specs::IMAGE, "")?)?;
     Ok(
         json!({ "writes_again_s": began, "acked": summary["acked"], "acked_lost": summary["acked_lost_count"] }),
     )

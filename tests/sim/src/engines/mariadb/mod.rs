@@ -184,7 +184,7 @@ impl Galera {
             .processes
             .values()
             .filter(|other| other.own.is_some_and(|address| me.peers.contains(&address)))
-            .filter(|other| moment.reach(me.host, other.host) && other.stage == Stage::Synced)
+            .filter(|other| moment.links(me.host, other.host, MARIADB) && other.stage == Stage::Synced)
             .filter_map(|other| other.view)
             .collect();
         let there = |view: &u64| self.views.get(view).is_some_and(|view| view.members.contains(&member));
@@ -220,7 +220,7 @@ impl Galera {
         let begun = self.processes.values().any(|other| {
             let known = other.own.is_some_and(|address| me.peers.contains(&address)) && !other.arbiter;
             let begins = other.view.is_some() || matches!(other.stage, Stage::Begins { .. });
-            known && begins && moment.reach(me.host, other.host)
+            known && begins && moment.links(me.host, other.host, MARIADB)
         });
         let Some(disk) = self.disks.get_mut(&member) else { return false };
         let marked = disk.mark.take().filter(|(_, since)| !begun && moment.now - since <= MARKED);
@@ -284,7 +284,8 @@ impl Galera {
         let Some(mut view) = self.views.get(&id).cloned() else { return };
         let alive = |other: &MemberId| {
             let process = self.processes.get(other);
-            let answers = |p: &Process| running.contains(&(*other, p.host)) && moment.reach(from, p.host);
+            let answers =
+                |p: &Process| running.contains(&(*other, p.host)) && moment.links(from, p.host, MARIADB);
             process.is_some_and(|p| answers(p) && p.view == Some(id))
         };
         if view.members.iter().any(|other| *other != member && !alive(other)) {

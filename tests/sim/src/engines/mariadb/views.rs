@@ -7,7 +7,7 @@ use muster_model::ids::MemberId;
 use super::process::Stage;
 use super::rows::Row;
 use super::{CATCH_UP, COPY, Galera, SUSPECT, View};
-use crate::engines::Moment;
+use crate::engines::{MARIADB, Moment};
 use crate::plant::Plant;
 
 /// Members, as those whose processes reach each other.
@@ -29,7 +29,7 @@ impl Galera {
                     .filter(|(_, other)| {
                         let dials = other.own.is_some_and(|own| one.peers.contains(&own))
                             || one.own.is_some_and(|own| other.peers.contains(&own));
-                        dials && one.cluster && other.cluster && moment.reach(one.host, other.host)
+                        dials && one.cluster && other.cluster && moment.links(one.host, other.host, MARIADB)
                     })
                     .map(|(id, _)| *id)
                     .collect();
@@ -119,7 +119,7 @@ impl Galera {
                     .get(member)
                     .filter(|process| process.stage == Stage::Missed && !arbitrated);
                 let hear = |other: &MemberId| {
-                    back.is_some_and(|back| moment.reach(back.host, self.processes[other].host))
+                    back.is_some_and(|back| moment.links(back.host, self.processes[other].host, MARIADB))
                 };
                 parts.iter().flatten().any(hear)
             };

@@ -393,8 +393,14 @@ impl Database {
             let is_current = self.promoted == Some(*member);
             let streams = |id: &MemberId| is_current && self.processes.get(id).is_some_and(|it| it.streaming);
             let streaming: Vec<MemberId> = running.iter().map(|(id, _)| *id).filter(streams).collect();
-            self.finish_cycle(*member, &streaming, quorum[*at], now);
+            let is_stalled = hosts[*at].disk_stall.contains(&now);
+            // The launcher's test write precedes the removal of a standby.
+            if !is_stalled || self.keys.standby.is_none_or(|standby| streaming.contains(&standby)) {
+                self.finish_cycle(*member, &streaming, quorum[*at], now);
+            }
             match (is_current, self.mode) {
+                // Patroni keeps the leader key of a server that cannot write.
+                (true, _) if is_stalled => self.commits = false,
                 (true, Mode::Asynchronous) => self.write_alone(hosts, (*member, *at), quorum[*at], now),
                 (true, _) => self.write(hosts, running, (*member, *at), &streaming),
                 (false, _) if self.can_commit(*member, &streaming) => {

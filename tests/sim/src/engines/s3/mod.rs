@@ -151,7 +151,8 @@ impl Minio {
             names.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok()).collect();
         let refuses = |host: usize, other: Ipv4Addr| {
             self.plant != Some(Plant::LetsIn)
-                && hosts[host].agent.plan().is_some_and(|plan| plan.network.shut_out.contains(&other))
+                && (hosts[host].fenced.contains(&other)
+                    || hosts[host].agent.plan().is_some_and(|plan| plan.network.shut_out.contains(&other)))
         };
         let near = |other: &Process| {
             addresses.contains(&other.at)

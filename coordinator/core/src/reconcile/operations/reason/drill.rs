@@ -31,6 +31,9 @@ muster_model::reasons! {
     "drill-killing-host" fn killing_host(host: &Name) => "killing all containers on {host} and partitioning it";
     "drill-partitioning" fn partitioning(host: &Name) => "partitioning {host} from the other hosts";
     "drill-partitioning-one-way" fn partitioning_one_way(host: &Name) => "dropping what the other hosts send to {host}";
+    "drill-hanging" fn hanging(service: &Name, slot: u32) => "suspending the server process of {service}/{slot}";
+    "drill-stalling-disk" fn stalling_disk(host: &Name) => "stalling the disk of {host}";
+    "drill-dropping-packets" fn dropping_packets(host: &Name) => "dropping packets to {host}";
     "drill-stopping-docker" fn stopping_docker(host: &Name) => "stopping Docker on {host}";
     "drill-stopping-agent" fn stopping_agent(host: &Name) => "stopping the agent on {host}";
     "drill-killing-coordinator" fn killing_coordinator(host: &Name) => "killing the leading coordinator on {host}";

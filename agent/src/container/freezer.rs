@@ -57,6 +57,13 @@ pub fn thaw(switch: &Path) -> Result<(), String> {
     if switch.exists() { set(switch, "THAWED", "0") } else { Ok(()) }
 }
 
+/// Whether the cgroup of this process is frozen, as after `docker pause`.
+#[must_use]
+pub fn is_frozen(process: u32) -> bool {
+    let state = switch(process).ok().and_then(|switch| fs::read_to_string(switch).ok());
+    state.is_some_and(|state| matches!(state.trim(), "FROZEN" | "1"))
+}
+
 fn set(switch: &Path, first: &str, second: &str) -> Result<(), String> {
     let word = if switch.ends_with(STATE) { first } else { second };
     fs::write(switch, word).map_err(|error| format!("{}: {error}", switch.display()))

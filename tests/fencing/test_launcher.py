@@ -1,0 +1,71 @@
+"""The extensions of Patroni. Each test also runs without them, where it shows the loss that they prevent."""
+import subprocess
+import time
+
+from cluster import Cluster, http
+from lab import docker, wait
+
+INSERT = "INSERT INTO ledger VALUES ('alone')"
+
+
+class Extended(Cluster):
+    def delete_leader_key(self) -> None:
+        """Stands in for the expiry of its lease."""
+        http(f"http://{self.etcd}/v3/kv/deleterange", {"key": self._range("leader")["kvs"][0]["key"]})
+
+    def has_standby(self) -> bool:
+        return f'"{self.standby.name}"' in str(self.key("sync")[0])
+
+    def test_a_standby_that_stalls_before_it_takes_the_leader_key(self) -> None:
+        self.standby.hold("lock")
+        docker("pause", self.leader.container)
+        self.cut_peers()
+        self.delete_leader_key()
+        self.standby.await_held("lock")
+        docker("unpause", self.leader.container)
+        self.leader.sql(INSERT)
+        docker("kill", self.leader.container)
+        self.delete_leader_key()
+        self.standby.let_go("lock")
+        wait("its decision", lambda: "not promoting" in self.standby.logs() or self.standby.is_primary(), 60)
+        time.sleep(3)
+        self.assertEqual((self.standby.is_primary(), self.standby.rows()), (not self.is_extended, set()))
+
+    def test_a_primary_that_cannot_write_and_loses_its_standby(self) -> None:
+        docker("exec", self.leader.container, "chmod", "u-w", self.leader.sql("SHOW data_directory"))
+        self.cut_peers()
+        wait("its decision", lambda: "keeping the sync" in self.leader.logs() or not self.has_standby(), 60)
+        self.assertEqual(self.has_standby(), self.is_extended)
+
+    def test_another_wal_receiver_in_strict_mode(self) -> None:
+        http(f"http://{self.host}:{self.leader.rest_port}/config", {"synchronous_mode_strict": True}, "PATCH")
+        docker("exec", "-d", self.leader.container, "pg_receivewal", "-h", "/run/postgresql", "--synchronous", "-D", "/data")
+        docker("pause", self.standby.container)
+        wait("no standby", lambda: self.leader.sql("SHOW synchronous_standby_names") not in ("", self.standby.name), 60)
+        insert = self.leader.psql(INSERT)
+        try:
+            is_acknowledged = insert.wait(5) == 0
+        except subprocess.TimeoutExpired:
+            is_acknowledged = False
+        docker("unpause", self.standby.container)
+        insert.communicate(timeout=60)
+        self.assertEqual((is_acknowledged, insert.returncode), (not self.is_extended, 0))
+
+    def test_the_logical_slots_of_a_replica_that_is_promoted_by_force(self) -> None:
+        http(f"http://{self.host}:{self.leader.rest_port}/config", {"ignore_slots": [{"type": "logical"}]}, "PATCH")
+        wait("the setting", lambda: "ignore_slots" in self.standby.get("/config"))
+        create = self.standby.psql("SELECT pg_create_logical_replication_slot('reports', 'pgoutput')")
+        wait("the slot", lambda: self.leader.sql("SELECT pg_log_standby_snapshot()") and create.poll() == 0)
+        create.communicate()
+        self.cut_peers()
+        self.leader.sql(INSERT)
+        docker("kill", self.leader.container)
+        self.delete_leader_key()
+        self.put("failover", f'{{"member": "{self.standby.name}"}}')
+        wait("the promotion", self.standby.is_primary, 60)
+        slots = self.standby.sql("SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'")
+        self.assertEqual(slots, "" if self.is_extended else "reports")
+
+
+class Unmodified(Extended):
+    is_extended = False

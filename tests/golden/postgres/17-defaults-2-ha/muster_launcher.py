@@ -1,0 +1,148 @@
+"""Runs Patroni in this process, with subclasses of four of its classes: launcher.py PROGRAM CONFIG.
+
+The subclasses depend on Patroni's internals, so any other release line runs unmodified.
+"""
+# mypy: disable-error-code="import-not-found, misc"
+import contextlib
+import json
+import logging
+import os
+import runpy
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import patroni.postgresql  # isort: split
+import patroni.api
+import patroni.ha
+import patroni.version
+
+RELEASE_LINE = "4.1."
+# No member can have this name.
+NO_STANDBY = "muster_no_standby"
+MONITOR_REPORT = Path("/tmp/replication.json")
+POLL_SECONDS = 0.02
+EXIT_SECONDS = 0.5
+
+
+class ConfigHandler(patroni.postgresql.ConfigHandler):
+    """In strict mode without a standby, Patroni waits for `*`, which a logical consumer or a backup also matches."""
+
+    def set_synchronous_standby_names(self, value: str | None) -> Any:
+        return super().set_synchronous_standby_names(NO_STANDBY if value == "*" else value)
+
+    def get_server_parameters(self, config: dict[str, Any]) -> Any:
+        parameters = super().get_server_parameters(config)
+        if parameters.get("synchronous_standby_names") == "*":
+            parameters["synchronous_standby_names"] = NO_STANDBY
+        return parameters
+
+
+class Postgresql(patroni.postgresql.Postgresql):
+    def synchronous_standby_names(self) -> str:
+        names: str = super().synchronous_standby_names()
+        return "*" if names == NO_STANDBY else names
+
+    def stop(self, *arguments: Any, on_shutdown: Callable[[int, int], None] | None = None, **options: Any) -> Any:
+        """`on_shutdown` releases the leader key of a server that is slow to exit, but first sleeps for a second."""
+        postmaster = self.is_running()
+
+        def unless_it_exits(checkpoint: int, previous: int) -> None:
+            deadline = time.monotonic() + EXIT_SECONDS
+            while postmaster.is_running() and time.monotonic() < deadline:
+                time.sleep(POLL_SECONDS)
+            if on_shutdown and postmaster.is_running():
+                on_shutdown(checkpoint, previous)
+
+        return super().stop(*arguments, on_shutdown=on_shutdown and postmaster and unless_it_exits, **options)
+
+
+class Ha(patroni.ha.Ha):
+    # An operator requested the promotion of this member, although it was not the synchronous standby.
+    is_forced = False
+    streaming: frozenset[str] = frozenset()
+
+    def has_all_commits(self) -> bool:
+        return not self.sync_mode_is_active() or bool(self.cluster.sync.matches(self.state_handler.name, True))
+
+    def acquire_lock(self) -> Any:
+        self.is_forced = not self.has_all_commits()
+        return super().acquire_lock()
+
+    def process_sync_replication_prepromote(self) -> bool:
+        """Patroni checks `/sync` before it takes the leader key. The old primary can commit alone in between.
+
+        The inherited method writes `/sync` only if it is still the revision that is checked here.
+        """
+        if self.is_forced:
+            # A consumer can be ahead of this member, and would skip commits unnoticed. Without its slot, it fails instead.
+            self.state_handler.query("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'logical'")
+        if self.is_forced or self.has_all_commits():
+            return bool(super().process_sync_replication_prepromote())
+        logging.getLogger("muster").warning("not promoting: this member is no longer the synchronous standby")
+        self.release_leader_key_voluntarily()
+        return False
+
+    def process_sync_replication(self) -> None:
+        """A primary whose disk is stalled or failing must not drop its standby, which is its only possible successor."""
+        streaming = {row["application_name"] for row in self.state_handler.pg_stat_replication()}
+        if not streaming.issuperset(self.cluster.sync.voters):
+            try:
+                with tempfile.TemporaryFile(buffering=0, dir=self.state_handler.data_dir) as file:
+                    file.write(b"\0")
+                    os.fsync(file.fileno())
+            except OSError as error:
+                logging.getLogger("muster").warning("keeping the synchronous standby: cannot write to the data directory: %s", error)
+                return
+        super().process_sync_replication()
+
+    def get_effective_tags(self) -> Any:
+        """A replica with copies of all logical slots is preferred as the synchronous standby. The default priority is 1."""
+        tags = super().get_effective_tags()
+        with contextlib.suppress(OSError, ValueError):
+            if "nosync" not in tags and set(json.loads(MONITOR_REPORT.read_text()).get("slots", {}).values()) == {"ready"}:
+                tags["sync_priority"] = 2
+        return tags
+
+    def observe_replicas(self, senders: list[dict[str, Any]]) -> None:
+        """Starts a cycle when a replica comes or goes. Until then, commits wait for a lost standby, or for none."""
+        own = (row for row in senders if row.get("usename") == "muster_replication" and row.get("state") == "streaming")
+        streaming = frozenset(row["application_name"] for row in own)
+        if streaming != self.streaming:
+            self.streaming = streaming
+            self.wakeup()
+
+
+class RestApiHandler(patroni.api.RestApiHandler):
+    def get_postgresql_status(self, retry: bool = False) -> Any:
+        status = super().get_postgresql_status(retry)
+        self.server.patroni.ha.observe_replicas(status.get("replication", []))
+        return status
+
+    def do_OPTIONS(self) -> None:
+        """Most of the proxies' checks ask a replica whether it is the primary, which needs no query."""
+        daemon = self.server.patroni
+        if self.path == "/primary" and daemon.dcs.cluster and not daemon.ha.is_leader():
+            self._write_status_code_only(503)
+        else:
+            super().do_OPTIONS()
+
+
+def extend() -> None:
+    patroni.postgresql.STOP_POLLING_INTERVAL = POLL_SECONDS
+    patroni.postgresql.ConfigHandler, patroni.postgresql.Postgresql = ConfigHandler, Postgresql
+    patroni.ha.Ha = Ha
+    # The inherited handler refers to its own name, which therefore cannot be replaced.
+    patroni.api.RestApiServer.finish_request = lambda server, request, client: RestApiHandler(request, client, server)
+
+
+if __name__ == "__main__":
+    if patroni.version.__version__.startswith(RELEASE_LINE):
+        extend()
+    else:
+        print(f"WARNING: Muster supports Patroni {RELEASE_LINE}x; a failover with this version can lose logical slots", file=sys.stderr)
+    del sys.argv[0]
+    runpy.run_path(sys.argv[0], run_name="__main__")

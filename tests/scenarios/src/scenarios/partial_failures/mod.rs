@@ -1,0 +1,114 @@
+//! Hosts and processes that run but do not work, under load and from the position of an app.
+
+mod busy;
+pub mod client;
+mod direct_path;
+pub mod fault;
+mod hung_app;
+pub mod round;
+pub mod site;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_testbed::Host;
+use serde_json::{Map, Value, json};
+
+use self::fault::Fault;
+use self::site::{ENGINES, POSTGRES};
+use crate::clock::step;
+use crate::platform::Platform;
+use crate::scenarios::all_engines::platform::IMAGES;
+use crate::scenarios::postgres::{bulk_load, drills};
+use crate::suite::{Scenario, Tier};
+
+const IMPAIRED: Scenario = Scenario {
+    name: "impaired-host",
+    what: "every engine continues when the primary's host has a stalled disk, a hung server, no mesh or a failing disk, and then recovers",
+    tier: Tier::Full,
+    hosts: 3,
+    images: IMAGES,
+    runs: 3,
+    medians: &[],
+    act: impaired_host,
+};
+
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "direct-path",
+        what: "an app bypasses PostgreSQL's proxies, and uses them without its agent or a link to the primary; a switchover goes to any replica",
+        images: &[],
+        act: direct_path::run,
+        ..IMPAIRED
+    },
+    Scenario {
+        name: "hung-app",
+        what: "an app whose probe keeps failing is restarted, unless it opts out or its database is down",
+        images: &[],
+        act: hung_app::run,
+        ..IMPAIRED
+    },
+    Scenario {
+        name: "partial-failure-drills",
+        what: "the drills `hang-process`, `slow-disk` and `lossy-network` move PostgreSQL's primary under load, and leave no scratch data",
+        images: &[],
+        act: built_in_drills,
+        ..IMPAIRED
+    },
+    IMPAIRED,
+    Scenario {
+        name: "busy-hosts",
+        what: "ten minutes of saturating bulk writes and five short disk stalls move no role and restart nothing",
+        act: busy::run,
+        ..IMPAIRED
+    },
+];
+
+/// The host of PostgreSQL's member with this role.
+fn host_of(platform: &Platform, role: &str) -> Result<Host> {
+    let members = platform.wait_healthy(POSTGRES.name, Duration::from_secs(180))?.members;
+    let member = members
+        .iter()
+        .find(|member| member.role.as_deref() == Some(role))
+        .with_context(|| format!("no {role}"))?;
+    platform.testbed.host(member.host.as_str())
+}
+
+fn impaired_host(platform: &Platform) -> Result<Value> {
+    site::create(platform, &ENGINES, "")?;
+    let mut samples = Map::new();
+    for fault in [Fault::ProcessHung, Fault::MeshCut, Fault::DiskFailing, Fault::DiskStalled] {
+        let (victim, home) = (host_of(platform, "leader")?, host_of(platform, "replica")?);
+        let gaps = step(&format!("{fault:?}"), || round::run(platform, &ENGINES, fault, &victim, &home))?;
+        println!("    gaps in ms: {gaps:?}");
+        samples.insert(format!("{fault:?}"), json!(gaps));
+    }
+    let victim = host_of(platform, "leader")?;
+    let gaps = step("an app on the stalled host", || {
+        round::run(platform, &ENGINES, Fault::DiskStalled, &victim, &victim)
+    })?;
+    samples.insert("same_host".to_owned(), json!(gaps));
+    Ok(Value::Object(samples))
+}
+
+fn built_in_drills(platform: &Platform) -> Result<Value> {
+    platform
+        .apply(&crate::specs::platform(&platform.settings, &["  pg: { kind: postgres }\n".to_owned()]))?;
+    let mut samples = Map::new();
+    for name in ["hang-process", "slow-disk", "lossy-network"] {
+        site::settle(platform)?;
+        let before = host_of(platform, "leader")?;
+        let report: Value =
+            step(name, || platform.cli.json(&["--yes", "drill", "run", name, "--service", POSTGRES.name]))?;
+        ensure!(
+            report["writer"]["load_bytes"].as_u64() > Some(4 << 20),
+            "too little load: {}",
+            report["writer"]
+        );
+        ensure!(host_of(platform, "leader")?.name() != before.name(), "{name} did not move the primary");
+        samples.insert(name.to_owned(), drills::judge(&report, 30_000, 200)?);
+    }
+    let size = "SELECT max(pg_database_size(oid)) - pg_database_size('template1') < 4 << 20 FROM pg_database";
+    ensure!(bulk_load::sql(platform, POSTGRES.name, size)?.trim() == "t", "the scratch data remains");
+    Ok(Value::Object(samples))
+}

@@ -1,0 +1,94 @@
+//! One fault under load: the gap that each client sees, the status meanwhile, and the recovery afterwards.
+
+use std::thread::{sleep, spawn};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::HealthWord;
+use muster_testbed::Host;
+
+use super::client::{Client, longest_gap};
+use super::fault::{self, Fault};
+use super::site::{self, Engine};
+use crate::clock::{now_ms, wait};
+use crate::platform::Platform;
+use crate::scenarios::hosts::partial_faults::condition;
+use crate::scenarios::network::audiences::container;
+use crate::scenarios::postgres::fenced::FENCEABLE_AFTER;
+
+/// Bytes per second that each service gets besides the measured writes.
+pub const LOAD: u32 = 256 << 10;
+/// The time after a fault's target in which writes must resume at all.
+pub const PATIENCE: Duration = Duration::from_secs(40);
+/// The time in which the status must follow what clients see.
+const STATUS_DELAY: Duration = Duration::from_secs(15);
+
+/// Returns each engine's longest gap in milliseconds, as an app on `home` sees it.
+pub fn run(
+    platform: &Platform,
+    engines: &[Engine],
+    fault: Fault,
+    victim: &Host,
+    home: &Host,
+) -> Result<Vec<u64>> {
+    let (status, mut processes, mut clients) = (site::settle(platform)?, Vec::new(), Vec::new());
+    for engine in engines {
+        clients.push(Client::start(platform, *engine, home, LOAD)?);
+    }
+    sleep(FENCEABLE_AFTER);
+    for client in &clients {
+        wait(client.engine.name, PATIENCE, || longest_gap(&client.acknowledged()?, 0))?;
+    }
+    for engine in engines.iter().filter(|_| fault == Fault::ProcessHung) {
+        let container = container(victim, engine.member_on(&status, victim)?)?;
+        processes.extend(fault::processes(victim, &container, engine.program)?);
+    }
+    let begin = now_ms();
+    fault.inject(&platform.testbed, victim, &processes)?;
+    let gaps = observe(platform, clients, fault, victim, begin);
+    fault.end(&platform.testbed, victim)?;
+    let gaps = gaps?;
+    site::settle(platform).context("after the fault")?;
+    Ok(gaps)
+}
+
+fn observe(
+    platform: &Platform,
+    clients: Vec<Client>,
+    fault: Fault,
+    victim: &Host,
+    begin: u64,
+) -> Result<Vec<u64>> {
+    // Polling would take CPU time from the failover.
+    sleep(fault.target().max(Duration::from_secs(12)));
+    let gaps = wait("writes during the fault", PATIENCE, || {
+        sleep(Duration::from_millis(500));
+        clients.iter().map(|it| longest_gap(&it.acknowledged()?, begin).context(it.engine.name)).collect()
+    })?;
+    wait("a status that agrees with the clients", STATUS_DELAY, || {
+        let status = platform.status()?;
+        for service in status
+            .services
+            .iter()
+            .filter(|it| clients.iter().any(|client| client.engine.name == it.name.as_str()))
+        {
+            ensure!(
+                !matches!(service.health.word, HealthWord::Down | HealthWord::Unknown),
+                "{}: {:?}",
+                service.name,
+                service.health
+            );
+        }
+        ensure!(
+            fault.condition().is_none_or(|code| condition(&status, victim, code).is_some()),
+            "the cause is not shown"
+        );
+        Ok(())
+    })?;
+    clients.iter().for_each(Client::stop);
+    let checks: Vec<_> = clients.into_iter().map(|client| spawn(|| client.verify())).collect();
+    for check in checks {
+        check.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    }
+    Ok(gaps)
+}
