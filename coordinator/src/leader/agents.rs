@@ -30,7 +30,7 @@ impl Leader {
         }
     }
 
-    fn send_plans(&self) {
+    pub(super) fn send_plans(&self) {
         let state = self.parts.replica.state();
         crate::telemetry::traces::tell_agents(&self.parts);
         let incarnation = state.platform.as_ref().map_or(0, |platform| platform.incarnation);

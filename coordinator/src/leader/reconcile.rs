@@ -9,7 +9,7 @@ use muster_core::observe::liveness::{down_since, seen_since};
 use muster_core::plan::Plans;
 use muster_core::plan::certificates::{is_certificate, needed_certificates};
 use muster_core::reconcile;
-use muster_core::state::command::{Command, CommandKind};
+use muster_core::state::command::{Act, Command, CommandKind};
 use muster_core::state::{Host, Member, Phase, State};
 use muster_model::ids::LogIndex;
 use muster_model::time::Timestamp;
@@ -23,6 +23,8 @@ const ROUNDS_MAX: u32 = 200;
 /// After a look that found nothing the next one is at least so much later: entries that come one after the
 /// other share one, and whoever waits for them has the processor.
 const BREATH: Duration = Duration::from_millis(2);
+/// An agent's report can change a plan while it is being published.
+const PUBLISH_ATTEMPTS: u32 = 3;
 /// The tick while the platform is at rest, in milliseconds.
 const TICK_AT_REST_MS: u64 = 1_000;
 /// How often certificates are checked for renewal while the state stays the same.
@@ -67,7 +69,15 @@ impl Leader {
         *settled = commands.is_empty().then_some(state.index);
         drop(state);
         let mut busy = false;
-        for command in &commands {
+        let (urgent, others): (Vec<_>, Vec<_>) = commands.iter().partition(|command| changes_fence(command));
+        for command in urgent {
+            busy |= self.propose_command(command).await;
+        }
+        if busy {
+            self.publish_now().await;
+            return true;
+        }
+        for command in others {
             if busy && is_outdated(&self.parts.replica.state(), command) {
                 continue;
             }
@@ -75,6 +85,21 @@ impl Leader {
         }
         pause_if_refused(!commands.is_empty(), busy).await;
         busy
+    }
+
+    /// A plan is normally sent once a round no longer changes it. A failover cannot wait for that: the replacement of a lost
+    /// host's other members takes dozens of commits.
+    async fn publish_now(&self) {
+        for _ in 0..PUBLISH_ATTEMPTS {
+            let commands = reconcile::publish(&self.parts.replica.state());
+            if commands.is_empty() {
+                return;
+            }
+            for command in &commands {
+                self.propose_command(command).await;
+                self.send_plans();
+            }
+        }
     }
 
     /// Hosts that were down when this leadership began may have come back while nobody led, and their agents need a
@@ -143,6 +168,11 @@ fn is_at_rest(state: &State) -> bool {
         && state.operations.values().all(|operation| operation.outcome.is_some())
         && state.services.values().all(|service| service.fences.is_empty() && service.removing.is_none())
         && state.members.values().all(is_steady)
+}
+
+fn changes_fence(command: &Command) -> bool {
+    let CommandKind::Service { acts, .. } = &command.what else { return false };
+    acts.iter().any(|act| matches!(act, Act::Fence { .. }))
 }
 
 /// A plan whose content was changed by what was agreed on before it in the same round: it would never be sent,

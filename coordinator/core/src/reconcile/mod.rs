@@ -15,6 +15,7 @@ mod reason;
 pub use backups::{backup_blocker, backup_retry, verification_blocker};
 pub use hosts::drain::stays;
 pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
+pub use hosts::publish::publish;
 pub use hosts::removal::{Release, release as release_host};
 pub use jobs::{launch_blocker, run_refusal};
 pub use members::dependencies::awaited_prerequisite;

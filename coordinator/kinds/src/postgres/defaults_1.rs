@@ -33,6 +33,11 @@ pub fn lacks_replication_monitor(defaults: Defaults) -> bool {
     defaults == Defaults::V1
 }
 
+/// The standby of a hung primary has stopped streaming by the time of the restart, so the lock is not released.
+pub fn releases_only_to_streaming_standby(defaults: Defaults) -> bool {
+    defaults == Defaults::V1
+}
+
 /// The read port does not prefer replicas that stream.
 pub fn reads_from_any_replica(defaults: Defaults) -> bool {
     defaults == Defaults::V1

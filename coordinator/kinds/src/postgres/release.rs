@@ -7,7 +7,7 @@ use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, ReleaseSpec, Task, T
 use serde_json::{Value, json};
 
 use super::settings::Settings;
-use super::{REST_PORT, render};
+use super::{REST_PORT, defaults_1, render};
 use crate::etcd;
 use crate::kind::{RenderContext, parts};
 
@@ -21,20 +21,22 @@ const SWITCHOVER_TIMEOUT_MS: u64 = 45_000;
 
 /// Deletes the lock of this member, if it has it, once its container is confirmed to have stopped.
 ///
-/// The guard passes if `/sync` names this member as the primary, and a standby that is streaming. That standby has
+/// The guard passes if `/sync` names this member as the primary, and a standby that is running. That standby has
 /// every acknowledged write. With asynchronous replication the key does not exist, and the member is restarted in
 /// place.
 pub fn release(context: &RenderContext<'_>, settings: &Settings) -> ReleaseSpec {
     let (endpoints, prefix) = lock_store(context, settings);
     let me = parts::member_name(context.service, context.me.slot, context.me.member);
+    let must_stream = defaults_1::releases_only_to_streaming_standby(settings.defaults);
     let standby = |name: &str| {
         // `/` is written `~1` in a pointer.
         let member = format!("/members~1{name}");
-        Predicate::All(vec![
+        let mut checks = vec![
             parts::equals("/sync/sync_standby", name),
             parts::equals(format!("{member}/state"), "running"),
-            parts::equals(format!("{member}/replication_state"), "streaming"),
-        ])
+        ];
+        checks.extend(must_stream.then(|| parts::equals(format!("{member}/replication_state"), "streaming")));
+        Predicate::All(checks)
     };
     let others = context.peers.iter().filter(|peer| peer.member != context.me.member);
     let accept = Predicate::All(vec![
@@ -49,7 +51,7 @@ pub fn release(context: &RenderContext<'_>, settings: &Settings) -> ReleaseSpec 
     let ask = Ask::EtcdRange { endpoints: endpoints.clone(), prefix: prefix.clone() };
     ReleaseSpec {
         guard: Guard {
-            name: "a synchronous standby streams".to_owned(),
+            name: format!("a synchronous standby {}", if must_stream { "streams" } else { "runs" }),
             probe: Probe { timeout_ms: 1_000, ask },
             accept,
         },

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import patroni.postgresql  # isort: split
+
 import patroni.api
 import patroni.ha
 import patroni.version
