@@ -16,9 +16,13 @@ use crate::platform::Platform;
 use crate::scenarios::partial_failures::client::longest_gap;
 use crate::scenarios::partial_failures::fault::{self, Fault};
 use crate::scenarios::partial_failures::round::{self, PATIENCE};
-use crate::scenarios::partial_failures::site::{self, ENGINES, Engine, POSTGRES};
+use crate::scenarios::partial_failures::site::{
+    self, CLUSTER, ENGINES, Engine, GALERA, POSTGRES, REPLICATED, S3,
+};
 use crate::writer::Writer;
 
+/// The engines that share a platform. All five under load would saturate two cores.
+const GROUPS: [&[Engine]; 2] = [&[POSTGRES, REPLICATED], &[GALERA, CLUSTER, S3]];
 const PLAIN: &str = "patroni";
 const WRITER_PORT: u16 = 9_372;
 
@@ -31,7 +35,7 @@ pub struct Runs {
     /// Only these faults.
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = Fault::value_variants().to_vec())]
     faults: Vec<Fault>,
-    /// Only these columns. Muster's engines share one platform; `patroni` is PostgreSQL without Muster.
+    /// Only these columns. `patroni` is PostgreSQL without Muster.
     #[arg(value_parser = ENGINES.iter().map(|engine| engine.name).chain([PLAIN]).collect::<Vec<_>>())]
     engines: Vec<String>,
 }
@@ -45,9 +49,10 @@ type Gaps = BTreeMap<(Fault, bool, &'static str), Vec<Option<u64>>>;
 /// A service does not start or recover, or loses more writes than it may.
 pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
     let is_wanted = |name: &str| runs.engines.is_empty() || runs.engines.iter().any(|it| it == name);
-    let engines: Vec<Engine> = ENGINES.into_iter().filter(|engine| is_wanted(engine.name)).collect();
+    let wanted =
+        |group: &[Engine]| -> Vec<Engine> { group.iter().copied().filter(|it| is_wanted(it.name)).collect() };
     let mut gaps = Gaps::new();
-    if !engines.is_empty() {
+    for engines in GROUPS.map(wanted).into_iter().filter(|engines| !engines.is_empty()) {
         site::prepare(platform)?;
         site::create(platform, &engines, "")?;
         for fault in &runs.faults {
@@ -67,7 +72,7 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
         plain.down()?;
     }
     let columns: Vec<&str> =
-        engines.iter().map(|engine| engine.name).chain(is_wanted(PLAIN).then_some(PLAIN)).collect();
+        wanted(&ENGINES).iter().map(|engine| engine.name).chain(is_wanted(PLAIN).then_some(PLAIN)).collect();
     Ok(print(&gaps, &runs.faults, &columns))
 }
 

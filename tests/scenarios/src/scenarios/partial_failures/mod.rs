@@ -15,7 +15,7 @@ use muster_testbed::Host;
 use serde_json::{Map, Value, json};
 
 use self::fault::Fault;
-use self::site::{ENGINES, POSTGRES};
+use self::site::{GALERA, POSTGRES, S3};
 use crate::clock::step;
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::IMAGES;
@@ -24,7 +24,7 @@ use crate::suite::{Scenario, Tier};
 
 const IMPAIRED: Scenario = Scenario {
     name: "impaired-host",
-    what: "every engine continues when the primary's host has a stalled disk, a hung server, no mesh or a failing disk, and then recovers",
+    what: "PostgreSQL, Galera and S3 continue when a host's disk stalls, also for an app on that host, and then recover",
     tier: Tier::Full,
     hosts: 3,
     images: IMAGES,
@@ -74,20 +74,18 @@ fn host_of(platform: &Platform, role: &str) -> Result<Host> {
     platform.testbed.host(member.host.as_str())
 }
 
+/// `tests/bench/run failover` runs the other faults and engines.
 fn impaired_host(platform: &Platform) -> Result<Value> {
-    site::create(platform, &ENGINES, "")?;
+    let engines = [POSTGRES, GALERA, S3];
+    site::create(platform, &engines, "")?;
     let mut samples = Map::new();
-    for fault in [Fault::ProcessHung, Fault::MeshCut, Fault::DiskFailing, Fault::DiskStalled] {
-        let (victim, home) = (host_of(platform, "leader")?, host_of(platform, "replica")?);
-        let gaps = step(&format!("{fault:?}"), || round::run(platform, &ENGINES, fault, &victim, &home))?;
-        println!("    gaps in ms: {gaps:?}");
-        samples.insert(format!("{fault:?}"), json!(gaps));
+    for role in ["replica", "leader"] {
+        let (victim, home) = (host_of(platform, "leader")?, host_of(platform, role)?);
+        let gaps = step(&format!("an app on the {role}'s host"), || {
+            round::run(platform, &engines, Fault::DiskStalled, &victim, &home)
+        })?;
+        samples.insert(role.to_owned(), json!(gaps));
     }
-    let victim = host_of(platform, "leader")?;
-    let gaps = step("an app on the stalled host", || {
-        round::run(platform, &ENGINES, Fault::DiskStalled, &victim, &victim)
-    })?;
-    samples.insert("same_host".to_owned(), json!(gaps));
     Ok(Value::Object(samples))
 }
 
