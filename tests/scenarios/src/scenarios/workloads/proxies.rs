@@ -192,7 +192,8 @@ fn redis_and_postgres(platform: &Platform) -> Result<Value> {
     let services = [
         ("old", "kind: redis, mode: replicated, defaults: 1"),
         ("cache", "kind: redis, mode: replicated"),
-        ("db", "kind: postgres"),
+        // The watchdog would restart the frozen primary before it is replaced.
+        ("db", "kind: postgres, auto_repair: false"),
     ];
     let client = &mut step("create the services", || Client::start(platform, &services))?;
     step("`defaults: 1` closes an idle session during a script of 3 s", || {
