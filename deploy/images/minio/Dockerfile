@@ -18,6 +18,7 @@ FROM dependencies AS build
 COPY member member
 COPY fixes fixes
 # `replace FILE RECEIVER FUNCTION` renames a function that fixes/ defines again. If it matches nothing, the compiler fails.
+# `seconds FILE CONSTANT VALUE` shortens the timers that keep the objects of a lost server locked for up to two minutes.
 RUN set -eu; \
     cd "$(go list -m -f '{{.Dir}}' github.com/minio/minio)"; \
     replace() { sed -i -E "s/^(func (\(\w+ \*?$2\) )?)($3\()/\1upstream\u\3/" "cmd/$1"; }; \
@@ -27,7 +28,13 @@ RUN set -eu; \
     replace object-handlers.go objectAPIHandlers SelectObjectContentHandler; \
     replace os-instrumented.go '' Mkdir; \
     replace os-instrumented.go '' Rename; \
+    replace storage-rest-client.go storageRESTClient call; \
+    replace storage-rest-client.go storageRESTClient callGet; \
     replace storage-rest-server.go storageRESTServer ReadMultiple; \
+    seconds() { grep -qE "^\s+$2 = " "$1"; sed -i -E "s/^(\s+$2 = ).*/\1$3 * time.Second/" "$1"; }; \
+    seconds internal/dsync/drwmutex.go drwMutexRefreshInterval 3; \
+    seconds cmd/lock-rest-server.go lockValidityDuration 18; \
+    seconds cmd/lock-rest-server.go lockMaintenanceInterval 2; \
     for file in /src/fixes/*.go; do cp "$file" "cmd/muster-${file##*/}"; done; \
     mkdir -p /out/usr/share/doc/minio; \
     cp -r LICENSE NOTICE CREDITS /src/fixes /out/usr/share/doc/minio/
