@@ -628,3 +628,35 @@ async fn a_master_that_returns_after_its_replacement_does_not_start() {
     world.nodes.get_mut(&11).unwrap().start();
     world.run("back", healthy).await;
 }
+
+#[tokio::test]
+async fn a_server_loads_an_append_only_file_that_ends_with_zeros() {
+    if is_absent() {
+        return;
+    }
+    let _only = ONE_AT_A_TIME.lock().await;
+    let mut world = World::new();
+    world.nodes.clear();
+    world.spec = serde_json::from_str(
+        r#"{"kind":"redis","network":"dbnet","mode":"single","tls":"none","defaults":2}"#,
+    )
+    .unwrap();
+    world.place(peer(1, 1, 99, 1), 1);
+    let node = world.nodes.get_mut(&1).unwrap();
+    let directory = node.dir.path().join("data/appendonlydir");
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("appendonly.aof.manifest"), "file appendonly.aof.1.incr.aof seq 1 type i\n")
+        .unwrap();
+    let command = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$4\r\nkept\r\n";
+    fs::write(
+        directory.join("appendonly.aof.1.incr.aof"),
+        [command, &command[..26], &"\0".repeat(70_000)].concat(),
+    )
+    .unwrap();
+    node.start();
+    let begin = Instant::now();
+    while !world.command(1, "GET k").await.body.contains("kept") {
+        assert!(begin.elapsed() < Duration::from_secs(20), "{}", world.nodes[&1].shell("cat /muster/../log"));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}

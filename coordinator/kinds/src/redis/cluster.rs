@@ -6,7 +6,9 @@ use std::net::Ipv4Addr;
 use muster_model::ids::HostId;
 use muster_model::view::Scheduling;
 
-use super::observe::{AT, FOLLOWS, KNOWS, MASTER, OPEN, RECENTLY_STARTED, SLOT_COUNT, STATE};
+use super::observe::{
+    AT, EMPTY_PRIMARIES, FOLLOWS, KNOWS, MASTER, OPEN, RECENTLY_STARTED, SLOT_COUNT, STATE,
+};
 use super::replicas;
 use super::settings::Settings;
 use crate::kind::{Apart, MemberFacts, ServiceFacts, parts};
@@ -89,6 +91,14 @@ impl Node<'_> {
     /// Whether it started so recently that votes from its primary's election may still count.
     pub fn recently_started(&self) -> bool {
         self.fact.seen.as_ref().is_none_or(|seen| seen.facts.contains_key(RECENTLY_STARTED))
+    }
+
+    /// Whether every primary has learned that this former primary is a replica. Without their votes, a switchover blocks
+    /// the shard's writes for 5 s and fails.
+    pub fn is_electable(&self, nodes: &[Self]) -> bool {
+        let voters = nodes.iter().filter(|node| node.leads());
+        let lists = voters.filter_map(|node| node.fact.seen.as_ref()?.facts.get(EMPTY_PRIMARIES));
+        lists.flat_map(|list| list.split(',')).all(|id| id != self.id)
     }
 
     /// Its shard.

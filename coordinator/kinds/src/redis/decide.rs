@@ -350,7 +350,7 @@ pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u3
     if node.leads() {
         return Err(reason::already_shard_primary(&slot_name(service, slot)));
     }
-    if !node.in_sync() {
+    if !node.in_sync() || !node.is_electable(&nodes) {
         return Err(reason::not_in_sync(&slot_name(service, slot)));
     }
     Ok(promote(service, node))

@@ -12,6 +12,7 @@ pub fn missing_fixes(spec: &ServiceSpec) -> Vec<&'static str> {
         "client buffers are bounded, so that slow clients cannot exhaust the server's memory",
         "if a rewrite exhausts the memory, the rewrite is ended and not the server",
         "users may run CLIENT LIST and RESTORE, and `parameters` can be set",
+        super::render::AOF_REPAIR.summary,
     ];
     let mode = Settings::of(spec).mode;
     if mode != Mode::Single {
@@ -29,6 +30,11 @@ pub fn missing_fixes(spec: &ServiceSpec) -> Vec<&'static str> {
 
 /// Buffers and timeouts are not tuned, and members have no files or action for `parameters`.
 pub fn lacks_tuning(defaults: Defaults) -> bool {
+    defaults == Defaults::V1
+}
+
+/// A member does not start while its append-only file ends with zeros.
+pub fn lacks_aof_repair(defaults: Defaults) -> bool {
     defaults == Defaults::V1
 }
 

@@ -70,9 +70,9 @@ use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
-    Child, Configurable, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, Peer, Policy,
-    Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
-    Survivability, UpdateStep, WriterEngine, growth, parts,
+    Child, Configurable, Correction, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, Peer,
+    Policy, Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation,
+    ServiceFacts, Survivability, UpdateStep, WriterEngine, growth, parts,
 };
 use crate::kind::{tls, watchdog};
 
@@ -156,6 +156,10 @@ impl Kind for Redis {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context)
+    }
+
+    fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
+        if defaults_1::lacks_aof_repair(Settings::of(spec).defaults) { &[] } else { &[render::AOF_REPAIR] }
     }
 
     fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {

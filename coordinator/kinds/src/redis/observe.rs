@@ -25,6 +25,8 @@ pub const FOLLOWS: &str = "follows";
 pub const SLOT_COUNT: &str = "slot_count";
 /// Fact: the IDs of all nodes that the node knows.
 pub const KNOWS: &str = "knows";
+/// Fact: the IDs of the other nodes that the node lists as primaries without hash slots. Absent if there are none.
+pub const EMPTY_PRIMARIES: &str = "empty-primaries";
 /// Fact: the migrating hash slots, separated by commas: `SLOT-<-ID` (importing) or `SLOT->-ID` (migrating). Absent if
 /// there are none.
 pub const OPEN: &str = "open";
@@ -196,6 +198,7 @@ fn replicated(seen: &mut Observed, body: &Value) -> usize {
 /// Records the node's view of the cluster, and returns the number of its hash slots.
 fn cluster(seen: &mut Observed, body: &Value) -> usize {
     let mut knows = BTreeSet::new();
+    let mut empty = BTreeSet::new();
     let mut open = Vec::new();
     let mut ranges = Vec::new();
     let lines = body["nodes"].as_array().into_iter().flatten();
@@ -212,6 +215,8 @@ fn cluster(seen: &mut Observed, body: &Value) -> usize {
             }
             ranges = slots.iter().filter(|range| !range.starts_with('[')).copied().collect();
             open = slots.iter().filter_map(|range| range.strip_prefix('[')?.strip_suffix(']')).collect();
+        } else if has("master") && slots.is_empty() {
+            empty.insert(*id);
         }
         // A node in handshake has only a temporary ID.
         if !has("handshake") {
@@ -231,6 +236,9 @@ fn cluster(seen: &mut Observed, body: &Value) -> usize {
         (STATE, state.to_owned()),
     ];
     seen.facts.extend(facts.map(|(key, value)| (key.to_owned(), value)));
+    if !empty.is_empty() {
+        seen.facts.insert(EMPTY_PRIMARIES.to_owned(), Vec::from_iter(empty).join(","));
+    }
     open.truncate(OPEN_MAX);
     if !open.is_empty() {
         seen.facts.insert(OPEN.to_owned(), open.join(","));

@@ -15,13 +15,15 @@ use super::defaults_1;
 use super::release::release;
 use super::settings::{Mode, Settings};
 use super::{BUS_PORT, PORT, TLS_PORT, master, metrics, replicas};
+use crate::kind::correction::Part;
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
-use crate::kind::{RenderContext, parts, publish};
+use crate::kind::{Correction, RenderContext, parts, publish};
 
 const CONFIG: &str = include_str!("redis.conf");
 const CLUSTER: &str = include_str!("cluster.conf");
 const UNFINISHED: &str = include_str!("unfinished.sh");
+const PADDING: &str = include_str!("padding.sh");
 const START: &str = include_str!("start.sh");
 const REPLICATED: &str = include_str!("replicated.conf");
 const START_REPLICA: &str = include_str!("replica.sh");
@@ -33,6 +35,7 @@ const PARAMETERS: &str = include_str!("config/parameters.sh");
 /// The action that applies changed parameters to a running server.
 const PARAMETERS_ACTION: &str = "parameters";
 const PARAMETERS_MS: u64 = 10_000;
+const START_FILE: &str = "/muster/start.sh";
 pub const CONFIG_FILE: &str = "/muster/redis.conf";
 /// The TLS settings, in a separate file so that they can be applied to a running server.
 const TLS_CONFIG: &str = "/muster/tls.conf";
@@ -56,6 +59,13 @@ pub const LIMITS: Limits =
 /// One hash tag from the middle of each sixteenth of the hash slots, so that heartbeats reach every shard.
 pub const TAGS: [&str; 16] =
     ["18", "249", "72", "223", "19", "2", "64", "222", "265", "34", "404", "155", "264", "22", "219", "48"];
+
+pub const AOF_REPAIR: Correction = Correction {
+    code: "redis-aof-repair",
+    summary: "a member starts although a power loss or disk error has left zeros at the end of its append-only file",
+    is_in: |rendered| rendered.files.iter().any(|file| file.content.contains(PADDING)),
+    parts: &[Part::Text { path: START_FILE, old: "", new: PADDING }],
+};
 
 /// Name of one of the service's secrets.
 pub fn secret(service: &Name, what: &str) -> String {
@@ -187,7 +197,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         image: settings.engine.image.clone(),
         content: None,
         // The script ends with `exec`, so the server is the container's first process.
-        command: ["/bin/sh", "/muster/start.sh"].map(str::to_owned).to_vec(),
+        command: ["/bin/sh", START_FILE].map(str::to_owned).to_vec(),
         first_command: None,
         env: BTreeMap::new(),
         user: USER,
@@ -255,11 +265,12 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
         Mode::Replicated => START_REPLICA,
         Mode::Single | Mode::Cluster => START,
     };
+    let padding = if defaults_1::lacks_aof_repair(settings.defaults) { "" } else { PADDING };
     let admin = format!("${{secret:{}}}", secret(context.service, "admin"));
     let again = OnChange::Reload(TLS_ACTION.to_owned());
     let mut files = vec![
         parts::file(CONFIG_FILE, config(context, settings), 0o400, OnChange::Restart),
-        parts::file("/muster/start.sh", script(&format!("{UNFINISHED}{start}")), 0o444, OnChange::Restart),
+        parts::file(START_FILE, script(&format!("{UNFINISHED}{padding}{start}")), 0o444, OnChange::Restart),
         parts::file("/muster/users.sh", script(USERS), 0o444, OnChange::None),
         parts::file(
             "/muster/users.acl",

@@ -433,7 +433,9 @@ fn spread(service: &ServiceFacts<'_>, settings: &Settings, nodes: &[Node<'_>]) -
 /// Performs the next switchover that spreads the primaries.
 fn move_primary(service: &ServiceFacts<'_>, nodes: &[Node<'_>], procedure: &'static str) -> Option<Need> {
     let (from, to) = cluster::move_for_spread(service, nodes)?;
-    let candidate = nodes.iter().find(|node| node.fact.slot == to && !node.recently_started())?;
+    let candidate = nodes
+        .iter()
+        .find(|node| node.fact.slot == to && !node.recently_started() && node.is_electable(nodes))?;
     let task = decide::promote(service, candidate);
     let task = Box::new(TaskDraft {
         member: task.member,

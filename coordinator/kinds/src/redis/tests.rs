@@ -391,6 +391,13 @@ fn masters_spread_again_unless_an_operator_chose() {
     with_facts(behind, unchanged, |facts| {
         assert_eq!(Redis.due(facts), None, "not before everybody is in sync");
     });
+    let mut unaware = skewed();
+    let returned = unaware[0].seen.as_ref().unwrap().system_id.clone().unwrap();
+    unaware[2].seen.as_mut().unwrap().facts.insert("empty-primaries".to_owned(), returned);
+    with_facts(unaware, unchanged, |facts| {
+        assert_eq!(Redis.due(facts), None, "not while a voter takes it for a primary");
+        assert!(Redis.switchover(facts, Some(11)).is_err());
+    });
     let mut young = skewed();
     young[0].seen.as_mut().unwrap().facts.insert("young".to_owned(), "yes".to_owned());
     with_facts(young, unchanged, |facts| {
