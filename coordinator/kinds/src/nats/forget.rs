@@ -44,10 +44,10 @@ pub fn counted(streams: &Value) -> Option<String> {
     Some(all.into_iter().collect::<Vec<_>>().join(","))
 }
 
-/// Those that are counted, silent and no members, by id and name. Only while every member serves and answers the one that leads:
-/// then it is none of them, and one is there that can have its streams.
+/// The ids and names of silent peers that are not members. Every slot must have a member that responds to the leader, so
+/// that none of them is removed and one can take the streams. Readiness is not required: it can depend on the removal.
 fn strangers<'a>(service: &'a ServiceFacts<'_>) -> Vec<(&'a str, &'a str)> {
-    if parts::all_serve(service).is_err() {
+    if service.members.len() < service.slots as usize || !service.members.iter().all(responds) {
         return Vec::new();
     }
     let counts = |member: &'a MemberFacts| Some((member.member, member.seen.as_ref()?.facts.get(COUNTED)?));
@@ -60,6 +60,10 @@ fn strangers<'a>(service: &'a ServiceFacts<'_>) -> Vec<(&'a str, &'a str)> {
         true => counted.split(',').filter_map(|one| one.split_once('=')).collect(),
         false => Vec::new(),
     }
+}
+
+fn responds(member: &MemberFacts) -> bool {
+    member.seen.as_ref().is_some_and(|seen| seen.ready || seen.facts.contains_key(super::WAITS))
 }
 
 /// It was tried often enough.
@@ -119,7 +123,7 @@ pub fn proceed(
         let before = service.records.get(LEFT).map(|left| format!("{left},")).unwrap_or_default();
         return ProcedureStep::Record { key: LEFT.to_owned(), value: format!("{before}{id}") };
     }
-    let ready: Vec<_> = service.members.iter().filter(|member| parts::is_ready(member)).collect();
+    let ready: Vec<_> = service.members.iter().filter(|member| responds(member)).collect();
     let Some(through) = ready.get(answers.len() % ready.len().max(1)) else {
         return ProcedureStep::Wait(reason::no_ready_member());
     };

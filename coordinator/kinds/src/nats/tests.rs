@@ -157,33 +157,33 @@ fn a_server_that_was_replaced_is_taken_off_the_list_of_the_others() {
     // Nobody knows of it here, and it serves: not ours to take away.
     let unknown = json!({"name": "bus-4-7", "current": true, "active": 12_000, "peer": "2FlO0da7"});
     let (bus, spec) = (name("bus"), spec(NATS));
-    let with = |replaced: serde_json::Value, ready: bool| {
+    let with = |replaced: serde_json::Value| {
         let mut members =
-            vec![member(1, "leader", true), member(2, "follower", true), member(3, "follower", ready)];
+            vec![member(1, "leader", true), member(2, "follower", true), member(3, "follower", true)];
         let answers = [("health", true, json!("")), ("streams", true, counting(replaced))];
         members[0].seen = Some(Nats.interpret(&spec, &running("bus", 1, 1, &answers)));
         members
     };
     for replaced in [gone.clone(), nameless] {
-        let it = facts(&bus, &spec, with(replaced, true));
+        let it = facts(&bus, &spec, with(replaced));
         let due = Nats.due(&it).unwrap();
         assert!(due.can_wait);
         let ProcedureStep::Task { task, .. } = Nats.proceed(&it, &due, &[]) else { panic!() };
         let TaskKind::Exec { argv } = task.what else { panic!() };
         assert_eq!(argv[4..], ["2FlO0da7", "/muster/nats.conf", "4222"]);
     }
-    assert_eq!(Nats.due(&facts(&bus, &spec, with(unknown, true))), None);
-    assert_eq!(
-        Nats.due(&facts(&bus, &spec, with(gone.clone(), false))),
-        None,
-        "nobody there for its streams"
-    );
-    let mut members = with(gone.clone(), true);
+    assert_eq!(Nats.due(&facts(&bus, &spec, with(unknown))), None);
+    let mut members = with(gone.clone());
+    members[2].seen = Some(Nats.interpret(&spec, &running("bus", 3, 3, &[("health", false, json!(""))])));
+    assert!(Nats.due(&facts(&bus, &spec, members.clone())).is_some(), "a member that waits for the removal");
+    members[2].seen = None;
+    assert_eq!(Nats.due(&facts(&bus, &spec, members)), None, "no server for its streams");
+    let mut members = with(gone.clone());
     members[2].member = MemberId(8);
     assert_eq!(Nats.due(&facts(&bus, &spec, members)), None, "a member that the leader does not hear");
 
     // An image without a shell: what is left to do by hand is told, and not tried for ever.
-    let mut it = facts(&bus, &spec, with(gone, true));
+    let mut it = facts(&bus, &spec, with(gone));
     let due = Nats.due(&it).unwrap();
     let failed = ("x".to_owned(), TaskOutcome::Failed { why: "no such file".to_owned() });
     let records = BTreeMap::from([("left".to_owned(), "2FlO0da7".to_owned())]);
