@@ -170,6 +170,23 @@ fn a_proxy_beside_the_lost_primary_is_replaced_after_the_failover_unless_it_was_
 }
 
 #[test]
+fn late_confirmations_are_awaited_only_for_a_lost_host() {
+    for (silence, stage) in
+        [(Silence::Lost, FenceStage::Promoting), (Silence::Unreachable, FenceStage::Abandoned)]
+    {
+        let mut loss = Loss::new(0);
+        loss.report(silence);
+        loss.lead();
+        loss.world.now = loss.world.now.after(Millis::seconds(30));
+        loss.lead();
+        for host in loss.survivors() {
+            loss.confirm(&host);
+        }
+        assert_eq!(loss.stage(), Some(stage));
+    }
+}
+
+#[test]
 fn a_refused_release_lifts_the_fence() {
     let mut loss = Loss::promoting();
     loss.answer(TaskOutcome::Refused { why: "a check failed".to_owned() });

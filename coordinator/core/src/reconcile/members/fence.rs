@@ -17,8 +17,10 @@ use crate::state::{Fence, FenceChange, FenceStage, Member, Service, Silence, Sta
 
 /// A precondition is reported as failed only after the host has been down for this long: the reports of silence come later.
 const REPORT_AFTER: Millis = Millis::seconds(2);
-/// Time for the confirmations, in addition to the detection timeout.
-const CONFIRM_WITHIN: Millis = Millis::seconds(5);
+/// Time for a silent host to become lost, in addition to the detection timeout. Its primary may still be serving.
+const LOST_WITHIN: Millis = Millis::seconds(5);
+/// Time for overloaded agents to confirm the fence of a lost host. An engine does not fail over from a stalled disk.
+const CONFIRM_WITHIN: Millis = Millis::seconds(120);
 const PROMOTE_WITHIN: Millis = Millis::seconds(15);
 
 muster_model::reasons! {
@@ -196,7 +198,8 @@ impl Case<'_> {
             }
         };
         let detection = self.state.spec().map(|spec| spec.detection).unwrap_or_default();
-        let is_late = self.now.since(fence.since).0 >= detection.down_after().0 + CONFIRM_WITHIN.0;
+        let limit = if self.silence() == Some(Silence::Lost) { CONFIRM_WITHIN } else { LOST_WITHIN };
+        let is_late = self.now.since(fence.since).0 >= detection.down_after().0 + limit.0;
         is_late.then_some(FenceChange::FallBack { reason, abandon: true }).into_iter().collect()
     }
 

@@ -24,7 +24,7 @@ use crate::state::{
     DrainChange, Host, Member, Operation, OperationKind, Phase, Service, State, Step, SwapStep,
 };
 
-/// How long after a host is marked down a fenced failover has priority over the replacement of its proxies.
+/// How long after a host is marked down a fenced failover has priority over the replacement of proxies.
 const FAILOVER_FIRST: Millis = Millis::seconds(3);
 
 /// At most one command per service.
@@ -385,8 +385,10 @@ pub fn is_lost(
     if now.since(host.since) < after {
         return Err(reason::host_may_return());
     }
-    if now.since(host.since) < FAILOVER_FIRST && would_delay_failover(state, name, row) {
-        return Err(reason::failover_first(state.root(name)));
+    if now.since(host.since) < FAILOVER_FIRST
+        && let Some(other) = pending_failover(state, name, row)
+    {
+        return Err(reason::failover_first(other));
     }
     if own.has_data && !service.formed {
         return Err(reason::not_bootstrapped());
@@ -403,17 +405,16 @@ pub fn is_lost(
     Ok(())
 }
 
-/// A new proxy's address goes into its owner's certificates. Patroni pauses for a second after it has reloaded them, also when it
-/// is about to promote. The last proxy does not wait: clients cannot reach a new primary without one.
-fn would_delay_failover(state: &State, name: &Name, lost: &Member) -> bool {
-    let owner = state.root(name);
-    let is_fenced = state.services.get(owner).and_then(kind_of).is_some_and(|kind| kind.fencing().is_some());
-    let was_primary = |member: &Member| member.host == lost.host && member.last_primary.is_some();
+/// A service that has to replace a primary on the host of this lost proxy. New proxies, with their certificates and reloads,
+/// occupy the leader and the agents for seconds. The last proxy does not wait: its clients have no other.
+fn pending_failover<'a>(state: &'a State, name: &Name, lost: &Member) -> Option<&'a Name> {
     let serves = |member: &Member| member.seen().is_some_and(|seen| seen.ready);
-    owner != name
-        && is_fenced
-        && state.members.of(owner).any(|(_, member)| was_primary(member))
-        && state.members.of(name).any(|(_, member)| serves(member))
+    if state.root(name) == name || !state.members.of(name).any(|(_, member)| serves(member)) {
+        return None;
+    }
+    let primaries = state.members_on(&lost.host).filter(|(_, member)| member.last_primary.is_some());
+    let mut services = primaries.filter_map(|(_, member)| state.services.get_key_value(&member.slot.service));
+    services.find_map(|(name, service)| kind_of(service)?.fencing().map(|_| name))
 }
 
 #[cfg(test)]
