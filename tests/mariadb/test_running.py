@@ -27,6 +27,20 @@ class Roles(fakes.MemberTest):
         self.monitor.step()
         return self.checks()
 
+    def test_a_steady_cluster_is_sampled_less_often_but_a_new_writer_at_once(self):
+        for _ in range(30):
+            self.advance(self.monitor.watch())
+        samples = set()
+        for position in range(12):
+            self.db.wsrep["last_committed"] = position
+            self.advance(self.monitor.watch())
+            samples.add(self.state.current(self.now)["position"])
+        self.assertIn(len(samples), (3, 4))
+        for writer in "ab":
+            self.db.writer = writer
+            self.monitor.watch()
+            self.assertEqual(self.state.sample["writer"], writer == "a")
+
     def test_the_proxies_count_as_many_refusals(self):
         self.assertRegex((fakes.ROOT / "coordinator/kinds/src/haproxy/haproxy-2.cfg").read_text(), rf" fall {REFUSALS}\b")
 

@@ -73,6 +73,14 @@ pub fn size(proxies: &mut Map<String, Value>, defaults: Defaults, max_connection
     }
 }
 
+/// The options of a backend for readers. No failover waits for its checks, so they are less frequent than the primary's.
+pub fn read_options(interval_ms: u32) -> Vec<String> {
+    vec![
+        "balance leastconn".to_owned(),
+        format!("default-server inter {interval_ms}ms downinter {interval_ms}ms"),
+    ]
+}
+
 /// The value of a numeric server parameter, which a spec may also write as text; 0 if it is not set.
 pub fn parameter(value: Option<&Value>) -> u64 {
     value.and_then(|value| value.as_u64().or_else(|| value.as_str()?.trim().parse().ok())).unwrap_or(0)

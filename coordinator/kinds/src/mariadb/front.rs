@@ -67,11 +67,13 @@ fn read_only_first(read: Listener) -> [Listener; 2] {
         name: "synced",
         ports: Vec::new(),
         note: "Every synced member, including the writer.",
-        options: ["balance leastconn", "default-server inter 1s"].map(str::to_owned).to_vec(),
+        options: front::read_options(1_000),
         ..read.clone()
     };
     let read_only = Listener {
         note: "Synced members that refuse writes; a moment behind unless a session sets wsrep_sync_wait.",
+        // Two failed checks fit into the supervisor's `PROXY_DELAY`.
+        options: front::read_options(750),
         check: has_role("/replica"),
         role: Role::Replica,
         fallbacks: &["synced"],

@@ -78,13 +78,14 @@ fn streaming_first(read: Listener) -> [Listener; 2] {
         name: "detached",
         ports: Vec::new(),
         note: "Replicas, even if they do not stream: reads continue during a failover.",
-        options: ["balance leastconn", "default-server inter 2s downinter 2s"].map(str::to_owned).to_vec(),
+        options: front::read_options(2_000),
         check: Check::Lines(REPLICA.map(str::to_owned).to_vec()),
         fallbacks: &[],
         ..read.clone()
     };
     let streaming = Listener {
         note: "Replicas that stream and are not far behind.",
+        options: front::read_options(1_000),
         check: Check::Lines(REPLICA.into_iter().chain([STREAMING]).map(str::to_owned).collect()),
         fallbacks: &["write", "detached"],
         ..read

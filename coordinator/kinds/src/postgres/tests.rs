@@ -423,6 +423,19 @@ fn the_lock_is_released_only_with_a_synchronous_standby_that_streams() {
     assert_eq!(endpoints.len(), 3);
 }
 
+/// The standby of a hung primary has stopped streaming by the time that the primary is killed.
+#[test]
+fn with_current_defaults_the_standby_only_has_to_run() {
+    let release = postgres_ha(r#"{"kind":"postgres","defaults":2}"#).render(0).release.unwrap();
+    for (state, holds) in [("running", true), ("stopped", false)] {
+        let keys = json!({
+            "leader": "orders-1-4", "sync": {"leader": "orders-1-4", "sync_standby": "orders-2-5"},
+            "members/orders-2-5": {"state": state},
+        });
+        assert_eq!(release.guard.accept.holds(&answer(keys)), holds);
+    }
+}
+
 #[test]
 fn the_stop_guard_needs_another_primary_and_a_streaming_replica() {
     let guard = postgres_ha(HA).stop_guard(0).unwrap();

@@ -114,7 +114,7 @@ fn quorum(objects: &Listener) -> Listener {
         name: QUORUM,
         ports: Vec::new(),
         note: "A server that says that it has no read quorum gets no new requests.",
-        options: Vec::new(),
+        options: vec!["default-server inter 3s".to_owned()],
         check: Check::Lines(QUORUM_CHECK.map(str::to_owned).to_vec()),
         ..objects.clone()
     }

@@ -13,12 +13,15 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import patroni.postgresql  # isort: split
 
 import patroni.api
+import patroni.exceptions
 import patroni.ha
+import patroni.psycopg
 import patroni.version
 
 RELEASE_LINE = "4.1."
@@ -27,6 +30,7 @@ NO_STANDBY = "muster_no_standby"
 MONITOR_REPORT = Path("/tmp/replication.json")
 POLL_SECONDS = 0.02
 EXIT_SECONDS = 0.5
+SHARE_SECONDS = 0.45
 
 
 class ConfigHandler(patroni.postgresql.ConfigHandler):
@@ -40,6 +44,21 @@ class ConfigHandler(patroni.postgresql.ConfigHandler):
         if parameters.get("synchronous_standby_names") == "*":
             parameters["synchronous_standby_names"] = NO_STANDBY
         return parameters
+
+    def reload_config(self, config: dict[str, Any], sighup: bool = False) -> None:
+        """Patroni sleeps for a second while the server reloads, which delays a failover. Replacing a lost proxy causes a reload."""
+        began = time.time()
+
+        def await_reload(seconds: float) -> None:
+            deadline = time.monotonic() + seconds
+            while time.monotonic() < deadline:
+                time.sleep(POLL_SECONDS)
+                with contextlib.suppress(patroni.exceptions.PatroniException, patroni.psycopg.Error):
+                    if self._postgresql.query("SELECT pg_conf_load_time() > to_timestamp(%s)", began, retry=False)[0][0]:
+                        return
+
+        patroni.postgresql.config.time = SimpleNamespace(sleep=await_reload)
+        super().reload_config(config, sighup)
 
 
 class Postgresql(patroni.postgresql.Postgresql):
@@ -118,10 +137,17 @@ class Ha(patroni.ha.Ha):
 
 
 class RestApiHandler(patroni.api.RestApiHandler):
+    # The last status, and the time until which the proxies' checks share it.
+    shared: tuple[dict[str, Any], float] = {}, 0.0
+
     def get_postgresql_status(self, retry: bool = False) -> Any:
-        status = super().get_postgresql_status(retry)
-        self.server.patroni.ha.observe_replicas(status.get("replication", []))
-        return status
+        daemon, (status, expiry) = self.server.patroni, self.shared
+        is_current = time.monotonic() < expiry and (status["state"], status["role"]) == (daemon.postgresql.state, daemon.postgresql.role)
+        if not (is_current and self.path in ("/primary", "/replica")):
+            status = super().get_postgresql_status(retry)
+            RestApiHandler.shared = status, time.monotonic() + SHARE_SECONDS
+            daemon.ha.observe_replicas(status.get("replication", []))
+        return dict(status)
 
     def do_OPTIONS(self) -> None:
         """Most of the proxies' checks ask a replica whether it is the primary, which needs no query."""

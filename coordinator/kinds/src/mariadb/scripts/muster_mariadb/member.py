@@ -36,7 +36,7 @@ def run(volume: Volume, form: bool) -> int:
     state.started_at = time.monotonic()
     state.why = "waits for the others" if state.cluster else "starting"
     process = server.start(arguments)
-    repeat(Monitor(state, volume, initial["read_only"], process.kill).step)
+    repeat(Monitor(state, volume, initial["read_only"], process.kill).watch)
     repeat(maintenance.WriteCheck(state).step)
     repeat(maintenance.Schema(state, volume).step)
     repeat(lambda: maintenance.measure_data(state, volume))

@@ -1,4 +1,5 @@
 """Samples the server, and carries out the election of the writer."""
+import contextlib
 import time
 from collections.abc import Callable
 
@@ -11,6 +12,9 @@ from .volume import Volume, write
 
 NON_PRIMARY_TIMEOUT = 5.0
 READ_ONLY_RETRY = 5.0
+# While nothing has changed for STEADY_AFTER, a complete sample is taken at this interval.
+STEADY_INTERVAL, STEADY_AFTER = 1.0, 5.0
+ROLES = "SELECT node_uuid, (SELECT node FROM muster.writer WHERE id=1) FROM mysql.wsrep_cluster_members"
 COUNTERS = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Threads_connected', 'wsrep_flow_control_paused_ns')"
 
 
@@ -21,6 +25,23 @@ class Monitor:
         self.succession = election.Succession(state.name)
         self.primary_at = self.read_only_due = 0.0
         self.recorded_view = ""
+        self.roles: tuple[object, ...] = ()
+        self.changed_at = self.stepped_at = 0.0
+
+    def watch(self) -> float:
+        """A complete sample is expensive, so one query confirms the last one while the cluster is steady."""
+        state, now, before = self.state, time.monotonic(), self.roles
+        self.roles = ()
+        if self.db is not None and state.current(now).get("synced") and not state.sample.get("awaits"):
+            with contextlib.suppress(*sql.ERRORS):
+                self.roles = rows(self.db, ROLES if state.cluster else "SELECT 1")
+        if not self.roles or self.roles != before:
+            self.changed_at = now
+        if now - self.changed_at >= STEADY_AFTER and time.monotonic() - self.stepped_at < STEADY_INTERVAL:
+            state.sampled_at = now
+            return POLL_INTERVAL
+        self.stepped_at = now
+        return self.step()
 
     def step(self) -> float:
         state = self.state
