@@ -91,8 +91,14 @@ impl Engine for Server {
     async fn connect(&self) -> Result<Box<dyn Session>, String> {
         let ready = async {
             let mut connection = Conn::new(self.options.clone()).await.map_err(|error| told(&error))?;
-            match connection.query_drop(TABLE).await {
-                // A replica rejects the statement even if the table exists, but it serves reads.
+            // Only if it is missing: DDL stalls the whole cluster.
+            let result = match connection.query_drop("SELECT 1 FROM muster_drill LIMIT 0").await {
+                Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE => {
+                    connection.query_drop(TABLE).await
+                }
+                result => result,
+            };
+            match result {
                 Err(mysql_async::Error::Server(error)) if error.code == READ_ONLY => {}
                 result => result.map_err(|error| told(&error))?,
             }

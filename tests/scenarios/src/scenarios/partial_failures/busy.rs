@@ -21,7 +21,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
     let (before, begin, hosts) = (members(&site::settle(platform)?), now_ms(), platform.hosts()?);
     let homes = ENGINES.iter().zip(hosts.iter().cycle());
     let clients: Vec<Client> = homes
-        .map(|(engine, host)| Client::start(platform, *engine, host, u32::MAX))
+        .map(|(engine, host)| Client::start(platform, *engine, host, Some(u32::MAX)))
         .collect::<Result<_>>()?;
     for (_, host) in (0..STALLS).zip(hosts.iter().cycle()) {
         sleep(DURATION / STALLS / 2);

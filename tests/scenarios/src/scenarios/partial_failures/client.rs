@@ -24,11 +24,14 @@ pub struct Client {
     /// The path of its files in the container, without their extensions.
     stem: String,
     process: Child,
+    has_load: bool,
+    /// The prefix of its keys.
+    pub run: String,
 }
 
 impl Client {
-    /// `load` is in bytes per second.
-    pub fn start(platform: &Platform, engine: Engine, host: &Host, load: u32) -> Result<Self> {
+    /// `load` is in bytes per second. Without one, the client also writes less often.
+    pub fn start(platform: &Platform, engine: Engine, host: &Host, load: Option<u32>) -> Result<Self> {
         let app = platform.service(&site::app(host))?.members;
         let container = container(host, app.first().context("the app has no member")?)?;
         let root = format!(
@@ -43,10 +46,11 @@ impl Client {
         let port =
             if engine.kind == "postgres" { "5432" } else { servers.rsplit(':').next().unwrap_or_default() };
         let run = format!("{}-{}", host.name(), now_ms());
+        let rate = WRITES_PER_SECOND / if load.is_some() { 2 } else { 8 };
         let stem = format!("/tmp/{run}");
         let config = json!({
             "engine": engine.kind, "endpoints": [format!("{login}@{}:{port}/{path}", engine.name)], "run": run,
-            "ledger": format!("{stem}.ledger"), "writes_per_second": WRITES_PER_SECOND / 2, "load": load,
+            "ledger": format!("{stem}.ledger"), "writes_per_second": rate, "load": load,
         });
         exec(host, &["sh", "-c", &format!("umask 022; printf %s '{config}' >{root}{stem}.json")])?;
         let mut command = host.docker_command(&[
@@ -58,7 +62,7 @@ impl Client {
             &format!("{stem}.json"),
         ]);
         let process = command.stdin(Stdio::null()).spawn()?;
-        Ok(Self { engine, host: host.clone(), container, root, stem, process })
+        Ok(Self { engine, host: host.clone(), container, root, stem, process, has_load: load.is_some(), run })
     }
 
     /// The times of the acknowledged writes.
@@ -78,9 +82,11 @@ impl Client {
         let words =
             ["exec", &self.container, "muster-writer", "verify", "--config", &format!("{}.json", self.stem)];
         let summary: Value = serde_json::from_str(&self.host.docker(&words, TIMEOUT)?)?;
-        judge_losses_within(self.engine.may_lose / 2, &summary, 40).context(self.engine.name)?;
+        judge_losses_within(self.engine.may_lose / 2, &summary, if self.has_load { 40 } else { 10 })
+            .context(self.engine.name)?;
         ensure!(
-            summary["unavailable"].as_u64().unwrap_or(0) == 0 && summary["load_bytes"] != 0,
+            summary["unavailable"].as_u64().unwrap_or(0) == 0
+                && (summary["load_bytes"].as_u64() > Some(0)) == self.has_load,
             "{}: {summary}",
             self.engine.name
         );
@@ -93,6 +99,19 @@ impl Drop for Client {
         self.stop();
         self.process.kill().and_then(|()| self.process.wait()).ok();
     }
+}
+
+/// Deletes the S3 objects of a client, so that each heal does not take longer than the last.
+pub fn delete_objects(platform: &Platform, host: &Host, run: &str) -> Result<()> {
+    let url = connections_of(platform, site::S3.name, "write")?.remove(0);
+    let (servers, bucket) =
+        url.split('?').next().and_then(|url| url.rsplit_once('/')).context("no bucket")?;
+    let first = servers.split(',').next().unwrap_or_default();
+    let request = format!(
+        "curl -fsSk -m 60 -X DELETE --aws-sigv4 aws:amz:us-east-1:s3 -H x-amz-content-sha256:UNSIGNED-PAYLOAD \
+         -H x-minio-force-delete:true '{first}/{bucket}/{run}'"
+    );
+    exec(host, &["sh", "-c", &request]).map(drop)
 }
 
 /// The longest time without an acknowledgement between `begin` and now. It fails unless writes have resumed.

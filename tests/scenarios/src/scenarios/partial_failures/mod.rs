@@ -14,10 +14,11 @@ use anyhow::{Context, Result, ensure};
 use muster_testbed::Host;
 use serde_json::{Map, Value, json};
 
+use self::client::{Client, longest_gap};
 use self::fault::Fault;
-use self::site::{GALERA, POSTGRES, S3};
-use crate::clock::step;
-use crate::platform::Platform;
+use self::site::{Engine, GALERA, POSTGRES, S3};
+use crate::clock::{step, wait};
+use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::platform::IMAGES;
 use crate::scenarios::postgres::{bulk_load, drills};
 use crate::suite::{Scenario, Tier};
@@ -55,6 +56,13 @@ pub const SCENARIOS: &[Scenario] = &[
         act: built_in_drills,
         ..IMPAIRED
     },
+    Scenario {
+        name: "hung-s3-server",
+        what: "without `auto_repair`, S3 reads and writes resume beside a hung server, and only that one is not ready",
+        images: &["minio"],
+        act: hung_s3_server,
+        ..IMPAIRED
+    },
     IMPAIRED,
     Scenario {
         name: "busy-hosts",
@@ -87,6 +95,25 @@ fn impaired_host(platform: &Platform) -> Result<Value> {
         samples.insert(role.to_owned(), json!(gaps));
     }
     Ok(Value::Object(samples))
+}
+
+fn hung_s3_server(platform: &Platform) -> Result<Value> {
+    let engine = Engine { settings: ", auto_repair: false", ..S3 };
+    site::create(platform, &[engine], "")?;
+    let hosts = platform.hosts()?;
+    let client = Client::start(platform, engine, &hosts[0], Some(round::LOAD))?;
+    wait("writes", round::PATIENCE, || longest_gap(&client.acknowledged()?, 0))?;
+    exec(&hosts[1], &["pkill", "-STOP", "-x", engine.program])?;
+    let gap = wait("a status that names the hung server", Duration::from_secs(60), || {
+        for member in platform.service(engine.name)?.members {
+            ensure!(member.ready != (member.host.as_str() == hosts[1].name()), "{member:?}");
+        }
+        longest_gap(&client.acknowledged()?, 0)
+    })?;
+    step("all objects can be read", || client.verify())?;
+    exec(&hosts[1], &["pkill", "-CONT", "-x", engine.program])?;
+    site::settle(platform)?;
+    Ok(json!({ "gap_ms": gap }))
 }
 
 fn built_in_drills(platform: &Platform) -> Result<Value> {

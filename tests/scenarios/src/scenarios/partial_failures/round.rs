@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use muster_model::view::HealthWord;
 use muster_testbed::Host;
 
-use super::client::{Client, longest_gap};
+use super::client::{Client, delete_objects, longest_gap};
 use super::fault::{self, Fault};
 use super::site::{self, Engine};
 use crate::clock::{now_ms, wait};
@@ -23,7 +23,7 @@ pub const PATIENCE: Duration = Duration::from_secs(40);
 /// The time in which the status must follow what clients see.
 const STATUS_DELAY: Duration = Duration::from_secs(15);
 
-/// Returns each engine's longest gap in milliseconds, as an app on `home` sees it.
+/// Returns each engine's longest gap in milliseconds, as an app on `home` sees it during the fault and the recovery.
 pub fn run(
     platform: &Platform,
     engines: &[Engine],
@@ -33,7 +33,7 @@ pub fn run(
 ) -> Result<Vec<u64>> {
     let (status, mut processes, mut clients) = (site::settle(platform)?, Vec::new(), Vec::new());
     for engine in engines {
-        clients.push(Client::start(platform, *engine, home, LOAD)?);
+        clients.push(Client::start(platform, *engine, home, Some(LOAD))?);
     }
     sleep(FENCEABLE_AFTER);
     for client in &clients {
@@ -45,10 +45,28 @@ pub fn run(
     }
     let begin = now_ms();
     fault.inject(&platform.testbed, victim, &processes)?;
-    let gaps = observe(platform, clients, fault, victim, begin);
+    let objects = clients.iter().find(|it| it.engine.kind == "s3").map(|it| it.run.clone());
+    let observed = observe(platform, clients, fault, victim, begin).and_then(|gaps| {
+        let clients = engines.iter().map(|engine| Client::start(platform, *engine, home, None));
+        let clients: Vec<Client> = clients.collect::<Result<_>>()?;
+        for client in &clients {
+            wait(client.engine.name, PATIENCE, || client.acknowledged()?.pop().context("no write"))?;
+        }
+        Ok((gaps, clients))
+    });
     fault.end(&platform.testbed, victim)?;
-    let gaps = gaps?;
+    let (mut gaps, clients) = observed?;
     site::settle(platform).context("after the fault")?;
+    let later = clients.iter().find(|it| it.engine.kind == "s3").map(|it| it.run.clone());
+    for (gap, client) in gaps.iter_mut().zip(&clients) {
+        let recovery = wait(client.engine.name, PATIENCE, || longest_gap(&client.acknowledged()?, 0))?;
+        if recovery > 1_000 {
+            println!("  {}: {recovery} ms during the recovery", client.engine.name);
+        }
+        *gap = recovery.max(*gap);
+    }
+    verify(clients)?;
+    objects.iter().chain(&later).try_for_each(|run| delete_objects(platform, home, run))?;
     Ok(gaps)
 }
 
@@ -85,10 +103,15 @@ fn observe(
         );
         Ok(())
     })?;
+    verify(clients)?;
+    Ok(gaps)
+}
+
+fn verify(clients: Vec<Client>) -> Result<()> {
     clients.iter().for_each(Client::stop);
     let checks: Vec<_> = clients.into_iter().map(|client| spawn(|| client.verify())).collect();
     for check in checks {
         check.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     }
-    Ok(gaps)
+    Ok(())
 }

@@ -80,6 +80,8 @@ pub fn create(platform: &Platform, engines: &[Engine], others: &str) -> Result<(
 /// Waits until all hosts are ready, all services are healthy, and no operation runs.
 pub fn settle(platform: &Platform) -> Result<PlatformView> {
     wait("a healthy platform", Duration::from_secs(300), || {
+        // Each status costs CPU time that the recovery needs.
+        std::thread::sleep(Duration::from_millis(700));
         let status = whole(platform)?;
         ensure!(status.hosts.iter().all(|host| host.liveness == Liveness::Ready), "a host is not ready");
         Ok(status)

@@ -30,6 +30,9 @@ for options in --protocol=prepared --connect; do
   echo $! >>pids
 done"#;
 
+const LONGEST_GAPS: &str = "SELECT json_agg(ms) FROM (SELECT (extract(epoch FROM at - lag(at) OVER (ORDER BY at)) * 1000)::int ms \
+                            FROM ledger ORDER BY 1 DESC NULLS LAST LIMIT 2) gaps";
+
 fn spec(platform: &Platform) -> String {
     let services = r#"  db:
     kind: postgres
@@ -111,13 +114,17 @@ fn run(platform: &Platform) -> Result<Value> {
     step("create", || platform.apply(&spec(platform)))?;
     platform.wait_healthy("db", SOON)?;
     wait("the table", SOON, || {
-        sql(platform, "CREATE TABLE IF NOT EXISTS ledger (id bigserial PRIMARY KEY)")
+        sql(
+            platform,
+            "CREATE TABLE IF NOT EXISTS ledger (id bigserial PRIMARY KEY, at timestamptz DEFAULT clock_timestamp())",
+        )
     })?;
     shell(platform, LOAD)?;
     step("a switchover causes no error", || moves_primary(platform, "switchover"))?;
     step("a second switchover causes no error", || moves_primary(platform, "switchover"))?;
+    let pauses = sql(platform, LONGEST_GAPS)?;
     step("an open transaction fails alone, and does not block it", || with_open_transaction(platform))?;
     step("a rolling restart causes no error", || moves_primary(platform, "restart"))?;
     let transactions = step("every acknowledged row is stored", || finish(platform))?;
-    Ok(json!({ "transactions": transactions }))
+    Ok(json!({ "transactions": transactions, "pauses_ms": serde_json::from_str::<Value>(&pauses)? }))
 }
