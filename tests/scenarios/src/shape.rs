@@ -23,6 +23,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("direct-path", "its services stay"),
     ("hung-app", "its services stay"),
     ("partial-failure-drills", "its services stay"),
+    ("hung-s3-server", "its services stay"),
     ("impaired-host", "its services stay"),
     ("busy-hosts", "its services stay"),
     ("monitoring", "its services stay, and Prometheus remembers the alerts"),

@@ -6,3 +6,8 @@ use crate::kind::defaults::Defaults;
 pub fn ignores_detection(defaults: Defaults) -> bool {
     defaults == Defaults::V1
 }
+
+/// The garbage collector is not told the memory limit.
+pub fn lacks_heap_limit(defaults: Defaults) -> bool {
+    defaults == Defaults::V1
+}

@@ -29,8 +29,8 @@ use crate::kind::defaults::Defaults;
 use crate::kind::settings::Fields;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
-    Kind, Layout, Lifecycle, Policy, Problem, ProcedureStep, Procedures, RenderContext, ServiceFacts,
-    Survivability, UpdateStep, parts, quorum, watchdog,
+    Correction, Kind, Layout, Lifecycle, Policy, Problem, ProcedureStep, Procedures, RenderContext,
+    ServiceFacts, Survivability, UpdateStep, parts, quorum, watchdog,
 };
 
 /// The image if the spec names none.
@@ -132,6 +132,10 @@ impl Kind for Etcd {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context, Settings::of(context.spec))
+    }
+
+    fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
+        if defaults_1::lacks_heap_limit(Settings::of(spec).defaults) { &[] } else { &[render::CORRECTION] }
     }
 
     fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {

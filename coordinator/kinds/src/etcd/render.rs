@@ -8,7 +8,8 @@ use muster_model::spec::Detection;
 
 use super::defaults_1;
 use super::{CLIENT_PORT, Settings};
-use crate::kind::{Peer, RenderContext, parts};
+use crate::kind::correction::Part;
+use crate::kind::{Correction, Peer, RenderContext, parts};
 
 /// The server's program, and what it reads.
 pub const SERVER: &str = "/usr/local/bin/etcd";
@@ -33,6 +34,16 @@ const FAST_TIMERS: &str = "heartbeat-interval: 100\nelection-timeout: 1000";
 pub const LIMITS: Limits =
     Limits { memory_bytes: 256 * parts::MIB, cpu_millis: 0, pids: 200, shm_bytes: 16 * parts::MIB };
 
+/// Go's garbage collector does not know the container's limit, and lets the heap grow to twice its live data.
+const HEAP_LIMIT: &str = "GOMEMLIMIT";
+
+pub const CORRECTION: Correction = Correction {
+    code: "etcd-heap-limit",
+    summary: "etcd collects garbage before it reaches its memory limit, for example during a defragmentation",
+    is_in: |rendered| rendered.env.contains_key(HEAP_LIMIT),
+    parts: &[Part::Env(HEAP_LIMIT)],
+};
+
 pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let post = |path: &str, body: &str| {
         Ask::Http(muster_model::plan::HttpAsk {
@@ -43,12 +54,16 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     // The file also lists the peers, so a change of it restarts no member. This variable does.
     let is_lan = has_fast_timers(context, settings) && context.platform.detection == Detection::Lan;
     let marker = is_lan.then(|| ("MUSTER_TIMERS".to_owned(), "lan".to_owned()));
+    let limits = parts::limits(context.spec, &LIMITS);
+    // The rest is for the database's pages and for `etcdctl`.
+    let heap = (!defaults_1::lacks_heap_limit(settings.defaults))
+        .then(|| (HEAP_LIMIT.to_owned(), (limits.memory_bytes / 8 * 5).to_string()));
     Rendered {
         image: settings.image.clone(),
         content: None,
         command: [SERVER, "--config-file", CONFIG].map(str::to_owned).to_vec(),
         first_command: None,
-        env: marker.into_iter().collect(),
+        env: marker.into_iter().chain(heap).collect(),
         user: USER,
         files: vec![parts::file(CONFIG, config(context, settings), 0o444, OnChange::None)],
         volumes: vec![VolumeSpec {
@@ -57,7 +72,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
             may_be_empty: false,
         }],
         tmpfs: Vec::new(),
-        limits: parts::limits(context.spec, &LIMITS),
+        limits,
         capabilities: Vec::new(),
         stop: StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 20_000 },
         ports: vec![parts::port(CLIENT_PORT, Audience::Members), parts::port(PEER_PORT, Audience::Members)],

@@ -44,9 +44,11 @@ fn the_second_generation_gets_fast_timers_and_restarts_for_them_only_on_a_lan() 
         scene.platform.detection = detection;
         scene.render(0)
     };
-    let (slow, fast) = (render(1, Detection::Vps), render(2, Detection::Lan));
-    assert_eq!([&render(1, Detection::Lan), &render(2, Detection::Wan)], [&slow, &slow]);
+    let (slow, fast) = (render(2, Detection::Wan), render(2, Detection::Lan));
+    let first = render(1, Detection::Lan);
+    assert_eq!((&first, &first.files), (&render(1, Detection::Vps), &slow.files));
     let rented = render(2, Detection::Vps);
+    compare("etcd/defaults-2", &rented);
     assert_eq!((&rented.files, rented.container_hash()), (&fast.files, slow.container_hash()));
     assert!(fast.files[0].content.contains("\nheartbeat-interval: 100\nelection-timeout: 1000\n"));
     assert_ne!(fast.container_hash(), slow.container_hash());

@@ -6,7 +6,7 @@ muster_model::reasons! {
     "drill-load-needs-database" fn load_needs_database(service: &Name) =>
         "`load` needs a database, and `{service}` is an app; raise `writes_per_second` instead";
     "drill-coordinators-too-old" fn coordinators_too_old() =>
-        "this drill needs Muster 0.2.0 or later on every coordinator; `muster upgrade` lists those that still need an upgrade";
+        "this drill needs this version of Muster on every coordinator; `muster upgrade` lists those that still need an upgrade";
     "drill-agent-too-old" fn agent_too_old(host: &Name) =>
         "the agent of host {host} is too old to inject this fault; run `muster upgrade`";
     "drill-needs-app" fn needs_app(setting: &str, service: &Name) =>
