@@ -41,6 +41,14 @@ class Roles(fakes.MemberTest):
             self.monitor.watch()
             self.assertEqual(self.state.sample["writer"], writer == "a")
 
+    def test_transferred_files_are_synced_before_the_member_counts(self):
+        (self.volume.data / "aria_log_control").touch()
+        synced = []
+        self.patch("muster_mariadb.volume.sync", lambda path: synced.append((path.name, self.state.sampled_at)))
+        self.poll("b")
+        self.poll("b")
+        self.assertEqual([at for name, at in synced if name == "aria_log_control"], [0])
+
     def test_the_proxies_count_as_many_refusals(self):
         self.assertRegex((fakes.ROOT / "coordinator/kinds/src/haproxy/haproxy-2.cfg").read_text(), rf" fall {REFUSALS}\b")
 

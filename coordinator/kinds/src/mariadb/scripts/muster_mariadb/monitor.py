@@ -48,6 +48,8 @@ class Monitor:
         try:
             if self.db is None:
                 self.db = sql.connect()
+                if not state.sampled_at:
+                    self.volume.sync_data()
                 if state.cluster:
                     # Without it, writes to a table that Galera does not replicate would silently stay on one member.
                     rows(self.db, "SET GLOBAL wsrep_mode='STRICT_REPLICATION'")

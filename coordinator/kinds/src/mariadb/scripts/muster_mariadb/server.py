@@ -7,7 +7,7 @@ from pathlib import Path
 from . import zones
 from .config import SERVER_OPTIONS
 from .protocol import Position
-from .volume import Volume, sync_directory
+from .volume import Volume, sync
 
 DEFAULTS = f"--defaults-file={SERVER_OPTIONS}"
 # In 11.8 this plugin makes wsrep_provider_options read-only, which prevents evictions.
@@ -27,9 +27,9 @@ def initialize(volume: Volume) -> None:
     subprocess.run(["mariadb-install-db", *options, "--skip-test-db", "--auth-root-authentication-method=socket",
                     "--auth-root-socket-user=mysql"], check=True, stdout=subprocess.DEVNULL)
     subprocess.run(["mariadbd", *options, "--bootstrap", "--log-warnings=0"], input=zones.statements(volume), check=True)
-    sync_directory(staging)
+    sync(staging)
     staging.rename(volume.data)
-    sync_directory(volume.root)
+    sync(volume.root)
 
 
 def recover(volume: Volume) -> Position | None:
@@ -42,6 +42,8 @@ def recover(volume: Volume) -> Position | None:
     RECOVERY_LOG.unlink()
     found = re.findall(r"Recovered position:?\s*([0-9a-f-]{36}):(-?\d+)", text)
     if done.returncode != 0 or not found:
+        if volume.attempts.exists():
+            return None  # The last state transfer had not reached the disk.
         raise RuntimeError(f"the position cannot be recovered: {text.strip()[-600:]}")
     uuid, seqno = found[-1]
     return Position(uuid, int(seqno))

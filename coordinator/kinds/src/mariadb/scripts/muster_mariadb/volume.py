@@ -1,4 +1,5 @@
 """The files in the data volume. Supervisors of all releases, and restores, share their names and formats."""
+import contextlib
 import os
 import re
 import shutil
@@ -61,6 +62,13 @@ class Volume:
         found = re.search(r"(?m)^my_uuid: *([0-9a-f-]{36})", read(self.view))
         return found[1] if found else None
 
+    def sync_data(self) -> None:
+        """A full state transfer does not sync all of its files. A power loss would leave them empty."""
+        for directory, _, names in os.walk(self.data):
+            for name in {*names, "."} - {"galera.cache"}:
+                with contextlib.suppress(FileNotFoundError):
+                    sync(Path(directory, name))
+
     def clear_temporary(self) -> None:
         self.temporary.mkdir(exist_ok=True)
         for path in list(self.temporary.iterdir()):
@@ -89,18 +97,20 @@ def write(path: Path, text: str) -> None:
         file.flush()
         os.fsync(file.fileno())
     os.replace(f"{path}.part", path)
-    sync_directory(path.parent)
+    sync(path.parent)
 
 
 def remove(path: Path) -> None:
     path.unlink()
-    sync_directory(path.parent)
+    sync(path.parent)
 
 
-def sync_directory(path: Path) -> None:
-    directory = os.open(path, os.O_RDONLY)
-    os.fsync(directory)
-    os.close(directory)
+def sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def age(path: Path) -> float:
