@@ -37,6 +37,8 @@ mod reshard_tests;
 mod rotate;
 pub(super) mod settings;
 #[cfg(test)]
+mod spread_tests;
+#[cfg(test)]
 mod status_tests;
 mod succession;
 mod takeover;

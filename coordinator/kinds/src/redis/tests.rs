@@ -223,7 +223,7 @@ pub(super) fn healthy() -> Vec<MemberFacts> {
 }
 
 /// [`healthy`] after host 1 failed and returned: the primary of shard 1 is on host 2.
-fn skewed() -> Vec<MemberFacts> {
+pub(super) fn skewed() -> Vec<MemberFacts> {
     let mut members = healthy();
     members[0] = node(11, 1, Err(12));
     members[1] = node(12, 2, Ok(5_461));
@@ -359,53 +359,6 @@ fn replicas_are_retired_only_once_the_remaining_shards_own_all_hash_slots() {
     let mut headless = healthy();
     headless[0].seen = None;
     with_facts(headless, unchanged, |facts| assert!(Redis.may_retire(facts, MemberId(32)).is_err()));
-}
-
-#[test]
-fn masters_spread_again_unless_an_operator_chose() {
-    let task = |step: &ProcedureStep| match step {
-        ProcedureStep::Task { task, .. } => (task.member, task.guard.is_some()),
-        other => panic!("{other:?}"),
-    };
-    with_facts(healthy(), unchanged, |facts| assert_eq!(Redis.due(facts), None));
-    with_facts(skewed(), unchanged, |facts| {
-        let due = Redis.due(facts).unwrap();
-        assert_eq!(due.name, "spread");
-        assert_eq!(task(&Redis.proceed(facts, &due, &[])), (MemberId(11), true));
-    });
-    let choice =
-        |records: &mut BTreeMap<String, String>| drop(records.insert("master-1".to_owned(), "12".to_owned()));
-    // The host's other primary moves instead, after the primary on its replica's host has moved.
-    with_facts(skewed(), choice, |facts| {
-        let due = Redis.due(facts).unwrap();
-        assert_eq!(task(&Redis.proceed(facts, &due, &[])), (MemberId(22), true));
-    });
-    let mut room = skewed();
-    (room[2], room[3]) = (node(21, 3, Err(22)), node(22, 1, Ok(5_461)));
-    with_facts(room, choice, |facts| {
-        let due = Redis.due(facts).unwrap();
-        assert_eq!(task(&Redis.proceed(facts, &due, &[])), (MemberId(32), true));
-    });
-    let mut behind = skewed();
-    behind[0].seen.as_mut().unwrap().ready = false;
-    with_facts(behind, unchanged, |facts| {
-        assert_eq!(Redis.due(facts), None, "not before everybody is in sync");
-    });
-    let mut unaware = skewed();
-    let returned = unaware[0].seen.as_ref().unwrap().system_id.clone().unwrap();
-    unaware[2].seen.as_mut().unwrap().facts.insert("empty-primaries".to_owned(), returned);
-    with_facts(unaware, unchanged, |facts| {
-        assert_eq!(Redis.due(facts), None, "not while a voter takes it for a primary");
-        assert!(Redis.switchover(facts, Some(11)).is_err());
-    });
-    let mut young = skewed();
-    young[0].seen.as_mut().unwrap().facts.insert("young".to_owned(), "yes".to_owned());
-    with_facts(young, unchanged, |facts| {
-        assert_eq!(Redis.due(facts), None, "not while an election's votes still count");
-    });
-    with_facts(moving("300-<-", 12), unchanged, |facts| {
-        assert_eq!(Redis.due(facts), None, "not during a hash slot migration");
-    });
 }
 
 #[test]
@@ -546,7 +499,7 @@ fn survivability_is_computed_from_the_placement() {
 }
 
 /// [`skewed`], where slot 21 reports a migration in the direction `way` with the node of slot `with`.
-fn moving(way: &str, with: u32) -> Vec<MemberFacts> {
+pub(super) fn moving(way: &str, with: u32) -> Vec<MemberFacts> {
     let mut members = skewed();
     let facts = &mut members[2].seen.as_mut().unwrap().facts;
     facts.insert("open".to_owned(), format!("{way}{}", id(with)));

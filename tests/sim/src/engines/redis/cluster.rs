@@ -268,10 +268,12 @@ impl Redis {
     fn account_once(&mut self, member: MemberId, master: Id) {
         self.forget_torn(master);
         for key in KEYS..ALL {
-            let others = self
-                .nodes
-                .iter()
-                .filter(|(id, node)| **id == member || node.id != master && node.own().master.is_none());
+            // The keys of another shard whose master was destroyed are at its replicas, until their own election.
+            let is_destroyed =
+                |other: Id| other != master && self.nodes.values().all(|node| node.id != other);
+            let others = self.nodes.iter().filter(|(id, node)| {
+                **id == member || node.id != master && node.own().master.is_none_or(is_destroyed)
+            });
             let left = others.map(|(_, node)| node.data[key]).max().unwrap_or(0);
             let (newest, at) = self.acknowledged[key];
             if left < newest && at.max(self.arrived[key]) + 2 * TICK < self.nodes[&member].taken {
