@@ -33,6 +33,8 @@ pub fn host() -> HostId {
 
 pub fn plan(counter: u64, members: Vec<MemberPlan>) -> HostPlan {
     HostPlan {
+        copies: Default::default(),
+        floating: Default::default(),
         platform: PLATFORM.to_owned(),
         host: host(),
         generation: Generation { incarnation: 1, counter },

@@ -4,6 +4,7 @@
 
 pub mod container;
 pub mod control;
+mod copies;
 pub mod decide;
 pub mod doctor;
 pub mod faults;

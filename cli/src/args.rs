@@ -6,6 +6,7 @@ mod ca;
 mod catalog;
 mod conn;
 mod drill;
+mod entry;
 mod host;
 mod image;
 mod import;
@@ -35,6 +36,7 @@ pub use ca::CaCommand;
 pub use catalog::CatalogCommand;
 pub use conn::{ConnArgs, ConnFormat, LoginArgs, TunnelArgs};
 pub use drill::{DrillArgs, DrillCommand, ReportFiles};
+pub use entry::EntryCommand;
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
 pub use image::{BuildArgs, ImageCommand, PushArgs, RegistryCommand};
 pub use import::{ComposeArgs, ImportCommand, RdbArgs};
@@ -275,6 +277,9 @@ The command is recorded in the audit log: keep secrets out of arguments.")]
     /// Check the mesh between hosts
     #[command(subcommand)]
     Net(NetCommand),
+    /// Move the floating address of a gateway
+    #[command(subcommand)]
+    Entry(EntryCommand),
     /// Push, build or list images
     #[command(subcommand)]
     Image(ImageCommand),

@@ -1,6 +1,7 @@
 //! The coordinator: serves agents, operators and its peers, and leads when elected. Its decisions are in `muster-core`.
 
 pub mod cluster;
+pub mod entry;
 pub mod leader;
 pub mod lifecycle;
 pub mod pki;

@@ -12,8 +12,8 @@ export MUSTER_COMMIT=${MUSTER_COMMIT:-$(git -C "$CLONE" rev-parse --short=7 HEAD
 export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 [ ! -d "$HOME/.cargo/bin" ] || export PATH=$PATH:$HOME/.cargo/bin
 # What the quickstart needs, and what the tests need in addition.
-BASIC_PACKAGES=(docker.io iptables nftables wireguard-tools iproute2 mmdebstrap procps ca-certificates build-essential openssh-server sudo)
-PACKAGES=("${BASIC_PACKAGES[@]}" tini curl faketime strace busybox-static vde-switch vde-wirefilter patchelf docker-registry apache2-utils openssl pebble)
+BASIC_PACKAGES=(docker.io iptables nftables wireguard-tools iproute2 rsync iputils-arping mmdebstrap procps ca-certificates build-essential openssh-server sudo)
+PACKAGES=("${BASIC_PACKAGES[@]}" tini curl faketime strace busybox-static vde-switch vde-wirefilter patchelf docker-registry apache2-utils openssl pebble bind9 bind9-dnsutils)
 
 say() { printf '%s\n' "$*"; }
 is_root() { [ "$(id -u)" = 0 ]; }
@@ -43,6 +43,7 @@ install_packages() {
   # Debian starts these servers on all interfaces when they are installed. Only emulated hosts need them.
   [ -d /run/systemd/system ] || return 0
   [[ " ${missing[*]} " != *" openssh-server "* ]] || systemctl disable --now ssh.service
+  [[ " ${missing[*]} " != *" bind9 "* ]] || systemctl disable --now named.service
   [[ " ${missing[*]} " != *" docker-registry "* ]] || systemctl disable --now docker-registry.service
 }
 

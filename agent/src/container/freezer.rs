@@ -64,6 +64,14 @@ pub fn is_frozen(process: u32) -> bool {
     state.is_some_and(|state| matches!(state.trim(), "FROZEN" | "1"))
 }
 
+/// Whether every process has stopped, which takes a moment after the request.
+#[must_use]
+pub fn has_frozen(switch: &Path) -> bool {
+    let file =
+        if switch.ends_with(STATE) { switch.to_owned() } else { switch.with_file_name("cgroup.events") };
+    fs::read_to_string(file).is_ok_and(|text| text.lines().any(|line| matches!(line, "FROZEN" | "frozen 1")))
+}
+
 fn set(switch: &Path, first: &str, second: &str) -> Result<(), String> {
     let word = if switch.ends_with(STATE) { first } else { second };
     fs::write(switch, word).map_err(|error| format!("{}: {error}", switch.display()))

@@ -20,3 +20,4 @@ pub mod runtime;
 pub mod secrets;
 pub mod status;
 pub mod user;
+pub mod writers;

@@ -404,6 +404,7 @@ fn comparable(report: &Report) -> Report {
         probe.at = Timestamp::default();
         probe.took_ms = 0;
     }
+    report.copies.clock = Timestamp::default();
     report.links = report.links.as_ref().map(Links::without_times);
     report
 }

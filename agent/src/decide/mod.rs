@@ -6,6 +6,7 @@ pub(crate) mod down_hosts;
 pub(crate) mod egress;
 pub mod failures;
 pub mod host;
+pub mod leases;
 pub mod network_problem;
 pub(crate) mod packet_loss;
 pub mod release;

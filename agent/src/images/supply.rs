@@ -81,7 +81,7 @@ async fn supply(shared: &Shared, contents: &Contents) {
 /// Tags the planned content that is here already, and returns the rest by local tag.
 async fn tag_present(shared: &Shared, contents: &Contents) -> BTreeMap<String, PlannedImage> {
     let plan = shared.state().host.ledger.plan.clone();
-    let planned = plan.iter().flat_map(|plan| &plan.members).flat_map(|member| member.images.iter());
+    let planned = plan.iter().flat_map(|plan| plan.images());
     let mut missing: BTreeMap<String, PlannedImage> =
         planned.filter_map(|image| Some((image.local_tag()?, image.clone()))).collect();
     if missing.is_empty() {

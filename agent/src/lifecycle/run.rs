@@ -23,7 +23,7 @@ use crate::container::runtime::docker::DockerEngine;
 use crate::control::{renew, session};
 use crate::faults::injector;
 use crate::images::{self, ImageManager};
-use crate::network::{Network, balancer, dns, links, reset};
+use crate::network::{Network, balancer, dns, floating, leases, links, reset};
 use crate::probes::{disk, prober, watchdog};
 use crate::reconcile::upkeep::{keep_disk, keep_network};
 use crate::reconcile::worker;
@@ -97,6 +97,9 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("faults", OnError::Shutdown, injector::run(same(), group.clone()));
     group.spawn("reset", OnError::Shutdown, reset::run(same(), group.clone()));
     group.spawn("balancer", OnError::Shutdown, balancer::run(same(), group.clone()));
+    group.spawn("leases", OnError::Shutdown, leases::run(same(), group.clone()));
+    group.spawn("floating", OnError::Shutdown, floating::run(same(), group.clone()));
+    group.spawn("copies", OnError::Shutdown, crate::copies::run(same(), group.clone()));
     group.spawn("session", OnError::Shutdown, session::run(same(), Arc::clone(&link), group.clone()));
     group.spawn("links", OnError::Log, links::run(same(), group.clone()));
     group.spawn("dns", OnError::Log, dns::run(same(), record.platform_name.clone(), group.clone()));
@@ -139,6 +142,8 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             muster_model::plan::FENCING.to_owned(),
             muster_model::connection::TUNNEL_FEATURE.to_owned(),
             OPTIONS_FEATURE.to_owned(),
+            muster_model::plan::COPIES_FEATURE.to_owned(),
+            muster_model::plan::ENTRY_FEATURE.to_owned(),
             muster_model::plan::SETUP_FEATURE.to_owned(),
             muster_model::plan::LEDGER_FEATURE.to_owned(),
             LINKS_FEATURE.to_owned(),

@@ -120,7 +120,9 @@ fn rules(segments: &[Segment]) -> Vec<String> {
     };
     // A connection to a virtual address can enter on one bridge and leave on another.
     let linked = format!("-A {CHAIN} -m conntrack --ctstate DNAT --ctorigdst {VIRTUAL_ADDRESSES} -j ACCEPT");
-    segments.iter().flat_map(of).chain([linked]).collect()
+    // So can one to a published port of this host.
+    let published = format!("-A {CHAIN} -i mu-+ -o mu-+ -m conntrack --ctstate DNAT -j ACCEPT");
+    segments.iter().flat_map(of).chain([linked, published]).collect()
 }
 
 #[cfg(test)]

@@ -12,11 +12,11 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use muster_model::network::{PortRule, Protocol};
-use muster_model::plan::VIRTUAL_ADDRESSES;
+use muster_model::plan::{GatewayPort, VIRTUAL_ADDRESSES};
 use muster_model::spec::Egress;
 
-use super::allow_lists;
 use super::names::DEVICE;
+use super::{allow_lists, gateway_ports};
 
 /// One network on this host, as the filter sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +40,8 @@ pub struct Ruleset {
     pub segments: Vec<Segment>,
     /// The ports.
     pub rules: Vec<PortRule>,
+    /// The public ports of gateways.
+    pub gateways: Vec<GatewayPort>,
     /// Addresses with which no member deals.
     pub shut_out: Vec<Ipv4Addr>,
     /// Addresses in closed networks that may leave all the same.
@@ -79,6 +81,7 @@ impl Ruleset {
         let virtual_addresses = [VIRTUAL_ADDRESSES.to_string()].into_iter();
         set(&mut text, "virtual", "type ipv4_addr; flags interval", virtual_addresses);
         text.push_str(&allow_lists::chains(&self.rules));
+        text.push_str(&gateway_ports::chains(&self.gateways));
         text.push_str(INET_CHAINS);
         text.push_str("}\n");
         text
@@ -169,6 +172,8 @@ const AUDIENCE: &str = "type ipv4_addr . inet_proto . inet_service . ipv4_addr; 
 // reach. Chain `output` passes resets, because those of chain `refused` leave through it.
 // The agent's metrics port (`AGENT_METRICS_PORT`) is open only to its audience, also for members that may reach the host.
 // A connection to a virtual address was translated only if its member may use the target (`balancer/table.rs`).
+// A member's connection to a published port of its own host counts as egress, and is masqueraded so that the reply returns.
+// Only root may use `COPY_PORT`: its receivers trust the sender's mesh address.
 // Beside ranges the protocol is `ip protocol`: for `meta l4proto` nft 1.0.6 adds a swap of one byte, which Linux 7.3 refuses.
 const INET_CHAINS: &str = r#"	chain raw {
 		type filter hook prerouting priority -310; policy accept;
@@ -197,11 +202,13 @@ const INET_CHAINS: &str = r#"	chain raw {
 		iifname != @ours oifname != @ours accept
 		meta nfproto ipv6 counter drop
 		oifname "muster0" tcp flags syn / syn,rst tcp option maxseg size set rt mtu
+		jump gateway_forward
 		iifname @bridges oifname != @ours iifname . ip saddr != @outward ct direction original counter drop
 		iifname @bridges ip daddr 169.254.0.0/16 ct direction original th dport != 53 counter drop
 		ip saddr @shut_out goto refused
 		ip daddr @shut_out goto refused
 		ct status & dnat == dnat ct original ip daddr @virtual iifname @ours accept
+		iifname @bridges iifname . ip saddr != @outward ct status & dnat == dnat ct direction original counter drop
 		jump allow_forward
 		ct state established,related accept
 		oifname @bridges jump towards_member
@@ -211,6 +218,7 @@ const INET_CHAINS: &str = r#"	chain raw {
 	chain output {
 		type filter hook output priority -10; policy accept;
 		ip daddr @shut_out tcp flags & rst == 0 goto refused
+		oifname "muster0" meta l4proto { tcp, udp } th dport 947 meta skuid != 0 counter drop
 	}
 	chain towards_member {
 		ct status & dnat == dnat ip daddr . meta l4proto . th dport @public accept
@@ -229,6 +237,8 @@ const INET_CHAINS: &str = r#"	chain raw {
 	chain outward {
 		type nat hook postrouting priority 90; policy accept;
 		ip saddr @outward_nets ip daddr != @nets oifname != @ours masquerade
+		ip saddr @outward_nets oifname @bridges ct status & dnat == dnat masquerade
+		jump gateway_source
 	}
 "#;
 
@@ -296,6 +306,7 @@ mod tests {
             egress,
         };
         Ruleset {
+            gateways: Default::default(),
             own: vec![net("172.31.10.200/32")],
             mesh: Some(net("10.210.0.0/16")),
             segments: vec![

@@ -6,6 +6,8 @@
 //! | who may reach which port | `filter.rs` and `allow_lists.rs` (text), `filter_load.rs` |
 //! | virtual addresses of services | `balancer/` |
 //! | the agent's servers inside containers | `inside/`, `dns/` |
+//! | the entry point | `floating.rs`, `gateway_ports.rs` |
+//! | fencing of apps with a standby | `leases.rs` |
 //! | Docker networks | `engine.rs`, `bridges.rs` |
 //! | a drill's darkness | `dark.rs` |
 //! | refusals towards dark hosts | `dead.rs` |
@@ -25,9 +27,12 @@ pub mod dns;
 pub mod engine;
 pub(crate) mod filter;
 mod filter_load;
+pub mod floating;
+mod gateway_ports;
 pub mod gone;
 pub(crate) mod inside;
 pub(crate) mod key;
+pub mod leases;
 pub mod links;
 mod mesh;
 pub mod names;
@@ -257,6 +262,7 @@ fn ruleset(
         mesh: mesh.filter(|subnet| routes::is_ours(routes, *subnet) || !foreign(*subnet)),
         segments,
         rules: plan.rules.clone(),
+        gateways: plan.gateways.clone(),
         shut_out: plan.shut_out.clone(),
         let_out: let_out.to_vec(),
     }

@@ -1,5 +1,5 @@
-//! Lets scrapes of the agent pass a host firewall, such as ufw, that drops unknown input.
-//! Accepts only: `filter.rs` limits the port to Prometheus.
+//! Lets scrapes of the agent and volume transfers pass a host firewall, such as ufw, that drops unknown input.
+//! Accepts only: `filter.rs` limits each port to its audience.
 
 use muster_model::network::HostNetwork;
 
@@ -7,8 +7,9 @@ const MARK: &str = "-m comment --comment muster-metrics";
 
 /// The rules that the plan needs, in the words of `iptables-save`: those for ports on the host's own address in a network.
 pub fn wanted(plan: &HostNetwork) -> Vec<String> {
-    let own =
-        plan.rules.iter().filter(|rule| plan.networks.iter().any(|network| network.gateway == rule.address));
+    let addresses =
+        plan.networks.iter().map(|network| network.gateway).chain(plan.mesh.iter().map(|it| it.address));
+    let own = plan.rules.iter().filter(|rule| addresses.clone().any(|own| own == rule.address));
     own.map(|rule| format!("-d {}/32 -p tcp -m tcp --dport {} {MARK} -j ACCEPT", rule.address, rule.port))
         .collect()
 }

@@ -9,7 +9,7 @@ use futures::StreamExt;
 use muster_model::ids::MemberId;
 use muster_model::network::HostNetwork;
 use muster_model::observed::{Condition, EngineStatus, Refusal};
-use muster_model::plan::{HostPlan, MemberPlan, Run};
+use muster_model::plan::{HostPlan, Lease, MemberPlan, Run};
 use muster_model::time::Timestamp;
 use muster_runtime::simulated;
 use muster_runtime::tasks::{OnError, TaskGroup};
@@ -270,8 +270,7 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
             state.gates.disk_full,
         )
     };
-    let mut tags =
-        plan.members.iter().flat_map(|member| member.images.iter()).filter_map(|image| image.local_tag());
+    let mut tags = plan.images().filter_map(|image| image.local_tag());
     if tags.any(|tag| !images.contains(&tag)) {
         shared.images.supply_wake.notify_one();
     }
@@ -337,9 +336,20 @@ fn inherit(shared: &Shared, plan: &HostPlan, busy: &BTreeSet<MemberId>, gates: &
     }
 }
 
-/// Finds capabilities that are not allowed, and shared volumes that are not available.
+/// Finds capabilities that are not allowed, leases that are not enforced, and shared volumes that are not available.
 fn option_gates(shared: &Shared, plan: &HostPlan, gates: &mut Gates) {
     for member in &plan.members {
+        let has_lease = |leases: &BTreeMap<MemberId, Lease>| {
+            leases
+                .values()
+                .any(|lease| member.addresses.iter().any(|own| lease.addresses.contains(&own.address)))
+        };
+        if has_lease(&plan.copies.leases) && !has_lease(&shared.state().leases) {
+            gates.options.insert(
+                member.member,
+                Refusal::NetworkNotReady { problem: "its lease is being set up".to_owned() },
+            );
+        }
         if let Err(problem) = check_capabilities(&member.rendered.capabilities) {
             gates.options.insert(member.member, Refusal::Setup { problem });
         }

@@ -21,7 +21,7 @@ use muster_model::ids::{BootId, Generation, HostId, MemberId};
 use muster_model::link::Links;
 use muster_model::network::HostNetwork;
 use muster_model::observed::{Condition, EngineStatus, FOUND_MEMBERS, HostFacts, ProbeResult, Report};
-use muster_model::plan::{HostPlan, MemberPlan};
+use muster_model::plan::{CopyReports, HostPlan, Lease, MemberPlan};
 use muster_model::time::{Millis, Timestamp};
 use muster_runtime::clock::SharedClock;
 use muster_runtime::host_bundle::Kept;
@@ -133,6 +133,10 @@ pub struct State {
     pub packet_loss: BTreeMap<HostId, u32>,
     /// The result of the test writes.
     pub disk: DiskHealth,
+    /// This host's part in the copies of volumes.
+    pub copies: CopyReports,
+    /// The leases that the kernel enforces.
+    pub leases: BTreeMap<MemberId, Lease>,
     /// Members with a task under way.
     pub tasks_under_way: BTreeSet<MemberId>,
     /// Containers that the engine is starting, with their members; one that was just made is in no list yet.
@@ -220,6 +224,16 @@ impl State {
         self.acted.iter().filter(late).map(|(member, _)| *member)
     }
 
+    fn copy_reports(&self, plan: &HostPlan, clock: Timestamp) -> CopyReports {
+        let mut reports = CopyReports { clock, ..self.copies.clone() };
+        for (member, received) in &mut reports.received {
+            let mut images = plan.copies.receive.get(member).into_iter().flat_map(|order| &order.images);
+            received.has_images =
+                images.all(|image| image.local_tag().is_none_or(|tag| self.gates.images.contains(&tag)));
+        }
+        reports
+    }
+
     /// The plan asks for the same network as the one before, which was brought about with nothing wrong.
     fn network_stays(&self, before: Option<&HostPlan>) -> bool {
         let wanted = self.host.plan().map(|plan| &plan.network);
@@ -271,6 +285,8 @@ impl Shared {
             links: None,
             packet_loss: BTreeMap::new(),
             disk: DiskHealth::default(),
+            copies: CopyReports::default(),
+            leases: BTreeMap::new(),
             tasks_under_way: BTreeSet::new(),
             starting: BTreeMap::new(),
             turns: 0,
@@ -312,6 +328,16 @@ impl Shared {
     /// All that is known. Never held across an await.
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes what is reported about the copies of volumes.
+    pub fn report_copies(&self, change: impl FnOnce(&mut CopyReports)) {
+        let mut state = self.state();
+        let before = state.copies.clone();
+        change(&mut state.copies);
+        if state.copies != before {
+            self.changed.notify_one();
+        }
     }
 
     /// Records that the leader has acknowledged a heartbeat.
@@ -579,6 +605,7 @@ impl Shared {
             conditions,
             images: self.images.held(),
             links: state.links.clone(),
+            copies: ours.map(|plan| state.copy_reports(plan, self.clock.now())).unwrap_or_default(),
         }
     }
 }
@@ -615,4 +642,9 @@ pub(crate) async fn pause(span: Duration, wake: &Notify) {
         () = tokio::time::sleep(span) => {}
         () = wake.notified() => {}
     }
+}
+
+/// Waits for the next host plan, but no longer than `limit`.
+pub(crate) async fn next_plan(plans: &mut watch::Receiver<Option<Arc<HostPlan>>>, limit: Option<Duration>) {
+    drop(tokio::time::timeout(limit.unwrap_or(Duration::MAX), plans.changed()).await);
 }

@@ -280,6 +280,8 @@ mod tests {
 
     fn plan(incarnation: u64, counter: u64) -> HostPlan {
         HostPlan {
+            copies: Default::default(),
+            floating: Default::default(),
             platform: "p".to_owned(),
             host: host(),
             generation: Generation { incarnation, counter },

@@ -1,5 +1,6 @@
 //! Members' data directories and files, and the disk that holds them.
 
+pub mod copy;
 pub mod disk;
 pub mod encryption;
 pub mod files;

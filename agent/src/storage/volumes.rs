@@ -19,6 +19,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
 use crate::container::profile::data_dir;
 use crate::container::user::can_switch;
+use crate::storage::copy::store::COPIES;
 use crate::storage::known_volumes::KnownVolumes;
 use crate::storage::volume_check::{Expected, Found, Marker, Verdict, judge};
 
@@ -37,6 +38,7 @@ const OPEN_VOLUME: u32 = 0o777;
 pub struct Volumes {
     members: PathBuf,
     quarantine: PathBuf,
+    copies: PathBuf,
 }
 
 /// A member's volumes as they are.
@@ -54,7 +56,11 @@ impl Volumes {
     /// # Errors
     /// The directories cannot be made.
     pub fn open(state: &Path) -> Result<Self, state_dir::StateError> {
-        let volumes = Self { members: state.join("members"), quarantine: state.join("quarantine") };
+        let volumes = Self {
+            members: state.join("members"),
+            quarantine: state.join("quarantine"),
+            copies: state.join(COPIES),
+        };
         state_dir::create_private_dir(&volumes.members)?;
         state_dir::create_private_dir(&volumes.quarantine)?;
         Ok(volumes)
@@ -64,6 +70,12 @@ impl Volumes {
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.members
+    }
+
+    /// Where the copies of other hosts' volumes are.
+    #[must_use]
+    pub fn copies(&self) -> &Path {
+        &self.copies
     }
 
     /// Where a member's volumes are.

@@ -10,6 +10,7 @@ mod context;
 pub(crate) mod coordinator;
 mod data;
 mod drill;
+mod entry;
 mod events;
 mod exec;
 mod explain;
@@ -65,6 +66,7 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Token { role, life } => token::run(app, role, life).await,
         Command::Host(command) => host::run(app, command).await,
         Command::Net(command) => net::run(app, command).await,
+        Command::Entry(command) => entry::run(app, command).await,
         Command::Image(command) => image::run(app, command).await,
         Command::Registry(command) => registry::run(app, command).await,
         Command::Backup(command) => backup::run(app, command).await,

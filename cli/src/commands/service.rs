@@ -75,10 +75,12 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
         ServiceCommand::Replace { slot, confirm_lost, wait } => {
             let question = if confirm_lost {
                 format!(
-                    "Replace {slot}? Its host must be permanently off; data that exists only there is lost."
+                    "Replace {slot}? Its host must be off; the new member lacks the data that exists only there."
                 )
             } else {
-                format!("Replace {slot}? The new member copies its data from the others.")
+                format!(
+                    "Replace {slot}? The new member gets a copy of its data; an app with volumes stops briefly."
+                )
             };
             let parameter = Some(Parameter::ConfirmLost(confirm_lost));
             (question, op::request("replace", slot.service.as_str(), slot.to_string(), parameter), wait)

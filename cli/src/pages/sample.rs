@@ -79,6 +79,7 @@ pub fn service(text: &str, kind: &str, members: u32, word: HealthWord, revision:
         failure: None,
     };
     ServiceView {
+        standby: Default::default(),
         name: name(text),
         kind: name(kind),
         version: None,

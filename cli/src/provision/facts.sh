@@ -19,7 +19,7 @@ echo "virtualization=$(systemd-detect-virt 2>/dev/null)"
 if [ -d /sys/module/wireguard ] || modprobe -qn wireguard || unshare -n ip link add probe type wireguard; then
     echo "feature=wireguard"
 fi 2>/dev/null
-for tool in apt-get dockerd docker iptables nft wg ip gotatun; do
+for tool in apt-get dockerd docker iptables nft wg ip rsync arping gotatun; do
     has "$tool" && echo "tool=$tool"
 done
 [ -x "$bin/gotatun" ] && echo "tool=gotatun"

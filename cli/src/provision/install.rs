@@ -39,10 +39,17 @@ const PACKAGES: [Package; 6] = [
     Package { command: "ip", name: "iproute2", description: "iproute2" },
 ];
 
+/// Only volume copies and floating addresses need these, so a host without apt may lack them.
+const OPTIONAL_PACKAGES: [Package; 2] = [
+    Package { command: "rsync", name: "rsync", description: "rsync" },
+    Package { command: "arping", name: "iputils-arping", description: "arping of iputils" },
+];
+
 /// The packages that a host lacks.
 #[must_use]
 pub fn missing_packages(facts: &Facts) -> Vec<&'static Package> {
-    PACKAGES.iter().filter(|package| !facts.tools.contains(package.command)).collect()
+    let optional = OPTIONAL_PACKAGES.iter().filter(|_| facts.tools.contains("apt-get"));
+    PACKAGES.iter().chain(optional).filter(|package| !facts.tools.contains(package.command)).collect()
 }
 
 /// Makes a host ready to join.

@@ -25,6 +25,9 @@ pub struct HostNetwork {
     /// either.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shut_out: Vec<Ipv4Addr>,
+    /// How members reach the public ports of gateways.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gateways: Vec<crate::plan::GatewayPort>,
 }
 
 /// The mesh device `muster0`.

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{BootId, Generation, MemberId, Name, Revision, Slot, TaskId};
 use crate::image::HeldImage;
 use crate::link::Links;
+use crate::plan::CopyReports;
 use crate::time::Timestamp;
 
 /// Code of the condition that a host still runs members of the platform that it belonged to before.
@@ -50,6 +51,9 @@ pub struct Report {
     /// The way to the other hosts; absent = not measured yet, or no mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub links: Option<Links>,
+    /// Its part in the copies of volumes.
+    #[serde(default, skip_serializing_if = "CopyReports::is_empty")]
+    pub copies: CopyReports,
 }
 
 /// The Docker Engine as the agent sees it.
@@ -83,6 +87,9 @@ pub struct HostFacts {
     /// Addresses that its packet filter shuts out, as its plan says.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shut_out: Vec<Ipv4Addr>,
+    /// The floating addresses that it has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub floating: Vec<Ipv4Addr>,
     /// CPU architecture in Docker's spelling, such as `amd64`; empty for agents before 0.2.0.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub architecture: String,

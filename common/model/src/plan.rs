@@ -1,6 +1,8 @@
 //! The host plan: the complete list of what one host must have. Execution has no choices left.
 
 mod ask;
+mod copies;
+mod entry;
 mod fencing;
 mod host_fault;
 mod links;
@@ -11,6 +13,8 @@ mod telemetry;
 mod watchdog;
 
 pub use ask::*;
+pub use copies::*;
+pub use entry::*;
 pub use fencing::*;
 pub use host_fault::*;
 pub use links::*;
@@ -29,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::ids::{Generation, HostId, MemberId, Name, Revision, Slot, TaskId};
-use crate::image::pin::MemberImages;
+use crate::image::pin::{MemberImages, PlannedImage};
 use crate::network::{Audience, HostNetwork, Protocol};
 
 /// Longest answer of a probe or task, in bytes. The longest that must be whole is a large Redis Cluster's table of nodes.
@@ -76,9 +80,21 @@ pub struct HostPlan {
     /// What the agent does for monitoring.
     #[serde(default, skip_serializing_if = "Telemetry::is_empty")]
     pub telemetry: Telemetry,
+    /// Copies of volumes, from and to other hosts.
+    #[serde(default, skip_serializing_if = "Copies::is_empty")]
+    pub copies: Copies,
+    /// The floating addresses of its gateways.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub floating: Vec<FloatingAddress>,
 }
 
 impl HostPlan {
+    /// The pinned images that the host must have.
+    pub fn images(&self) -> impl Iterator<Item = &PlannedImage> {
+        let for_copies = self.copies.receive.values().flat_map(|order| &order.images);
+        self.members.iter().flat_map(|member| member.images.iter()).chain(for_copies)
+    }
+
     /// An agent feature that is needed to read this plan correctly and is not among `features`.
     #[must_use]
     pub fn unsupported_feature(&self, features: &[String]) -> Option<&'static str> {
@@ -126,7 +142,7 @@ pub struct MemberPlan {
     /// The member had data before: an empty or missing data directory is `volume lost`, never a fresh start.
     #[serde(default)]
     pub has_data: bool,
-    /// Its volumes are those that this member left in the quarantine, and it never starts without them. A member that
+    /// Its volumes are those that this member left in the quarantine or in a copy, and it never starts without them. A member that
     /// returns names itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherits: Option<MemberId>,

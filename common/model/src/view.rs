@@ -16,11 +16,13 @@ mod major_upgrade;
 mod per_host;
 mod plan_section;
 mod secret;
+mod standby;
 
 pub use major_upgrade::*;
 pub use per_host::*;
 pub use plan_section::*;
 pub use secret::*;
+pub use standby::*;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -261,6 +263,9 @@ pub struct ServiceView {
     /// Its backups, if it is backed up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Box<BackupView>>,
+    /// The standby copies of its volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standby: Vec<StandbyView>,
     /// Present if it has one member on every host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_host: Option<PerHostView>,

@@ -11,6 +11,7 @@ pub mod context;
 pub mod dial;
 pub mod error_code;
 pub mod host_bundle;
+pub mod https;
 pub mod identity;
 pub mod keys;
 pub mod metrics;

@@ -9,6 +9,7 @@ mod backup_member;
 mod coordinators;
 mod copies;
 mod drill_group;
+mod entry;
 pub mod exec;
 mod format;
 pub(crate) mod image_queries;
@@ -77,6 +78,7 @@ impl Leader {
             self.pin_images(),
             self.copy_images(),
             self.obtain_route_secrets(),
+            self.keep_entry_points(),
             self.keep_platform_snapshots(),
             self.give_keepsakes()
         );

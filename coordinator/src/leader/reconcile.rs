@@ -12,6 +12,7 @@ use muster_core::reconcile;
 use muster_core::state::command::{Act, Command, CommandKind};
 use muster_core::state::{Host, Member, Phase, State};
 use muster_model::ids::LogIndex;
+use muster_model::plan::CopyStage;
 use muster_model::time::Timestamp;
 use tokio::time::Instant;
 
@@ -69,7 +70,7 @@ impl Leader {
         *settled = commands.is_empty().then_some(state.index);
         drop(state);
         let mut busy = false;
-        let (urgent, others): (Vec<_>, Vec<_>) = commands.iter().partition(|command| changes_fence(command));
+        let (urgent, others): (Vec<_>, Vec<_>) = commands.iter().partition(|command| is_urgent(command));
         for command in urgent {
             busy |= self.propose_command(command).await;
         }
@@ -170,9 +171,18 @@ fn is_at_rest(state: &State) -> bool {
         && state.members.values().all(is_steady)
 }
 
-fn changes_fence(command: &Command) -> bool {
-    let CommandKind::Service { acts, .. } = &command.what else { return false };
-    acts.iter().any(|act| matches!(act, Act::Fence { .. }))
+/// Whether clients wait for this step of a failover.
+fn is_urgent(command: &Command) -> bool {
+    let is_urgent = |act: &Act| match act {
+        Act::Fence { .. } | Act::Entry(_) | Act::UseCopy { .. } => true,
+        Act::Copy { copy: Some(copy), .. } => copy.stage == CopyStage::Fencing,
+        _ => false,
+    };
+    match &command.what {
+        CommandKind::Service { acts, .. } => acts.iter().any(is_urgent),
+        CommandKind::Services { acts, .. } => acts.iter().flat_map(|(_, acts)| acts).any(is_urgent),
+        _ => false,
+    }
 }
 
 /// A plan whose content was changed by what was agreed on before it in the same round: it would never be sent,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use muster_core::facts::entry::EntryPoint;
 use muster_core::plan::certificates::gateway::{self as needs, Job, Work};
 use muster_core::state::command::CommandKind;
 use muster_core::state::{CertificateNote, RouteSecretChange, State};
@@ -33,7 +34,8 @@ impl Leader {
             let mut requests = needs::acme_jobs(&state, now);
             incomplete.retain(|gateway, _| requests.iter().any(|job| job.gateway == *gateway));
             requests.retain(|job| {
-                !matches!(job.work, Work::Order { .. }) || can_respond(&state, &job.gateway, &mut incomplete)
+                !matches!(&job.work, Work::Order { acme, host } if !acme.uses_dns(host))
+                    || can_respond(&state, &job.gateway, &mut incomplete)
             });
             requests.retain(|job| !busy.contains(&job.secret));
             requests.truncate(CONCURRENT_JOBS_MAX.saturating_sub(busy.len()));
@@ -120,7 +122,13 @@ impl Leader {
             }
             Work::Order { acme: server, host } => {
                 let credentials = open(&needs::account(&job.gateway))?;
-                let pem = acme::order(server, credentials.expose(), host).await?;
+                let pem = match server.uses_dns(host) {
+                    true => {
+                        Box::pin(self.order_over_dns(&job.gateway, server, credentials.expose(), host))
+                            .await?
+                    }
+                    false => acme::order(server, credentials.expose(), host, None).await?,
+                };
                 let found = supplied::certificate(pem.expose().as_bytes(), host, authority.now())?;
                 let renew = renewal_time(found.starts, found.expires, authority.now());
                 store_certificate(found, host, renew)
@@ -131,7 +139,8 @@ impl Leader {
 
 /// Whether all members answer challenges, or some have done so for [`MEMBERS_WAIT`].
 fn can_respond(state: &State, gateway: &Name, incomplete: &mut BTreeMap<Name, Instant>) -> bool {
-    match needs::responders(state, gateway) {
+    let is_published = EntryPoint::of(state, gateway).is_none_or(|point| point.is_published());
+    match if is_published { needs::responders(state, gateway) } else { (0, 0) } {
         (0, _) => {
             incomplete.remove(gateway);
             false

@@ -479,6 +479,7 @@ mod tests {
         let sessions = Sessions::default();
         sessions.open();
         let report = Report {
+            copies: Default::default(),
             boot: BootId("a".to_owned()),
             generation: Generation::default(),
             engine: EngineStatus { answering: true, since: Timestamp(0), version: String::new() },

@@ -132,6 +132,24 @@ groups:
           summary: "Operation {{ $labels.operation }} ({{ $labels.kind }} {{ $labels.service }}) is waiting for an operator."
           runbook_url: "{{ $externalLabels.runbook }}#operationneedsoperator"
 
+      - alert: StandbyStale
+        expr: max by (service) (muster_standby_stale) == 1
+        for: 5m
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby copy of {{ $labels.service }} is outdated."
+          runbook_url: "{{ $externalLabels.runbook }}#standbystale"
+
+      - alert: EntryPointFailing
+        expr: max by (service) (muster_entry_failing) == 1
+        for: 5m
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The entry point of {{ $labels.service }} cannot be changed."
+          runbook_url: "{{ $externalLabels.runbook }}#entrypointfailing"
+
       - alert: JobFailed
         expr: max by (service) (muster_job_last_run_failed) == 1
         keep_firing_for: 1m

@@ -11,7 +11,7 @@ RUN set -eu; \
     mv /tmp/debian.sources /etc/apt/sources.list.d/; \
     apt-get update --error-on=any; \
     DEBIAN_FRONTEND=noninteractive apt-get -y --no-install-recommends install \
-      apache2 libapache2-mod-php wordpress wordpress-theme-twentytwentythree; \
+      apache2 libapache2-mod-php php-sqlite3 wordpress wordpress-theme-twentytwentythree; \
     rm -rf /var/lib/apt/lists/* /var/www/html; \
     rm /usr/share/wordpress/wp-config.php; \
     cp -rL /usr/share/wordpress /var/www/html; \

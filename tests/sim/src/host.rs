@@ -64,6 +64,8 @@ pub struct FakeHost {
     pub volumes: BTreeMap<MemberId, Volume>,
     /// The volumes that were put aside; absent = they are not modelled, and disappear.
     pub quarantine: Option<crate::restores::Quarantine>,
+    /// Its part in volume copies; absent = its agent lacks that feature.
+    pub copies: Option<crate::volumes::Copies>,
     /// Steps under way, with the time at which they end.
     pub steps: Vec<(u64, Step)>,
     /// The engine answers from this time on.
@@ -117,6 +119,7 @@ impl FakeHost {
             containers: BTreeMap::new(),
             volumes: BTreeMap::new(),
             quarantine: None,
+            copies: None,
             steps: Vec::new(),
             engine_at: 0,
             engine_since: (true, 0),

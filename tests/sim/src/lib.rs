@@ -26,4 +26,5 @@ pub mod scenario;
 pub mod settings;
 pub mod spec;
 pub mod uses;
+pub mod volumes;
 pub mod world;

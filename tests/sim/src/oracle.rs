@@ -165,6 +165,9 @@ fn running_twice(world: &World) -> Result<(), String> {
     let mut slots: BTreeMap<&Slot, MemberId> = BTreeMap::new();
     for host in &world.hosts {
         for (id, container) in host.containers.iter().filter(|(_, c)| c.seen.running()) {
+            if host.copies.as_ref().is_some_and(|copies| copies.cuts_off(*id, world.now)) {
+                continue;
+            }
             let slot = &container.seen.slot;
             let exclusive = || {
                 let service = world.state.services.get(&slot.service);

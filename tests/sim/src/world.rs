@@ -12,7 +12,7 @@ use muster_core::state::{Member, State, downgrade};
 use muster_core::{plan, reconcile};
 use muster_model::ids::{HostId, LogIndex, MemberId, Name};
 use muster_model::observed::{EngineStatus, HostFacts, MemberStatus, Report, TaskAnswer};
-use muster_model::plan::{FENCING, HostPlan, Task};
+use muster_model::plan::{COPIES_FEATURE, FENCING, HostPlan, Task};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::{Millis, Timestamp};
 
@@ -334,7 +334,11 @@ impl World {
                 mesh_key: format!("key-{}", host.number),
                 quarantine: host.quarantined(),
                 shut_out: host.agent.plan().map(|plan| plan.network.shut_out.clone()).unwrap_or_default(),
-                features: host.fencing.then(|| FENCING.to_owned()).into_iter().collect(),
+                features: [(FENCING, host.fencing), (COPIES_FEATURE, host.copies.is_some())]
+                    .into_iter()
+                    .filter(|(_, has)| *has)
+                    .map(|(name, _)| name.to_owned())
+                    .collect(),
                 ..HostFacts::default()
             },
             members,
@@ -342,6 +346,7 @@ impl World {
             conditions: Vec::new(),
             images: None,
             links: None,
+            copies: host.copies.as_ref().map(|copies| copies.report(host, now)).unwrap_or_default(),
         }
     }
 

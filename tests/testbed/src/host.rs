@@ -316,6 +316,12 @@ impl Host {
         self.processes().into_iter().filter_map(resident).sum::<u64>() * 1024
     }
 
+    /// Connects it to a network that all hosts share. Returns an address there that none of them has.
+    pub fn join_segment(&self) -> Result<Ipv4Addr> {
+        let wan = Wan::new(&self.config);
+        wan.join_segment(&self.namespace(), self.index).map(|()| wan.segment_address(253))
+    }
+
     fn boot(&self) -> Result<()> {
         // What a cut-off boot or kill left must be gone before the same names are used again.
         self.kill()?;

@@ -14,6 +14,8 @@ use crate::detour::BACK;
 /// In a namespace of its own. No word of the run: `all` and others are words of nftables.
 const TABLE: &str = "between_hosts";
 
+/// The bridge of the shared network, and the third byte of its addresses.
+const SEGMENT: (&str, u8) = ("segment", 250);
 const STEP: Duration = Duration::from_secs(15);
 
 /// The router and its faults.
@@ -80,13 +82,48 @@ impl<'a> Wan<'a> {
             &format!(
                 "link set lo up\naddr add {host}/24 dev eth0\nlink set eth0 up\nroute add default via {router}\n"
             ),
-        )
+        )?;
+        if has_link(Some(&wan), SEGMENT.0)? {
+            self.join_segment(ns, index)?;
+        }
+        Ok(())
+    }
+
+    /// Connects a host, as `eth1`, to an Ethernet segment behind the router. Hosts that boot later join it too.
+    pub fn join_segment(&self, ns: &str, index: u8) -> Result<()> {
+        let (wan, bridge, link) = (self.namespace(), SEGMENT.0, format!("s{index}"));
+        if !has_link(Some(&wan), bridge)? {
+            let router = self.segment_address(254);
+            // Without an address of its own, the bridge would change it whenever a host is unplugged.
+            batch(
+                Some(&wan),
+                &format!(
+                    "link add {bridge} up address 02:00:00:00:00:01 type bridge\naddr add {router}/24 dev {bridge}\n"
+                ),
+            )?;
+        }
+        if has_link(Some(&wan), &link)? {
+            return Ok(());
+        }
+        // Replies leave by the default route.
+        for ns in [ns, &wan] {
+            checked(enter_namespace(ns).args(["sysctl", "-q", "net.ipv4.conf.all.rp_filter=2"]), "", STEP)?;
+        }
+        ip(&["link", "add", &link, "netns", &wan, "type", "veth", "peer", "name", "eth1", "netns", ns])?;
+        batch(Some(&wan), &format!("link set {link} master {bridge} up\n"))?;
+        batch(Some(ns), &format!("addr add {}/24 dev eth1\nlink set eth1 up\n", self.segment_address(index)))
+    }
+
+    pub fn segment_address(&self, last: u8) -> Ipv4Addr {
+        Ipv4Addr::new(self.config.net[0], self.config.net[1], SEGMENT.1, last)
     }
 
     /// Pulls the cable: from here on not even a reset leaves the host.
     pub fn unplug(&self, index: u8) -> Result<()> {
-        let (wan, link) = (self.namespace(), link_of(index));
-        delete(&["-n", &wan, "link", "del", &link], || Ok(self.exists() && has_link(Some(&wan), &link)?))
+        let wan = self.namespace();
+        [link_of(index), format!("s{index}")].iter().try_for_each(|link| {
+            delete(&["-n", &wan, "link", "del", link], || Ok(self.exists() && has_link(Some(&wan), link)?))
+        })
     }
 
     pub fn detach(&self, ns: &str, index: u8) -> Result<()> {

@@ -20,6 +20,7 @@ pub const AGENT_LAYERS: &[&str] = &[
     "probes",
     "faults",
     "images",
+    "copies",
     "telemetry",
     "reconcile",
     "control",

@@ -4,6 +4,7 @@
 mod membership;
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -16,10 +17,10 @@ use crate::container::runtime::networks::EngineNetwork;
 use crate::network::bridges::interface_exists;
 use crate::network::command::run as command;
 use crate::network::names::DEVICE;
-use crate::network::{forget_chain, forget_raw_chain, raw_chain_exists, routes};
+use crate::network::{floating, forget_chain, forget_raw_chain, raw_chain_exists, routes};
 
 /// Tables of the packet filter that the agent may have made.
-const TABLES: [(&str, &str); 7] = [
+const TABLES: [(&str, &str); 8] = [
     ("inet", "muster"),
     ("bridge", "muster"),
     ("inet", "muster_gone"),
@@ -27,13 +28,14 @@ const TABLES: [(&str, &str); 7] = [
     ("inet", "muster_dead"),
     ("inet", "muster_drill"),
     ("inet", "muster_links"),
+    ("inet", "muster_leases"),
 ];
 
 /// There on hosts that are coordinators, too.
 const COORDINATOR: &str = "/etc/systemd/system/muster-coordinator.service";
 
 /// Below the state directory: data of members, which only `--volumes` removes.
-const DATA: [&str; 2] = ["members", "quarantine"];
+const DATA: [&str; 3] = ["members", "quarantine", "copies"];
 
 /// Where wg(8) looks for userspace programs.
 const SOCKETS: &str = "/run/wireguard";
@@ -67,6 +69,7 @@ enum Thing {
     Chain,
     RawChain,
     Route(String),
+    FloatingAddress(Ipv4Addr),
     Device,
     Mount(PathBuf),
     Path(PathBuf),
@@ -81,6 +84,7 @@ impl Thing {
             Self::Chain => "iptables chain MUSTER-FWD".to_owned(),
             Self::RawChain => "iptables chain MUSTER-RAW".to_owned(),
             Self::Route(route) => format!("route {route}"),
+            Self::FloatingAddress(address) => format!("floating address {address}"),
             Self::Device => format!("network device {DEVICE}"),
             Self::Mount(path) => format!("memory file system {}", path.display()),
             Self::Path(path) => path.display().to_string(),
@@ -175,6 +179,8 @@ async fn inventory(engine: &Leftovers, args: &UninstallArgs, state: &Path) -> an
     if raw_chain_exists().await {
         things.push(Thing::RawChain);
     }
+    things
+        .extend(floating::held().await.map_err(anyhow::Error::msg)?.into_iter().map(Thing::FloatingAddress));
     if interface_exists(DEVICE) {
         things.push(Thing::Device);
     }
@@ -249,6 +255,7 @@ async fn remove(engine: &Leftovers, thing: &Thing) -> anyhow::Result<()> {
             let words: Vec<&str> = ["route", "del"].into_iter().chain(route.split(' ')).collect();
             command("ip", &words, "").await.map(drop)?;
         }
+        Thing::FloatingAddress(_) => floating::release_all().await.map_err(anyhow::Error::msg)?,
         Thing::Device => command("ip", &["link", "del", DEVICE], "").await.map(drop)?,
         Thing::Mount(path) => command("umount", &[&path.to_string_lossy()], "").await.map(drop)?,
         Thing::Path(path) if path.is_dir() => fs::remove_dir_all(path)?,

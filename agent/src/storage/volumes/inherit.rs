@@ -1,18 +1,21 @@
 //! Gives a member the volumes of a retired one, or its own back.
 //!
-//! They come only from the quarantine, where a directory arrives once no container uses it. One rename moves all volumes,
-//! and the markers are corrected afterwards, so that an interrupted attempt can be repeated.
+//! They come from the quarantine, where a directory arrives once no container uses it, or from a copy. One rename moves
+//! all volumes, and the markers are corrected afterwards, so that an interrupted attempt can be repeated.
 
 use std::fs;
+use std::io;
 use std::path::Path;
 
 use muster_model::ids::MemberId;
 use muster_model::observed::Refusal;
 use muster_model::plan::{HostPlan, MemberPlan};
+use muster_runtime::state_dir::{PRIVATE, write_atomic};
 
 use super::quarantine::subdirectories;
-use super::{Volumes, read_marker};
+use super::{MARKER, Volumes, read_marker};
 use crate::container::profile::data_dir;
+use crate::storage::copy::store::Store;
 use crate::storage::volume_check::Marker;
 
 impl Volumes {
@@ -24,6 +27,11 @@ impl Volumes {
         let Some(from) = member.inherits else { return Ok(()) };
         let setup = |problem: String| Refusal::Setup { problem };
         let (id, target) = (member.member, self.of(member.member));
+        let copy = Store::path(&self.copies, from);
+        if from != id && !target.exists() && copy.exists() {
+            self.take_copy(&copy, plan, member, from)
+                .map_err(|error| setup(format!("cannot use the copy of member {from}: {error}")))?;
+        }
         if !target.exists() {
             if self.of(from).exists() {
                 return Err(setup(format!("waiting until member {from} has released its volumes")));
@@ -47,6 +55,32 @@ impl Volumes {
                 .map_err(|error| setup(format!("cannot move {}: {error}", source.display())))?;
         }
         if from == id { Ok(()) } else { self.relabel(plan, member, from).map_err(setup) }
+    }
+
+    fn take_copy(&self, path: &Path, plan: &HostPlan, member: &MemberPlan, from: MemberId) -> io::Result<()> {
+        let (store, assembled) = (Store::open(path)?, path.join("member"));
+        store.stamp()?.ok_or_else(|| io::Error::other("it is incomplete"))?;
+        fs::create_dir_all(&assembled)?;
+        for (volume, data) in store.volumes()? {
+            let (directory, target) =
+                (assembled.join(volume.as_str()), data_dir(&assembled, volume.as_str()));
+            // `relabel` would delete a volume that this revision does not mount.
+            let owner =
+                if member.rendered.volumes.iter().any(|it| it.name == volume) { from } else { member.member };
+            let marker = Marker {
+                platform: plan.platform.clone(),
+                slot: member.slot.clone(),
+                member: owner,
+                volume,
+                system_id: None,
+            };
+            fs::create_dir_all(&directory)?;
+            write_atomic(&directory.join(MARKER), &serde_json::to_vec(&marker)?, PRIVATE)
+                .map_err(io::Error::other)?;
+            fs::rename(data, target)?;
+        }
+        fs::rename(assembled, self.of(member.member))?;
+        fs::File::open(&self.members)?.sync_all()
     }
 
     /// Makes the member the owner of the volumes that it mounts, and deletes its predecessor's scratch space.

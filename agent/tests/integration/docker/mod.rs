@@ -186,6 +186,8 @@ async fn hands_of_others_are_repaired_and_foreign_things_stay() {
     group.spawn("engine", OnError::Shutdown, worker::watch_engine(Arc::clone(&shared), group.clone()));
     group.spawn("prober", OnError::Shutdown, prober::run(Arc::clone(&shared), group.clone()));
     let plan = HostPlan {
+        copies: Default::default(),
+        floating: Default::default(),
         platform: platform.clone(),
         host,
         generation: Generation { incarnation: 1, counter: 0 },

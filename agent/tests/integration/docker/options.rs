@@ -134,6 +134,8 @@ impl Agent {
             rustix::mount::mount("state", &state, "tmpfs", MountFlags::NOEXEC, Some(c"mode=0700")).unwrap();
         }
         let plan = HostPlan {
+            copies: Default::default(),
+            floating: Default::default(),
             platform: format!("options-test-{}", std::process::id()),
             host: HostId::new("0123456789abcdef").unwrap(),
             generation: Generation { incarnation: 1, counter: 0 },

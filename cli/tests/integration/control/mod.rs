@@ -51,6 +51,7 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
         coordinators: Vec::new(),
         hosts: Vec::new(),
         services: vec![ServiceView {
+            standby: Default::default(),
             details: Vec::new(),
             name: name("web"),
             kind: name("app"),

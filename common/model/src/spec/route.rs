@@ -35,6 +35,15 @@ pub struct RouteSpec {
     /// Redirects plain HTTP requests to HTTPS. If false, the route serves both.
     #[serde(default = "enabled", skip_serializing_if = "Clone::clone")]
     pub redirect_https: bool,
+    /// Redirects every request to this host name or URL, followed by the request's path and query.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redirect: Option<String>,
+    /// Sends a browser to the same member while that is ready, by a cookie.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sticky: bool,
+    /// Compresses text responses for clients that accept it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compress: bool,
     /// Headers to set or remove.
     #[serde(default, skip_serializing_if = "is_default")]
     pub headers: RouteHeaders,

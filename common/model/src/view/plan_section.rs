@@ -23,6 +23,8 @@ impl PlanSection {
     pub const LESS_PROTECTED: Topic = ("less-protected", "Less protected than the default");
     /// Routes and published ports.
     pub const OPEN: Topic = ("open-to-the-internet", "Open to the internet");
+    /// The DNS records and floating addresses of gateways.
+    pub const ENTRY: Topic = ("entry-point", "Entry point");
     /// Where the hosts are smaller than the spec needs, or is sized for.
     pub const SHORTAGE: Topic = ("shortage", "Shortages");
     /// New services that `--phase` leaves for later.

@@ -206,6 +206,12 @@ pub struct HttpReload {
 }
 
 impl Manifest {
+    /// Whether a service's field is one that every service has, and not a setting of this manifest.
+    #[must_use]
+    pub fn is_common_field(&self, key: &str) -> bool {
+        COMMON_FIELDS.contains(&key) && !self.settings.contains_key(key)
+    }
+
     /// Reads and validates the text of `manifest.yaml`.
     ///
     /// # Errors
@@ -277,7 +283,8 @@ impl Manifest {
         }
         for (name, schema) in &self.schema.properties {
             let path = format!("settings.{name}");
-            let is_own = !COMMON_FIELDS.contains(&name.as_str());
+            // Manifests for 0.2 could use this name.
+            let is_own = name == "standby" || !COMMON_FIELDS.contains(&name.as_str());
             require(is_own, &path, "every service has this field already", "choose another name")?;
             schema.check_itself(&path)?;
         }

@@ -16,7 +16,7 @@ pub const MANIFESTS_MAX: usize = 32;
 pub const SUPPLIED_LEN_MAX: usize = 2 << 20;
 
 /// The fields that every catalog service takes, whatever its manifest says.
-pub const COMMON_FIELDS: [&str; 12] = [
+pub const COMMON_FIELDS: [&str; 13] = [
     "kind",
     "image",
     "env",
@@ -28,6 +28,7 @@ pub const COMMON_FIELDS: [&str; 12] = [
     "auto_repair",
     "renamed_from",
     "routes",
+    "standby",
     "backup",
 ];
 

@@ -4,6 +4,8 @@ use muster_model::ids::{MemberId, Name};
 
 use super::{peer, policy_of};
 use crate::kind::Peer;
+use crate::kinds::gateway::Settings;
+use crate::kinds::gateway::routes::is_gateway;
 use crate::state::{Host, Member, Phase, Service, State};
 
 /// The members that gateways send new requests to, by slot.
@@ -26,10 +28,12 @@ pub fn backends(state: &State, service: &Name) -> Vec<Peer> {
     candidates.into_iter().filter_map(|(id, member)| peer(state, id, member)).collect()
 }
 
-/// Whether the members of a service are drained before they are stopped: it is an app with routes.
+/// Whether the members of a service are drained before they are stopped: it is an app with routes, or a gateway with a
+/// managed entry point.
 #[must_use]
 pub fn is_routed(service: &Service) -> bool {
     !service.spec.routes.is_empty() && policy_of(service).independent_members
+        || is_gateway(&service.spec) && Settings::of(&service.spec).entry.is_managed()
 }
 
 /// Whether a member is known to be ready in the container that it is planned to have.

@@ -13,7 +13,8 @@ use crate::state::{Member, State};
 #[must_use]
 pub fn members(state: &State) -> Vec<&Member> {
     let fences = state.services.values().flat_map(|service| service.fences.values());
-    fences.flat_map(|fence| &fence.members).filter_map(|id| state.members.get(id)).collect()
+    let superseded = state.members.values().filter(|member| super::copies::is_fenced(state, member));
+    fences.flat_map(|fence| &fence.members).filter_map(|id| state.members.get(id)).chain(superseded).collect()
 }
 
 /// The addresses of fenced members that a host must refuse.

@@ -2,8 +2,10 @@
 
 pub mod backends;
 pub mod backups;
+pub mod copies;
 pub mod drill;
 pub mod drill_schedule;
+pub mod entry;
 pub(crate) mod fences;
 pub(crate) mod fencing;
 pub mod growth;

@@ -7,6 +7,8 @@ use muster_model::reason::Reason;
 use muster_model::spec::{BACKUP_SERVICE, PlatformSpec, ServiceSpec, declared_name, declared_secret};
 
 use super::{kind_of, reason};
+use crate::kinds::gateway::Settings;
+use crate::kinds::gateway::routes::is_gateway;
 use crate::kinds::kind;
 use crate::model::backup::key_owner;
 use crate::state::State;
@@ -57,7 +59,9 @@ pub fn users_of(platform: &PlatformSpec) -> BTreeMap<Name, BTreeSet<Name>> {
         let children = kind(spec.kind.as_str()).map(|kind| kind.children(name, spec)).unwrap_or_default();
         let of_children = children.iter().flat_map(|child| at_startup(&child.spec));
         let of_routes = spec.routes.iter().flat_map(|route| route.secrets()).cloned();
-        for secret in at_startup(spec).chain(of_children).chain(of_routes) {
+        let of_entry =
+            is_gateway(spec).then(|| Settings::of(spec).entry.secrets()).into_iter().flatten().cloned();
+        for secret in at_startup(spec).chain(of_children).chain(of_routes).chain(of_entry) {
             users.entry(secret).or_default().insert(name.clone());
         }
     }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use muster_model::ids::{HostId, Name};
-use muster_model::spec::FailureDomain;
+use muster_model::spec::{FailureDomain, Span};
 use muster_model::time::Timestamp;
 use muster_model::view::CoordinatorView;
 
+use crate::facts::copies::{Group, is_usable};
 use crate::facts::{fences, kind_of, service_facts};
 use crate::kind::{Kind, ServiceFacts, Survivability};
 use crate::state::State;
@@ -25,6 +26,44 @@ pub fn of_service(
         merge_zones(state, &mut facts);
     }
     Some(of_facts(state, kind, &facts))
+}
+
+/// Like [`of_service`], after the failovers to standby volumes. Those lose data, so no planned work relies on them.
+#[must_use]
+pub fn with_standbys(
+    state: &State,
+    name: &Name,
+    now: Timestamp,
+    domain: FailureDomain,
+) -> Option<Survivability> {
+    let mut result = of_service(state, name, now, domain)?;
+    let zone = |id: &HostId| state.hosts.get(id).map(|host| &host.zone);
+    let is_beside = |a: &HostId, b: &HostId| a == b || domain == FailureDomain::Zone && zone(a) == zone(b);
+    let hosts: Vec<HostId> = state.members.of(name).map(|(_, row)| row.host.clone()).collect();
+    for (group, standby) in Group::with_standby(state, name, &hosts) {
+        let mut targets = state
+            .hosts
+            .keys()
+            .filter(|id| group.target().map_or_else(|| is_usable(state, id), |it| it == *id));
+        if targets.all(|target| is_beside(target, group.host)) {
+            continue;
+        }
+        result.may_lose = format!(
+            "the changes to its volumes since the last standby copy (every {})",
+            Span(standby.schedule.every)
+        );
+        if standby.automatic {
+            result.may_lose += &format!("; an automatic failover loses at most {}", Span(standby.max_loss));
+            result.stops_writes.retain(|host, _| !is_beside(host, group.host));
+            result.stops_reads.retain(|host, _| !is_beside(host, group.host));
+        } else if let Some(why) = result.stops_writes.get_mut(group.host) {
+            *why = format!(
+                "its standby waits for `muster service replace {} --confirm-lost`",
+                group.first().1.slot
+            );
+        }
+    }
+    Some(result)
 }
 
 /// The kind's prediction, completed with the placement of the service's clients.
@@ -89,7 +128,7 @@ pub fn lines(state: &State, now: Timestamp, coordinators: &[CoordinatorView]) ->
 /// What a service survives, and what may be lost, in sentences.
 #[must_use]
 pub fn promises(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
-    let Some(result) = of_service(state, name, now, FailureDomain::Host) else { return Vec::new() };
+    let Some(result) = with_standbys(state, name, now, FailureDomain::Host) else { return Vec::new() };
     let mut lines: Vec<String> = result
         .stops_writes
         .iter()

@@ -6,7 +6,7 @@ use muster_model::ids::HostId;
 use muster_model::image::pin::Content;
 use muster_model::image::reference::Reference;
 
-use super::{Survey, needs, of_member};
+use super::{Survey, needs, of_copy, of_member};
 use crate::kinds::WRITER_IMAGE;
 use crate::state::State;
 
@@ -28,7 +28,12 @@ pub struct CopyOrder {
 #[must_use]
 pub fn copies(state: &State, survey: &Survey) -> Vec<CopyOrder> {
     let mut wanted: Vec<(String, Content, &HostId)> = Vec::new();
-    for member in state.members.values().filter(|member| member.is_planned()) {
+    for (id, member) in state.members.iter().filter(|(_, member)| member.is_planned()) {
+        if let Some(copy) = &member.copy {
+            wanted.extend(
+                of_copy(state, *id, member).into_iter().map(|one| (one.image, one.content, &copy.host)),
+            );
+        }
         let images = of_member(state, member);
         wanted.extend(images.iter().map(|one| (one.image.clone(), one.content.clone(), &member.host)));
     }

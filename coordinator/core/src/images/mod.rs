@@ -8,7 +8,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-use muster_model::ids::{HostId, Name, Revision};
+use muster_model::ids::{HostId, MemberId, Name, Revision};
 use muster_model::image::pin::{Content, MemberImages, PINS_FEATURE, PlannedImage, PullSource};
 use muster_model::image::reference::{Reference, canonical_registry};
 use muster_model::spec::ImageSettings;
@@ -17,6 +17,7 @@ pub use copies::{CopyOrder, copies};
 pub use pinning::{Adoption, adopt, is_lost};
 pub use survey::{Origin, Survey};
 
+use crate::facts::copies::users;
 use crate::state::{Member, Rendering, State, login_secret};
 
 /// Where a repository is pulled from, in order: its registry's mirrors, then the registry. Each gets only its own login.
@@ -45,21 +46,30 @@ pub fn of_member(state: &State, member: &Member) -> MemberImages {
     if !state.pins_images() || !honours_pins(state, &member.host) {
         return MemberImages::default();
     }
-    let planned = |rendering: &Option<Rendering>| planned(state, member, rendering.as_ref()?);
+    let planned = |rendering: &Option<Rendering>| planned(state, member, &member.host, rendering.as_ref()?);
     let (current, next) = (planned(&member.rendering), planned(&member.pending));
     MemberImages { next: next.filter(|next| current.as_ref() != Some(next)), current }
 }
 
-fn planned(state: &State, member: &Member, rendering: &Rendering) -> Option<PlannedImage> {
+/// The images that the host of a member's volume copy needs in order to take over.
+#[must_use]
+pub fn of_copy(state: &State, id: MemberId, member: &Member) -> Vec<PlannedImage> {
+    let Some(copy) = member.copy.as_ref().filter(|copy| honours_pins(state, &copy.host)) else {
+        return Vec::new();
+    };
+    let apps = users(state, id, member)
+        .filter(|row| row.is_planned() && *state.root(&row.slot.service) == row.slot.service);
+    apps.filter_map(|row| planned(state, row, &copy.host, row.rendering.as_ref()?)).collect()
+}
+
+fn planned(state: &State, member: &Member, host: &HostId, rendering: &Rendering) -> Option<PlannedImage> {
     let image = rendering.rendered.image.clone();
     let pinned = state.services.get(&member.slot.service)?.pins.get(&image, rendering.revision);
     let content = pinned.cloned().unwrap_or(Content::Unresolved { problem: None });
     let sources = match &content {
         Content::Registry { repository, .. } => sources(state, &state.spec()?.images, repository),
         // A fingerprint covers one architecture; hosts of another one run their own image of that name.
-        Content::Local { architecture, .. }
-            if *architecture != state.hosts.get(&member.host)?.facts.architecture =>
-        {
+        Content::Local { architecture, .. } if *architecture != state.hosts.get(host)?.facts.architecture => {
             return None;
         }
         Content::Local { .. } | Content::Unresolved { .. } => Vec::new(),

@@ -22,6 +22,8 @@ pub fn from_report(state: &State, id: &HostId, report: &Report) -> Vec<Command> 
     let present = |host: &&Host| host.is_attended() && host.boot.as_ref() == Some(&report.boot);
     let Some(host) = state.hosts.get(id).filter(present) else { return Vec::new() };
     let mut commands = Vec::new();
+    // First, because the other commands would make it stale.
+    commands.extend(super::copies::changes(state, id, &report.copies).filter(|_| host.is_up()));
     commands.extend(facts(id, host, report));
     if host.is_up() {
         commands.extend(observation(state, id, report));

@@ -11,6 +11,7 @@ use muster_model::plan::{
     VirtualAddress, mark_of,
 };
 
+use super::entry::Gateways;
 use super::placeholders;
 use crate::facts::growth::addressed_spec;
 use crate::facts::restore::refuses_clients;
@@ -28,6 +29,7 @@ const NAMES: &str = "/muster/names";
 pub struct AllLinks<'a> {
     state: &'a State,
     shared: BTreeMap<(&'a Name, Revision), Links>,
+    pub(super) gateways: Gateways<'a>,
 }
 
 impl<'a> AllLinks<'a> {
@@ -42,7 +44,7 @@ impl<'a> AllLinks<'a> {
             shared.entry((service, revision)).or_insert_with(|| of_service(state, service, revision));
         }
         shared.retain(|_, links| !links.is_empty());
-        Self { state, shared }
+        Self { state, shared, gateways: Gateways::of(state) }
     }
 
     /// Empty for an agent that does not apply them: its upgrade then publishes a new plan.
@@ -67,9 +69,8 @@ impl<'a> AllLinks<'a> {
         links.files.retain(|file| rendered(&file.path).is_none());
         links.addresses.retain(|link| member.addresses.iter().any(|own| own.network == link.network));
         if let Some(hosts) = rendered(NAMES).and_then(|_| rendered(HOSTS)) {
-            links
-                .files
-                .push(FileSpec { content: renamed(&hosts.content, &links.addresses), ..hosts.clone() });
+            let content = renamed(&hosts.content, &links.addresses) + &self.gateways.host_lines(member);
+            links.files.push(FileSpec { content, ..hosts.clone() });
         }
         links
     }

@@ -5,7 +5,9 @@
 
 pub mod backup;
 pub mod certificates;
+mod copies;
 pub(crate) mod draft;
+mod entry;
 pub(crate) mod links;
 mod others;
 pub(crate) mod routing;
@@ -22,13 +24,14 @@ use muster_model::ids::{Generation, HostId, MemberId, Name, Revision, Slot};
 use muster_model::image::pin::MemberImages;
 use muster_model::network::{HostNetwork, Mesh, MeshPeer, NetworkPlan};
 use muster_model::plan::{
-    Act, Ask, Attachment, Guard, HostPlan, HttpAsk, Links, MemberPlan, Once, Probe, Rendered, RespAsk, Run,
-    S3Ask, S3What, Task, TaskKind, Telemetry, Watchdog, hash_of, mark_of,
+    Act, Ask, Attachment, Copies, FloatingAddress, Guard, HostPlan, HttpAsk, Links, MemberPlan, Once, Probe,
+    Rendered, RespAsk, Run, S3Ask, S3What, Task, TaskKind, Telemetry, Watchdog, hash_of, mark_of,
 };
 use serde::Serialize;
 
 use self::links::AllLinks;
 use self::others::Others;
+use crate::facts::copies::is_sealing;
 use crate::facts::{fences, fencing};
 use crate::images;
 use crate::kind::CA_SECRET;
@@ -52,6 +55,7 @@ pub struct Plans<'a> {
     /// Of the versions of secrets that were changed: a plan names secrets, but not their values.
     secrets: u64,
     links: AllLinks<'a>,
+    copies: copies::AllCopies<'a>,
 }
 
 impl<'a> Plans<'a> {
@@ -67,6 +71,7 @@ impl<'a> Plans<'a> {
             fenced: fences::members(state),
             secrets: mark_of(&changed_secrets(state)),
             links: AllLinks::of(state),
+            copies: copies::all(state),
         }
     }
 
@@ -103,6 +108,8 @@ impl<'a> Plans<'a> {
             discard: outline.discard,
             purge: outline.purge,
             telemetry: outline.telemetry,
+            copies: outline.copies,
+            floating: outline.floating,
             tasks: outline.tasks.into_iter().cloned().collect(),
         })
     }
@@ -116,11 +123,14 @@ impl<'a> Plans<'a> {
         shut_out.extend(fences::refused_by(state, host, &self.fenced));
         shut_out.sort_unstable();
         shut_out.dedup();
+        let copies = self.copies.get(host).cloned().unwrap_or_default();
+        let copy_rule = copies::rule(state, host, &copies).into_iter().collect();
         let network = HostNetwork {
             mesh: mesh(state, host),
             networks: networks(state, host),
-            rules: [rules::rules(state, &active), telemetry::metrics::rules(state, host)].concat(),
+            rules: [rules::rules(state, &active), telemetry::metrics::rules(state, host), copy_rule].concat(),
             shut_out,
+            gateways: self.links.gateways.ports(host, &active),
         };
         let remote = network.networks.iter().filter_map(|network| self.blocks.get(&network.name));
         let images = active.iter().map(|(id, member)| (*id, images::of_member(state, member)));
@@ -152,6 +162,8 @@ impl<'a> Plans<'a> {
             images: images.filter(|(_, images)| !images.is_empty()).collect(),
             links: links.filter(|(_, links)| !links.is_empty()).collect(),
             telemetry: telemetry::of(state, host),
+            copies,
+            floating: entry::floating(state, &active),
         })
     }
 }
@@ -190,6 +202,10 @@ struct Outline<'a> {
     links: Vec<(MemberId, Links)>,
     #[serde(skip_serializing_if = "Telemetry::is_empty")]
     telemetry: Telemetry,
+    #[serde(skip_serializing_if = "Copies::is_empty")]
+    copies: Copies,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    floating: Vec<FloatingAddress>,
 }
 
 fn line<'a>(state: &State, id: MemberId, member: &'a Member) -> Option<Line<'a>> {
@@ -234,9 +250,11 @@ fn discarded(state: &State, host: &HostId) -> Vec<MemberId> {
     state.members_on(host).filter(|(_, member)| gone(member)).map(|(id, _)| id).collect()
 }
 
-/// It is to run: it was started, and its host is not stopped for maintenance.
+/// It is to run: it was started, its host is not stopped for maintenance, and its volumes are not moving.
 fn runs(state: &State, member: &Member) -> bool {
-    member.started && state.hosts.get(&member.host).is_none_or(|host| !host.resting)
+    member.started
+        && state.hosts.get(&member.host).is_none_or(|host| !host.resting)
+        && !is_sealing(state, member)
 }
 
 /// Its guard, if it has one, is asked before it is stopped. What a procedure stops, or an operator accepts to be stopped, is
@@ -329,8 +347,7 @@ pub fn secret_names(plan: &HostPlan) -> BTreeSet<String> {
         members.flat_map(|member| of_member(&member.rendered, member.guard.as_ref())).collect();
     let linked = plan.members.iter().flat_map(|member| &member.links.files);
     names.extend(linked.flat_map(|file| placeholders(&file.content)));
-    let sources =
-        plan.members.iter().flat_map(|member| member.images.iter()).flat_map(|image| &image.sources);
+    let sources = plan.images().flat_map(|image| &image.sources);
     names.extend(sources.filter_map(|source| source.secret.clone()));
     for task in &plan.tasks {
         names.extend(task.guard.iter().flat_map(|guard| of_probe(&guard.probe)));

@@ -23,7 +23,7 @@ pub(super) fn shown(spec: &ServiceSpec) -> Map<String, Value> {
     fields.remove(program::KEY);
     for (key, value) in program::written(spec) {
         // The result of a common field already contains what is written.
-        if key == "kind" || !muster_spec::catalog::COMMON_FIELDS.contains(&key.as_str()) {
+        if key == "kind" || key == "standby" || !muster_spec::catalog::COMMON_FIELDS.contains(&key.as_str()) {
             fields.insert(key, value);
         }
     }

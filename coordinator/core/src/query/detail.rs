@@ -25,6 +25,8 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
     lines.extend(versions(&facts));
     lines.extend(super::engine_review::details(&row.spec));
     lines.extend(service_lines);
+    lines.extend(super::standby::details(state, name, now));
+    lines.extend(super::entry::details(state, name));
     lines.extend(super::routes::details(state, name, now));
     let written = kind.children(name, &row.spec);
     for (child, row) in state.children(name) {

@@ -11,6 +11,7 @@ use muster_spec::Places;
 use serde_json::Value;
 
 use crate::apply::apply;
+use crate::facts::copies::is_owner;
 use crate::facts::survivability;
 use crate::facts::{brake, kind_of, layout_of, needed_secrets, placed_layout, policy_of};
 use crate::kind::{Kind, SecretNeed, rotate};
@@ -75,6 +76,8 @@ pub fn plan(
     places.deferred.iter().for_each(|deferred| super::phases::note(&mut view, deferred));
     super::sizing::review(&after, spec, &mut view);
     super::routes::review(state, spec, &mut view);
+    super::entry::review(&after, places, &mut view);
+    view.warnings.extend(super::standby::warnings(&after, now));
     backup_review::review(state, (spec, places), coordinators, &mut view);
     view.warnings.extend(super::advisories::plan_warnings(&after));
     drill_review::review((state, &after), (spec, places), now, &mut view);
@@ -456,7 +459,7 @@ fn excluded(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
                 let host = after.hosts.get(&member.host);
                 let Some(unfit) = host.and_then(|host| not_allowed(&row.spec.place, host)) else { continue };
                 let (slot, host) = (&member.slot, after.host_name(&member.host));
-                let stays = match exclusive {
+                let stays = match exclusive && !is_owner(after, member) {
                     true => " because it has the only copy of its data".to_owned(),
                     false => format!(" until `muster service replace {slot}`"),
                 };

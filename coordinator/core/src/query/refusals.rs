@@ -319,7 +319,7 @@ pub fn demands(
     now: Timestamp,
 ) -> Vec<Diagnostic> {
     let Some(domain) = spec.survive else { return Vec::new() };
-    let Some(result) = survivability::of_service(after, name, now, domain) else { return Vec::new() };
+    let Some(result) = survivability::with_standbys(after, name, now, domain) else { return Vec::new() };
     let tell = |(host, why): (&HostId, &String)| {
         let (lost, more) = match domain {
             FailureDomain::Host => (format!("host {}", after.host_name(host)), "hosts"),

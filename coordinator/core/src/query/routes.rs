@@ -7,8 +7,9 @@ use muster_model::spec::{
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{PlanSection, PlanView};
 
+use crate::kind::Kind as _;
 use crate::kind::routing::Route;
-use crate::kinds::gateway::{Settings, cookie_filter, has_loaded, routes};
+use crate::kinds::gateway::{Gateway, Settings, cookie_filter, has_loaded, routes};
 use crate::placement::scheduler::not_allowed;
 use crate::plan::certificates::gateway::{self as secrets, Host};
 use crate::plan::routing;
@@ -62,6 +63,7 @@ fn exposure(platform: &PlatformSpec) -> Vec<String> {
 fn restrictions(route: &RouteSpec) -> impl Iterator<Item = String> {
     let ranges = route.allow.iter().flatten().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let notes = [
+        routes::redirect_url(route).map(|url| format!("redirects to {url}")),
         (route.protocol == RouteProtocol::Grpc).then(|| "gRPC".to_owned()),
         (!route.redirect_https).then(|| "also over plain HTTP".to_owned()),
         route.allow.as_ref().map(|_| format!("only from {ranges}")),
@@ -81,6 +83,8 @@ fn warnings(state: &State, platform: &PlatformSpec) -> Vec<String> {
     let movable = routes::gateways(platform).filter(|(_, spec)| {
         let allowed = state.hosts.values().filter(|host| not_allowed(&spec.place, host).is_none());
         allowed.count() > Settings::of(spec).members(spec) as usize
+            && !Gateway.policy(spec).keeps_hosts
+            && !Settings::of(spec).entry.is_managed()
     });
     let line = |(name, _)| {
         format!(
@@ -104,7 +108,9 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
                 1 => "1 backend".to_owned(),
                 count => format!("{count} backends"),
             };
-            let condition = disabled(state, gateway, route).unwrap_or(backends);
+            let condition = disabled(state, gateway, route)
+                .or_else(|| Some(format!("redirects to {}", routes::redirect_url(&route.spec)?)))
+                .unwrap_or(backends);
             lines.push(format!("route {url} -> {}:{}: {condition}", upstream.service, upstream.port));
         }
         let hosts = secrets::hosts(state, gateway);

@@ -90,14 +90,24 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
         let message = "`--upgrade-members` requires that all coordinators run this version";
         return Err(vec![expanded.places.diagnostic("services", message, "run `muster upgrade` first")]);
     }
-    let is_too_new = |service: &ServiceSpec| options.before_format_4 && service.auto_repair.is_some();
-    if let Some((name, _)) = expanded.spec.services.iter().find(|(_, service)| is_too_new(service)) {
+    let mut services = expanded.spec.services.iter().filter(|_| options.before_format_4);
+    if let Some((name, field)) =
+        services.find_map(|(name, service)| Some((name, field_of_format_4(service)?)))
+    {
         let (path, message) =
-            (format!("services.{name}.auto_repair"), "requires that all coordinators run this version");
+            (format!("services.{name}.{field}"), "requires that all coordinators run this version");
         return Err(vec![expanded.places.diagnostic(&path, message, "run `muster upgrade` first")]);
     }
     corrections::complete(&mut expanded.spec, options.present, upgrade_members);
     super::drill_schedules::entries::complete(expanded)
+}
+
+/// A field that a coordinator of 0.2 would misread.
+fn field_of_format_4(service: &ServiceSpec) -> Option<&'static str> {
+    let has_new_route =
+        service.routes.iter().any(|route| route.sticky || route.compress || route.redirect.is_some());
+    let common = service.auto_repair.map(|_| "auto_repair").or_else(|| has_new_route.then_some("routes"));
+    common.or_else(|| ["standby", "entry"].into_iter().find(|key| service.settings.contains_key(*key)))
 }
 
 fn schema_of(library: &Library<'_>, service: &str, kind: &str) -> Option<Arc<Value>> {

@@ -237,6 +237,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         stopped: false,
         job: None,
         backup: None,
+        standby: super::standby::views(state, name, local.now),
         per_host: super::host_access::coverage(state, name),
         pending,
         members,
@@ -413,6 +414,8 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     for (name, _) in state.services.iter().filter(|(_, row)| row.removing.is_none() && !repeats(row)) {
         notices.extend(held(state, name).iter().map(|why| format!("{name} is waiting: {why}")));
     }
+    notices.extend(super::standby::notices(state, local.now));
+    notices.extend(super::entry::notices(state));
     notices.extend(super::routes::notices(state, local.now));
     notices.extend(super::jobs::notices(state, local.now));
     notices.extend(super::backups::notices(state, local.now));

@@ -5,7 +5,7 @@ use muster_model::time::Timestamp;
 use muster_model::view::{CoordinatorView, LossView, WhatIfView};
 
 use crate::facts::survivability;
-use crate::facts::{brake, kind_of, layout_of, service_facts};
+use crate::facts::{brake, kind_of, layout_of, policy_of, service_facts};
 use crate::kind::{MemberFacts, REPLACE_DATA_AFTER};
 use crate::placement::scheduler::choose;
 use crate::state::{Liveness, Service, State};
@@ -22,9 +22,19 @@ pub fn hosts_down(
     let names: Vec<String> = hosts.iter().map(|host| state.host_name(host)).collect();
     let after = without(state, hosts, now);
     let lost: Vec<u64> = coordinators.iter().filter(|c| is_on(state, hosts, c)).map(|c| c.id).collect();
+    let (left, all) = voters_left(&lost, coordinators);
+    let has_quorum = all == 0 || left > all / 2;
+    let services = written.filter_map(|(name, row)| {
+        let mut loss = loss(state, &after, name, row, hosts, now)?;
+        super::standby::adjust(&mut loss, &after, hosts, has_quorum, now);
+        if let Some(why) = super::entry::loss(state, name, hosts, has_quorum).filter(|_| loss.reads) {
+            loss.why = why;
+        }
+        Some(loss)
+    });
     WhatIfView {
         host: names.join(", "),
-        services: written.filter_map(|(name, row)| loss(state, &after, name, row, hosts, now)).collect(),
+        services: services.collect(),
         control_plane: control_plane(&lost, coordinators),
     }
 }
@@ -61,14 +71,20 @@ fn is_on(state: &State, hosts: &[HostId], coordinator: &CoordinatorView) -> bool
         .any(|address| survivability::endpoint_is_on(&coordinator.endpoint, &address))
 }
 
+/// How many voters still respond, and how many there are.
+fn voters_left(lost: &[u64], coordinators: &[CoordinatorView]) -> (usize, usize) {
+    let voters = coordinators.iter().filter(|one| one.voter);
+    (
+        voters.clone().filter(|one| !lost.contains(&one.id) && !survivability::is_silent(one)).count(),
+        voters.count(),
+    )
+}
+
 /// What the loss of coordinators does to the group, if any of them votes.
 fn control_plane(lost: &[u64], coordinators: &[CoordinatorView]) -> Option<String> {
-    let voters: Vec<&CoordinatorView> = coordinators.iter().filter(|one| one.voter).collect();
-    if !voters.iter().any(|one| lost.contains(&one.id)) {
-        return None;
-    }
-    let left = voters.iter().filter(|one| !lost.contains(&one.id) && !survivability::is_silent(one)).count();
-    let (all, majority) = (voters.len(), voters.len() / 2 + 1);
+    coordinators.iter().find(|one| one.voter && lost.contains(&one.id))?;
+    let (left, all) = voters_left(lost, coordinators);
+    let majority = all / 2 + 1;
     Some(if left >= majority {
         format!("{left} of {all} coordinators remain: quorum holds, {} more may be lost", left - majority)
     } else {
@@ -148,7 +164,7 @@ fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_wor
     }
     let room =
         |slot: &u32| choose(after, name, &layout, *slot).is_ok_and(|choice| !hosts.contains(&choice.host));
-    if layout.exclusive || !lost.iter().all(room) {
+    if layout.exclusive || policy_of(row).keeps_hosts || !lost.iter().all(room) {
         return "when the host returns".to_owned();
     }
     if needs_word {

@@ -5,7 +5,9 @@
 //! harmless. To add one: a file with one public function, and one line in [`ALL`].
 
 mod backups;
+mod copies;
 mod drill_schedule;
+mod entry;
 pub(crate) mod hosts;
 mod jobs;
 mod members;
@@ -13,6 +15,7 @@ mod operations;
 mod reason;
 
 pub use backups::{backup_blocker, backup_retry, verification_blocker};
+pub use copies::target::target as copy_target;
 pub use hosts::drain::stays;
 pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
 pub use hosts::publish::publish;
@@ -70,6 +73,8 @@ impl Reconciler {
 pub const ALL: &[(&str, Reconciler)] = &[
     // First: of several decisions about one service, only the first takes effect in a round.
     ("fence", Reconciler::Times(members::fence::fence)),
+    ("entry", Reconciler::Times(entry::entry)),
+    ("copies", Reconciler::Times(copies::copies)),
     ("expand", Reconciler::Changes(members::expand::expand)),
     ("retire", Reconciler::Times(members::retire::retire)),
     ("follow", Reconciler::Changes(members::follow::follow)),

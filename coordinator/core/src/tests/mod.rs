@@ -86,6 +86,7 @@ mod settings_checks;
 mod shared_volumes;
 mod shut_out;
 mod single_etcd;
+mod sites;
 mod spares;
 mod spec_entries;
 mod starting;

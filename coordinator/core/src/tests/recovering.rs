@@ -33,6 +33,7 @@ pub fn status(member: u64, slot: &str) -> MemberStatus {
 pub fn report(world: &World, generation: Generation, members: Vec<MemberStatus>) -> Report {
     let host = &world.state.hosts[&host_id(1)];
     Report {
+        copies: Default::default(),
         boot: BootId("boot-1".to_owned()),
         generation,
         engine: EngineStatus { answering: true, since: host.engine.1, version: String::new() },

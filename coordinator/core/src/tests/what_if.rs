@@ -5,7 +5,7 @@ use muster_model::view::{CoordinatorView, LossView};
 use super::*;
 use crate::query::what_if::{coordinators_down, hosts_down};
 
-fn group() -> Vec<CoordinatorView> {
+pub fn group() -> Vec<CoordinatorView> {
     let one = |id: u64| CoordinatorView {
         id,
         endpoint: format!("203.0.113.{id}:7400"),

@@ -52,6 +52,7 @@ impl Kind for App {
         // Its paths are by index, which an unreadable entry would shift.
         if problems.iter().all(|problem| !problem.path.starts_with("volumes")) {
             problems.extend(settings::check_shared(name, &settings, platform));
+            problems.extend(settings::check_standby(&settings, platform));
         }
         problems.extend(super::tracing::app::port_conflict(spec, &settings));
         problems.extend(settings::check_host(spec, &settings, platform));
@@ -62,7 +63,13 @@ impl Kind for App {
     }
 
     fn policy(&self, spec: &ServiceSpec) -> Policy {
-        Policy { independent_members: true, per_host: Settings::of(spec).host.per_host, ..Policy::DEFAULT }
+        let settings = Settings::of(spec);
+        Policy {
+            independent_members: true,
+            per_host: settings.host.per_host,
+            standby: settings.standby,
+            ..Policy::DEFAULT
+        }
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {

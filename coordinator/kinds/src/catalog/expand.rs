@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use muster_model::ids::Name;
 use muster_model::spec::{DEFAULT_NETWORKS, PlatformSpec, ServiceSpec};
 use muster_model::view::Diagnostic;
-use muster_spec::catalog::{COMMON_FIELDS, Collected, Manifest};
+use muster_spec::catalog::{Collected, Manifest};
 use muster_spec::{SchemaOf, generated};
 use muster_state::model::program::{self, Program};
 use muster_state::model::{identity, roles};
@@ -50,8 +50,8 @@ pub struct Expanded {
 }
 
 /// The manifest's own settings among a service's fields.
-fn own_settings(fields: &Map<String, Value>) -> Value {
-    fields.clone().into_iter().filter(|(key, _)| !COMMON_FIELDS.contains(&key.as_str())).collect()
+fn own_settings(manifest: &Manifest, fields: &Map<String, Value>) -> Value {
+    fields.clone().into_iter().filter(|(key, _)| !manifest.is_common_field(key)).collect()
 }
 
 /// The template values `name` and `settings`.
@@ -60,7 +60,7 @@ pub(super) fn own_values(
     manifest: &Manifest,
     fields: &Map<String, Value>,
 ) -> Map<String, Value> {
-    let settings = manifest.schema.with_defaults(&own_settings(fields));
+    let settings = manifest.schema.with_defaults(&own_settings(manifest, fields));
     Map::from_iter([("name".to_owned(), json!(name)), ("settings".to_owned(), settings)])
 }
 
@@ -108,7 +108,7 @@ impl Written {
     /// # Errors
     /// The settings are invalid, or a template fails.
     pub fn expand(&self, platform: &PlatformSpec, schema_of: SchemaOf<'_>) -> Result<Expanded, Vec<Problem>> {
-        let (manifest, settings) = (&self.entry.manifest, own_settings(&self.fields));
+        let (manifest, settings) = (&self.entry.manifest, own_settings(&self.entry.manifest, &self.fields));
         let mistakes = manifest.schema.check(&settings, "").into_iter();
         let mut problems: Vec<Problem> =
             mistakes.map(|it| Problem::new(&it.path, it.message, it.help)).collect();
@@ -208,7 +208,7 @@ impl Written {
             return Err(source.invalid(&self.entry, &format!("a manifest cannot set `{key}`")));
         }
         self.check_secrets(&source, &fields, declared)?;
-        for (key, value) in self.fields.iter().filter(|(key, _)| COMMON_FIELDS.contains(&key.as_str())) {
+        for (key, value) in self.fields.iter().filter(|(key, _)| self.entry.manifest.is_common_field(key)) {
             match (fields.get_mut(key), value) {
                 (Some(Value::Object(all)), Value::Object(own)) if MERGED.contains(&key.as_str()) => {
                     all.extend(own.clone());

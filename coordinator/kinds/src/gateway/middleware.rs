@@ -15,6 +15,22 @@ const DESCRIBING_HEADERS: [&str; 4] =
     ["X-Forwarded-Host", "X-Forwarded-Method", "X-Forwarded-Prefix", "X-Forwarded-Uri"];
 /// Longest response of a `forward_auth` service, such as a login page.
 const AUTH_RESPONSE_MAX: u64 = 1 << 20;
+/// Event streams and gRPC are not listed, because compression would buffer them.
+const COMPRESSIBLE: [&str; 13] = [
+    "application/atom+xml",
+    "application/javascript",
+    "application/json",
+    "application/rss+xml",
+    "application/wasm",
+    "application/xml",
+    "image/svg+xml",
+    "text/css",
+    "text/csv",
+    "text/html",
+    "text/javascript",
+    "text/plain",
+    "text/xml",
+];
 
 /// Middleware in the order in which a request passes it, each with a name that is unique within its route.
 pub type Chain = Vec<(String, Value)>;
@@ -63,6 +79,12 @@ pub fn forwarding(
     let mut chain = Chain::new();
     let mut add = |name: &str, middleware| chain.push((name.to_owned(), middleware));
     let spec = &route.spec;
+    if spec.compress {
+        add(
+            "compress",
+            json!({ "compress": { "includedContentTypes": COMPRESSIBLE, "encodings": ["gzip", "br"] } }),
+        );
+    }
     if !spec.headers.response.is_empty() {
         add("response-headers", json!({ "headers": { "customResponseHeaders": spec.headers.response } }));
     }
@@ -89,6 +111,16 @@ pub fn forwarding(
     }
     if !hidden_from_auth && hides_cookies(&route.upstream) {
         add("cookies", cookie_filter::middleware());
+    }
+    if let Some(url) = routes::redirect_url(spec) {
+        let stripped =
+            if spec.strip_prefix { routes::prefix(spec).replace('.', r"\.") } else { String::new() };
+        // The target always ends its host with a slash, so that no request can extend the host name.
+        let (regex, replacement) = (format!("^[a-z]+://[^/]+(?:{stripped})?/?(.*)$"), format!("{url}/$1"));
+        add(
+            "redirect",
+            json!({ "redirectRegex": { "regex": regex, "replacement": replacement, "permanent": true } }),
+        );
     }
     if spec.strip_prefix {
         add("strip", json!({ "stripPrefix": { "prefixes": [routes::prefix(spec)] } }));

@@ -2,6 +2,7 @@
 
 pub mod cookie_filter;
 mod document;
+pub mod entry;
 pub mod login;
 mod middleware;
 mod plugins;
@@ -18,7 +19,7 @@ pub use settings::{Acme, Settings};
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::network::Protocol;
-use muster_model::observed::MemberStatus;
+use muster_model::observed::{ContainerState, MemberStatus};
 use muster_model::plan::{Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{GATEWAY_KIND, PlatformSpec, ServiceSpec};
@@ -31,6 +32,9 @@ use crate::kind::{
     Configurable, HostPort, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
     Survivability, UpdateStep, parts, watchdog,
 };
+
+/// The fact of a member whose agent has not inspected or probed it yet, as after a restart of the agent.
+pub const UNPROBED: &str = "unprobed";
 
 /// The kind `gateway`.
 pub struct Gateway;
@@ -46,8 +50,11 @@ impl Kind for Gateway {
         problems
     }
 
-    fn policy(&self, _spec: &ServiceSpec) -> Policy {
-        Policy { independent_members: true, ..Policy::DEFAULT }
+    fn policy(&self, spec: &ServiceSpec) -> Policy {
+        let is_managed = Settings::of(spec).entry.is_managed();
+        let keeps_hosts =
+            !is_managed && spec.replace_after.is_none() && Settings::of(spec).trusted_proxies.is_empty();
+        Policy { independent_members: true, adds_before_removing: is_managed, keeps_hosts, ..Policy::DEFAULT }
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {
@@ -78,10 +85,13 @@ impl Kind for Gateway {
     /// Ready = a route of the dynamic configuration responds. Traefik's own ping succeeds without any.
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = parts::observed(status);
+        let answer = parts::answer(status, render::PROBE);
+        if status.state == ContainerState::Unknown || seen.running && answer.is_none() {
+            seen.facts.insert(UNPROBED.to_owned(), String::new());
+        }
         if !seen.running {
             return seen;
         }
-        let answer = parts::answer(status, render::PROBE);
         match answer.filter(|answer| answer.ok) {
             Some(answer) => {
                 (seen.ready, seen.caught_up) = (true, true);
@@ -130,7 +140,7 @@ impl Configurable for Gateway {
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
         let settings = Settings::of(spec);
         let port = settings.http_port;
-        let moved = settings.acme.is_some() && port != 80;
+        let moved = settings.acme.as_ref().is_some_and(|acme| !acme.over_dns) && port != 80;
         let line = || {
             format!(
                 "{name}: ACME servers validate on port 80; forward it to port {port} of the gateway hosts"

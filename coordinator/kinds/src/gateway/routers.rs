@@ -40,6 +40,17 @@ struct Builder<'a> {
     transports: Map<String, Value>,
 }
 
+/// The variants of a load balancer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Balancing {
+    Plain,
+    /// For `forward_auth` requests, whose host name is internal.
+    Auth,
+    Sticky {
+        secure: bool,
+    },
+}
+
 /// What a router matches, and where it sends a request.
 struct Router<'a> {
     rule: &'a str,
@@ -163,7 +174,8 @@ impl Builder<'_> {
         let base =
             if routes::wildcard_domain(&spec.host).is_some() { WILDCARD_PRIORITY } else { EXACT_PRIORITY };
         let priority = base + 2 * routes::prefix(spec).len();
-        let mut upstreams = route.auth.iter().chain([&route.upstream]);
+        let backend = spec.redirect.is_none().then_some(&route.upstream);
+        let mut upstreams = route.auth.iter().chain(backend);
         let no_auth_service = routes::asks_a_service(spec) && route.auth.is_none();
         if route.unusable_secret.is_some() || no_auth_service || upstreams.any(|one| one.servers.is_empty()) {
             // The route stays, so that its requests do not reach a less specific one.
@@ -171,7 +183,10 @@ impl Builder<'_> {
         }
         let auth_origin =
             route.auth.as_ref().map(|auth| self.auth_router(name, index, auth)).unwrap_or_default();
-        let service = self.service(&route.upstream, spec.protocol, true);
+        let balancing =
+            if spec.sticky { Balancing::Sticky { secure: spec.redirect_https } } else { Balancing::Plain };
+        let service =
+            backend.map_or_else(|| NO_SERVICE.to_owned(), |it| self.service(it, spec.protocol, balancing));
         let (filters, login) = (self.settings.filter_login_cookies, self.routing.login.as_ref());
         let hides_cookies = |upstream: &Upstream| filters && Some(&upstream.service) != login;
         let mut first = Vec::new();
@@ -223,7 +238,7 @@ impl Builder<'_> {
                 respond(503, "Service Unavailable\n"),
             );
         };
-        let service = self.service(auth, RouteProtocol::Http, true);
+        let service = self.service(auth, RouteProtocol::Http, Balancing::Plain);
         let router = Router { rule: &rule, priority: LOGIN_PRIORITY, middlewares: &[], service: &service };
         self.restricted(name, pages, &router, |_| Chain::new());
     }
@@ -252,7 +267,7 @@ impl Builder<'_> {
         // On this second hop, Traefik would name the loopback address as the client's.
         let hide = json!({ "headers": { "customRequestHeaders": { "X-Real-Ip": "" } } });
         let middlewares = self.chain(&name, vec![("headers".to_owned(), hide)]);
-        let service = self.service(auth, RouteProtocol::Http, false);
+        let service = self.service(auth, RouteProtocol::Http, Balancing::Auth);
         self.router(
             &name,
             INTERNAL,
@@ -293,21 +308,30 @@ impl Builder<'_> {
     }
 
     /// Adds the load balancer of an upstream, and returns its name.
-    fn service(&mut self, upstream: &Upstream, protocol: RouteProtocol, pass_host: bool) -> String {
+    fn service(&mut self, upstream: &Upstream, protocol: RouteProtocol, balancing: Balancing) -> String {
         let scheme = match protocol {
             _ if upstream.tls => "https",
             RouteProtocol::Http => "http",
             RouteProtocol::Grpc => "h2c",
         };
-        let name = format!(
-            "{}_{}_{scheme}{}",
-            upstream.service,
-            upstream.port,
-            if pass_host { "" } else { "_auth" }
+        let suffix = match balancing {
+            Balancing::Plain => "",
+            Balancing::Auth => "_auth",
+            Balancing::Sticky { secure: true } => "_sticky",
+            Balancing::Sticky { secure: false } => "_sticky-http",
+        };
+        let (name, pass_host) = (
+            format!("{}_{}_{scheme}{suffix}", upstream.service, upstream.port),
+            balancing != Balancing::Auth,
         );
         let servers: Vec<Value> =
             upstream.servers.iter().map(|server| json!({ "url": format!("{scheme}://{server}") })).collect();
-        let balancer = json!({ "servers": servers, "passHostHeader": pass_host, "serversTransport": self.transport(upstream) });
+        let mut balancer = json!({ "servers": servers, "passHostHeader": pass_host, "serversTransport": self.transport(upstream) });
+        if let Balancing::Sticky { secure } = balancing {
+            let name = format!("muster_{}_{}", upstream.service, upstream.port);
+            balancer["sticky"] =
+                json!({ "cookie": { "name": name, "httpOnly": true, "secure": secure, "sameSite": "lax" } });
+        }
         let Some(check) = upstream.check.as_ref().filter(|_| upstream.servers.len() > 1) else {
             self.services.insert(name.clone(), json!({ "loadBalancer": balancer }));
             return name;

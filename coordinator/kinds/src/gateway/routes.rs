@@ -113,3 +113,10 @@ pub fn origins(platform: &PlatformSpec, service: &ServiceSpec) -> Vec<String> {
     let all = service.routes.iter().filter_map(|route| origin(platform, route));
     Vec::from_iter(all.collect::<BTreeSet<_>>())
 }
+
+/// The route's `redirect` as a URL without a trailing slash.
+#[must_use]
+pub fn redirect_url(route: &RouteSpec) -> Option<String> {
+    let target = route.redirect.as_deref()?.trim_end_matches('/');
+    Some(if target.contains("://") { target.to_owned() } else { format!("https://{target}") })
+}

@@ -4,7 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use muster_model::ids::Name;
 use muster_model::spec::{AddressRange, PlatformSpec, ServiceSpec, Span};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
+use super::entry::{self, EntrySettings};
 use crate::kind::settings::Fields;
 use crate::kind::{Problem, parts};
 
@@ -32,6 +35,8 @@ pub struct Settings {
     pub https_port: u16,
     /// Where certificates come from, unless a route says otherwise.
     pub acme: Option<Acme>,
+    /// How clients find its hosts.
+    pub entry: EntrySettings,
     /// The load balancers that may report a client's address.
     pub trusted_proxies: Vec<AddressRange>,
     /// They report it with the PROXY protocol instead of `X-Forwarded-For`.
@@ -55,6 +60,15 @@ pub struct Acme {
     pub directory: String,
     /// The CAs of the server's own HTTPS certificate, PEM; absent = those of the coordinator's host.
     pub ca: Option<String>,
+    /// All names are validated by DNS-01. Otherwise only wildcards are.
+    pub over_dns: bool,
+}
+
+#[derive(PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+enum Challenge {
+    Http,
+    Dns,
 }
 
 impl Settings {
@@ -94,13 +108,19 @@ impl Settings {
             Some((drain_span(drain, "delay"), drain_span(drain, "timeout")))
         });
         let (delay, timeout) = drain.unwrap_or_default();
+        let acme = fields.section("acme", "write {email}, and {directory, ca} for another server", read_acme);
+        let entry = entry::read(fields, platform);
+        if acme.as_ref().is_some_and(|acme| acme.over_dns) && entry.dns.is_none() {
+            fields.problem("acme.challenge", "DNS-01 needs a DNS provider", "add `entry.dns`");
+        }
         Self {
             image: parts::image(fields, "image", IMAGE),
             replicas: fields.number("replicas", 1, REPLICAS_MAX).unwrap_or(1) as u32,
             networks: read_networks(fields, platform),
             http_port,
             https_port,
-            acme: fields.section("acme", "write {email}, and {directory, ca} for another server", read_acme),
+            acme,
+            entry,
             trusted_proxies,
             proxy_protocol,
             access_log: fields.get("access_log", "write true or false").unwrap_or(false),
@@ -180,13 +200,38 @@ fn read_acme(fields: &mut Fields<'_>) -> Option<Acme> {
     if directory.as_deref().is_some_and(|url| !is_https_url(url)) {
         fields.problem("directory", "invalid directory URL", help);
     }
-    let help =
-        "paste the CA certificate of the ACME server, from -----BEGIN CERTIFICATE----- to its END line";
+    let (ca, over_dns) =
+        (read_ca(fields), fields.get("challenge", "write http or dns") == Some(Challenge::Dns));
+    Some(Acme { email, directory: directory.unwrap_or_else(|| LETS_ENCRYPT.to_owned()), ca, over_dns })
+}
+
+pub(super) fn read_ca(fields: &mut Fields<'_>) -> Option<String> {
+    let help = "paste the CA certificate of the server, from -----BEGIN CERTIFICATE----- to its END line";
     let ca: Option<String> = fields.get("ca", help);
     if ca.as_deref().is_some_and(|pem| !is_certificate_pem(pem)) {
         fields.problem("ca", "not a certificate in PEM format", help);
     }
-    Some(Acme { email, directory: directory.unwrap_or_else(|| LETS_ENCRYPT.to_owned()), ca })
+    ca
+}
+
+impl Acme {
+    /// Whether a name is validated by DNS-01.
+    #[must_use]
+    pub fn uses_dns(&self, host: &str) -> bool {
+        self.over_dns || host.starts_with('*')
+    }
+
+    /// The contact to register with. Let's Encrypt refuses an account with an address in an example domain.
+    #[must_use]
+    pub fn contact(&self) -> Option<&str> {
+        let is_example = |email: &&str| {
+            let domain = email.rsplit('@').next().unwrap_or_default().to_ascii_lowercase();
+            ["example.com", "example.net", "example.org"].contains(&domain.as_str())
+        };
+        self.email
+            .as_deref()
+            .filter(|email| !(self.directory.contains(".api.letsencrypt.org/") && is_example(email)))
+    }
 }
 
 fn is_email(text: &str) -> bool {
@@ -196,7 +241,7 @@ fn is_email(text: &str) -> bool {
     text.len() <= 254 && text.split_once('@').is_some_and(|(user, domain)| plain(user) && plain(domain))
 }
 
-fn is_https_url(text: &str) -> bool {
+pub(super) fn is_https_url(text: &str) -> bool {
     let Some(rest) = text.strip_prefix("https://") else { return false };
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     let only = |part: &str, extra: &str| part.chars().all(|c| c.is_ascii_alphanumeric() || extra.contains(c));

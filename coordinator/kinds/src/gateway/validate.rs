@@ -133,6 +133,7 @@ fn fields(platform: &PlatformSpec, route: &RouteSpec) -> Vec<Problem> {
             "add `path`, or remove this field",
         ));
     }
+    problems.extend(redirect(route));
     problems.extend(headers("headers.request", &route.headers.request));
     problems.extend(headers("headers.response", &route.headers.response));
     problems.extend(route.rate_limit.iter().flat_map(rate_limit));
@@ -154,7 +155,7 @@ fn fields(platform: &PlatformSpec, route: &RouteSpec) -> Vec<Problem> {
     problems
 }
 
-fn host(host: &str) -> Option<Problem> {
+pub(super) fn host(host: &str) -> Option<Problem> {
     let name = routes::wildcard_domain(host).unwrap_or(host);
     let is_label = |label: &str| {
         let plain = label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
@@ -174,6 +175,22 @@ fn host(host: &str) -> Option<Problem> {
         return None;
     };
     Some(Problem::new("host", "invalid host name", help))
+}
+
+fn redirect(route: &RouteSpec) -> Option<Problem> {
+    let url = routes::redirect_url(route)?;
+    let (scheme, rest) = url.split_once("://")?;
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let (name, port) = authority.split_once(':').unwrap_or((authority, "443"));
+    let is_host = host(name).is_none() && !name.starts_with('*') && port.parse::<u16>().is_ok();
+    if !["http", "https"].contains(&scheme) || !is_host || !(path.is_empty() || is_prefix(path)) {
+        let help = "write a host name or a URL without a query, for example https://example.com/shop";
+        return Some(Problem::new("redirect", "invalid redirect target", help));
+    }
+    let kept = if route.strip_prefix { "" } else { routes::prefix(route) };
+    let loops = authority == route.host
+        && format!("{path}{kept}/").starts_with(&format!("{}/", routes::prefix(route)));
+    loops.then(|| Problem::new("redirect", "the route would redirect to itself", "name another host or path"))
 }
 
 /// Only unreserved characters: Traefik matches those in one form, however a client encodes them.
@@ -376,7 +393,8 @@ fn certificate(
         return route.certificate.is_some().then(|| Problem::new("certificate", message, help));
     }
     let message = match routes::wildcard_domain(&route.host) {
-        Some(_) => "ACME cannot validate a wildcard over HTTP",
+        Some(_) if settings.entry.dns.is_some() => return None,
+        Some(_) => "ACME cannot validate a wildcard over HTTP, and the gateway has no `entry.dns`",
         None if !route.host.contains('.') => "ACME needs a fully qualified name",
         None => return None,
     };

@@ -54,7 +54,7 @@ pub use fencing::{Fencing, HostLoss, Promotion};
 pub use layout::{Apart, Child, HostPort, Layout, SecretNeed};
 pub use lifecycle::{Lifecycle, UpdateStep};
 pub use parts::{GETS_TO_KNOW, REPLACE_DATA_AFTER, others_tell, why_not_ready};
-pub use policy::{Affinity, Policy};
+pub use policy::{Affinity, Policy, Standby};
 pub use procedure::{ProcedureStep, Procedures};
 pub use provider::{CONSOLE, Endpoint, Provider};
 pub use rotate::SecretRotation;

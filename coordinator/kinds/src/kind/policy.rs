@@ -1,5 +1,8 @@
 //! The properties of a kind that the reconcilers read as data.
 
+use muster_model::plan::CopySchedule;
+use muster_model::time::Millis;
+
 use super::tls::Tls;
 use super::versions::ReleaseLine;
 
@@ -18,6 +21,17 @@ pub enum Affinity {
     Coordinator,
     /// On any host.
     Anywhere,
+}
+
+/// A copy of each member's volumes on another host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Standby {
+    /// When it is updated.
+    pub schedule: CopySchedule,
+    /// It takes over without an operator.
+    pub automatic: bool,
+    /// An older copy raises an alert, and does not take over automatically.
+    pub max_loss: Millis,
 }
 
 /// How the platform treats a service. The default suits a replicated database without special needs.
@@ -52,6 +66,10 @@ pub struct Policy {
     /// One member runs on every host that `place` allows, and serves only that host. The slots are then those of
     /// `facts::per_host`, not those of the kind's layout.
     pub per_host: bool,
+    /// Clients know the members' hosts by address, so only an operator moves a member.
+    pub keeps_hosts: bool,
+    /// The standby of its volumes.
+    pub standby: Option<Standby>,
     /// Incremented to deliver a corrected reloadable file to existing members, which are otherwise rendered again only
     /// when their inputs change. The container must not change. Unlike a [`super::Correction`], this does not wait for
     /// the owner.
@@ -74,6 +92,8 @@ impl Policy {
         disposable_volumes: false,
         elects_leader: false,
         per_host: false,
+        keeps_hosts: false,
+        standby: None,
         file_revision: 0,
     };
 }

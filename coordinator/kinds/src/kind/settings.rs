@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use muster_model::spec::Span;
+use muster_model::time::Millis;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -147,6 +149,18 @@ impl<'a> Fields<'a> {
             return Some(value);
         }
         self.problem(key, format!("{value} is out of range"), help);
+        None
+    }
+
+    /// A duration within these bounds, which are in seconds.
+    pub fn span(&mut self, key: &'static str, least: u64, most: u64) -> Option<Millis> {
+        let (least, most) = (Millis::seconds(least), Millis::seconds(most));
+        let help = format!("write a duration from {} to {}", Span(least), Span(most));
+        let span: Span = self.get(key, &help)?;
+        if (least..=most).contains(&span.0) {
+            return Some(span.0);
+        }
+        self.problem(key, format!("{span} is out of range"), help);
         None
     }
 

@@ -4,6 +4,7 @@ mod https;
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, ChallengeType, Error, Identifier, NewAccount, NewOrder,
     Order, OrderStatus, RetryPolicy,
@@ -66,7 +67,7 @@ pub struct Registered {
 /// The server cannot be reached, or refuses.
 pub async fn register(acme: &Acme) -> Result<Registered, Failure> {
     let client = Https::new(acme.ca.as_deref())?;
-    let contact = acme.email.as_ref().map(|email| format!("mailto:{email}"));
+    let contact = acme.contact().map(|email| format!("mailto:{email}"));
     let contact: Vec<&str> = contact.as_deref().into_iter().collect();
     let request =
         NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
@@ -77,11 +78,19 @@ pub async fn register(acme: &Acme) -> Result<Registered, Failure> {
     Ok(Registered { credentials, thumbprint: account.key_thumbprint().to_owned() })
 }
 
-/// Orders a certificate for one name. Returns a new private key and the chain, as PEM.
+/// Publishes the TXT value of a DNS-01 challenge.
+pub type Present<'a> = dyn Fn(String) -> BoxFuture<'a, anyhow::Result<()>> + Sync + 'a;
+
+/// Orders a certificate for one name, by HTTP-01 unless `dns` is given. Returns a new private key and the chain, as PEM.
 ///
 /// # Errors
 /// The server cannot be reached, refuses, or cannot validate the name.
-pub async fn order(acme: &Acme, credentials: &[u8], host: &str) -> Result<Secret<String>, Failure> {
+pub async fn order(
+    acme: &Acme,
+    credentials: &[u8],
+    host: &str,
+    dns: Option<&Present<'_>>,
+) -> Result<Secret<String>, Failure> {
     let client = Https::new(acme.ca.as_deref())?;
     let unreadable = |_| Failure {
         error: "the stored account is unreadable".to_owned(),
@@ -94,7 +103,7 @@ pub async fn order(acme: &Acme, credentials: &[u8], host: &str) -> Result<Secret
         let account =
             Account::builder_with_http(Box::new(client.clone())).from_credentials(credentials).await?;
         let mut order = account.new_order(&NewOrder::new(&[Identifier::Dns(host.to_owned())])).await?;
-        validate(&mut order).await?;
+        validate(&mut order, dns).await?;
         order.finalize_csr(&request).await?;
         order.poll_certificate(&POLLING).await
     };
@@ -109,13 +118,20 @@ fn signing_request(host: &str) -> Result<(Secret<String>, Vec<u8>), rcgen::Error
     Ok((Secret::new(key.serialize_pem()), params.serialize_request(&key)?.der().to_vec()))
 }
 
-async fn validate(order: &mut Order) -> Result<(), Error> {
+async fn validate(order: &mut Order, dns: Option<&Present<'_>>) -> Result<(), Error> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
         if authorization.status == AuthorizationStatus::Pending {
-            let challenge = authorization.challenge(ChallengeType::Http01);
-            challenge.ok_or(Error::Unsupported("HTTP-01 challenges"))?.set_ready().await?;
+            let kind = if dns.is_some() { ChallengeType::Dns01 } else { ChallengeType::Http01 };
+            let mut challenge =
+                authorization.challenge(kind).ok_or(Error::Unsupported("this type of challenge"))?;
+            if let Some(present) = dns {
+                present(challenge.key_authorization().dns_value())
+                    .await
+                    .map_err(|error| Error::Other(format!("{error:#}").into()))?;
+            }
+            challenge.set_ready().await?;
         }
     }
     let error = match order.poll_ready(&POLLING).await {

@@ -41,6 +41,7 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     report.facts.quarantine.truncate(muster_model::plan::QUARANTINED_MAX);
     report.facts.features.truncate(super::FEATURES_MAX);
     report.facts.shut_out.truncate(SHUT_OUT_MAX);
+    report.facts.floating.truncate(SHUT_OUT_MAX);
     report.conditions.truncate(CONDITIONS_MAX);
     for condition in &mut report.conditions {
         condition.code.truncate(condition.code.floor_char_boundary(NAME_LEN_MAX));
@@ -108,6 +109,7 @@ mod tests {
 
     fn said(mesh_key: &str, conditions: Vec<Condition>) -> Vec<u8> {
         let report = Report {
+            copies: Default::default(),
             boot: BootId("b".to_owned()),
             generation: Generation::default(),
             engine: EngineStatus {

@@ -8,7 +8,9 @@ use muster_model::plan::Attachment;
 use muster_model::reason::Reason;
 use muster_model::spec::ServiceSpec;
 
-use super::{Refusal, event, job, platform, reason, refusals, security, traffic, unfit, unknown};
+use super::{
+    Refusal, event, job, platform, reason, refusals, security, traffic, unfit, unknown, volume_copy,
+};
 use crate::state::command::{Act, LogMeta, NewBlock, Rejected};
 use crate::state::secret_is_of;
 use crate::state::{Member, Phase, Removal, Rendering, Service, ServiceParent, State};
@@ -116,6 +118,9 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Hold { revision } => service(state, name).map(|row| row.held = *revision),
         Act::Upgrade { spec } => super::upgrade::set_spec(state, name, spec, meta),
         Act::Swap(change) => super::swap::change(state, name, change, meta),
+        Act::Copy { member, copy, age } => volume_copy::set(state, name, *member, copy.clone(), *age, meta),
+        Act::UseCopy { member, from } => volume_copy::take_over(state, name, *member, *from, meta),
+        Act::Entry(entry) => super::entry::set(state, name, entry, meta),
         Act::GoBack => go_back(state, name, None, meta),
         Act::GoBackTo { revision } => go_back(state, name, Some(*revision), meta),
     }

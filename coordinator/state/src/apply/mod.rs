@@ -12,6 +12,7 @@ mod claims;
 mod coordinator;
 mod drill_history;
 mod drill_schedule;
+mod entry;
 mod fence;
 mod host;
 mod images;
@@ -30,6 +31,7 @@ mod summary;
 mod swap;
 mod traffic;
 mod upgrade;
+mod volume_copy;
 
 use std::sync::Arc;
 
@@ -121,7 +123,10 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         }
         Kind::RaiseFormat { to } => raise_format(state, *to, meta),
         Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
-        Kind::Service { service, seen, acts } => act_on(state, service, *seen, acts, meta)?,
+        Kind::Service { service, seen, acts } => {
+            act_on(state, *seen, &[(service.clone(), acts.clone())], meta)?;
+        }
+        Kind::Services { seen, acts } => act_on(state, *seen, acts, meta)?,
         Kind::Observe(observation) => observe::observe(state, observation, meta)?,
         Kind::PublishPlan { host, counter, hash, dropped, told } => {
             host::publish(state, host, *counter, hash, (dropped, told))?;
@@ -212,13 +217,12 @@ fn remember(state: &mut State, caller: &Caller, reply: &Reply, meta: LogMeta) {
 
 fn act_on(
     state: &mut State,
-    service: &Name,
     seen: LogIndex,
-    acts: &[Act],
+    acts: &[(Name, Vec<Act>)],
     meta: LogMeta,
 ) -> Result<(), Refusal> {
-    fresh(state, service, seen)?;
-    acts::all(state, &[(service.clone(), acts.to_vec())], meta)
+    acts.iter().try_for_each(|(service, _)| fresh(state, service, seen))?;
+    acts::all(state, acts, meta)
 }
 
 /// Refuses a decision that was taken on an older state of the service's family.

@@ -155,6 +155,7 @@ pub fn new_service(spec: Arc<ServiceSpec>, index: LogIndex) -> Service {
         primaries: Default::default(),
         fences: Default::default(),
         last_fence: None,
+        entry: Arc::default(),
         version: index,
     }
 }

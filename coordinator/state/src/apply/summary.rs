@@ -70,6 +70,7 @@ pub fn of(what: &CommandKind) -> String {
         CommandKind::NameCoordinator { node, name } => format!("coordinator {node} is called {name}"),
         CommandKind::RaftGroup { .. } => "record the coordinators for drills".to_owned(),
         CommandKind::RemoveCoordinator { node } => format!("remove coordinator {node}"),
+        CommandKind::Services { acts, .. } => format!("steps on {} services", acts.len()),
         CommandKind::RemoveService { service, destroy } => {
             format!("remove service {service}, {} its data", if *destroy { "destroy" } else { "keep" })
         }

@@ -9,20 +9,21 @@ use muster_model::ids::{BootId, Generation, HostId, LogIndex, MemberId, Name, Op
 use muster_model::image::pin::Content;
 use muster_model::image::query::Pin;
 use muster_model::observed::{Condition, HostFacts, TaskAnswer};
-use muster_model::plan::{Attachment, Guard, TaskKind};
+use muster_model::plan::{Guard, TaskKind};
 use muster_model::reason::Reason;
-use muster_model::spec::{NetworkSpec, PlatformSpec, ServiceSpec};
+use muster_model::spec::{NetworkSpec, PlatformSpec};
 use muster_model::time::Timestamp;
 use muster_model::view::Scheduling;
 use serde::{Deserialize, Serialize};
 
+pub use super::act::Act;
 pub use super::reply::{Rejected, Reply};
 use crate::model::drill::DrillProgress;
 use crate::model::observed::Observed;
 use crate::model::procedure::ProcedureProgress;
 use crate::state::{
-    CaFollower, CertificateNote, DrainChange, JobChange, Liveness, Member, NeedsOperator, OperationKind,
-    Outcome, Rendering, SecretRow, Service, ServiceParent, Step, TokenRole,
+    CaFollower, CertificateNote, Liveness, Member, NeedsOperator, OperationKind, Outcome, SecretRow, Service,
+    Step, TokenRole,
 };
 
 /// Where and when an entry was agreed on. Time and ids come in with the entry; `apply` has no clock.
@@ -205,6 +206,13 @@ pub enum CommandKind {
         seen: LogIndex,
         /// The steps; all or none.
         acts: Vec<Act>,
+    },
+    /// Steps on several services, all or none. Only in state format 4.
+    Services {
+        /// The index of the state on which they were decided.
+        seen: LogIndex,
+        /// The steps, in order.
+        acts: Vec<(Name, Vec<Act>)>,
     },
     /// What an agent saw of its members: only what changed.
     Observe(Observation),
@@ -489,200 +497,6 @@ pub struct NewBlock {
     pub network: Name,
     /// The block.
     pub net: Ipv4Net,
-}
-
-/// One step on a service.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Act {
-    /// Adds this service itself: a child, or a drill's writer.
-    Create {
-        /// Its spec.
-        spec: Arc<ServiceSpec>,
-        /// Its owner, if it is a child.
-        parent: Option<ServiceParent>,
-        /// The drill that it is for.
-        internal: Option<OperationId>,
-    },
-    /// Gives a child its new spec as a new revision.
-    SetSpec {
-        /// The spec.
-        spec: Arc<ServiceSpec>,
-    },
-    /// Marks the service as on its way out.
-    MarkRemoved {
-        /// Delete its data.
-        destroy: bool,
-    },
-    /// Forgets the service; it must have no members.
-    Forget,
-    /// Forgets the service with all its secrets; it must have no members.
-    ForgetAll,
-    /// Puts a new member into a slot.
-    Place {
-        /// The slot.
-        slot: u32,
-        /// The number that it will get; must be the next one.
-        member: MemberId,
-        /// Its host.
-        host: HostId,
-        /// Its addresses.
-        addresses: Vec<Attachment>,
-        /// Blocks that these need.
-        blocks: Vec<NewBlock>,
-        /// It joins a cluster that exists.
-        joins_existing: bool,
-    },
-    /// Puts a new member beside the one in a slot, as [`super::Phase::Incoming`].
-    PlaceIncoming {
-        /// The slot.
-        slot: u32,
-        /// The number that it will get; must be the next one.
-        member: MemberId,
-        /// Its host.
-        host: HostId,
-        /// Its addresses.
-        addresses: Vec<Attachment>,
-        /// Blocks that these need.
-        blocks: Vec<NewBlock>,
-    },
-    /// The incoming member takes its slot, and the one that had it becomes outgoing.
-    Promote {
-        /// The member.
-        member: MemberId,
-    },
-    /// Takes a member out of the gateways, or puts it back.
-    Drain {
-        /// The member.
-        member: MemberId,
-        /// The step.
-        change: DrainChange,
-    },
-    /// This revision has met its prerequisites.
-    Clear {
-        /// The revision.
-        revision: Revision,
-    },
-    /// Changes the runs of a job.
-    Job(JobChange),
-    /// Changes the service's backups.
-    Backup(super::BackupChange),
-    /// Gives a member a rendering that needs no new container (or its first one).
-    Render {
-        /// The member.
-        member: MemberId,
-        /// The rendering.
-        rendering: Rendering,
-    },
-    /// Stores the newest rendering, which needs a new container and waits for its turn.
-    Pend {
-        /// The member.
-        member: MemberId,
-        /// The rendering; absent = the present one is the newest again.
-        rendering: Option<Rendering>,
-    },
-    /// The pending rendering takes effect: the member is stopped and created again.
-    Adopt {
-        /// The member.
-        member: MemberId,
-    },
-    /// The member must run.
-    Start {
-        /// The member.
-        member: MemberId,
-    },
-    /// The member's container is stopped, its data kept; it stays so until `Start`, or until the operation ends.
-    Stop {
-        /// The member.
-        member: MemberId,
-    },
-    /// A fact about the service that its kind needs later. Replaces an earlier one of the same key.
-    Record {
-        /// Its name, for the kind.
-        key: String,
-        /// Its value.
-        value: String,
-    },
-    /// The next values of these secrets of the service become the present ones; those before are kept for now.
-    PromoteSecrets {
-        /// Full names.
-        names: Vec<String>,
-    },
-    /// The values before the present ones are no longer needed.
-    ForgetPrevious {
-        /// Full names of the secrets.
-        names: Vec<String>,
-    },
-    /// The member's container is stopped and started once.
-    Restart {
-        /// The member.
-        member: MemberId,
-    },
-    /// Its slot is free for another one; it runs on until that one serves.
-    Relieve {
-        /// The member.
-        member: MemberId,
-    },
-    /// The member's peers are to have nothing to do with it any more: it is about to be given up.
-    ShutOut {
-        /// The member.
-        member: MemberId,
-    },
-    /// It is not given up, after all.
-    LetIn {
-        /// The member.
-        member: MemberId,
-    },
-    /// A step of the service's fence around a lost host.
-    Fence {
-        /// The host.
-        host: HostId,
-        /// The step.
-        change: super::FenceChange,
-    },
-    /// The member is stopped without asking its guard, as it was last told to be.
-    Unguard {
-        /// The member.
-        member: MemberId,
-    },
-    /// The member is no longer wanted.
-    Retire {
-        /// The member.
-        member: MemberId,
-        /// Why, for the history.
-        why: String,
-        /// Delete its data.
-        destroy: bool,
-        /// An operator said that it never comes back.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        lost: bool,
-    },
-    /// A step in replacing the service's data.
-    Swap(super::SwapChange),
-    /// The cluster was formed.
-    Formed,
-    /// The member has data from now on.
-    HasData {
-        /// The member.
-        member: MemberId,
-    },
-    /// The update to this revision does not begin again by itself; absent = it may.
-    Hold {
-        /// The revision.
-        revision: Option<Revision>,
-    },
-    /// The spec of a rolling major upgrade becomes the newest revision, also in the platform's spec.
-    Upgrade {
-        /// The spec.
-        spec: Arc<ServiceSpec>,
-    },
-    /// The previous spec becomes the newest revision, also in the platform's spec.
-    GoBack,
-    /// The same with an earlier revision. Only in state format 3.
-    GoBackTo {
-        /// The revision.
-        revision: Revision,
-    },
 }
 
 /// An operator's word to an operation.

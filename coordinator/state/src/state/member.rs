@@ -149,6 +149,12 @@ pub struct Member {
     /// See [`muster_model::plan::MemberPlan::inherits`]. Only in state format 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherits: Option<MemberId>,
+    /// The revision at which it starts, because its volumes are a copy that this revision wrote. Only in state format 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resumes: Option<Revision>,
+    /// The copy of its volumes on another host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<Box<super::VolumeCopy>>,
     /// What was seen last in the present boot of its host; absent = unknown.
     pub observed: Option<Observed>,
     /// While its host is down, or from state format 4 on while it does not respond: the last observation, if that showed a
@@ -191,6 +197,8 @@ impl Member {
             restarts: 0,
             has_data: false,
             inherits: None,
+            resumes: None,
+            copy: None,
             observed: None,
             last_primary: None,
             observed_at: at,

@@ -1,5 +1,6 @@
 //! What Raft replicates: the tables, and how they are read. Changed by `apply` only.
 
+mod act;
 mod backups;
 mod blocks;
 mod ca;
@@ -7,6 +8,7 @@ mod check;
 pub mod command;
 pub mod downgrade;
 pub mod drill_schedule;
+mod entry;
 mod fence;
 pub mod format;
 mod host;
@@ -25,6 +27,7 @@ mod security;
 mod service;
 mod swap;
 mod upgrade;
+mod volume_copy;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -44,6 +47,7 @@ pub use backups::{
 pub use blocks::{Block, Blocks};
 pub use ca::{CA_KEY, CaFollower, CaRotation, CaRow};
 pub use check::Violation;
+pub use entry::{DnsChallenge, Entry};
 pub use fence::{Fence, FenceChange, FenceStage, FenceTimes};
 pub use host::{Host, Impaired, Liveness, Silence};
 pub use job::{JobChange, JobResult, JobRun, JobState, NextRun, RunEnd, Trigger};
@@ -67,6 +71,7 @@ pub use service::{
 };
 pub use swap::{Addition, INCOMPLETE_DATA, RestoreSpec, Staged, SwapChange, SwapStep};
 pub use upgrade::{REHEARSAL, Rehearsal, UPGRADE_IMAGE, UpgradeSpec, UpgradeStep};
+pub use volume_copy::{CopyLease, VolumeCopy};
 
 /// Events kept; older ones are forgotten.
 pub const EVENTS_KEPT: usize = 2_000;

@@ -7,7 +7,7 @@ use muster_model::ids::{HostId, LogIndex, Name, OperationId, Revision};
 use muster_model::spec::ServiceSpec;
 use serde::{Deserialize, Serialize};
 
-use super::{Fence, FenceTimes, JobState, Pins, Primaries};
+use super::{Entry, Fence, FenceTimes, JobState, Pins, Primaries};
 
 /// Earlier specs kept for a rollback.
 pub const PREVIOUS_KEPT: usize = 10;
@@ -104,6 +104,9 @@ pub struct Service {
     /// The course of the latest one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_fence: Option<FenceTimes>,
+    /// Its entry point, if it is a gateway.
+    #[serde(default, skip_serializing_if = "Entry::is_empty")]
+    pub entry: Arc<Entry>,
     /// Last entry that changed anything that decisions about it read.
     pub version: LogIndex,
 }

@@ -16,4 +16,5 @@ pub mod postgres;
 pub mod redis;
 pub mod s3;
 pub mod security;
+pub mod site;
 pub mod workloads;

@@ -38,6 +38,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::apps::jobs::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::apps::secrets::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::apps::real::SCENARIOS, prepare: s::gateway::prepare },
+    Table { scenarios: s::site::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::gateway::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::platform::sso::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::platform::catalog::SCENARIOS, prepare: s::apps::images::prepare },

@@ -70,7 +70,13 @@ fn network() -> HostNetwork {
         public: false,
         allow: None,
     };
-    HostNetwork { mesh: Some(mesh), networks: networks.into(), rules: vec![rule], shut_out: Vec::new() }
+    HostNetwork {
+        gateways: Default::default(),
+        mesh: Some(mesh),
+        networks: networks.into(),
+        rules: vec![rule],
+        shut_out: Vec::new(),
+    }
 }
 
 fn http() -> HttpAsk {
@@ -277,6 +283,8 @@ pub fn first() -> HostPlan {
         TaskKind::Kill { hold_ms: 0 },
     ];
     HostPlan {
+        copies: Default::default(),
+        floating: Default::default(),
         platform: "f00d".to_owned(),
         host: host("0123456789abcdef"),
         generation: Generation { incarnation: 1, counter: 3 },

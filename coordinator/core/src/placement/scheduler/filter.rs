@@ -8,7 +8,7 @@ use muster_model::spec::{FailureDomain, PlaceSpec};
 use muster_model::view::Scheduling;
 
 use super::{Exclusion, Request};
-use crate::facts::{jobs, layout_of, policy_of};
+use crate::facts::{copies, jobs, layout_of, policy_of};
 use crate::kind::{Affinity, HostPort, Layout};
 use crate::placement::agents::{is_too_old, lacks};
 use crate::placement::shared_volumes::{absent_owner, anchor, owners};
@@ -188,12 +188,13 @@ fn zones(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion
 }
 
 /// What the members take whose containers may exist on the host beside the new one, by their service. Who is in its slot now is gone
-/// before it is placed; one that runs on until it serves, or is still being stopped, counts.
+/// before it is placed; one that runs on until it serves, or is still being stopped, counts, and so does one whose standby is there.
 fn taken<'a>(request: &'a Request<'_>, id: &'a HostId) -> impl Iterator<Item = (&'a Name, Layout)> {
     let goes_first = move |member: &Member| {
         member.phase == Phase::Active && member.slot.index == request.slot && member.is_of(request.service)
     };
-    let others = request.state.members_on(id).map(|(_, member)| member);
+    let others =
+        request.state.members_on(id).map(|(_, member)| member).chain(copies::expected_on(request.state, id));
     others.filter(move |member| !goes_first(member) && !jobs::is_finished(request.state, member)).filter_map(
         move |member| {
             let service = &member.slot.service;

@@ -241,9 +241,10 @@ fn failure<'a>(state: &'a State, secret: &str, source: &str) -> Option<&'a Route
     state.route_secrets.get(secret)?.failure.as_ref().filter(|failure| failure.source == source)
 }
 
-/// Changes with `muster service restart`.
+/// Grows with `muster service restart`, and when wrong DNS records are corrected.
 fn restarts(state: &State, gateway: &Name) -> u64 {
     state.members_of(gateway).values().map(|(_, member)| member.restarts).max().unwrap_or_default()
+        + state.services.get(gateway).map_or(0, |row| row.entry.corrections)
 }
 
 /// The record of a failed job. `retry_after` is the wait that the server demanded, if any.

@@ -5,6 +5,7 @@ mod certificates;
 mod drills;
 mod platform;
 mod services;
+mod site;
 
 use muster_model::time::{Millis, Timestamp};
 
@@ -48,6 +49,7 @@ pub fn platform(state: &State, outside: &Outside) -> Vec<Sample> {
     services::add(&mut samples, state, outside.now);
     backups::add(&mut samples, state, outside.now);
     drills::add(&mut samples, state, outside.now);
+    site::add(&mut samples, state, outside.now);
     platform::add(&mut samples, state);
     certificates::add(&mut samples, state, outside);
     samples.0

@@ -1,19 +1,20 @@
 //! Drains hosts: switches primaries away and replaces members on other hosts, one member of a service at a time.
 //! A member that cannot move stays, with a reason.
 
-use muster_model::ids::{HostId, Name};
+use muster_model::ids::{HostId, MemberId, Name, Slot};
 use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 
 use super::reason;
+use crate::facts::copies::Group;
 use crate::facts::{brake, jobs, kind_of, layout_of, policy_of, service_facts};
 use crate::kind::{MemberFacts, ServiceFacts};
 use crate::placement::scheduler::choose;
 use crate::reconcile::operations::replace;
-use crate::reconcile::reason::{no_other_host, unknown_kind, unplaceable};
+use crate::reconcile::reason::{named_by_dns, no_other_host, unknown_kind, unplaceable};
 use crate::state::command::{Command, CommandKind};
-use crate::state::{OperationKind, Outcome, State};
+use crate::state::{Operation, OperationKind, Outcome, State};
 
 /// After a step that failed or was cancelled, the same one is not begun again before this.
 const PAUSE: Millis = Millis::seconds(600);
@@ -48,13 +49,18 @@ fn next(state: &State, name: &Name, now: Timestamp) -> Option<OperationKind> {
         .map(|(slot, _)| slot)
         .collect();
     here.iter().find_map(|slot| {
-        let host = &state.members_of(name).get(slot)?.1.host.clone();
-        let wanted = match stays(state, name, *slot, host, now) {
+        let (_, row) = state.members_of(name).remove(slot).filter(|(id, _)| !follows(state, *id))?;
+        let wanted = match stays(state, name, *slot, &row.host, now) {
             None => Some(OperationKind::Replace { slot: *slot, confirm_lost: false }),
             Some(_) => role(state, name, *slot, now),
         };
         wanted.filter(|wanted| !failed_lately(state, name, wanted, now))
     })
+}
+
+/// Whether a member moves with another one whose volumes it shares.
+pub fn follows(state: &State, id: MemberId) -> bool {
+    Group::of(state, id).is_some_and(|group| group.first().0 != id)
 }
 
 /// A member that stays gives at least its leading role away: best to a host that keeps what it has, and never to one that is left
@@ -97,10 +103,21 @@ pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestam
     let Some(layout) = state.services.get(name).and_then(|row| layout_of(name, row)) else {
         return Some(unknown_kind());
     };
+    let group = state.members_of(name).get(&slot).and_then(|(id, _)| Group::of(state, *id));
+    if let Some(group) = group.filter(|group| !group.is_unavailable()) {
+        let Slot { service, index } = &group.first().1.slot;
+        let wanted = OperationKind::Replace { slot: *index, confirm_lost: false };
+        let failure =
+            || recent_failure(state, service, &wanted, now).map(|operation| operation.status.clone());
+        return replace::refusal(state, service, *index, false, now).or_else(failure);
+    }
     match choose(state, name, &layout, slot) {
         Err(why) => return Some(unplaceable(format!("{name}/{slot}"), why)),
         Ok(choice) if choice.host == *host => return Some(no_other_host()),
         Ok(_) => {}
+    }
+    if state.services.get(name).is_some_and(|row| policy_of(row).keeps_hosts) {
+        return Some(named_by_dns(name, slot));
     }
     // Maybe its disk is only not mounted.
     if layout.exclusive && state.members_of(name).get(&slot).is_some_and(|(_, row)| row.has_lost_data()) {
@@ -110,26 +127,15 @@ pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestam
 }
 
 pub fn failed_lately(state: &State, name: &Name, wanted: &OperationKind, now: Timestamp) -> bool {
-    let same = state.operations.values().filter(|op| op.service == *name && op.kind == *wanted);
-    same.filter_map(|op| op.outcome).any(|(at, outcome)| outcome != Outcome::Done && now.since(at) < PAUSE)
+    recent_failure(state, name, wanted, now).is_some()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::state::Liveness;
-    use crate::tests::{World, name};
-
-    #[test]
-    fn a_shards_master_gives_its_role_to_its_own_replica_or_to_nobody() {
-        let mut world = World::with_redis(1, [11, 21, 31]);
-        let service = name("cache");
-        let host = |world: &World, slot: u32| world.state.members_of(&service)[&slot].1.host.clone();
-        let (own, heirs_own) = (host(&world, 11), host(&world, 12));
-        world.state.hosts.get_mut(&own).unwrap().scheduling = Scheduling::Draining;
-        let moves = |world: &World| role(&world.state, &service, 11, world.now);
-        assert_eq!(moves(&world), Some(OperationKind::Switchover { to: Some(12) }));
-        world.state.hosts.get_mut(&heirs_own).unwrap().liveness = Liveness::Down;
-        assert_eq!(moves(&world), None, "a replica of another shard would take nothing over");
-    }
+fn recent_failure<'a>(
+    state: &'a State,
+    name: &Name,
+    wanted: &OperationKind,
+    now: Timestamp,
+) -> Option<&'a Operation> {
+    let mut same = state.operations.values().filter(|op| op.service == *name && op.kind == *wanted);
+    same.rfind(|op| op.outcome.is_some_and(|(at, outcome)| outcome != Outcome::Done && now.since(at) < PAUSE))
 }

@@ -7,6 +7,7 @@ use muster_model::time::Timestamp;
 use muster_model::view::CoordinatorView;
 
 use super::drain;
+use crate::facts::copies::Group;
 use crate::facts::survivability;
 use crate::facts::{brake, jobs, kind_of, layout_of, prerequisites, service_facts};
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
@@ -60,7 +61,7 @@ fn moved(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<Oper
     let here: Vec<u32> = state
         .members_of(name)
         .into_iter()
-        .filter(|(_, (_, m))| m.host == *id)
+        .filter(|(_, (member, m))| m.host == *id && !drain::follows(state, *member))
         .map(|(slot, _)| slot)
         .collect();
     let wanted = here.iter().find_map(|slot| {
@@ -73,12 +74,13 @@ fn moved(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<Oper
     (!drain::failed_lately(state, name, &wanted, now)).then_some(wanted)
 }
 
-/// The service would stop without its members here, which keep nothing and have room elsewhere.
+/// The service would stop without its members here, which have a standby or no data, and fit elsewhere.
 fn can_go(state: &State, name: &Name, id: &HostId, now: Timestamp) -> bool {
-    let keeps =
+    let has_data =
         state.services.get(name).and_then(|row| layout_of(name, row)).is_none_or(|layout| layout.has_data);
     let mut here = state.members_of(name).into_iter().filter(|(_, (_, m))| m.host == *id);
-    !keeps
+    let mut members = state.members.of(name).filter(|(_, row)| row.host == *id);
+    members.all(|(member, _)| Group::of(state, member).map_or(!has_data, |group| group.standby().is_some()))
         && stops(state, name, id, now).is_some()
         && here.any(|(slot, _)| drain::stays(state, name, slot, id, now).is_none())
 }

@@ -7,6 +7,7 @@ use muster_model::spec::Span;
 use muster_model::view::HealthWord;
 
 muster_model::reasons! {
+    "drain-leaving-entry" fn leaving_entry(member: &Slot) => "waiting until the entry point no longer leads to {member}";
     "start-host-down" fn host_down(host: &str) => "host {host} is down";
     "start-awaits-secrets" fn awaiting_secrets() => "waiting for its secrets to be generated";
     "start-member-retiring" fn retiring() => "the member is being retired";

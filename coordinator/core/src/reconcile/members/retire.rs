@@ -16,7 +16,7 @@ use crate::placement::scheduler::{beside, choose};
 use crate::plan::needs_secret_of;
 use crate::reconcile::fenced;
 use crate::reconcile::hosts::drain::failed_lately;
-use crate::reconcile::reason::{no_other_host, unknown_kind};
+use crate::reconcile::reason::{named_by_dns, no_other_host, unknown_kind};
 use crate::state::ChildOrder;
 use crate::state::command::{Act, Command, CommandKind, LogMeta};
 use crate::state::secret_is_of;
@@ -368,6 +368,9 @@ pub fn is_lost(
     }
     if policy_of(service).per_host {
         return Err(reason::bound_to_host());
+    }
+    if policy_of(service).keeps_hosts {
+        return Err(named_by_dns(name, row.slot.index));
     }
     if host.is_in_maintenance() {
         return Err(reason::host_in_maintenance());

@@ -12,16 +12,19 @@ pub fn start_revision(state: &State, member: &Member) -> Option<Revision> {
         .or_else(|| prerequisites::fallback_revision(state, &member.slot.service))
 }
 
-/// The last revision that served, for a new member in one of that revision's slots. Absent if that is the newest revision, or
+/// The last revision that served or that wrote its volumes, for a new member in one of that revision's slots. Absent if that is the newest revision, or
 /// if something that it needs has been removed from the platform.
 pub fn replacement_revision(state: &State, member: &Member) -> Option<Revision> {
     let has_run = member.started || member.parked || member.has_data || member.last_start.is_some();
-    if has_run || member.phase != Phase::Active || member.inherits.is_some() {
+    if has_run || member.phase != Phase::Active || member.inherits.is_some() && member.resumes.is_none() {
         return None;
     }
     let name = &member.slot.service;
     let service = state.services.get(name)?;
-    let revision = served::revision(state, name).filter(|revision| *revision != service.revision)?;
+    let revision = member
+        .resumes
+        .or_else(|| served::revision(state, name))
+        .filter(|revision| *revision != service.revision)?;
     let (kind, spec, policy) = (kind_of(service)?, service.spec_at(revision)?, policy_of(service));
     let layout = kind.layout(name, spec);
     // The spec of a single server does not say how to join a cluster.

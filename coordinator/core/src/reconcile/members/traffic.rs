@@ -2,15 +2,17 @@
 //!
 //! A drain has three steps: the member stops being a backend, every reachable gateway loads a configuration without it, and
 //! requests in flight get the drain period. A drain that has lost its purpose ends, and the member is a backend again.
+//! The members of a gateway leave its entry point in the same way.
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::reason::Reason;
 use muster_model::spec::Span;
-use muster_model::time::Timestamp;
+use muster_model::time::{Millis, Timestamp};
 
 use super::reason;
 use super::render::is_current;
 use crate::facts::backends::{is_routed, may_receive, serves};
+use crate::facts::entry::EntryPoint;
 use crate::facts::{brake, kind_of, placed_layout, prerequisites, service_facts};
 use crate::kinds::gateway::has_loaded;
 use crate::kinds::gateway::routes::is_gateway;
@@ -171,12 +173,19 @@ fn needs_drain(state: &State, id: MemberId, member: &Member) -> bool {
 
 /// How far the drain of a member is. It is [`Progress::Done`] for every member that needs none.
 pub fn progress(state: &State, id: MemberId, member: &Member, now: Timestamp) -> Progress {
-    let service = state.services.get(&member.slot.service).filter(|_| needs_drain(state, id, member));
-    let Some(period) = service.map(|service| service.spec.update.drain_period()) else {
+    if !needs_drain(state, id, member) {
         return Progress::Done;
-    };
+    }
+    let period = period(state, &member.slot.service);
     match member.drain.map(|drain| drain.withdrawn) {
         None => Progress::Due,
+        Some(None) if let Some(point) = EntryPoint::of(state, &member.slot.service) => {
+            let has_left = !point.entry.hosts.contains(&member.host) && point.is_in_effect();
+            match has_left || point.managed().is_none() || point.problem().is_some() {
+                true => Progress::Withdrawn,
+                false => Progress::Routed(reason::leaving_entry(&member.slot)),
+            }
+        }
         Some(None) => unconfirmed_gateway(state).map_or(Progress::Withdrawn, |gateway| {
             Progress::Routed(reason::awaiting_gateway(
                 &member.slot,
@@ -189,6 +198,12 @@ pub fn progress(state: &State, id: MemberId, member: &Member, now: Timestamp) ->
         }
         Some(Some(_)) => Progress::Done,
     }
+}
+
+/// How long a member of this service keeps running after it was withdrawn.
+pub fn period(state: &State, name: &Name) -> Millis {
+    let requests = state.services.get(name).map_or(0, |service| service.spec.update.drain_period().0);
+    Millis(requests.saturating_add(EntryPoint::of(state, name).map_or(0, |point| point.cache_time().0)))
 }
 
 /// A reachable gateway member that has not been seen to use the present backends.

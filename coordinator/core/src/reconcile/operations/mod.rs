@@ -17,7 +17,7 @@ pub(super) mod rollback;
 pub(super) mod rollout;
 pub(super) mod step;
 pub(super) mod stop;
-mod surge;
+pub(super) mod surge;
 pub(super) mod swap;
 pub(super) mod switchover;
 mod upgrade;

@@ -15,6 +15,7 @@ use crate::facts::{brake, kind_of, layout_of, prerequisites, service_facts};
 use crate::kind::parts::title;
 use crate::kind::{Kind, Layout, MemberFacts, ServiceFacts, progress, rotate};
 use crate::placement::scheduler::choose;
+use crate::reconcile::copies::operation as moves;
 use crate::reconcile::members::place::filled;
 use crate::reconcile::members::retire::{give_up, relieved};
 use crate::reconcile::reason::unplaceable;
@@ -40,6 +41,9 @@ pub fn replace(
 ) -> Option<Advance> {
     let old = facts.members.iter().find(|member| turn.operation.todo.contains(&member.member));
     let Some(old) = old else { return await_replacement(turn, facts, kind, slot) };
+    if let ControlFlow::Break(next) = moves::advance(turn, old.member, confirm_lost) {
+        return next;
+    }
     let span = turn.policy().deadline.0;
     if must_switch(facts, kind, old) {
         let heir = kind.heir(facts, slot);
@@ -257,6 +261,9 @@ fn may_replace(
 ) -> Result<(), Reason> {
     if let Some(hold) = brake(state) {
         return Err(reason::on_hold(hold));
+    }
+    if let Some(group) = moves::moved_group(state, id) {
+        return moves::check(state, &group, confirm_lost, facts.now);
     }
     let layout = state.services.get(facts.name).and_then(|row| layout_of(facts.name, row));
     let (Some(layout), Some(row)) = (layout, state.members.get(&id)) else {

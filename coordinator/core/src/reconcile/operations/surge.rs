@@ -117,8 +117,7 @@ pub fn watch(turn: &Turn<'_>, id: MemberId, good_since: Option<Timestamp>) -> Op
 
 /// The time that a step has if it includes a drain.
 fn drain_span(turn: &Turn<'_>) -> Millis {
-    let policy = turn.policy();
-    Millis(policy.deadline.0.0.saturating_add(policy.drain_period().0))
+    Millis(turn.policy().deadline.0.0.saturating_add(traffic::period(turn.state, &turn.operation.service).0))
 }
 
 /// Waits until the members that the service no longer needs have left it.

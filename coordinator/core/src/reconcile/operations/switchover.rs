@@ -9,8 +9,10 @@ use muster_model::time::Millis;
 use super::reason::switchover as reason;
 use super::step::Turn;
 use crate::apply::PLATFORM;
+use crate::facts::entry::EntryPoint;
 use crate::facts::kind_of;
 use crate::kind::{Kind, ServiceFacts};
+use crate::reconcile::entry;
 use crate::state::command::{Act, Advance, TaskDraft};
 use crate::state::{OperationKind, Outcome, State, Step};
 
@@ -20,6 +22,9 @@ const SWITCH_SPAN: Millis = Millis::seconds(60);
 /// Why this service does not support switchovers; `None` if it does.
 #[must_use]
 pub fn refusal(state: &State, service: &Name) -> Option<Reason> {
+    if let Some(point) = EntryPoint::of(state, service) {
+        return point.floating().is_none().then(|| entry::not_floating(service));
+    }
     let row = state.services.get(service)?;
     kind_of(row)?.role_moves(&row.spec).err()
 }
@@ -31,6 +36,9 @@ pub fn switchover(
     kind: &dyn Kind,
     to: Option<u32>,
 ) -> Option<Advance> {
+    if let Some(point) = EntryPoint::of(turn.state, facts.name) {
+        return entry::switchover(turn, &point, to);
+    }
     if let Some(slot) = to.filter(|slot| kind.leads(facts, *slot)) {
         return Some(turn.end(Outcome::Done, reason::done(facts.name, slot)));
     }

@@ -9,12 +9,14 @@ mod lifecycle;
 mod metrics;
 mod network;
 mod paths;
+mod standby;
 mod unsupported;
 mod user;
 mod uses;
 mod volumes;
 
 pub use host::check_host;
+pub use standby::check_standby;
 pub use user::User;
 pub use volumes::{AppVolume, check_shared};
 
@@ -40,7 +42,7 @@ use super::oidc::{self, Oidc};
 use super::references::{Scope, has_reference, undeclared};
 use super::render::LIMITS;
 use crate::kind::settings::Fields;
-use crate::kind::{HostPort, Layout, Problem, parts};
+use crate::kind::{HostPort, Layout, Problem, Standby, parts};
 
 const REPLICAS_MAX: u64 = 100;
 const LIST_MAX: usize = 64;
@@ -72,6 +74,7 @@ pub struct Settings {
     pub ports: Vec<PortSpec>,
     pub networks: Vec<Name>,
     pub volumes: Vec<AppVolume>,
+    pub standby: Option<Standby>,
     pub replicas: u32,
     pub user: User,
     pub container: Container,
@@ -130,6 +133,7 @@ impl Settings {
             env,
             files,
             volumes: read_volumes(fields, &mut mounts),
+            standby: standby::read_standby(fields),
             container: read_container(fields, &mut mounts),
             host: read_host(fields, &mut mounts, platform),
             ports: read_ports(fields),

@@ -143,7 +143,7 @@ fn owner_problem(
     None
 }
 
-fn application<'a>(name: &Name, platform: &'a PlatformSpec) -> Option<&'a Settings> {
+pub(super) fn application<'a>(name: &Name, platform: &'a PlatformSpec) -> Option<&'a Settings> {
     platform.services.get(name).filter(|spec| spec.kind.as_str() == "app").map(Settings::of)
 }
 

@@ -26,6 +26,20 @@ pub struct Pebble {
 impl Pebble {
     /// Starts both. Every name resolves to `gateway`, and certificates are valid for `validity`.
     pub fn start(platform: &Platform, gateway: Ipv4Addr, validity: Duration) -> Result<Self> {
+        Self::launch(platform, gateway, validity, None)
+    }
+
+    /// Starts a Pebble that resolves names and DNS-01 challenges at this name server.
+    pub fn with_name_server(platform: &Platform, server: SocketAddr) -> Result<Self> {
+        Self::launch(platform, Ipv4Addr::LOCALHOST, Duration::from_secs(90 * 86_400), Some(server))
+    }
+
+    fn launch(
+        platform: &Platform,
+        gateway: Ipv4Addr,
+        validity: Duration,
+        name_server: Option<SocketAddr>,
+    ) -> Result<Self> {
         let (dir, address) =
             (platform.testbed.config().dir.join("pebble"), platform.testbed.machine_address());
         fs::create_dir_all(&dir)?;
@@ -48,7 +62,7 @@ impl Pebble {
         ]);
         pebble.spawn(names, "dns.log")?;
         let mut server = Command::new("pebble");
-        server.args(["-config", "config.json", "-dnsserver", &dns.to_string()]);
+        server.args(["-config", "config.json", "-dnsserver", &name_server.unwrap_or(dns).to_string()]);
         // Every order is validated, at once, and no request is refused at random.
         server.envs([
             ("PEBBLE_AUTHZREUSE", "0"),
@@ -112,7 +126,8 @@ impl Drop for Pebble {
     }
 }
 
-fn free_ports<const N: usize>(address: Ipv4Addr) -> Result<[SocketAddr; N]> {
+/// Distinct ports that nothing listens on.
+pub fn free_ports<const N: usize>(address: Ipv4Addr) -> Result<[SocketAddr; N]> {
     let listeners: Vec<TcpListener> =
         (0..N).map(|_| TcpListener::bind((address, 0))).collect::<Result<_, _>>()?;
     let ports: Vec<SocketAddr> = listeners.iter().map(TcpListener::local_addr).collect::<Result<_, _>>()?;

@@ -53,6 +53,17 @@ def submit(browser, fields, next_page):
     WebDriverWait(browser, 60).until(expected_conditions.url_contains(next_page))
 
 
+def show(gateway, certificate, *urls):
+    """Prints the text of these pages, and saves a picture of the last."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as home:
+        trust(home, certificate)
+        with start(home, gateway) as browser:
+            for url in urls:
+                browser.get(url)
+                print(browser.find_element(By.TAG_NAME, "body").text)
+            browser.save_screenshot("page.png")
+
+
 def main():
     gateway, certificate, url, category, screenshot = sys.argv[1:]
     password = sys.stdin.read().strip()

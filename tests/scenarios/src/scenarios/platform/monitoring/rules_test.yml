@@ -325,3 +325,16 @@ tests:
         exp_samples:
           - { labels: '{alertname="CertificateExpiring", name="overdue"}', value: 1 }
           - { labels: '{alertname="CertificateExpiring", name="supplied-old"}', value: 1 }
+
+  - name: standbys and entry points
+    interval: 1m
+    input_series:
+      - { series: 'muster_standby_stale{service="wiki", slot="0"}', values: 1x10 }
+      - { series: 'muster_standby_stale{service="blog", slot="0"}', values: 0x7 1x2 }
+      - { series: 'muster_entry_failing{service="edge"}', values: 1x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="StandbyStale", service="wiki"}', value: 1 }
+          - { labels: '{alertname="EntryPointFailing", service="edge"}', value: 1 }

@@ -1,0 +1,46 @@
+//! A host's part in the public entry point of a gateway (ADR 51).
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use serde::{Deserialize, Serialize};
+
+/// The agent feature that applies the types of this module.
+pub const ENTRY_FEATURE: &str = "entry-points";
+/// The code of the host condition that a floating address cannot be configured.
+pub const FLOATING_ADDRESS_FAILED: &str = "floating-address";
+
+/// An address that moves between the hosts of a gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingAddress {
+    /// The address.
+    pub address: Ipv4Addr,
+    /// For ARP; absent = the interface whose subnet contains the address.
+    pub interface: Option<String>,
+    /// What this host does with it.
+    pub role: FloatingRole,
+}
+
+/// What a host does with a floating address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FloatingRole {
+    /// It accepts whatever the provider routes to it.
+    Routed,
+    /// It has the address, and announces that by ARP.
+    Holder,
+    /// It only checks that it could be the holder.
+    Candidate,
+}
+
+/// How the members of a host reach one public port of a gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GatewayPort {
+    /// The port on the hosts.
+    pub port: u16,
+    /// If this host has a member of the gateway: the host's public address, and that member.
+    pub local: Option<(Ipv4Addr, SocketAddrV4)>,
+    /// Addresses without egress that may connect to [`Self::public`].
+    pub callers: Vec<Ipv4Addr>,
+    /// The public addresses of the gateway; empty if there are no callers.
+    pub public: Vec<Ipv4Addr>,
+}

@@ -1,0 +1,49 @@
+//! Records what agents report about the copies of volumes.
+
+use std::collections::BTreeSet;
+
+use muster_model::ids::{HostId, MemberId};
+use muster_model::plan::CopyReports;
+
+use crate::state::command::{Act, Command, CommandKind};
+use crate::state::{Member, State};
+
+/// The changes in a host's report. Each part counts only if that host has the role.
+pub fn changes(state: &State, host: &HostId, reports: &CopyReports) -> Option<Command> {
+    let CopyReports { sent, received, enforced, expired, .. } = reports;
+    let members: BTreeSet<_> =
+        sent.keys().chain(received.keys()).chain(enforced.keys()).chain(expired.keys()).collect();
+    let acts = members.into_iter().filter_map(|id| {
+        let row = state.members.get(id).filter(|row| row.is_planned())?;
+        Some((row.slot.service.clone(), vec![change(state, host, reports, *id, row)?]))
+    });
+    let acts: Vec<_> = acts.collect();
+    (!acts.is_empty()).then(|| Command::internal(CommandKind::Services { seen: state.index, acts }))
+}
+
+fn change(
+    state: &State,
+    host: &HostId,
+    reports: &CopyReports,
+    member: MemberId,
+    row: &Member,
+) -> Option<Act> {
+    let (mut copy, mut age) = (row.copy.clone()?, None);
+    let to = state.hosts.get(&copy.host).map(|target| target.mesh_address);
+    if let Some(sent) = reports.sent.get(&member).filter(|sent| row.host == *host && sent.to == to) {
+        copy.sent.clone_from(sent);
+    }
+    if let Some(received) = reports.received.get(&member).filter(|_| copy.host == *host) {
+        if received.stamp != copy.received.stamp {
+            (copy.as_of, age) = (None, received.stamp.map(|stamp| reports.clock.since(stamp.taken)));
+        }
+        copy.received = *received;
+    }
+    if let Some(lease) = &mut copy.lease {
+        lease.enforced |= row.host == *host && reports.enforced.get(&member) == Some(&lease.epoch);
+        if lease.grantors.contains(host) && reports.expired.get(&member) == Some(&lease.epoch) {
+            lease.expired.insert(host.clone());
+        }
+    }
+    (row.copy.as_ref() != Some(&copy)).then_some(Act::Copy { member, copy: Some(copy), age })
+}

@@ -1,0 +1,162 @@
+//! What `plan`, `status` and `whatif` show about entry points.
+
+use std::fmt::Display;
+
+use muster_model::ids::{HostId, Name};
+use muster_model::plan::ENTRY_FEATURE;
+use muster_model::spec::Span;
+use muster_model::view::{PlanSection, PlanView};
+use muster_spec::Places;
+
+use crate::facts::entry::{EntryPoint, is_rehearsal};
+use crate::state::State;
+
+fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// Adds the records to set to a plan. `after` is the state once the members are placed.
+pub fn review(after: &State, places: &Places, view: &mut PlanView) {
+    for point in EntryPoint::all(after) {
+        let (name, settings) = (point.name, point.settings);
+        records(&point).into_iter().for_each(|line| view.note(PlanSection::ENTRY, format!("{name}: {line}")));
+        if settings.acme.as_ref().is_some_and(|acme| acme.contact() != acme.email.as_deref()) {
+            view.warnings.push(format!(
+                "{name}: Let's Encrypt refuses the example address in `acme.email`, so it is not used"
+            ));
+        }
+        let unknown = settings.entry.addresses.keys().filter(|host| after.host_named(host).is_none());
+        view.warnings
+            .extend(unknown.map(|host| format!("{name}: `entry.addresses` names the unknown host `{host}`")));
+        if point.floating().is_none()
+            && point.dns().is_some()
+            && point.all_addresses().iter().any(|it| it.is_private())
+        {
+            view.warnings
+                .push(format!("{name}: DNS gets private addresses; for public ones, set `entry.addresses`"));
+        }
+        if let Some((message, help)) = floating_conflict(after, &point) {
+            view.refusals.push(places.diagnostic(&format!("services.{name}.entry.floating"), message, help));
+        }
+    }
+}
+
+fn floating_conflict(state: &State, point: &EntryPoint<'_>) -> Option<(String, &'static str)> {
+    let address = point.floating()?.address;
+    let mut hosts = point.members().filter_map(|row| state.hosts.get(&row.host));
+    if let Some(old) = hosts.find(|host| host.is_up() && !host.facts.supports(ENTRY_FEATURE)) {
+        return Some((
+            format!("a floating address needs a newer agent on host {}", old.name),
+            "run `muster upgrade`",
+        ));
+    }
+    let platform = state.spec()?;
+    let networks = state.blocks.keys().filter_map(|name| Some(platform.network(name)?.subnet));
+    let is_taken = state
+        .hosts
+        .iter()
+        .any(|(id, host)| host.address == address || point.public_address(id) == Some(address))
+        || EntryPoint::all(state)
+            .any(|it| it.name != point.name && it.floating().is_some_and(|it| it.address == address))
+        || networks.chain([platform.mesh.subnet]).any(|subnet| subnet.contains(&address));
+    is_taken.then(|| {
+        (format!("{address} belongs to a host, a network or another gateway"), "use an additional address")
+    })
+}
+
+fn records(point: &EntryPoint<'_>) -> Vec<String> {
+    let (addresses, managed) = (list(point.all_addresses()), point.managed_names());
+    if addresses.is_empty() {
+        return Vec::new();
+    }
+    let mut lines = Vec::new();
+    if let Some(dns) = point.dns().filter(|_| !managed.is_empty()) {
+        lines.push(format!("Muster sets {}: A {addresses} (TTL {})", list(&managed), Span(dns.ttl)));
+    }
+    let alias = managed.iter().find(|name| !name.starts_with('*') && point.floating().is_none());
+    let record =
+        alias.map_or_else(|| format!("A {addresses}, and no AAAA record"), |name| format!("CNAME {name}"));
+    if point.is_proxied() && point.dns().is_none() {
+        lines.push(format!("point the load balancer to {addresses}"));
+    } else {
+        let others = point.route_names().into_iter().filter(|name| !managed.contains(*name));
+        lines.extend(others.map(|name| format!("set {name}: {record}")));
+    }
+    lines.extend((point.members().count() > 1).then(|| format!("if a host is lost, {}", on_loss(point))));
+    lines
+}
+
+fn on_loss(point: &EntryPoint<'_>) -> String {
+    match (point.floating(), point.dns(), point.problem()) {
+        (_, _, Some(_)) => "its clients fail, because the entry point's provider is failing".to_owned(),
+        (Some(floating), ..) => format!("{} moves to another host", floating.address),
+        (_, Some(dns), _) => format!("its address leaves DNS, and clients follow within {}", Span(dns.ttl)),
+        _ if point.is_proxied() => "the load balancer must stop using it".to_owned(),
+        _ => "clients that DNS sends there fail until it returns; `entry` prevents that".to_owned(),
+    }
+}
+
+/// What the loss of hosts does to the clients of a gateway that has other members.
+pub fn loss(state: &State, name: &Name, hosts: &[HostId], has_quorum: bool) -> Option<String> {
+    let point = EntryPoint::of(state, name)?;
+    let mut used =
+        point.members().filter(|row| point.managed().is_none() || point.entry.hosts.contains(&row.host));
+    used.any(|row| hosts.contains(&row.host)).then(|| match point.managed() {
+        Some(_) if !has_quorum => {
+            "its clients fail, because the entry point cannot change without a quorum".to_owned()
+        }
+        _ => on_loss(&point),
+    })
+}
+
+/// The line on a gateway's status page.
+pub fn details(state: &State, name: &Name) -> Option<String> {
+    let point = EntryPoint::of(state, name).filter(|point| point.settings.entry.is_managed())?;
+    let names = |hosts: Vec<&HostId>| list(hosts.into_iter().map(|host| state.host_name(host)));
+    let hosts = names(point.entry.hosts.iter().collect());
+    let mut line = match point.floating() {
+        _ if is_rehearsal(state) => {
+            return Some("entry point: not managed, because this platform is a rehearsal".to_owned());
+        }
+        _ if hosts.is_empty() => return Some("entry point: waiting for a ready member".to_owned()),
+        Some(floating) => format!("entry point: {} on {hosts}", floating.address),
+        None => format!("entry point: DNS lists {hosts} ({})", list(point.addresses())),
+    };
+    if !point.is_in_effect() {
+        line += "; not confirmed yet";
+    }
+    let waiting =
+        names(point.entry.probation.keys().filter(|host| !point.entry.hosts.contains(*host)).collect());
+    if !waiting.is_empty() && point.floating().is_none() {
+        line += &format!("; withdrawn until healthy for a minute: {waiting}");
+    }
+    Some(line)
+}
+
+/// Failing providers and wrong records.
+pub fn notices(state: &State) -> Vec<String> {
+    let mut notices = Vec::new();
+    for point in EntryPoint::all(state) {
+        let (gateway, entry, right) = (point.name, point.entry, list(point.all_addresses()));
+        notices
+            .extend(entry.dns_problem.iter().map(|error| format!("{gateway}: cannot update DNS: {error}")));
+        notices.extend(
+            entry
+                .floating_problem
+                .iter()
+                .map(|error| format!("{gateway}: cannot assign the floating address: {error}")),
+        );
+        notices.extend(entry.wrong_records.iter().map(|(name, wrong)| match wrong.first() {
+            None => format!("{name} has no A record; set it to {right}"),
+            Some(first) if first.is_ipv6() => {
+                format!("{name} has the AAAA record {}, but {gateway} serves only IPv4; remove it", list(wrong))
+            }
+            Some(_) => format!(
+                "{name} resolves to {}, but {gateway} is at {right}; correct the records, or set `entry.addresses` (NAT) or \
+                 `trusted_proxies` (load balancer)",
+                list(wrong)
+            ),
+        }));
+    }
+    notices
+}

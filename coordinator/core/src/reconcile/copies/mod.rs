@@ -1,0 +1,173 @@
+//! Keeps the copies of app volumes, and replaces members by their copies (ADR 50).
+//!
+//! It runs beside operations, so that none of them can delay a failover.
+
+pub(super) mod operation;
+mod reason;
+pub(super) mod target;
+
+use std::collections::BTreeSet;
+
+use muster_model::ids::{HostId, Name};
+use muster_model::plan::CopyStage;
+use muster_model::time::Timestamp;
+
+use crate::facts::copies::{Group, is_owner, is_usable};
+use crate::facts::{brake, fences, impaired, policy_of};
+use crate::state::command::{Act, Command, CommandKind};
+use crate::state::{CopyLease, Member, OperationKind, State, VolumeCopy};
+
+/// With two, a member keeps its lease when any one other host fails.
+const GRANTORS: usize = 2;
+
+/// At most one command per group.
+pub fn copies(state: &State, now: Timestamp) -> Vec<Command> {
+    let (mut commands, mut done, mut has_placed) = (Vec::new(), BTreeSet::new(), false);
+    for (name, service) in state.services.iter().filter(|(_, service)| service.removing.is_none()) {
+        let policy = policy_of(service);
+        let may_need = policy.standby.is_some() || policy.independent_members && state.holder(name).is_some();
+        for (member, row) in
+            state.members.of(name).filter(|(_, row)| row.is_planned() && (may_need || row.copy.is_some()))
+        {
+            let acts = match is_owner(state, row).then(|| Group::of(state, member)).flatten() {
+                Some(group) if done.insert(group.first().0) => next(state, &group, now, &mut has_placed),
+                Some(_) => continue,
+                None => row
+                    .copy
+                    .iter()
+                    .map(|_| (name.clone(), vec![Act::Copy { member, copy: None, age: None }]))
+                    .collect(),
+            };
+            commands.extend(
+                (!acts.is_empty())
+                    .then(|| Command::internal(CommandKind::Services { seen: state.index, acts })),
+            );
+        }
+    }
+    commands
+}
+
+/// `has_placed` limits a round to one decision that uses up a host's capacity.
+fn next(state: &State, group: &Group<'_>, now: Timestamp, has_placed: &mut bool) -> Vec<(Name, Vec<Act>)> {
+    let stage = stage(state, group, now);
+    let is_due = group.all_copies(|copy| copy.stage == stage && copy.is_sealed())
+        || stage == CopyStage::Fencing && is_fenced(state, group);
+    if let Some(Ok(steps)) =
+        group.target().filter(|_| is_due).map(|host| target::relocation(state, group, host))
+    {
+        return if std::mem::replace(has_placed, true) { Vec::new() } else { steps };
+    }
+    let is_wanted = group.standby().is_some() || group.replacements().next().is_some();
+    let target = match group.is_unavailable() {
+        // The copy may be the only one left, whatever the spec says.
+        true => group.target().filter(|host| state.hosts.contains_key(*host)),
+        false => is_wanted.then(|| target::target(state, group, now).ok()).flatten(),
+    };
+    if target.is_some() && target != group.target() && std::mem::replace(has_placed, true) {
+        return Vec::new();
+    }
+    change(group, |row| {
+        let host = target?;
+        let present = row.copy.as_deref().filter(|copy| copy.host == *host);
+        let copy = present
+            .map_or_else(|| VolumeCopy::new(host.clone(), now), |copy| VolumeCopy { stage, ..copy.clone() });
+        Some(VolumeCopy { lease: lease(state, group, present, &copy), ..copy })
+    })
+}
+
+/// The steps that give each owner this copy.
+fn change(group: &Group<'_>, wanted: impl Fn(&Member) -> Option<VolumeCopy>) -> Vec<(Name, Vec<Act>)> {
+    let steps = group.owners.iter().filter_map(|(member, row)| {
+        let copy = wanted(row).map(Box::new);
+        (copy != row.copy)
+            .then(|| (row.slot.service.clone(), vec![Act::Copy { member: *member, copy, age: None }]))
+    });
+    steps.collect()
+}
+
+/// Only an operation begins [`CopyStage::Sealing`]. It ends here as soon as the move cannot complete, which starts the members.
+fn stage(state: &State, group: &Group<'_>, now: Timestamp) -> CopyStage {
+    let is_moving =
+        group.replacements().any(|operation| operation.needs_operator.is_none() && !operation.cancel);
+    if let Some(sealing @ CopyStage::Sealing(_)) = group.copies().next().map(|copy| copy.stage) {
+        let can_complete = |copy: &VolumeCopy| {
+            copy.stage == sealing
+                && is_usable(state, &copy.host)
+                && (copy.is_sealed() || !group.is_unavailable())
+        };
+        if is_moving && group.all_copies(can_complete) {
+            return sealing;
+        }
+    }
+    if group.is_unavailable()
+        && (is_confirmed(group) && group.has_usable_copy().is_ok() || is_lost(state, group, now))
+    {
+        return CopyStage::Fencing;
+    }
+    if is_moving { CopyStage::Moving } else { CopyStage::Standby }
+}
+
+fn is_confirmed(group: &Group<'_>) -> bool {
+    group
+        .replacements()
+        .any(|operation| matches!(operation.kind, OperationKind::Replace { confirm_lost: true, .. }))
+}
+
+/// Whether the standby takes over without an operator. A host whose agent is merely silent still serves.
+fn is_lost(state: &State, group: &Group<'_>, now: Timestamp) -> bool {
+    let Some(host) = state.hosts.get(group.host).filter(|host| !host.is_up() && !host.resting) else {
+        return false;
+    };
+    let may_move = group.owners.iter().map(|(_, row)| &row.slot.service).all(|name| {
+        state.holder(name).is_none_or(|(_, operation)| !operation.kind.swaps_data())
+            && state.services.get(name).is_some_and(|service| !service.stopped)
+            && (host.impaired.is_none() || impaired::allows_repair(state, name))
+    });
+    // An impaired host still has its lease renewed.
+    let lost_at = host
+        .impaired
+        .as_ref()
+        .map_or(host.lost_at, |_| Some(now.after(state.spec()?.detection.down_after())));
+    may_move && brake(state).is_none() && lost_at.is_some_and(|at| group.is_armed(at).is_ok())
+}
+
+/// Whether the leases have expired, and all hosts that are up refuse the members.
+fn is_fenced(state: &State, group: &Group<'_>) -> bool {
+    let members: Vec<&Member> = group.members.iter().map(|(_, row)| *row).collect();
+    let mut hosts = state.hosts.iter().filter(|(_, host)| host.is_up());
+    let is_excused = |grantor: &HostId| is_confirmed(group) && !is_usable(state, grantor);
+    let has_expired = |lease: &CopyLease| lease.grantors.difference(&lease.expired).all(is_excused);
+    group.all_copies(|copy| copy.stage == CopyStage::Fencing && copy.lease.iter().all(has_expired))
+        && hosts.all(|(id, host)| {
+            fences::refused_by(state, id, &members).all(|it| host.facts.shut_out.contains(&it))
+        })
+}
+
+fn lease(
+    state: &State,
+    group: &Group<'_>,
+    before: Option<&VolumeCopy>,
+    copy: &VolumeCopy,
+) -> Option<CopyLease> {
+    let (epoch, present) = (state.index.0, copy.lease.clone());
+    if copy.stage != CopyStage::Fencing && before.is_some_and(|copy| copy.stage == CopyStage::Fencing) {
+        // Renewals resume, so no earlier report of their end may count again.
+        return present.map(|lease| CopyLease { epoch, expired: BTreeSet::new(), ..lease });
+    }
+    if group.is_unavailable() {
+        return present;
+    }
+    group.standby().filter(|standby| standby.automatic)?;
+    let is_present = |id: &HostId| present.as_ref().is_some_and(|lease| lease.grantors.contains(id));
+    let mut hosts: Vec<&HostId> = state
+        .hosts
+        .keys()
+        .filter(|id| *id != group.host && (is_usable(state, id) || is_present(id)))
+        .collect();
+    hosts.sort_by_key(|id| (!is_usable(state, id), !is_present(id), **id != copy.host));
+    hosts.first().filter(|id| is_usable(state, id))?;
+    let grantors = hosts.into_iter().take(GRANTORS).cloned().collect();
+    let term = state.spec()?.detection.down_after();
+    let kept = present.filter(|lease| lease.grantors == grantors && lease.term == term);
+    Some(kept.unwrap_or(CopyLease { epoch, term, grantors, enforced: false, expired: BTreeSet::new() }))
+}

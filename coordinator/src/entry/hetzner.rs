@@ -1,0 +1,66 @@
+//! Floating IPs at Hetzner Cloud.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use muster_core::kinds::gateway::entry::Api;
+use serde_json::{Value, json};
+
+use super::Assignment;
+use super::api::Session;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const LAST_PAGE: &str = "/meta/pagination/last_page";
+const POLL: Duration = Duration::from_millis(500);
+const POLLS_MAX: u32 = 60;
+
+/// Assigns the address to the host's server, unless that has it.
+///
+/// # Errors
+/// The API cannot be reached or refuses, or the project has no such address or server.
+pub async fn assign(api: &Api, token: &[u8], wanted: &Assignment) -> Result<()> {
+    let session = Session::new(api, token, TIMEOUT)?;
+    let list =
+        async |what: &str| session.list::<Value>(&format!("/{what}?per_page=50"), what, LAST_PAGE).await;
+    let (addresses, servers) = tokio::try_join!(list("floating_ips"), list("servers"))?;
+    let floating = addresses.iter().find(|it| it["ip"] == json!(wanted.address));
+    let floating =
+        floating.with_context(|| format!("the token's project has no floating IP {}", wanted.address))?;
+    let (path, server) = (format!("/floating_ips/{}", floating["id"]), server_id(&servers, wanted)?);
+    if floating["server"] == server {
+        return Ok(());
+    }
+    let mut reply =
+        session.call(&format!("{path}/actions/assign"), Some(&json!({ "server": server }))).await?;
+    for _ in 0..POLLS_MAX {
+        match reply["action"]["status"].as_str() {
+            Some("running") => tokio::time::sleep(POLL).await,
+            Some("error") => bail!("the assignment failed: {}", reply["action"]["error"]["message"]),
+            _ => break,
+        }
+        reply = session.call(&format!("/actions/{}", reply["action"]["id"]), None).await?;
+    }
+    ensure!(
+        session.call(&path, None).await?["floating_ip"]["server"] == server,
+        "the assignment did not take effect"
+    );
+    Ok(())
+}
+
+fn server_id(servers: &[Value], wanted: &Assignment) -> Result<u64> {
+    let has = |server: &Value, address: IpAddr| {
+        let mut networks =
+            server["private_net"].as_array().into_iter().flatten().chain([&server["public_net"]["ipv4"]]);
+        networks.any(|network| network["ip"] == json!(address))
+    };
+    // Two private networks of a project can have the same range.
+    match servers.iter().filter(|server| has(server, wanted.host_address)).collect::<Vec<_>>()[..] {
+        [server] => server["id"].as_u64().context("the provider's response is invalid"),
+        _ => bail!(
+            "the token's project has no single server with the address {} of host {}; set `entry.addresses`",
+            wanted.host_address,
+            wanted.host
+        ),
+    }
+}

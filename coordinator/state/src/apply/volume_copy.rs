@@ -1,0 +1,68 @@
+//! Changes to the copies of volumes.
+
+use muster_model::ids::{MemberId, Name};
+use muster_model::plan::CopyStage;
+use muster_model::time::{Millis, Timestamp};
+
+use super::acts::member;
+use super::{Refusal, event, unknown};
+use crate::state::command::LogMeta;
+use crate::state::{State, VolumeCopy};
+
+muster_model::reasons! {
+    "volume-copy-started" fn started(host: &str) => "copying its volumes to host {host}";
+    "volume-copy-fencing" fn fencing(host: &str) => "fencing it, so that its standby on host {host} can take over";
+    "volume-copy-unfenced" fn unfenced() => "no longer fenced; the standby does not take over";
+    "volume-moved" fn moved(from: &str) =>
+        "its volumes have moved; the originals stay on host {from} (see `muster data ls`)";
+    "volume-failover" fn failed_over(age: Millis, from: &str) =>
+        "starting from its standby copy, which is {age} old; later changes stay on host {from} (see `muster data ls`)";
+}
+
+pub fn set(
+    state: &mut State,
+    name: &Name,
+    id: MemberId,
+    mut copy: Option<Box<VolumeCopy>>,
+    age: Option<Millis>,
+    meta: LogMeta,
+) -> Result<(), Refusal> {
+    if let Some((copy, age)) = copy.as_mut().zip(age) {
+        copy.as_of = Some(Timestamp(meta.at.0.saturating_sub(age.0)));
+    }
+    let row = member(state, name, id)?;
+    let (old, about) = (std::mem::replace(&mut row.copy, copy.clone()), row.slot.to_string());
+    let Some(new) = copy else { return Ok(()) };
+    let host = state.host_name(&new.host);
+    let note = match (
+        old.filter(|old| old.host == new.host).map(|old| old.stage == CopyStage::Fencing),
+        new.stage == CopyStage::Fencing,
+    ) {
+        (None, _) => started(&host),
+        (Some(false), true) => fencing(&host),
+        (Some(true), false) => unfenced(),
+        _ => return Ok(()),
+    };
+    event(state, meta, &about, &note);
+    Ok(())
+}
+
+pub fn take_over(
+    state: &mut State,
+    name: &Name,
+    id: MemberId,
+    from: MemberId,
+    meta: LogMeta,
+) -> Result<(), Refusal> {
+    let old = state.members.get(&from).ok_or_else(|| unknown("member", from))?;
+    let (host, revision) = (state.host_name(&old.host), old.rendering.as_ref().map(|it| it.revision));
+    let note = match old.copy.as_ref().filter(|copy| !copy.is_sealed()).and_then(|copy| copy.as_of) {
+        Some(as_of) => failed_over(meta.at.since(as_of), &host),
+        None => moved(&host),
+    };
+    let new = member(state, name, id)?;
+    (new.inherits, new.resumes) = (Some(from), revision);
+    let about = new.slot.to_string();
+    event(state, meta, &about, &note);
+    Ok(())
+}

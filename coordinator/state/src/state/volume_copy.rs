@@ -1,0 +1,57 @@
+//! The copy of a member's volumes on another host (ADR 50). Only in state format 4.
+
+use std::collections::BTreeSet;
+
+use muster_model::ids::HostId;
+use muster_model::plan::{CopyStage, Received, Sent};
+use muster_model::time::{Millis, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// A standby, or the target of a move.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeCopy {
+    /// The host that has it. The member's resources are reserved there.
+    pub host: HostId,
+    /// When that host was chosen.
+    pub since: Timestamp,
+    /// What it is being used for.
+    pub stage: CopyStage,
+    /// The sender's last report.
+    pub sent: Sent,
+    /// The receiver's last report.
+    pub received: Received,
+    /// The instant that it shows, by the log's clock.
+    pub as_of: Option<Timestamp>,
+    /// Absent without automatic failover.
+    pub lease: Option<CopyLease>,
+}
+
+impl VolumeCopy {
+    /// One without data.
+    #[must_use]
+    pub fn new(host: HostId, since: Timestamp) -> Self {
+        let (sent, received) = Default::default();
+        Self { host, since, stage: CopyStage::Standby, sent, received, as_of: None, lease: None }
+    }
+
+    /// Whether it has everything that the stopped member wrote.
+    #[must_use]
+    pub fn is_sealed(&self) -> bool {
+        self.received.stamp.and_then(|stamp| stamp.seal).map(CopyStage::Sealing) == Some(self.stage)
+    }
+}
+
+/// See [`muster_model::plan::Lease`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyLease {
+    /// The log index at which it was decided.
+    pub epoch: u64,
+    /// How long a renewal lasts.
+    pub term: Millis,
+    /// The hosts that renew it.
+    pub grantors: BTreeSet<HostId>,
+    /// The member's host has confirmed these grantors and this term.
+    pub enforced: bool,
+    /// The grantors that have confirmed its expiry.
+    pub expired: BTreeSet<HostId>,
+}

@@ -1,0 +1,82 @@
+//! The cost of copying a volume with many files, beside plain rsync over the same mesh.
+
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::volumes::{STANDBY, WRITER};
+use super::{SOON, fresh_standby, place_of, remove, shell};
+use crate::clock::{step, wait};
+use crate::platform::{Platform, exec};
+use crate::specs;
+
+const DIGEST: &str = "cd /data; find tree -type f | sort | xargs cat | md5sum";
+
+pub fn run(platform: &Platform) -> Result<Value> {
+    let apply = |more| platform.apply(&specs::platform(&platform.settings, &[WRITER.to_owned() + more]));
+    // Each directory has 1,000 files of 20 kB.
+    let fill = |range: &str| {
+        let one =
+            "mkdir -p /data/tree/$d; head -c 20000000 /dev/urandom | split -a 3 -b 20000 - /data/tree/$d/";
+        shell(platform, "files", &format!("for d in $(seq {range}); do {one}; done; sync"))
+    };
+    let freeze = || {
+        fresh_standby(platform, "files")
+            .and_then(|_| fresh_standby(platform, "files")?.freeze_ms.context("no freeze"))
+    };
+    apply(STANDBY)?;
+    let small = step("10,000 files", || fill("1 10").and_then(|_| freeze()))?;
+    let large = step("100,000 files", || fill("11 100").and_then(|_| freeze()))?;
+    apply("")?;
+    let digest = shell(platform, "files", DIGEST)?;
+    let plain = step("plain rsync", || plain_rsync(platform))?;
+    let started = Instant::now();
+    step("move", || platform.cli.run(&["--yes", "service", "replace", "files/0"]))?;
+    let moved = started.elapsed().as_secs_f64();
+    ensure!(shell(platform, "files", DIGEST)? == digest, "the files differ after the move");
+    let pause: f64 = shell(platform, "files", "grep -C1 stop /data/log | xargs | awk '{ print $3 - $1 }'")?
+        .trim()
+        .parse()?;
+    remove(platform, &["files"])?;
+    Ok(json!({
+        "move_s": moved, "rsync_s": plain, "ratio_after_10_s": (moved - 10.0) / plain, "pause_s": pause,
+        "freeze_10000_ms": small, "freeze_100000_ms": large,
+    }))
+}
+
+/// The seconds that `rsync -a` and a sync take to another host.
+fn plain_rsync(platform: &Platform) -> Result<f64> {
+    let (source, container) = place_of(platform, "files")?;
+    let data = source.docker(
+        &[
+            "inspect",
+            "-f",
+            r#"{{range .Mounts}}{{if eq .Destination "/data"}}{{.Source}}{{end}}{{end}}"#,
+            &container,
+        ],
+        SOON,
+    )?;
+    let target =
+        platform.hosts()?.into_iter().find(|host| host.name() != source.name()).context("no other host")?;
+    let address =
+        exec(&target, &["sh", "-c", "ip -4 -o address show muster0 | awk -F'[ /]+' '{ printf $4; exit }'"])?;
+    // The mesh admits no other port, so the agent is stopped while its firewall is open.
+    target.unit_stop("muster-agent")?;
+    let serve = format!(
+        "nft delete table inet muster; mkdir /var/lib/plain; \
+         printf 'pid file=/run/plain.pid\\nreverse lookup=no\\n[plain]\\npath=/var/lib/plain\\nread only=no\\nuid=0\\n' >/run/plain.conf; \
+         rsync --daemon --address {address} --config /run/plain.conf </dev/null"
+    );
+    exec(&target, &["sh", "-ec", &serve])?;
+    let url = format!("rsync://{address}/plain/");
+    wait("rsync's daemon", SOON, || exec(&source, &["rsync", &url]))?;
+    let started = Instant::now();
+    ensure!(source.exec_within(&["rsync", "-a", data.trim(), &url], 5 * SOON)?.success(), "rsync failed");
+    exec(&target, &["sync", "-f", "/var/lib/plain"])?;
+    let seconds = started.elapsed().as_secs_f64();
+    exec(&target, &["sh", "-ec", "kill $(cat /run/plain.pid); rm -r /var/lib/plain"])?;
+    target.unit_start("muster-agent")?;
+    wait("the mesh", SOON, || platform.cli.run(&["net", "check"]))?;
+    Ok(seconds)
+}

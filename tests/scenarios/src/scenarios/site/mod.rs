@@ -1,0 +1,104 @@
+//! What a whole site needs to survive a lost host: an entry point that follows health, and volumes that outlive their host.
+
+mod bind;
+mod entry;
+mod imported;
+mod large_volume;
+mod visitor;
+mod volumes;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::StandbyView;
+use muster_testbed::Host;
+
+use crate::clock::wait;
+use crate::platform::Platform;
+use crate::scenarios::network::audiences::container;
+use crate::suite::{Scenario, Tier};
+
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "entry-dns",
+        what: "BIND's records follow the gateways and leave foreign ones alone; DNS-01 issues a wildcard; apps reach the public name; route options work",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["traefik"],
+        runs: 3,
+        medians: &[],
+        act: entry::run,
+    },
+    Scenario {
+        name: "volume-move",
+        what: "replace and drain move a shared volume without loss, and one command fails over to its standby",
+        tier: Tier::Commit,
+        hosts: 3,
+        images: &[],
+        runs: 3,
+        medians: &[],
+        act: volumes::run,
+    },
+    Scenario {
+        name: "volume-large",
+        what: "measures the move of 2 GB in 100,000 files beside plain rsync, and the freeze of a standby pass",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
+        runs: 1,
+        medians: &[("ratio_after_10_s", 1.2), ("pause_s", 10.0)],
+        act: large_volume::run,
+    },
+    Scenario {
+        name: "site-floating",
+        what: "imported WordPress and SQLite apps on a floating address survive the loss of each host, and a partition",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["mariadb-11", "traefik", "wordpress"],
+        runs: 1,
+        medians: &[("longest_gap_s", 15.0)],
+        act: imported::on_floating_address,
+    },
+    Scenario {
+        name: "site-dns",
+        what: "the same site survives them behind managed DNS records with a TTL of 5 s",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["mariadb-11", "traefik", "wordpress"],
+        runs: 1,
+        medians: &[("longest_gap_s", 20.0)],
+        act: imported::by_dns,
+    },
+];
+
+const SOON: Duration = Duration::from_secs(180);
+
+/// The host and the container of a service's first member.
+fn place_of(platform: &Platform, service: &str) -> Result<(Host, String)> {
+    let view = platform.wait_healthy(service, SOON)?;
+    let member = view.members.iter().find(|member| member.ready).context("no ready member")?;
+    let host = platform.testbed.host(member.host.as_str())?;
+    container(&host, member).map(|name| (host, name))
+}
+
+/// Runs a script in that container.
+fn shell(platform: &Platform, service: &str, script: &str) -> Result<String> {
+    let (host, name) = place_of(platform, service)?;
+    host.docker(&["exec", &name, "sh", "-ec", script], SOON)
+}
+
+/// Waits for a standby copy that shows a later instant than the present one.
+fn fresh_standby(platform: &Platform, service: &str) -> Result<StandbyView> {
+    let now = crate::clock::now_ms();
+    wait("a fresh standby copy", 3 * SOON, || {
+        let standby = platform.service(service)?.standby.pop().context("no standby")?;
+        ensure!(standby.as_of.is_some_and(|at| at.0 > now + 1_000), "{standby:?}");
+        Ok(standby)
+    })
+}
+
+fn remove(platform: &Platform, services: &[&str]) -> Result<()> {
+    services.iter().try_for_each(|name| {
+        platform.cli.run(&["--yes", "service", "remove", name, "--destroy-data"]).map(drop)
+    })
+}
