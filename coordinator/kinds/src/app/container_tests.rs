@@ -207,3 +207,18 @@ fn only_own_volumes_keep_the_user_from_changing() {
     );
     assert!(change(&json!({ "name": "media", "path": "/media", "from": "owner" }), "10001", "root"));
 }
+
+#[test]
+fn after_an_entrypoint_a_command_can_be_a_script() {
+    let script = json!(["shop migrate\nexec shop serve"]);
+    for (entrypoint, valid) in
+        [(json!(["sh", "-c"]), true), (json!("sh -c"), true), (json!([]), false), (json!(""), false)]
+    {
+        let own = json!({ "entrypoint": entrypoint, "command": script });
+        let job =
+            json!({ "entrypoint": entrypoint, "jobs": { "seed": { "run": "manual", "command": script } } });
+        for json in [own, job].map(app) {
+            assert_eq!(problems(&json, &[]).is_empty(), valid, "{json}");
+        }
+    }
+}

@@ -92,7 +92,7 @@ pub fn upgrade_effects(spec: &ServiceSpec) -> Vec<&'static str> {
         changes.extend([
             "the read port refuses writes",
             "writes resume sooner after the loss of a host",
-            "new tables need a primary key, unless `require_primary_key` is false",
+            "status reports tables without a primary key",
             "a transaction is limited to a size that fits a member's memory",
         ]);
     }

@@ -146,10 +146,10 @@ fn only_replicas_behind_haproxy_are_read_only() {
 #[test]
 fn rights_and_the_key_requirement_change_without_a_restart() {
     let hash = |fields: &str| owner_of(&with(fields)).render(0).container_hash();
-    let changed = r#","require_primary_key":false,"users":[{"name":"app","createdb":true}]"#;
+    let changed = r#","require_primary_key":true,"users":[{"name":"app","createdb":true}]"#;
     assert_eq!(hash(""), hash(changed));
-    assert_eq!(member_json("")["require_primary_key"], true);
-    assert_eq!(member_json(changed)["require_primary_key"], false);
+    assert_eq!(member_json("")["require_primary_key"], false);
+    assert_eq!(member_json(changed)["require_primary_key"], true);
 }
 
 #[test]

@@ -268,7 +268,7 @@ fn read_require_primary_key(fields: &mut Fields<'_>, mode: Mode, defaults: Defau
             fields.problem(key, "only Galera enforces it, and `mode: single` has none", "remove it");
         }
     }
-    written.unwrap_or(mode == Mode::Ha && defaults >= Defaults::V2)
+    written.unwrap_or(false)
 }
 
 fn read_router(fields: &mut Fields<'_>, mode: Mode) -> Router {

@@ -47,6 +47,8 @@ pub struct Pool {
     pub max_clients: u64,
     /// The poolers' image.
     pub image: String,
+    /// Further startup parameters that are accepted and have no effect.
+    pub ignore_parameters: Vec<String>,
 }
 
 impl Pool {
@@ -57,8 +59,22 @@ impl Pool {
             size: fields.number("size", 1, 1_000).unwrap_or(default_size),
             max_clients: fields.number("max_clients", 1, 20_000).unwrap_or(1_000),
             image: parts::image(fields, "image", IMAGE),
+            ignore_parameters: read_ignored(fields),
         }
     }
+}
+
+fn read_ignored(fields: &mut Fields<'_>) -> Vec<String> {
+    let (key, help) =
+        ("ignore_parameters", "use a list of up to 32 parameter names, for example [search_path]");
+    let names: Vec<String> = fields.get(key, help).unwrap_or_default();
+    let is_name = |name: &String| {
+        (1..=63).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.".contains(c))
+    };
+    if names.len() > 32 || !names.iter().all(is_name) {
+        fields.problem(key, "invalid list of parameters", help);
+    }
+    names
 }
 
 struct Settings {

@@ -20,6 +20,11 @@ pub const ALIVE: &str = "alive";
 const TIMER: &str = "/muster/pause-timer.pl";
 /// The memory of one client with TLS, in bytes.
 const CLIENT_BYTES: u64 = 64 * 1_024;
+/// Startup parameters that drivers send and that PgBouncer cannot apply.
+const IGNORED: &str = "extra_float_digits, sslrootcert, statement_timeout, lock_timeout, \
+                       idle_in_transaction_session_timeout, client_min_messages, jit";
+/// PgBouncer can apply only parameters that the server reports to clients.
+const TRACKED: &str = "IntervalStyle, default_transaction_read_only";
 
 pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
     // Rounded up, so that most changes of `max_clients` need only a reload.
@@ -51,7 +56,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
         first_command: None,
         env: BTreeMap::new(),
         user: UserIds { uid: 5432, gid: 5432 },
-        files: files(settings),
+        files: files(context, settings),
         volumes: Vec::new(),
         tmpfs: Vec::new(),
         limits: limits(context.spec, settings),
@@ -71,7 +76,7 @@ fn admin_secret(settings: &Settings) -> String {
     format!("{}/probe", settings.server)
 }
 
-fn files(settings: &Settings) -> Vec<FileSpec> {
+fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     let reload = || OnChange::Reload("reload".to_owned());
     // Passwords, not the server's SCRAM verifiers: those get a new salt at every failover.
     let mut users = vec![format!("\"{ADMIN}\" \"${{secret:{}}}\"\n", admin_secret(settings))];
@@ -83,7 +88,7 @@ fn files(settings: &Settings) -> Vec<FileSpec> {
          {clients} all all 0.0.0.0/0 scram-sha-256\n"
     );
     let mut files = vec![
-        parts::file("/muster/pgbouncer.ini", config(settings), 0o444, reload()),
+        parts::file("/muster/pgbouncer.ini", config(context, settings), 0o444, reload()),
         parts::file("/muster/hba.conf", hba, 0o444, reload()),
         parts::file("/muster/users.txt", users.concat(), 0o400, reload()),
         parts::file(TIMER, include_str!("pause-timer.pl").to_owned(), 0o444, OnChange::Restart),
@@ -98,7 +103,7 @@ fn files(settings: &Settings) -> Vec<FileSpec> {
     files
 }
 
-fn config(settings: &Settings) -> String {
+fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
     let (file, ca) = (tls::FILE, tls::CA_FILE);
     let tls = match settings.tls {
         Tls::None => "server_tls_sslmode = disable".to_owned(),
@@ -112,7 +117,15 @@ fn config(settings: &Settings) -> String {
         PoolMode::Transaction => "transaction",
         PoolMode::Session => "session",
     };
+    // If the server does not report it, a tracked `search_path` is ignored, and queries would use the wrong schema.
+    let server = context.owner.map(|(_, spec, _)| spec);
+    let search_path =
+        if server.is_some_and(crate::postgres::reports_search_path) { ", search_path" } else { "" };
+    let ignored: Vec<&str> =
+        std::iter::once(IGNORED).chain(settings.pool.ignore_parameters.iter().map(String::as_str)).collect();
     TEMPLATE
+        .replace("@IGNORED@", &ignored.join(", "))
+        .replace("@TRACKED@", &format!("{TRACKED}{search_path}"))
         .replace("@SERVER@", settings.server.as_str())
         .replace("@MODE@", mode)
         .replace("@SIZE@", &settings.pool.size.to_string())

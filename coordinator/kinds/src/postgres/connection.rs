@@ -63,5 +63,8 @@ pub fn connection(
         format!("jdbc:postgresql://{host}:{port}/{database}?user={user}&password={password}&{options}");
     let connection = login.connection("postgresql", &format!("/{database}?{options}"), encrypts);
     let connection = super::pool::with_parts(connection, settings, &login, &format!("/{database}?{options}"));
+    // postgres.js 3 sends `sslrootcert` to the server. It takes the CA from NODE_EXTRA_CA_CERTS.
+    let without_ca = login.url("postgresql", host, *port, &format!("/{database}?sslmode={sslmode}"));
+    let connection = connection.with("node-url", without_ca);
     Some(connection.with("database", database).with("sslmode", sslmode).with("jdbc-url", jdbc))
 }

@@ -60,6 +60,7 @@ use muster_state::model::procedure::Procedure;
 use muster_state::state::ChildOrder;
 use muster_state::state::command::TaskDraft;
 
+pub(crate) use self::pool::reports_search_path;
 use self::settings::{Mode, Settings};
 use crate::kind::check::SettingsCheck;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};

@@ -52,7 +52,7 @@ pub fn read(fields: &mut Fields<'_>, mode: Mode, parameters: &BTreeMap<String, V
 /// The poolers, if the service has a pool.
 pub fn child(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Option<Child> {
     let pool = settings.pool.as_ref()?;
-    let own = json!({
+    let mut own = json!({
         "server": name,
         "network": settings.network,
         "replicas": poolers(settings.mode),
@@ -63,6 +63,9 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Option<Chi
         "size": pool.size,
         "max_clients": pool.max_clients,
     });
+    if !pool.ignore_parameters.is_empty() {
+        own["ignore_parameters"] = json!(pool.ignore_parameters);
+    }
     let spec = ServiceSpec {
         kind: parts::known_name("pgbouncer"),
         place: spec.place.clone(),
@@ -78,6 +81,11 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Settings) -> Option<Chi
         routes: Vec::new(),
     };
     Some(Child { role: parts::known_name(ROLE), spec, order: ChildOrder::AfterOwner })
+}
+
+/// Whether the server reports changes of `search_path` to its clients.
+pub fn reports_search_path(spec: &ServiceSpec) -> bool {
+    Settings::of(spec).engine.version.is_some_and(|it| it.name.parse::<u32>().is_ok_and(|major| major >= 18))
 }
 
 /// The pool's port at the service's name.

@@ -249,3 +249,26 @@ fn a_pool_has_its_own_members_and_connection_parts() {
     );
     assert_eq!(url(PLAIN), None);
 }
+
+#[test]
+fn a_pool_accepts_search_path_only_if_it_is_applied_or_listed() {
+    let config = |more: &str| {
+        let json = format!(r#"{{"kind":"postgres",{more}}}"#);
+        let mut scene = child_of_postgres(&json, "proxy");
+        let children = Postgres.children(&name("orders"), &spec(&json));
+        scene.spec = children.into_iter().find(|child| child.role.as_str() == "pool").unwrap().spec;
+        let files = scene.render(0).files;
+        files.into_iter().find(|file| file.path.ends_with(".ini")).unwrap().content
+    };
+    assert!(!config(r#""version":"17","pool":true"#).contains("search_path"));
+    assert!(config(r#""version":"18","pool":true"#).contains("read_only, search_path\n"));
+    assert!(config(r#""pool":{"ignore_parameters":["search_path"]}"#).contains("jit, search_path\n"));
+    let invalid = r#"{"kind":"postgres","pool":{"ignore_parameters":["a\nb"]}}"#;
+    assert_eq!(crate::golden::problems(invalid, &[]).len(), 1);
+}
+
+#[test]
+fn the_url_for_node_verifies_the_server_and_names_no_ca() {
+    let connection = Postgres.connection_at(&name("orders"), &spec(PLAIN), None, None).unwrap();
+    assert!(connection.part("node-url").unwrap().ends_with("?sslmode=verify-full"));
+}

@@ -161,7 +161,11 @@ impl Kind for Redis {
     }
 
     fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
-        if defaults_1::lacks_aof_repair(Settings::of(spec).defaults) { &[] } else { &[render::AOF_REPAIR] }
+        if defaults_1::lacks_aof_repair(Settings::of(spec).defaults) {
+            &[render::AOF_REPLAY]
+        } else {
+            &[render::AOF_REPAIR, render::AOF_REPLAY]
+        }
     }
 
     fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {

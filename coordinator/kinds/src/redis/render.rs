@@ -67,6 +67,14 @@ pub const AOF_REPAIR: Correction = Correction {
     parts: &[Part::Text { path: START_FILE, old: "", new: PADDING }],
 };
 
+/// See [`DEFAULT_DISABLED`]. It needs only a reload and prevents data loss, so no part is withheld.
+pub const AOF_REPLAY: Correction = Correction {
+    code: "redis-aof-replay",
+    summary: "a member that restarts no longer loses the writes of transactions and scripts",
+    is_in: |rendered| !rendered.files.iter().any(|file| file.content.starts_with("user default off\n")),
+    parts: &[],
+};
+
 /// Name of one of the service's secrets.
 pub fn secret(service: &Name, what: &str) -> String {
     format!("{service}/{what}")
@@ -337,14 +345,20 @@ pub fn memory(spec: &ServiceSpec, settings: &Settings) -> u64 {
     settings.maxmemory.map_or_else(|| parts::limits(spec, &LIMITS).memory_bytes / 100 * 60, |size| size.0)
 }
 
-/// The ACL file. The `default` user is disabled.
+/// The server replays the transactions in its append-only file with the rights of `default`, even if that user is
+/// disabled, and skips the commands that it may not run.
+const DEFAULT_DISABLED: &str = "user default off ~* +@write +select";
+
+/// The ACL file. The `default` user is disabled unless the spec declares it.
 fn users(context: &RenderContext<'_>, settings: &Settings) -> String {
     let password = |what: &str| format!(">${{secret:{}}}", secret(context.service, what));
     let mut lines = vec![
-        "user default off".to_owned(),
         format!("user {ADMIN} on {} ~* &* +@all", password("admin")),
         format!("user {REPLICA} on {} +psync +replconf +ping", password("replica")),
     ];
+    if !settings.users.iter().any(|user| user == "default") {
+        lines.insert(0, DEFAULT_DISABLED.to_owned());
+    }
     if settings.mode == Mode::Replicated {
         lines.push(format!("user {CHECK} on nopass -@all +info"));
     }

@@ -396,6 +396,10 @@ fn read_users(
     let mut users = fields.list("users", USERS_MAX, "use a list of `- name: NAME`", |user| {
         let name: String = user.required("name", "specify the user name")?;
         let own = Rights::read(user, flavour, engine);
+        if name == "default" && own.is_restricted() {
+            let help = "restrict another user; the server loads its data with the rights of `default`";
+            user.problem("name", "`default` cannot have `read_only`, `keys` or `channels`", help);
+        }
         if check_user(user, "name", &name) && rights.insert(name.clone(), own).is_some() {
             user.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         }
@@ -423,8 +427,8 @@ fn check_user(fields: &mut Fields<'_>, key: &str, name: &str) -> bool {
     let inner = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
     if name.is_empty() || name.len() > 63 || !name.chars().all(inner) {
         fields.problem(key, "invalid user name", "use a-z, 0-9, `_` and `-`, at most 63 characters");
-    } else if name == "default" || name.starts_with("muster-") {
-        fields.problem(key, format!("`{name}` is reserved for Redis or Muster"), "choose another name");
+    } else if name.starts_with("muster-") {
+        fields.problem(key, format!("`{name}` is reserved for Muster"), "choose another name");
     } else {
         return true;
     }

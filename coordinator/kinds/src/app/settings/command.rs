@@ -72,8 +72,9 @@ fn words(fields: &mut Fields<'_>, key: &str, Written(written): Written) -> Optio
     if !is_list {
         fields.store_as(key, argv.clone().into());
     }
+    let has_executable = key != "command" || !has_entrypoint(fields);
     for (index, word) in argv.iter().enumerate() {
-        if let Some((message, help)) = word_problem(index, word) {
+        if let Some((message, help)) = word_problem(has_executable && index == 0, word) {
             let path = if is_list { format!("{key}.{index}") } else { key.to_owned() };
             fields.problem(&path, message, help);
         }
@@ -81,8 +82,17 @@ fn words(fields: &mut Fields<'_>, key: &str, Written(written): Written) -> Optio
     Some(argv)
 }
 
-fn word_problem(index: usize, word: &str) -> Option<(&'static str, &'static str)> {
-    if index == 0 && (!(1..=255).contains(&word.len()) || word.contains(char::is_control)) {
+/// Whether `entrypoint` names a program, in which case every word of `command` is an argument.
+fn has_entrypoint(fields: &Fields<'_>) -> bool {
+    match fields.peek("entrypoint") {
+        Some(Value::String(line)) => !line.trim().is_empty(),
+        Some(Value::Array(words)) => !words.is_empty(),
+        _ => false,
+    }
+}
+
+fn word_problem(is_executable: bool, word: &str) -> Option<(&'static str, &'static str)> {
+    if is_executable && (!(1..=255).contains(&word.len()) || word.contains(char::is_control)) {
         Some(("invalid executable", "write its name or path, for example /bin/true"))
     } else if word.contains('\0') || word.len() > ARGUMENT_LEN_MAX {
         Some(("invalid argument", "write a string without NUL, at most 32 KiB"))

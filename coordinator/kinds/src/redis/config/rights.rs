@@ -49,16 +49,20 @@ impl Rights {
         }
     }
 
+    /// Whether the user may do less than an ordinary one.
+    pub fn is_restricted(&self) -> bool {
+        self.read_only || self.keys.is_some() || self.channels.is_some()
+    }
+
     /// The ACL rules. Later ones override earlier ones.
     pub fn rules(&self, defaults: Defaults) -> String {
-        let restricted = self.read_only || self.keys.is_some() || self.channels.is_some();
         let mut rules = patterns('~', self.keys.as_deref());
         rules.extend(self.channels.is_some().then(|| "resetchannels".to_owned()));
         rules.extend(patterns('&', self.channels.as_deref()));
         let sets = [
             (true, ORDINARY),
             (!defaults_1::lacks_tool_commands(defaults), TOOLS),
-            (restricted, RESTRICTED),
+            (self.is_restricted(), RESTRICTED),
             (self.read_only, READ_ONLY),
         ];
         rules.extend(sets.into_iter().filter(|(applies, _)| *applies).map(|(_, set)| set.to_owned()));

@@ -184,3 +184,15 @@ fn commands_that_endanger_the_service_are_never_granted() {
         refused(&with(&json!({ "users": [{ "name": "a", "keys": [pattern] }] })), "users.0.keys.0");
     }
 }
+
+#[test]
+fn the_default_user_is_ordinary_if_declared_and_otherwise_only_loads_data() {
+    assert_eq!(rules(&json!({ "name": "default" })), rules(&json!({ "name": "app" })));
+    for mode in ["single", "replicated", "cluster"] {
+        let [on, off] = ["default", "app"].map(|user| json!({ "mode": mode, "users": [{ "name": user }] }));
+        let acl = file(&on, "/muster/users.acl");
+        assert!(acl.contains("user default on >${secret:") && !acl.contains(" off"), "{acl}");
+        assert!(file(&off, "/muster/users.acl").starts_with("user default off ~* +@write +select\n"));
+        assert_eq!(render(&on).container_hash(), render(&off).container_hash());
+    }
+}
