@@ -104,3 +104,6 @@ pub async fn assign(provider: &FloatingProvider, token: &[u8], wanted: &Assignme
             .map(drop),
     }
 }
+
+#[cfg(test)]
+mod tests;
