@@ -14,6 +14,7 @@ pub enum DrillCommand {
 Examples:
   muster drill run kill-primary --service pg-main
   muster drill run my-drill.yaml
+  muster drill run kill-gateway-host --service web --outside https://shop.example.com/
   muster drill run kill-host --service pg-main \\
     --fault-command 'hcloud server poweroff {host}' --undo-command 'hcloud server poweron {host}'
 
@@ -63,6 +64,12 @@ pub struct DrillArgs {
     /// How long after the fault it is undone; at the end of the drill, if that comes first
     #[arg(long, default_value = "30s", value_name = "SPAN")]
     pub undo_after: Span,
+    /// Also request this public URL from this machine, at every address of its name; the RTO threshold applies
+    #[arg(long, value_name = "URL")]
+    pub outside: Option<String>,
+    /// Trust the CAs in this PEM file for that URL, instead of those of this machine
+    #[arg(long, value_name = "FILE", requires = "outside")]
+    pub outside_ca: Option<PathBuf>,
     #[command(flatten)]
     pub files: ReportFiles,
 }

@@ -2,6 +2,7 @@
 
 mod export;
 mod history;
+mod outside;
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 use self::export::Export;
+use self::outside::Probe;
 use super::op;
 use crate::age::age;
 use crate::app::App;
@@ -80,14 +82,31 @@ async fn execute(
     kept: &mut Option<DrillReport>,
 ) -> Result<Exit> {
     let client = app.client()?;
+    let mut probe = match &args.outside {
+        Some(url) => Some(Box::pin(Probe::open(url, args.outside_ca.as_deref())).await?),
+        None => None,
+    };
     crate::images::build::drill_writer(&client, &app.console).await?;
     let request = op::request("drill", service, String::new(), Some(Parameter::DrillYaml(yaml)));
     let id = op::start(&client, request).await?;
-    let mut outside = Outside::new(&app.console, args);
-    let ended = until_interrupted(watch(&client, &app.console, id, &mut outside)).await;
-    let undone = outside.undo().await;
+    let mut commands = FaultCommands::new(&app.console, args);
+    let drill = Box::pin(async {
+        let ended = until_interrupted(watch(&client, &app.console, id, &mut commands)).await;
+        (ended, commands.undo().await)
+    });
+    let (ended, undone) = match &mut probe {
+        Some(probe) => probe.during(drill).await,
+        None => drill.await,
+    };
     let ended = match ended {
-        Some(Ok(view)) => {
+        Some(Ok(mut view)) => {
+            if let (Some(mut probe), Some(result)) = (probe, &mut view.result) {
+                // A failed undo command is reported at once.
+                if undone.is_ok() {
+                    until_interrupted(probe.settle()).await;
+                }
+                probe.amend(result);
+            }
             *kept = history::Run::of(&view).map(|run| run.report);
             report(app, &view)
         }
@@ -165,20 +184,20 @@ async fn watch(
     client: &Client,
     console: &Console,
     id: OperationId,
-    outside: &mut Outside,
+    commands: &mut FaultCommands,
 ) -> Result<OperationView> {
     wait::operation(client, console, id, async |view| {
-        if outside.fault_is_due(view) {
-            outside.fault(view).await?;
+        if commands.fault_is_due(view) {
+            commands.fault(view).await?;
             op::steer(client, id, "fault-done").await?;
         }
-        outside.undo_if_due().await
+        commands.undo_if_due().await
     })
     .await
 }
 
-/// The hand outside of the platform that cuts a host's power and gives it back.
-struct Outside {
+/// The operator's commands that cut a host's power and restore it.
+struct FaultCommands {
     console: Console,
     fault_command: Option<String>,
     undo_command: Option<String>,
@@ -188,7 +207,7 @@ struct Outside {
     undone: bool,
 }
 
-impl Outside {
+impl FaultCommands {
     fn new(console: &Console, args: DrillArgs) -> Self {
         Self {
             console: console.clone(),

@@ -3,10 +3,12 @@
 mod charts;
 mod history;
 mod markup;
+mod outside;
 mod report;
 
 pub use history::history;
 pub use markup::{html, junit};
+pub use outside::{Attempts, OutsideReport};
 pub use report::DrillReport;
 
 use muster_model::time::Millis;
@@ -30,6 +32,13 @@ pub fn text(report: &DrillReport, paint: Paint) -> String {
     for (head, value) in lines(report) {
         text.push_str(&format!("  {head:<15} {}\n", clean(&value)));
     }
+    if let Some(outside) = &report.outside {
+        let mut table = Table::new(&["ADDRESS", "OUTAGE", "FAILED", "LAST ERROR"]);
+        for row in outside.rows() {
+            table.row(Tone::Plain, row);
+        }
+        section(&mut text, paint, "From outside", table.render(paint).lines().map(str::to_owned));
+    }
     section(&mut text, paint, "Other services", other_services(&report.services, paint));
     let unmeasured = report.unmeasured.iter().map(|it| clean(&format!("{}: {}", it.service, it.reason)));
     section(&mut text, paint, "Not measured", unmeasured);
@@ -45,6 +54,10 @@ fn lines(report: &DrillReport) -> Vec<(&'static str, String)> {
     let mut lines = vec![("fault", report.what())];
     lines.push(("RTO", known(main.rto_ms, main.rto_meaning())));
     lines.extend(main.phase_list().map(|phases| ("phases", phases)));
+    if let Some(outside) = &report.outside {
+        let meaning = format!("the longest time in which some address of {} failed", outside.url);
+        lines.push(("outside", format!("{} ({meaning})", outside.outage())));
+    }
     lines.push((if main.is_http() { "requests" } else { "lost" }, main.losses()));
     if let Some(present) = report.unacknowledged_present.filter(|_| !main.is_http()) {
         lines.push(("unacknowledged", format!("{present} committed without an acknowledgement")));

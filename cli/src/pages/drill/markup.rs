@@ -25,6 +25,9 @@ pub fn html(report: &DrillReport, all: &[DrillReport]) -> Result<String> {
     values["main"] = service(&report.main, report.main.rto_ms.unwrap_or_default());
     values["others"] = report.services.iter().map(|other| service(other, longest)).collect();
     values["unmeasured"] = json!(report.unmeasured);
+    let outside = report.outside.as_ref();
+    values["outside"] =
+        outside.map(|it| json!({ "url": it.url, "outage": it.outage(), "rows": it.rows() })).into();
     values["what"] = report.what().into();
     values["threshold"] = report.thresholds.rto_ms.map(|limit| limit.to_string()).into();
     values["healthy_after"] = span(report.healthy_after_ms).into();
@@ -43,7 +46,9 @@ pub fn junit(report: &DrillReport) -> Result<String> {
     let main = &report.main;
     let figure =
         |name: String, value: Option<u64>| value.map(|value| json!({ "name": name, "value": value }));
-    let spans = [("rto", main.rto_ms), ("healthy_after", report.healthy_after_ms)].into_iter();
+    let outside = report.outside.as_ref().map(|it| it.outage_ms);
+    let spans =
+        [("rto", main.rto_ms), ("healthy_after", report.healthy_after_ms), ("outside", outside)].into_iter();
     let spans =
         spans.chain(main.all_phases()).map(|(name, it)| figure(format!("{name}_ms"), it.map(|it| it.0)));
     let counts = [("run", report.run), ("lost", main.lost)].map(|(name, it)| figure(name.to_owned(), it));

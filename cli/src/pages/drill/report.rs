@@ -15,6 +15,7 @@ pub struct DrillReport {
     pub(super) main: Measured,
     pub(super) services: Vec<Measured>,
     pub(super) unmeasured: Vec<Unmeasured>,
+    pub(super) outside: Option<super::OutsideReport>,
     fault: String,
     target: Option<String>,
     host: Option<String>,
