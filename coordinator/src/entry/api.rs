@@ -19,6 +19,17 @@ const RETRY_AFTER_MAX_S: u64 = 900;
 #[error("the provider's rate limit is exhausted")]
 pub struct RateLimited(pub Option<Duration>);
 
+/// The provider responded with this status, and perhaps a message.
+#[derive(Debug, thiserror::Error)]
+#[error("{server} responded with {status}{detail}")]
+pub struct Refused {
+    server: String,
+    status: StatusCode,
+    detail: String,
+    /// Hetzner's error code.
+    pub code: Option<String>,
+}
+
 pub struct Session<'a> {
     client: Client,
     url: &'a str,
@@ -65,7 +76,12 @@ impl<'a> Session<'a> {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 bail!("{server} rejected the token{detail}; store a valid one with `muster secret set`")
             }
-            status => bail!("{server} responded with {status}{detail}"),
+            status => bail!(Refused {
+                server,
+                status,
+                detail,
+                code: json["error"]["code"].as_str().map(str::to_owned)
+            }),
         }
     }
 

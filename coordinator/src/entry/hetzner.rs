@@ -8,7 +8,7 @@ use muster_core::kinds::gateway::entry::Api;
 use serde_json::{Value, json};
 
 use super::Assignment;
-use super::api::Session;
+use super::api::{Refused, Session};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const LAST_PAGE: &str = "/meta/pagination/last_page";
@@ -31,8 +31,24 @@ pub async fn assign(api: &Api, token: &[u8], wanted: &Assignment) -> Result<()> 
     if floating["server"] == server {
         return Ok(());
     }
-    let mut reply =
-        session.call(&format!("{path}/actions/assign"), Some(&json!({ "server": server }))).await?;
+    let (assign, body) = (format!("{path}/actions/assign"), json!({ "server": server }));
+    if let Err(error) = act(&session, &assign, &body).await {
+        if error.downcast_ref::<Refused>().and_then(|it| it.code.as_deref()) != Some("floating_ip_assigned") {
+            return Err(error);
+        }
+        act(&session, &format!("{path}/actions/unassign"), &json!({})).await?;
+        act(&session, &assign, &body).await?;
+    }
+    ensure!(
+        session.call(&path, None).await?["floating_ip"]["server"] == server,
+        "the assignment did not take effect"
+    );
+    Ok(())
+}
+
+/// Starts an action, and waits for it.
+async fn act(session: &Session<'_>, path: &str, body: &Value) -> Result<()> {
+    let mut reply = session.call(path, Some(body)).await?;
     for _ in 0..POLLS_MAX {
         match reply["action"]["status"].as_str() {
             Some("running") => tokio::time::sleep(POLL).await,
@@ -41,10 +57,6 @@ pub async fn assign(api: &Api, token: &[u8], wanted: &Assignment) -> Result<()> 
         }
         reply = session.call(&format!("/actions/{}", reply["action"]["id"]), None).await?;
     }
-    ensure!(
-        session.call(&path, None).await?["floating_ip"]["server"] == server,
-        "the assignment did not take effect"
-    );
     Ok(())
 }
 

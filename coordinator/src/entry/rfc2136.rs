@@ -25,6 +25,10 @@ pub struct Zone<'a> {
     signer: TSigner,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{0} refused the update; its update policy must grant the key A and TXT records")]
+struct Refused(String);
+
 impl<'a> Zone<'a> {
     pub fn new(dns: &Dns, server: &'a str, key: &[u8]) -> Result<Self> {
         let signer =
@@ -33,37 +37,44 @@ impl<'a> Zone<'a> {
     }
 
     pub async fn publish(&self, wanted: &Records) -> Result<Vec<String>> {
-        let mut foreign = Vec::new();
+        let (mut foreign, mut refusal) = (Vec::new(), None);
         for name in wanted.names.iter().chain(&wanted.obsolete) {
-            let (own, marker) = (absolute(name)?, self.text(&marker(name), &wanted.owner)?);
-            let (is_owned, delete) = (exists(&marker), whole_set(&own, RecordType::A, DNSClass::ANY));
-            if !wanted.names.contains(name) {
-                self.update(
-                    vec![is_owned],
-                    vec![delete, whole_set(&marker.name, RecordType::TXT, DNSClass::ANY)],
-                )
-                .await?;
-                continue;
-            }
-            let records: Vec<Record> = wanted
-                .addresses
-                .iter()
-                .map(|it| Record::from_rdata(own.clone(), self.ttl, RData::A((*it).into())))
-                .collect();
-            let absent = |name, kind| whole_set(name, kind, DNSClass::NONE);
-            let no_alias = absent(&own, RecordType::CNAME);
-            let is_right = records.iter().map(exists).chain([is_owned.clone()]).collect();
-            let is_free =
-                vec![no_alias.clone(), absent(&own, RecordType::A), absent(&marker.name, RecordType::TXT)];
-            // Adding records that exist changes at most their TTL, and otherwise leaves the zone's serial as it is.
-            if !self.update(is_right, records.clone()).await?
-                && !self.update(vec![is_owned, no_alias], [vec![delete], records.clone()].concat()).await?
-                && !self.update(is_free, [vec![marker], records].concat()).await?
-            {
-                foreign.push(name.clone());
+            match self.publish_name(name, wanted).await {
+                Ok(is_done) => foreign.extend((!is_done).then(|| name.clone())),
+                // An update policy can refuse one name and allow the others.
+                Err(error) if error.is::<Refused>() => refusal = refusal.or(Some(error)),
+                Err(error) => return Err(error),
             }
         }
-        Ok(foreign)
+        refusal.map_or(Ok(foreign), Err)
+    }
+
+    /// False if the name has another owner.
+    async fn publish_name(&self, name: &str, wanted: &Records) -> Result<bool> {
+        let (own, marker) = (absolute(name)?, self.text(&marker(name), &wanted.owner)?);
+        let (is_owned, delete) = (exists(&marker), whole_set(&own, RecordType::A, DNSClass::ANY));
+        if !wanted.names.contains(name) {
+            self.update(
+                vec![is_owned],
+                vec![delete, whole_set(&marker.name, RecordType::TXT, DNSClass::ANY)],
+            )
+            .await?;
+            return Ok(true);
+        }
+        let records: Vec<Record> = wanted
+            .addresses
+            .iter()
+            .map(|it| Record::from_rdata(own.clone(), self.ttl, RData::A((*it).into())))
+            .collect();
+        let absent = |name, kind| whole_set(name, kind, DNSClass::NONE);
+        let no_alias = absent(&own, RecordType::CNAME);
+        let is_right = records.iter().map(exists).chain([is_owned.clone()]).collect();
+        let is_free =
+            vec![no_alias.clone(), absent(&own, RecordType::A), absent(&marker.name, RecordType::TXT)];
+        // Adding records that exist changes at most their TTL, and otherwise leaves the zone's serial as it is.
+        Ok(self.update(is_right, records.clone()).await?
+            || self.update(vec![is_owned, no_alias], [vec![delete], records.clone()].concat()).await?
+            || self.update(is_free, [vec![marker], records].concat()).await?)
     }
 
     pub async fn set_challenge(&self, challenge: &DnsChallenge, is_wanted: bool) -> Result<()> {
@@ -100,7 +111,7 @@ impl<'a> Zone<'a> {
                 bail!("{server} rejected the TSIG key, or does not serve {}; also check its clock", self.name)
             }
             ResponseCode::Refused => {
-                bail!("{server} refused the update; its update policy must grant the key A and TXT records")
+                bail!(Refused(server.to_string()))
             }
             other => bail!("{server} responded with: {other}"),
         };

@@ -20,6 +20,7 @@ use crate::suite::Scenario;
 const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("down", "nothing of it is left"),
     ("all-engines-host-loss", "its services stay"),
+    ("sso-issuer", "its services stay"),
     ("direct-path", "its services stay"),
     ("hung-app", "its services stay"),
     ("partial-failure-drills", "its services stay"),

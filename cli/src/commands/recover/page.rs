@@ -92,6 +92,7 @@ pub fn remaining_steps(recovery: &Recovery, view: &PlatformView) -> Vec<String> 
     let addresses = list(view.hosts.iter().map(|host| &host.address));
     let mut steps = vec![
         format!("Point DNS records and clients to the new hosts: {addresses}."),
+        "If a gateway has `entry.addresses`, write the new public addresses there.".to_owned(),
         "Give clients that verify the platform's CA the new certificate: `muster ca`.".to_owned(),
         "Add the other operators again: `muster operator add`.".to_owned(),
         format!(

@@ -110,7 +110,18 @@ impl<'a> EntryPoint<'a> {
     pub fn managed_names(&self) -> BTreeSet<String> {
         let Some(dns) = self.dns() else { return BTreeSet::new() };
         match &dns.names {
-            Some(names) => names.iter().cloned().collect(),
+            Some(names) => {
+                // While a DNS-01 challenge exists below a name, no wildcard matches that name (RFC 4592).
+                let is_covered = |route: &&str| {
+                    names.iter().filter_map(|it| it.strip_prefix('*')).any(|it| route.ends_with(it))
+                };
+                self.route_names()
+                    .into_iter()
+                    .filter(is_covered)
+                    .map(str::to_owned)
+                    .chain(names.iter().cloned())
+                    .collect()
+            }
             None => {
                 self.route_names().into_iter().filter(|name| dns.contains(name)).map(str::to_owned).collect()
             }

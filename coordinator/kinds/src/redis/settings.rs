@@ -405,6 +405,13 @@ fn read_users(
         }
         Some(name)
     });
+    if let Some(command) =
+        rights.get("default").and_then(|own| rights.values().find_map(|it| own.missing_write(it)))
+    {
+        let message =
+            format!("the server loads its data with the rights of `default`, which lacks `{command}`");
+        fields.problem("users", message, "add it to the `commands` of `default`");
+    }
     if users.is_empty() {
         users.push(DEFAULT_USER.to_owned());
     }

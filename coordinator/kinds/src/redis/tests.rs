@@ -80,6 +80,7 @@ fn invalid_settings_are_refused() {
         (r#"{"kind":"redis","maxmemory":0}"#, "maxmemory"),
         (r#"{"kind":"redis","maxmemory":150}"#, "maxmemory"),
         (r#"{"kind":"redis","users":[{"name":"default","read_only":true}]}"#, "users.0.name"),
+        (r#"{"kind":"redis","users":[{"name":"default"},{"name":"a","commands":["flushdb"]}]}"#, "users"),
         (r#"{"kind":"redis","eviction":"sometimes"}"#, "eviction"),
         (r#"{"kind":"redis","image":"no image"}"#, "image"),
     ] {

@@ -161,7 +161,11 @@ impl<P: Provider> Fake<P> {
 
     /// Its message quotes the token, which a client must not pass on.
     fn refusal(&self, status: u16) -> Response<Full<Bytes>> {
-        response(status, self.contract["error"].to_string().replace("refused", "refused for s3cr3t"))
+        let body = self.contract["error"].to_string().replace("refused", "refused for s3cr3t");
+        response(
+            status,
+            if status == 422 { body.replace("unauthorized", "floating_ip_assigned") } else { body },
+        )
     }
 }
 

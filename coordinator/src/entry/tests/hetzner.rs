@@ -111,3 +111,11 @@ async fn refusals_are_reported() {
     let fake = Fake::start(Project::default()).await;
     fake.check_refusals(|| assign(&fake, assignment("192.0.2.1"))).await;
 }
+
+#[tokio::test]
+async fn an_address_is_unassigned_first_if_the_provider_demands_it() {
+    let fake =
+        Fake::start(Project { holder: Some(2), refuses_reassignment: true, ..Project::default() }).await;
+    assign(&fake, assignment("192.0.2.1")).await.unwrap();
+    assert_eq!(fake.state.borrow().holder, Some(1));
+}

@@ -172,7 +172,10 @@ impl Leader {
                 (records.names.clone(), records.addresses.clone(), problem.clone());
         })
         .await?;
-        self.remove_expired_challenges(gateway, dns).await
+        if let Err(error) = self.remove_expired_challenges(gateway, dns).await {
+            tracing::warn!(%gateway, %error, "cannot remove expired DNS challenges");
+        }
+        Ok(())
     }
 
     async fn check(

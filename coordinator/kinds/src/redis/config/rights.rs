@@ -54,6 +54,14 @@ impl Rights {
         self.read_only || self.keys.is_some() || self.channels.is_some()
     }
 
+    /// A write command that only the other user is granted.
+    pub fn missing_write<'a>(&self, other: &'a Self) -> Option<&'a String> {
+        other
+            .commands
+            .iter()
+            .find(|it| lists("flushdb flushall swapdb restore", it) && !self.commands.contains(it))
+    }
+
     /// The ACL rules. Later ones override earlier ones.
     pub fn rules(&self, defaults: Defaults) -> String {
         let mut rules = patterns('~', self.keys.as_deref());

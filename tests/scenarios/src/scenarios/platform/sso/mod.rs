@@ -1,6 +1,7 @@
 //! Single sign-on with Keycloak, oauth2-proxy and Chromium, from one member to a cluster that loses a host.
 
 mod access;
+mod issuer;
 pub mod loss;
 pub mod session;
 
@@ -38,6 +39,16 @@ pub const SCENARIOS: &[Scenario] = &[
         runs: 1,
         medians: &[],
         act: access::run,
+    },
+    Scenario {
+        name: "sso-issuer",
+        what: "an app without egress discovers the public issuer on its own host, and redeems a login there",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["keycloak", "oauth2-proxy", "traefik", "wordpress"],
+        runs: 1,
+        medians: &[],
+        act: issuer::run,
     },
 ];
 
