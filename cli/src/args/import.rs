@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use muster_model::ids::Name;
 
-use crate::import::{HostOption, is_email};
+use crate::import::{HostOption, MemoryOption, is_email};
 
 /// `import ...`
 #[derive(Debug, Subcommand)]
@@ -66,9 +66,12 @@ pub struct ComposeArgs {
     /// Use the ACME server with this directory URL instead
     #[arg(long, value_name = "URL", value_parser = https_url)]
     pub acme_directory: Option<String>,
-    /// Replicate the databases and the gateway; needs three hosts
+    /// Replicate the databases, the gateway and volumes, with automatic failover; needs three hosts
     #[arg(long)]
     pub ha: bool,
+    /// Memory limit of a service, or of every app that has none; repeatable
+    #[arg(long, value_name = "[SERVICE=]SIZE")]
+    pub memory: Vec<MemoryOption>,
     /// Keep this database or proxy container as an app; repeatable
     #[arg(long, value_name = "SERVICE")]
     pub keep: Vec<String>,

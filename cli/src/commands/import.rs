@@ -84,6 +84,7 @@ fn options(app: &App, args: ComposeArgs) -> Result<Options> {
         acme_email: args.acme_email,
         acme_directory: args.acme_directory,
         ha: args.ha,
+        memory: args.memory,
         keep: args.keep,
         generate_secrets: args.generate_secrets,
         stores_secrets: args.store_secrets,

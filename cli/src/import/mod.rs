@@ -42,8 +42,10 @@ pub struct Options {
     pub acme_email: Option<String>,
     /// The directory URL of the ACME server.
     pub acme_directory: Option<String>,
-    /// Databases and the gateway survive the loss of a host.
+    /// Databases, the gateway and volumes survive the loss of a host.
     pub ha: bool,
+    /// Memory limits.
+    pub memory: Vec<MemoryOption>,
     /// Database and proxy containers that stay applications.
     pub keep: Vec<String>,
     /// Replace the project's own passwords and keys by generated ones.
@@ -78,6 +80,28 @@ impl FromStr for HostOption {
         let name = model::host_name(name)
             .ok_or("expected a host name such as shop.example.com, without scheme or port")?;
         Ok(Self { service: service.map(str::to_owned), port, name })
+    }
+}
+
+/// `[SERVICE=]SIZE`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemoryOption {
+    /// The Compose service; every app without a limit if absent.
+    pub service: Option<String>,
+    /// The limit.
+    pub bytes: u64,
+}
+
+impl FromStr for MemoryOption {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (service, size) = text.split_once('=').map_or((None, text), |(name, size)| (Some(name), size));
+        let bytes = compose::syntax::size(size).filter(|bytes| (16 << 20..=1 << 40).contains(bytes));
+        Ok(Self {
+            service: service.map(str::to_owned),
+            bytes: bytes.ok_or("expected a size from 16MiB to 1024GiB, such as 2GiB")?,
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The platform that the conversion builds and the printer writes out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -148,6 +148,8 @@ impl Engine {
 #[derive(Default)]
 pub struct Declared {
     pub user: String,
+    /// An application logs in as `user`.
+    pub is_used: bool,
     pub database: String,
     pub passwords: Vec<String>,
     /// The Compose secrets that hold a password.
@@ -171,16 +173,21 @@ pub struct Database {
     pub declared: Declared,
     /// Databases with their owners. A user's connection string names the first of its databases.
     pub owners: Vec<(String, String)>,
+    /// Users, and whether each may create databases.
+    pub users: BTreeMap<String, bool>,
     pub buckets: BTreeSet<String>,
     pub extensions: BTreeSet<String>,
     pub fields: Vec<Field>,
 }
 
 impl Database {
-    /// Whether this is the database in its owner's connection string.
-    pub fn is_default(&self, database: &str) -> bool {
-        let owner = self.owners.iter().find(|(name, _)| name == database).map(|(_, owner)| owner);
-        self.owners.iter().find(|(_, other)| Some(other) == owner).is_some_and(|(name, _)| name == database)
+    /// Whether this is the database in the user's connection string.
+    pub fn is_default(&self, user: &str, database: &str) -> bool {
+        self.owners.iter().find(|(_, owner)| owner == user).is_some_and(|(name, _)| name == database)
+    }
+
+    pub fn owner(&self, database: &str) -> Option<&str> {
+        self.owners.iter().find(|(name, _)| name == database).map(|(_, owner)| owner.as_str())
     }
 }
 
@@ -255,7 +262,6 @@ pub struct Use {
 
 #[derive(Debug, Clone)]
 pub enum Check {
-    Http { port: u16, path: String },
     Tcp { port: u16 },
     Exec(Vec<Text>),
 }
@@ -329,7 +335,7 @@ impl App {
     pub fn texts_mut(&mut self) -> impl Iterator<Item = (Place, &mut Text)> {
         let probe = self.probe.iter_mut().filter_map(|probe| match &mut probe.check {
             Check::Exec(argv) => Some(argv),
-            Check::Http { .. } | Check::Tcp { .. } => None,
+            Check::Tcp { .. } => None,
         });
         let arguments = self.entrypoint.iter_mut().chain([&mut self.command]).chain(probe).flatten();
         let variables = self.env.iter_mut().map(|text| (Place::Variable, text));

@@ -1,18 +1,20 @@
 //! Finds and combines the files of a project.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::input::{self, Budget, FILE_LEN_MAX, Unreadable};
+use super::input::{self, Budget, Unreadable};
 use super::interpolate::{Interpolation, Variables};
 use super::node::{Node, Value};
-use super::{Project, dotenv, is_enabled, merge, yaml};
+use super::{Project, dotenv, is_enabled, merge, scalars, yaml};
 use crate::import::Options;
 use crate::import::report::{Error, Origin, Report, Source};
 
 const DEFAULT_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+const FILE_HELP: &str = "name a Compose file, or the directory that contains it";
 const SERVICES_MAX: usize = 200;
 /// Files that are read, counting each use of one.
 const READS_MAX: usize = 1_000;
@@ -25,6 +27,7 @@ pub fn load(options: &Options, report: &mut Report) -> Result<Project, Error> {
         budget: Budget::default(),
         required: BTreeSet::new(),
         reads: 0,
+        named: BTreeMap::new(),
         profiles: Vec::new(),
     };
     let mut files = Vec::new();
@@ -33,7 +36,13 @@ pub fn load(options: &Options, report: &mut Report) -> Result<Project, Error> {
         files.extend(found.iter().map(|path| path.strip_prefix(".").unwrap_or(path).to_owned()));
     }
     let directory = files.first().and_then(|first| first.parent()).map(Path::to_owned).unwrap_or_default();
-    let variables = loader.variables(&options.environment, &options.env_files, &directory)?;
+    let mut variables = loader.variables(&options.environment, &options.env_files, &directory)?;
+    let written = loader.read_named(&files, &variables)?;
+    let name = variables.get(PROJECT_NAME).filter(|name| !name.is_empty()).cloned().or(written);
+    let name = name.unwrap_or_else(|| name_of(&directory));
+    let normalized =
+        name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && !"_-".contains(c), "");
+    variables.insert(PROJECT_NAME.to_owned(), normalized.trim_start_matches(['_', '-']).to_owned());
     loader.profiles = match variables.get("COMPOSE_PROFILES") {
         Some(list) if options.profiles.is_empty() => {
             list.split(',').map(|name| name.trim().to_owned()).collect()
@@ -55,9 +64,7 @@ pub fn load(options: &Options, report: &mut Report) -> Result<Project, Error> {
                 .error(format!("more than {SERVICES_MAX} services"), "import it in parts"));
         }
     }
-    let written = root.take("name").map(Node::text);
-    let name =
-        variables.get("COMPOSE_PROJECT_NAME").cloned().or(written).unwrap_or_else(|| name_of(&directory));
+    root.take("name");
     let files = files.iter().map(|path| path.display().to_string()).collect();
     Ok(Project { name, files, root, variables, required: loader.required, profiles: loader.profiles })
 }
@@ -90,6 +97,8 @@ struct Loader<'a> {
     budget: Budget,
     required: BTreeSet<String>,
     reads: usize,
+    /// The text of the files on the command line, which may be pipes and are read only once.
+    named: BTreeMap<PathBuf, String>,
     profiles: Vec<String>,
 }
 
@@ -137,6 +146,27 @@ impl Loader<'_> {
         Ok(variables)
     }
 
+    /// Reads the files on the command line. Returns their last `name`, to which all of them can refer.
+    fn read_named(&mut self, files: &[PathBuf], variables: &Variables) -> Result<Option<String>, Error> {
+        let (mut name, mut budget) = (None, Budget::default());
+        for path in files {
+            let origin = Origin::named(path.display().to_string());
+            let read = if path == Path::new("-") {
+                input::decode(std::io::stdin().lock())
+            } else {
+                File::open(path).map_err(Unreadable::from).and_then(input::decode)
+            };
+            let text = read.map_err(|why| origin.error(format!("the file {why}"), FILE_HELP))?;
+            for mut document in yaml::parse(&text, &origin.source, &mut budget)? {
+                let Some(mut node) = document.remove("name") else { continue };
+                self.interpolate(variables, |with| with.tree(&mut node))?;
+                name = Some(node.text()).filter(|name| !name.is_empty()).or(name);
+            }
+            self.named.entry(path.clone()).or_insert(text);
+        }
+        Ok(name)
+    }
+
     /// Merges files that share a project directory. `from` is the entry of `include` that names them.
     fn project(
         &mut self,
@@ -182,31 +212,24 @@ impl Loader<'_> {
         from: Option<&Origin>,
     ) -> Result<Vec<Node>, Error> {
         let name = path.display().to_string();
-        // A file on the command line may be a pipe.
-        let read = match from {
-            None if name == "-" => input::read_bounded(std::io::stdin().lock(), FILE_LEN_MAX),
-            None => File::open(path)
-                .map_err(Unreadable::from)
-                .and_then(|file| input::read_bounded(file, FILE_LEN_MAX)),
-            Some(_) => input::read_exact(path, FILE_LEN_MAX),
-        };
-        let (whole, help) = (Origin::named(&name), "name a Compose file, or the directory that contains it");
+        let whole = Origin::named(&name);
         self.count_read(from.unwrap_or(&whole))?;
-        let text = read.map_err(|why| match from {
-            Some(from) => {
+        let text = match from {
+            Some(from) => input::read_text(path).map_err(|why| {
                 from.error(format!("{name} {why}"), "correct the path; remote files are not fetched")
-            }
-            None => whole.error(format!("the file {why}"), help),
-        })?;
+            })?,
+            None => self.named.get(path).cloned().unwrap_or_default(),
+        };
         let source = Arc::new(Source { name, directory: directory.to_owned() });
-        let mut documents = yaml::parse(&input::normalize(&text), &source, &mut self.budget)?;
+        let mut documents = yaml::parse(&text, &source, &mut self.budget)?;
         for document in &mut documents {
             document.locate("", "");
             let Value::Map(sections) = &mut document.value else {
-                return Err(document.origin.error("expected a mapping with a `services:` key", help));
+                return Err(document.origin.error("expected a mapping with a `services:` key", FILE_HELP));
             };
             // These only hold anchors, which are resolved by now.
             sections.retain(|(key, _)| !key.starts_with("x-"));
+            scalars::convert(document, self.report);
             self.interpolate(variables, |with| with.tree(document))?;
             match document.get_mut("services") {
                 Some(Node { value: Value::Map(services), .. }) => {

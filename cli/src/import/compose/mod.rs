@@ -6,6 +6,7 @@ mod interpolate;
 mod load;
 mod merge;
 pub mod node;
+mod scalars;
 pub mod syntax;
 pub mod yaml;
 

@@ -40,6 +40,8 @@ pub struct Node {
     pub value: Value,
     pub origin: Origin,
     pub tag: Tag,
+    /// A YAML scalar without quotes or a type tag, which can be a number or a boolean.
+    pub is_plain: bool,
     state: Cell<State>,
 }
 

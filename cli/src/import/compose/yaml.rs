@@ -48,7 +48,9 @@ pub fn parse(text: &str, source: &Arc<Source>, budget: &mut Budget) -> Result<Ve
                 let is_null =
                     style == ScalarStyle::Plain && ["", "~", "null", "Null", "NULL"].contains(&&*text);
                 let value = if is_null { Value::Null } else { Value::Scalar(text.into_owned()) };
-                Some((tagged(value, &origin, tag.as_deref()), anchor))
+                let mut node = tagged(value, &origin, tag.as_deref());
+                node.is_plain = style == ScalarStyle::Plain && tag.is_none();
+                Some((node, anchor))
             }
             Event::Alias(anchor) => {
                 let node = anchors.get(&anchor).ok_or_else(|| {

@@ -11,8 +11,6 @@ pub struct Known {
     pub memory_mib: u64,
     /// It never runs as root, and needs no capability.
     pub unprivileged: bool,
-    /// It answers `/` with a redirect, which an HTTP probe counts as a failure.
-    pub redirects: bool,
     /// It does not support MariaDB in place of MySQL.
     pub needs_mysql: bool,
     /// A directory of user data that the image declares as a volume.
@@ -30,7 +28,6 @@ const UNKNOWN: Known = Known {
     port: 0,
     memory_mib: 512,
     unprivileged: false,
-    redirects: false,
     needs_mysql: false,
     volume: None,
     defaults: &[],
@@ -46,19 +43,16 @@ const MASTODON: &[(&str, &str)] = &[("DB_HOST", "db"), ("REDIS_HOST", "redis")];
 
 const IMAGES: &[Known] = &[
     Known {
-        redirects: true,
         volume: Some("/var/www/html"),
         defaults: &[("WORDPRESS_DB_HOST", "mysql")],
         ..server(&["library/wordpress"], 80, 512)
     },
     Known {
-        redirects: true,
         volume: Some("/var/www/html"),
         public: &[("NEXTCLOUD_TRUSTED_DOMAINS", "HOST"), ("OVERWRITEPROTOCOL", "https")],
         ..server(&["library/nextcloud"], 80, 1024)
     },
     Known {
-        redirects: true,
         needs_mysql: true,
         volume: Some("/var/lib/ghost/content"),
         public: &[("url", "https://HOST")],
@@ -69,11 +63,7 @@ const IMAGES: &[Known] = &[
         public: &[("GITEA__server__ROOT_URL", "https://HOST/")],
         ..server(&["gitea/gitea", "docker.gitea.com/gitea"], 3000, 512)
     },
-    Known {
-        redirects: true,
-        public: &[("PAPERLESS_URL", "https://HOST")],
-        ..server(&["paperless-ngx"], 8000, 1536)
-    },
+    Known { public: &[("PAPERLESS_URL", "https://HOST")], ..server(&["paperless-ngx"], 8000, 1536) },
     Known {
         unprivileged: true,
         public: &[("N8N_HOST", "HOST"), ("WEBHOOK_URL", "https://HOST/"), ("N8N_PROXY_HOPS", "1")],
@@ -102,7 +92,6 @@ const IMAGES: &[Known] = &[
     server(&["immich-machine-learning"], 3003, 2048),
     Known {
         unprivileged: true,
-        redirects: true,
         defaults: MASTODON,
         public: &[("LOCAL_DOMAIN", "HOST")],
         secrets: &[
@@ -117,7 +106,6 @@ const IMAGES: &[Known] = &[
     Known { unprivileged: true, defaults: MASTODON, ..server(&["mastodon-streaming"], 4000, 256) },
     Known {
         unprivileged: true,
-        redirects: true,
         defaults: &[
             ("DATABASE_URL", "postgres://postgres:postgres@plausible_db:5432/plausible_db"),
             ("CLICKHOUSE_DATABASE_URL", "http://plausible_events_db:8123/plausible_events_db"),
@@ -125,9 +113,8 @@ const IMAGES: &[Known] = &[
         public: &[("BASE_URL", "https://HOST")],
         ..server(&["plausible/community-edition", "plausible/analytics"], 8000, 1024)
     },
-    Known { redirects: true, ..server(&["goauthentik/server"], 9000, 1024) },
+    server(&["goauthentik/server"], 9000, 1024),
     Known {
-        redirects: true,
         public: &[
             ("KC_HOSTNAME", "https://HOST"),
             ("KC_PROXY_HEADERS", "xforwarded"),
@@ -135,17 +122,10 @@ const IMAGES: &[Known] = &[
         ],
         ..server(&["keycloak/keycloak"], 8080, 1536)
     },
-    Known {
-        redirects: true,
-        public: &[("GF_SERVER_ROOT_URL", "https://HOST/")],
-        ..server(&["grafana/grafana"], 3000, 512)
-    },
-    Known { redirects: true, ..server(&["prom/prometheus"], 9090, 1024) },
-    Known {
-        redirects: true,
-        ..server(&["mediawiki", "drupal", "joomla", "matomo", "phpmyadmin", "pgadmin4"], 80, 512)
-    },
-    Known { redirects: true, ..server(&["uptime-kuma"], 3001, 512) },
+    Known { public: &[("GF_SERVER_ROOT_URL", "https://HOST/")], ..server(&["grafana/grafana"], 3000, 512) },
+    server(&["prom/prometheus"], 9090, 1024),
+    server(&["mediawiki", "drupal", "joomla", "matomo", "phpmyadmin", "pgadmin4"], 80, 512),
+    server(&["uptime-kuma"], 3001, 512),
     Known { defaults: &[("ADMINER_DEFAULT_SERVER", "db")], ..server(&["adminer"], 8080, 256) },
     server(&["nginx", "httpd", "caddy", "traefik/whoami"], 80, 256),
     server(&["nginx-unprivileged"], 8080, 256),

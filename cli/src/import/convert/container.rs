@@ -7,7 +7,7 @@ use muster_model::spec::{Size, Span};
 use muster_model::time::Millis;
 
 use super::catalog::{self, Known};
-use super::{Context, ports, probe, storage, vocabulary};
+use super::{Context, ports, probe, resources, storage, vocabulary};
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax;
 use crate::import::marks;
@@ -16,8 +16,7 @@ use crate::import::model::{App, Field, Setting, Text};
 const NOFILE_MAX: i64 = 1 << 20;
 const SIGNALS: [&str; 5] = ["SIGTERM", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGHUP"];
 const VARIABLES_MAX: usize = 256;
-const PIDS: u32 = 2048;
-const MIB: u64 = 1 << 20;
+pub const MIB: u64 = 1 << 20;
 
 pub fn read(cx: &mut Context<'_>, service: &Node, platform: &str) -> App {
     let name = cx.names.of(&service.origin.service).unwrap_or_default().to_owned();
@@ -29,11 +28,11 @@ pub fn read(cx: &mut Context<'_>, service: &Node, platform: &str) -> App {
     environment(cx, service, &known, &mut app);
     ports::read(cx, service, &mut app);
     storage::read(cx, service, &known, &mut app);
-    probe::read(cx, service, &known, &mut app);
+    probe::read(cx, service, &mut app);
     privileges(cx, service, &known, &mut app);
     process(cx, service, &mut app);
     lifecycle(cx, service, &mut app);
-    resources(cx, service, &known, &mut app);
+    resources::of_app(cx, service, &known, &mut app);
     let is_internal = |(name, _): &(String, Node)| {
         cx.project
             .definition("networks", name)
@@ -354,7 +353,7 @@ pub fn span(cx: &mut Context<'_>, node: Option<&Node>) -> Option<Setting> {
     Some(Setting::bare(Span(Millis(accepted))))
 }
 
-/// The limits that the file states.
+/// The limits that the file or `--memory SERVICE=SIZE` states.
 pub fn limits(cx: &mut Context<'_>, service: &Node, minimum_mib: u64) -> Vec<Field> {
     let deployed = service.open("deploy").and_then(|deploy| deploy.open("resources")?.open("limits"));
     let take = |own, key| {
@@ -362,7 +361,9 @@ pub fn limits(cx: &mut Context<'_>, service: &Node, minimum_mib: u64) -> Vec<Fie
     };
     let mut fields = Vec::new();
     let memory = take("mem_limit", "memory");
-    if let Some((bytes, node)) = size(cx, memory).zip(memory) {
+    let stated = size(cx, memory);
+    if let Some(bytes) = resources::option(cx, Some(&service.origin.service)).or(stated) {
+        let node = memory.unwrap_or(service);
         if bytes < minimum_mib * MIB {
             cx.report.changed(&node.origin, format!("raised to Muster's minimum of {minimum_mib}MiB"));
         }
@@ -378,37 +379,4 @@ pub fn limits(cx: &mut Context<'_>, service: &Node, minimum_mib: u64) -> Vec<Fie
     let pids = pids.map(|pids| if pids > 0 { pids.clamp(16, 100_000) } else { 100_000 });
     fields.extend(pids.map(|pids| Field::new("pids", Setting::bare(pids))));
     fields
-}
-
-fn resources(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
-    let mut fields = limits(cx, service, 16);
-    let mut estimated = Vec::new();
-    if !fields.iter().any(|field| field.key == "memory") {
-        let deployed = service
-            .open("deploy")
-            .and_then(|deploy| deploy.open("resources")?.open("reservations")?.take("memory"));
-        let reserved = size(cx, service.take("mem_reservation").or(deployed)).unwrap_or(0);
-        // Shared memory and a Java heap count towards the limit.
-        let shared = syntax::size(&service.peek_text("shm_size")).unwrap_or(0).min(1 << 40);
-        let heaps = app
-            .env
-            .iter()
-            .filter_map(|text| syntax::size(text.value.split_once("-Xmx")?.1.split(' ').next()?));
-        let needed = reserved.max(shared).max(heaps.max().unwrap_or(0).min(1 << 40) * 2);
-        fields.insert(
-            0,
-            Field::new(
-                "memory",
-                Setting::bare(Size(needed.next_multiple_of(MIB).max(known.memory_mib * MIB))),
-            ),
-        );
-        estimated.push("memory");
-    }
-    if !fields.iter().any(|field| field.key == "pids") {
-        fields.push(Field::new("pids", Setting::bare(PIDS)));
-        estimated.push("pids");
-    }
-    let field = Field::new("resources", Setting::Map(fields));
-    let comment = format!("{} estimated: Compose sets no limit", estimated.join(" and "));
-    app.fields.push(if estimated.is_empty() { field } else { field.comment(comment) });
 }

@@ -2,7 +2,8 @@
 
 use muster_model::image::reference::Reference;
 
-use super::{Context, catalog, container, image_of, names, storage};
+use super::accounts::grant;
+use super::{Context, catalog, container, image_of, resources, storage};
 use crate::import::compose::input;
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax::{self, MountKind};
@@ -134,21 +135,16 @@ pub fn read(cx: &mut Context<'_>, service: &Node, engine: Engine) -> Database {
         engine,
         declared: Declared::default(),
         owners: Default::default(),
+        users: Default::default(),
         buckets: Default::default(),
         extensions: Default::default(),
-        fields: vec![mode(engine, cx.options.ha)],
+        fields: mode(engine, cx.options.ha),
     };
     accounts(cx, service, &mut database);
     version(cx, service, &mut database);
     flags(cx, service, &mut database);
     volumes(cx, service, &mut database);
-    let minimum_mib = match engine {
-        Engine::Postgres | Engine::Mariadb => 256,
-        Engine::Redis | Engine::Nats => 64,
-        Engine::S3 => 512,
-    };
-    let limits = container::limits(cx, service, minimum_mib);
-    database.fields.extend((!limits.is_empty()).then(|| Field::new("resources", Setting::Map(limits))));
+    database.fields.extend(resources::of_database(cx, service, engine));
     for port in service.take_items("ports") {
         let message =
             format!("the database is not published; reach it with `muster tunnel {}`", database.name);
@@ -190,7 +186,7 @@ pub fn read(cx: &mut Context<'_>, service: &Node, engine: Engine) -> Database {
     database
 }
 
-fn mode(engine: Engine, ha: bool) -> Field {
+fn mode(engine: Engine, ha: bool) -> Vec<Field> {
     let (key, single, redundant) = match engine {
         Engine::Postgres | Engine::Mariadb => ("mode", "single", "ha"),
         Engine::Redis => ("mode", "single", "replicated"),
@@ -198,14 +194,24 @@ fn mode(engine: Engine, ha: bool) -> Field {
         Engine::Nats => ("members", "1", "3"),
     };
     let field = Field::new(key, Setting::bare(if ha { redundant } else { single }));
-    if ha { field } else { field.comment(format!("no failover; with three hosts, use {redundant}")) }
+    match (ha, engine) {
+        (false, _) => vec![field.comment(format!("no failover; with three hosts, use {redundant}"))],
+        // Apps share hosts with the primary, so a fenced failover needs `min_replicas`, and one replica more.
+        (true, Engine::Redis) => vec![
+            field,
+            Field::new("failover", Setting::text("automatic")),
+            Field::new("replicas", Setting::bare(2)),
+            Field::new("min_replicas", Setting::bare(1)),
+        ],
+        (true, _) => vec![field],
+    }
 }
 
 fn accounts(cx: &mut Context<'_>, service: &Node, database: &mut Database) {
     let (prefixes, superuser): (&[&str], _) = match database.engine {
         Engine::Postgres => (&["POSTGRES", "POSTGRESQL"], "postgres"),
         Engine::Mariadb => (&["MARIADB", "MYSQL"], "root"),
-        Engine::Redis => (&["REDIS", "VALKEY"], ""),
+        Engine::Redis => (&["REDIS", "VALKEY"], super::accounts::REDIS_USER),
         Engine::S3 => (&["MINIO"], "minioadmin"),
         Engine::Nats => (&["NATS"], ""),
     };
@@ -214,14 +220,17 @@ fn accounts(cx: &mut Context<'_>, service: &Node, database: &mut Database) {
     let user = user.unwrap_or_else(|| superuser.to_owned());
     let name = variables.first(prefixes, &["DB", "DATABASE"]).unwrap_or_else(|| user.clone());
     let passwords = ["PASSWORD", "ROOT_PASSWORD", "NON_ROOT_PASSWORD", "POSTGRES_PASSWORD", "SECRET_KEY"];
-    let passwords = variables.all(prefixes, &passwords);
+    let mut passwords = variables.all(prefixes, &passwords);
+    if passwords.is_empty() && database.engine == Engine::S3 {
+        passwords.push(superuser.to_owned());
+    }
     let port = variables.first(prefixes, &["PORT_NUMBER", "TCP_PORT"]).and_then(|port| port.parse().ok());
     let buckets = variables.first(prefixes, &["DEFAULT_BUCKETS"]).unwrap_or_default();
     database
         .buckets
         .extend(buckets.split([',', ';']).filter_map(|bucket| bucket_name(bucket.split(':').next()?)));
     let (password_secrets, port) = (variables.secrets, port.unwrap_or_else(|| database.engine.port()));
-    database.declared = Declared { user, database: name, passwords, password_secrets, port };
+    database.declared = Declared { user, is_used: false, database: name, passwords, password_secrets, port };
 }
 
 pub fn bucket_name(text: &str) -> Option<String> {
@@ -417,63 +426,16 @@ pub fn finish(cx: &mut Context<'_>, platform: &mut Platform) {
     for database in &mut platform.databases {
         database.buckets.extend(buckets.iter().cloned());
         let is_named = database.declared.database != "postgres" && database.declared.database != "root";
-        if database.engine.is_sql() && (is_named || database.owners.is_empty()) {
+        if database.engine.is_sql() && is_named || database.users.is_empty() {
             let first = database.owners.first().map(|(_, owner)| owner.clone());
             grant(database, None, None, first.as_deref());
+        }
+        if database.engine == Engine::Redis {
+            cx.report.changed(&database.origin, "clients need a password and cannot run CONFIG; to allow FLUSHDB or FLUSHALL, add it to the user's `commands`");
         }
         if !platform.apps.is_empty() && platform.apps.iter().all(|app| app.used(&database.name).is_none()) {
             let message = "no service refers to it. If an app has this host name built in, give it `uses`, the network and the login";
             cx.report.todo(&database.origin, message);
         }
     }
-}
-
-/// The name as Muster accepts it, unless it is reserved.
-fn identifier(written: &str, reserved: &[&str]) -> Option<String> {
-    let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
-    let name: String = written.chars().take(60).map(plain).collect();
-    let needs_prefix = name.starts_with(|c: char| c.is_ascii_digit())
-        || name.starts_with("pg_")
-        || name.starts_with("muster_");
-    let name = if needs_prefix { format!("x_{name}") } else { name };
-    (!name.is_empty() && !reserved.contains(&name.as_str())).then_some(name)
-}
-
-/// Creates a database for a login, and returns its owner and its name. `current` is the user that the app already has.
-pub fn grant(
-    server: &mut Database,
-    user: Option<&str>,
-    database: Option<&str>,
-    current: Option<&str>,
-) -> (String, String) {
-    const USERS: [&str; 6] = ["postgres", "public", "none", "root", "mysql", "mariadb_sys"];
-    const DATABASES: [&str; 9] = [
-        "postgres",
-        "template0",
-        "template1",
-        "mysql",
-        "information_schema",
-        "performance_schema",
-        "sys",
-        "muster",
-        "root",
-    ];
-    let declared = &server.declared;
-    let name = identifier(database.unwrap_or(&declared.database), &DATABASES);
-    let name =
-        name.or_else(|| identifier(&declared.database, &DATABASES)).unwrap_or_else(|| "app".to_owned());
-    if let Some((_, owner)) = server.owners.iter().find(|(known, _)| *known == name) {
-        return (owner.clone(), name);
-    }
-    // Each application gets a user of its own, since a user has one connection string.
-    let is_taken = |user: &str| server.owners.iter().any(|(_, owner)| *owner == user.replace('-', "_"));
-    let free = [user, Some(&declared.user), Some(&name)]
-        .into_iter()
-        .flatten()
-        .filter_map(|user| identifier(user, &USERS))
-        .find(|user| !is_taken(user))
-        .unwrap_or_else(|| names::unique("app", is_taken).replace('-', "_"));
-    let owner = current.map_or(free, str::to_owned);
-    server.owners.push((name.clone(), owner.clone()));
-    (owner, name)
 }

@@ -1,6 +1,6 @@
 //! Turns one-shot services into jobs of the first application that waits for them.
 
-use super::{Context, names};
+use super::{Context, catalog, names};
 use crate::import::compose::node::Node;
 use crate::import::model::{App, Text};
 
@@ -64,8 +64,22 @@ fn break_cycles(cx: &mut Context<'_>, apps: &mut [App], index: usize) {
 }
 
 fn restart_policy(cx: &mut Context<'_>, app: &App) {
-    let policy = cx.service(&app.origin).take("restart");
-    if let Some(node) = policy.filter(|node| !["always", "unless-stopped"].contains(&node.text().as_str())) {
+    let service = cx.service(&app.origin);
+    let policy = service.take("restart");
+    let deployed = service.peek("deploy").and_then(|deploy| deploy.peek("restart_policy"));
+    if policy.is_some_and(|node| ["always", "unless-stopped"].contains(&node.text().as_str()))
+        || deployed.is_some_and(|node| ["", "any"].contains(&node.peek_text("condition").as_str()))
+    {
+        return;
+    }
+    let is_known_server =
+        catalog::of(&app.image).port > 0 && app.command.is_empty() && app.entrypoint.is_none();
+    if app.ports.is_empty() && !is_known_server {
+        cx.report.todo(
+            &policy.unwrap_or(service).origin,
+            "Compose lets it finish, but an app is restarted whenever it exits; if it is a one-time task, make it an entry of an app's `jobs`",
+        );
+    } else if let Some(node) = policy {
         cx.report.changed(
             &node.origin,
             "an app is restarted whenever it exits; make a one-time task an entry of `jobs`",

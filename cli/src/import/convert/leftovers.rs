@@ -32,7 +32,7 @@ const ADVICE: &[(&[&str], Level, &str)] = &[
         LeftOut,
         "Muster names the containers; references to this name now use the service's",
     ),
-    (&["healthcheck"], LeftOut, "a probe decides readiness on each result, and never restarts the container"),
+    (&["healthcheck"], LeftOut, "a probe decides readiness on each result"),
     (
         &["labels", "deploy.labels", "annotations", "label_file"],
         LeftOut,
@@ -116,7 +116,7 @@ fn definitions(cx: &mut Context<'_>) {
     if let Some(volumes) = root.open("volumes") {
         cx.report.changed(
             &volumes.origin,
-            "volumes are new and not replicated; copy existing data in with `muster exec -i`",
+            "volumes are new, and replicated only with `standby`; copy existing data in with `muster exec -i`",
         );
     }
     for (_, volume) in root.open_entries("volumes") {

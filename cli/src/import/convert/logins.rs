@@ -2,16 +2,14 @@
 
 use std::ops::Range;
 
-use super::database::{bucket_name, grant};
+use super::accounts::{self, REDIS_USER};
+use super::database::bucket_name;
 use super::scan::{self, Edit, Url};
 use super::vocabulary::{self, Role};
-use super::{Context, catalog, peers};
+use super::{Context, catalog, peers, secrets};
 use crate::import::marks;
 use crate::import::model::{App, Database, Engine, File, Place, Text, Use};
 use crate::import::report::{Level, Origin};
-
-/// The user of the kinds that have no databases.
-const DEFAULT_USER: &str = "app";
 
 /// `is_only_app`: nothing else in the project can be what the databases are for.
 pub fn connect(cx: &mut Context<'_>, app: &mut App, servers: &mut [Database], is_only_app: bool) {
@@ -21,7 +19,13 @@ pub fn connect(cx: &mut Context<'_>, app: &mut App, servers: &mut [Database], is
         let is_rival =
             |engine: &&Engine| **engine == server.engine || engine.is_sql() && server.engine.is_sql();
         let is_alone = engines.iter().filter(is_rival).count() == 1;
-        Link { cx, server, login: None, has_user: false, has_password: false, is_alone }
+        let is_other_host = |text: &&Text| {
+            !scan::hosts(&text.name, &text.value).is_empty()
+                && !cx.names.services_in(text).contains(&server.name.as_str())
+        };
+        let other_stems =
+            app.env.iter().filter(is_other_host).filter_map(|text| vocabulary::stem(&text.name)).collect();
+        Link { cx, server, other_stems, login: None, has_user: false, has_password: false, is_alone }
             .connect(app, is_only_app);
     }
 }
@@ -30,6 +34,8 @@ pub fn connect(cx: &mut Context<'_>, app: &mut App, servers: &mut [Database], is
 struct Link<'a, 'b> {
     cx: &'b mut Context<'a>,
     server: &'b mut Database,
+    /// The stems of the variables that name other hosts.
+    other_stems: Vec<String>,
     login: Option<Use>,
     /// The application has been given the user, and the password.
     has_user: bool,
@@ -50,13 +56,23 @@ impl Link<'_, '_> {
                 continue;
             }
             mention.get_or_insert_with(|| text.origin.clone());
-            if place == Place::Variable {
+            // Beside a SHOP_DSN with a password in it, SHOP_PASSWORD is something else.
+            let is_complete = scan::urls(&text.value).iter().any(|url| url.password.is_some());
+            if place == Place::Variable
+                && (!is_complete || vocabulary::mentions(&text.name, self.server.engine))
+            {
                 stems.extend(vocabulary::stem(&text.name).map(|stem| (text.name.clone(), stem)));
             }
         }
         let dependency =
             peers::dependencies(self.cx, app).into_iter().find(|(name, _)| *name == self.server.name);
-        let shared = app.env.iter().find(|text| self.is_its_password(text)).map(|text| text.origin.clone());
+        // A database that stays an app sets its own password.
+        let is_client = catalog::of(&app.image).port != self.server.engine.port();
+        let shared = app
+            .env
+            .iter()
+            .find(|text| is_client && self.is_its_password(text))
+            .map(|text| text.origin.clone());
         let has_secret =
             app.secrets.iter().find(|file| self.server.declared.password_secrets.contains(&file.source));
         let is_named = mention.is_some();
@@ -64,22 +80,24 @@ impl Link<'_, '_> {
             .or_else(|| Some(dependency?.1.origin.clone()))
             .or(shared)
             .or_else(|| Some(has_secret?.origin.clone()));
-        let Some(origin) = found.or_else(|| is_only_app.then(|| app.origin.clone())) else { return };
+        let Some(origin) = found.or_else(|| (is_only_app && is_client).then(|| app.origin.clone())) else {
+            return;
+        };
 
         // A URL states its own login. The variables beside it come first if they name the user.
         let variables = self.variables(app, &stems, is_named);
         if variables.iter().any(|(_, role)| *role == Role::User) {
             self.grant_from(app, &variables, &origin);
         }
-        for (place, text) in app.texts_mut() {
-            self.rewrite_urls(place, text, variables.iter().any(|(_, role)| *role == Role::Password));
+        for (_, text) in app.texts_mut() {
+            self.rewrite_urls(text, variables.iter().any(|(_, role)| *role == Role::Password));
         }
         let (user, database) = self.grant_from(app, &variables, &origin);
         self.rewrite_variables(app, &variables, &user, database.as_deref());
         self.complete(app, &stems, &user, database.as_deref());
         self.rewrite_the_rest(app, &user);
         self.report(app, &origin, &user);
-        let is_default = |name: &String| self.server.is_default(name);
+        let is_default = |name: &String| self.server.is_default(&user, name);
         app.uses.extend(self.login.map(|login| Use { database: login.database.filter(is_default), ..login }));
         // A managed database takes longer to start than a container did.
         if !app.depends_on.contains(&self.server.name) {
@@ -106,18 +124,26 @@ impl Link<'_, '_> {
         if self.server.engine == Engine::S3 { self.part("user") } else { user.to_owned() }
     }
 
+    /// Whether the client logs in with a password alone.
+    fn is_anonymous(&self, user: &str) -> bool {
+        self.server.engine == Engine::Redis && user == REDIS_USER
+    }
+
     fn is_declared_password(&self, value: &str) -> bool {
         !value.is_empty() && self.server.declared.passwords.iter().any(|known| known == value)
     }
 
-    /// An example such as `changeme` is shared by accident, unless the name points at the server.
+    /// An equal value is not enough, since projects use one value for many purposes: the name must point at the server.
     fn is_its_password(&self, text: &Text) -> bool {
-        let is_distinct =
-            !self.cx.secrets.is_placeholder(&text.value) && !text.name.to_ascii_uppercase().contains("ADMIN");
         self.is_alone
             && self.is_declared_password(&text.value)
-            && vocabulary::is_secret(&text.name)
-            && (is_distinct || vocabulary::mentions(&text.name, self.server.engine))
+            && vocabulary::is_login_secret(&text.name, self.server.engine)
+            && self.is_about_server(&text.name)
+    }
+
+    fn is_about_server(&self, name: &str) -> bool {
+        vocabulary::mentions(name, self.server.engine)
+            && !self.other_stems.iter().any(|stem| vocabulary::role(name, stem).is_some())
     }
 
     /// The variables that hold parts of the login, by index.
@@ -128,22 +154,40 @@ impl Link<'_, '_> {
             let mut hosts =
                 app.env.iter().filter(|text| vocabulary::stem(&text.name).as_deref() == Some(*stem));
             let is_specific = !["DB", "DATABASE", "SQL"].contains(stem);
-            match *stem {
-                "AWS" => is_named,
-                _ => {
-                    hosts.all(|text| marks::plain(&text.value).is_empty())
-                        && (self.is_alone || is_specific || !is_named)
-                }
-            }
+            // Other keys than the object store's belong to an outside account.
+            let has_its_key = |text: &Text| {
+                vocabulary::role(&text.name, stem) == Some(Role::Password)
+                    && (self.is_declared_password(&text.value)
+                        || Self::value_of(app, text).is_some_and(|value| self.is_declared_password(&value)))
+            };
+            let is_ours = !["AWS", "S3"].contains(stem)
+                || stems
+                    .iter()
+                    .any(|(_, own)| own.strip_prefix(stem).is_some_and(|rest| rest.starts_with("ENDPOINT")))
+                || app.env.iter().any(has_its_key);
+            is_ours
+                && hosts.all(|text| marks::plain(&text.value).is_empty())
+                && (self.is_alone || is_specific || !is_named)
         };
         let all: Vec<&str> =
             own.chain(vocabulary::stems(self.server.engine).iter().copied().filter(is_free)).collect();
         let role = |text: &Text| {
             let role = all.iter().find_map(|stem| vocabulary::role(&text.name, stem));
+            let is_key = all.iter().any(|stem| {
+                vocabulary::words(&text.name)
+                    .concat()
+                    .strip_prefix(stem)
+                    .is_some_and(|rest| rest.contains("KEY"))
+            });
+            if is_key && self.server.engine != Engine::S3 || vocabulary::is_boolean(&text.value) {
+                return None;
+            }
             // Beside SHOP_DB_HOST, SHOP_PASSWORD counts only if it has the server's value.
-            let mut short = stems
-                .iter()
-                .filter_map(|(_, stem)| stem.strip_suffix("DATABASE").or_else(|| stem.strip_suffix("DB")));
+            let mut short = stems.iter().filter_map(|(_, stem)| {
+                stem.strip_suffix("DATABASE")
+                    .or_else(|| stem.strip_suffix("DB"))
+                    .or_else(|| stem.is_empty().then_some(""))
+            });
             let is_beside = short.any(|stem| vocabulary::role(&text.name, stem) == Some(Role::Password));
             let is_password =
                 self.is_its_password(text) || is_beside && self.is_declared_password(&text.value);
@@ -184,57 +228,72 @@ impl Link<'_, '_> {
         origin: &Origin,
     ) -> (String, Option<String>) {
         let current = self.login.as_ref().and_then(|login| login.user.clone());
-        let (owner, name) = if self.server.engine.is_sql() {
-            let (owner, name) = grant(self.server, user, database, current.as_deref());
-            let was = (
-                user.unwrap_or(&self.server.declared.user),
-                database.unwrap_or(&self.server.declared.database),
-            );
-            if current.is_none() && was != (owner.as_str(), name.as_str()) {
+        // A shell or a template may fill in the user.
+        let user = user.filter(|user| !user.contains(['$', '{']));
+        let (granted, name) = accounts::grant(self.server, user, database, current.as_deref());
+        let (server, declared) = (&self.server.name, &self.server.declared);
+        if current.is_none() || user.is_some() {
+            let was = user.unwrap_or(&declared.user);
+            if accounts::is_superuser(self.server, was) {
+                let right =
+                    if self.server.engine == Engine::Postgres { "databases" } else { "only test databases" };
                 let message = format!(
-                    "logs in to `{}` as `{owner}`, the owner of the database `{name}`. Names are in lower case, and there is no superuser",
-                    self.server.name
+                    "logs in to `{server}` as `{granted}`, which is not a superuser; it can create {right} (`createdb`)"
                 );
                 self.cx.report.changed(origin, message);
+            } else if was != granted {
+                self.cx.report.changed(origin, format!("logs in to `{server}` as `{granted}`"));
             }
-            (owner, Some(name))
-        } else {
-            (DEFAULT_USER.to_owned(), None)
-        };
-        if current.as_ref().is_some_and(|current| *current != owner) {
-            self.cx.report.todo(
-                origin,
-                format!("an app has one user on each server; grant it access to the databases of `{owner}`"),
-            );
+        }
+        if let Some(name) = &name {
+            if name != database.unwrap_or(&declared.database) {
+                self.cx.report.changed(origin, format!("its database on `{server}` is now named `{name}`"));
+            }
+            if let Some(owner) = self.server.owner(name).filter(|owner| *owner != granted) {
+                self.cx.report.todo(
+                    origin,
+                    format!(
+                        "`{owner}` owns the database `{name}`; grant `{granted}` the access that it needs"
+                    ),
+                );
+            }
         }
         self.login.get_or_insert_with(|| Use {
-            service: self.server.name.clone(),
-            user: Some(owner.clone()),
+            service: server.clone(),
+            user: Some(granted.clone()),
             database: name.clone(),
         });
-        (current.unwrap_or(owner), name)
+        (granted, name)
     }
 
-    fn rewrite_urls(&mut self, place: Place, text: &mut Text, has_password_variable: bool) {
+    /// `uses` provides one login for each server, so the password of a second user is a secret.
+    fn password_of(&mut self, user: &str, origin: &Origin) -> String {
+        if self.login.as_ref().is_some_and(|login| login.user.as_deref() == Some(user)) {
+            return self.password();
+        }
+        let server = &self.server.name;
+        let secret = secrets::keep(self.cx, &format!("{server}_{user}_PASSWORD"), "", origin);
+        let message = format!(
+            "an app gets one login to `{server}`. Store the output of `muster conn {server} --user {user} --part password` in the secret `{secret}`, also after each rotation"
+        );
+        self.cx.report.todo(origin, message);
+        marks::secret(&secret)
+    }
+
+    fn rewrite_urls(&mut self, text: &mut Text, has_password_variable: bool) {
         let mut edits = Vec::new();
         for url in scan::urls(&text.value)
             .into_iter()
             .filter(|url| self.is_server(&text.value[url.host.clone()]))
             .collect::<Vec<_>>()
         {
-            let is_whole = place == Place::Variable && url.whole == (0..text.value.len());
-            edits.extend(self.rewrite_url(text, &url, is_whole, has_password_variable));
+            edits.extend(self.rewrite_url(text, &url, has_password_variable));
         }
         text.value = scan::edit(&text.value, edits);
     }
 
-    fn rewrite_url(
-        &mut self,
-        text: &Text,
-        url: &Url,
-        is_whole: bool,
-        has_password_variable: bool,
-    ) -> Vec<Edit> {
+    /// Replaces only the login and the database: `${uses:SERVICE.url}` has options that not every client accepts.
+    fn rewrite_url(&mut self, text: &Text, url: &Url, has_password_variable: bool) -> Vec<Edit> {
         let part = |range: &Range<usize>| {
             Some(marks::plain(&text.value[range.clone()])).filter(|part| !part.is_empty())
         };
@@ -249,40 +308,28 @@ impl Link<'_, '_> {
             part(&url.database).as_deref(),
             &text.origin,
         );
-        let options = text.value[url.database.end..url.whole.end].trim_start_matches('?');
-        let is_standard = match engine {
-            Engine::Postgres => {
-                scheme.starts_with("postgres")
-                    && !scheme.contains('+')
-                    && (options.is_empty() || options.starts_with("sslmode=") && !options.contains('&'))
-            }
-            Engine::Mariadb => scheme == "mysql" && options.is_empty(),
-            Engine::Nats => scheme == "nats" && options.is_empty(),
-            Engine::Redis => {
-                scheme == "redis"
-                    && options.is_empty()
-                    && part(&url.database).is_none_or(|number| number == "0")
-            }
-            Engine::S3 => false,
-        };
+        if needs_tls(&scheme, &text.value[url.database.end..url.whole.end]) {
+            let server = &self.server.name;
+            let port = if matches!(engine, Engine::Redis | Engine::S3) {
+                format!(", and connect to ${{uses:{server}.tls-port}}")
+            } else {
+                String::new()
+            };
+            let message = format!(
+                "the URL selects TLS, and `{server}` has a new certificate; make the client trust the file ${{uses:{server}.ca}}{port}"
+            );
+            self.cx.report.todo(&text.origin, message);
+        }
         // JDBC and S3 clients take the login apart from the URL.
         let takes_login = !url.login.is_empty()
             || !(scheme.starts_with("jdbc")
                 || scheme.starts_with("http")
                 || engine.is_sql() && has_password_variable);
         self.has_user |= takes_login;
-        if is_whole
-            && is_standard
-            && takes_login
-            && self.login.as_ref().is_some_and(|login| login.database == database)
-            && database.as_ref().is_none_or(|name| self.server.is_default(name))
-        {
-            self.has_password = true;
-            return vec![(url.whole.clone(), self.part("url"))];
-        }
         let mut edits = Vec::new();
         if takes_login {
-            edits.push((url.login.clone(), format!("{user}:{}@", self.password())));
+            let shown = if self.is_anonymous(&user) && part(&url.user).is_none() { "" } else { &user };
+            edits.push((url.login.clone(), format!("{shown}:{}@", self.password_of(&user, &text.origin))));
         }
         // A shell may fill in the database.
         if let Some(database) = database.filter(|_| !text.value[url.database.end..].starts_with(['$', '{'])) {
@@ -299,8 +346,22 @@ impl Link<'_, '_> {
         user: &str,
         database: Option<&str>,
     ) {
+        for (wanted, what) in [(Role::User, "user"), (Role::Database, "database")] {
+            let texts =
+                variables.iter().filter(|(_, role)| *role == wanted).map(|(index, _)| &app.env[*index]);
+            let mut written = texts.filter_map(|text| Some((text, Self::value_of(app, text)?)));
+            let Some((first, value)) = written.next() else { continue };
+            for (text, _) in written.filter(|(_, other)| *other != value) {
+                let message = format!(
+                    "named another {what} than {}, and now names the same; if the app needs both, declare the other on `{}`",
+                    first.name, self.server.name
+                );
+                self.cx.report.todo(&text.origin, message);
+            }
+        }
         for (index, role) in variables {
             let value = match role {
+                Role::User if self.is_anonymous(user) => continue,
                 Role::User => self.user_value(user),
                 Role::Password => self.password(),
                 Role::Database => database.unwrap_or_default().to_owned(),
@@ -328,7 +389,7 @@ impl Link<'_, '_> {
                 let password = self.password();
                 self.has_user = true;
                 for (name, value) in [
-                    (known.user, Some(user)),
+                    (known.user, Some(user).filter(|user| !self.is_anonymous(user))),
                     (known.password, Some(password.as_str())),
                     (known.database, database),
                 ] {
@@ -338,16 +399,16 @@ impl Link<'_, '_> {
                         app.set_variable(name, value.to_owned(), &host.origin);
                     }
                 }
-            } else if matches!(self.server.engine, Engine::Redis | Engine::Nats) && !has(app, Role::User) {
+            } else if matches!(self.server.engine, Engine::Redis | Engine::Nats) {
                 let prefix = name.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-                let (user_name, password_name) = (format!("{prefix}USERNAME"), format!("{prefix}PASSWORD"));
-                if !prefix.is_empty() {
-                    app.set_variable(&user_name, self.user_value(user), &host.origin);
-                    if !has(app, Role::Password) {
-                        app.set_variable(&password_name, self.password(), &host.origin);
+                for (role, ending) in [(Role::User, "USERNAME"), (Role::Password, "PASSWORD")] {
+                    if prefix.is_empty() || has(app, role) || role == Role::User && self.is_anonymous(user) {
+                        continue;
                     }
+                    let value = if role == Role::User { self.user_value(user) } else { self.password() };
+                    app.set_variable(&format!("{prefix}{ending}"), value, &host.origin);
                     let message = format!(
-                        "`{}` needs a user name and a password. Check that the app reads {user_name} and the password beside it; if it cannot log in, import with `--keep {}`",
+                        "`{}` needs a login. Check that the app reads {prefix}{ending}; if it cannot log in, import with `--keep {}`",
                         self.server.name, self.server.origin.service
                     );
                     self.cx.report.todo(&host.origin, message);
@@ -376,15 +437,15 @@ impl Link<'_, '_> {
             for (key, range) in pairs {
                 let (value, words) = (&text.value[range.clone()], vocabulary::words(&key).concat());
                 let is_nested = range.len() < text.value.len();
-                let is_related = vocabulary::mentions(&key, engine)
-                    || is_nested && !hosts.is_empty()
-                    || place == Place::Argument;
+                let is_related =
+                    self.is_about_server(&key) || is_nested && !hosts.is_empty() || place == Place::Argument;
                 let is_user = ["USER", "USERNAME", "UID", "ACCESSKEY", "ACCESSKEYID"]
                     .iter()
                     .any(|ending| words.ends_with(ending))
                     || key == "Id"
                     || key == "-U";
-                if is_related && vocabulary::is_secret(&key) && self.is_declared_password(value) {
+                if is_related && vocabulary::is_login_secret(&key, engine) && self.is_declared_password(value)
+                {
                     edits.push((range, self.password()));
                 } else if is_user
                     && value == declared_user
@@ -418,6 +479,17 @@ impl Link<'_, '_> {
     fn report(&mut self, app: &App, origin: &Origin, user: &str) {
         let name = &self.server.name;
         let keep = format!("or import with `--keep {}`", self.server.origin.service);
+        let is_for_root = |text: &&Text| {
+            let file = app.files.iter().find(|file| file.text.name == text.value);
+            vocabulary::has_word(&text.name, &["ROOT", "SUPERUSER", "ADMIN"])
+                && file.map_or(*text, |file| &file.text).value.contains(&marks::uses(name, "password"))
+        };
+        for text in app.env.iter().filter(is_for_root).filter(|_| self.server.engine.is_sql()) {
+            let message = format!(
+                "apps get no superuser on `{name}`, so this is now the password of `{user}`. Declare the users and databases that the app would create, {keep}"
+            );
+            self.cx.report.todo(&text.origin, message);
+        }
         if !self.has_password {
             let message = format!(
                 "no variable for its login to `{name}` was found. If it connects, give it the user `{user}` and ${{uses:{name}.password}}, {keep}"
@@ -429,13 +501,21 @@ impl Link<'_, '_> {
             });
             let is_configured = has_twin && app.env.is_empty() && !app.volumes.is_empty();
             self.cx.report.note(if is_configured { Level::Changed } else { Level::Todo }, origin, message);
-        } else if !self.has_user && user != self.server.declared.user {
+        } else if !self.has_user && !self.is_anonymous(user) && user != self.server.declared.user {
             self.cx.report.todo(
                 origin,
                 format!("no variable for its user on `{name}` was found. Make it log in as `{user}`, {keep}"),
             );
         }
     }
+}
+
+fn needs_tls(scheme: &str, options: &str) -> bool {
+    let options = options.to_ascii_lowercase();
+    ["rediss", "https", "tls"].contains(&scheme)
+        || ["mode=require", "mode=verify", "sslrootcert=", "sslcert=", "ssl=true", "tls=true"]
+            .iter()
+            .any(|option| options.contains(option))
 }
 
 fn is_file_variable(text: &Text) -> bool {

@@ -2,8 +2,11 @@
 //!
 //! Each step takes the nodes that it carries over or reports. [`leftovers`] reports the rest, so nothing is dropped silently.
 
+mod accounts;
 mod arguments;
+mod availability;
 mod catalog;
+mod changes;
 mod container;
 mod database;
 mod front;
@@ -15,6 +18,8 @@ mod names;
 mod peers;
 mod ports;
 mod probe;
+mod purposes;
+mod resources;
 mod scan;
 mod secrets;
 mod storage;
@@ -75,8 +80,10 @@ pub fn convert(project: &Project, options: &Options, report: &mut Report) -> Pla
             None => platform.apps.push(container::read(&mut cx, service, &platform.name)),
         }
     }
+    let written = changes::Written::of(&mut platform.apps);
     peers::order(&mut cx, &mut platform);
     front.connect(&mut cx, &mut platform);
+    accounts::find_used(&cx, &mut platform);
     let is_only_app = platform.apps.len() == 1;
     for app in &mut platform.apps {
         logins::connect(&mut cx, app, &mut platform.databases, is_only_app);
@@ -84,12 +91,16 @@ pub fn convert(project: &Project, options: &Options, report: &mut Report) -> Pla
     peers::connect(&mut cx, &mut platform);
     database::finish(&mut cx, &mut platform);
     secrets::extract(&mut cx, &mut platform);
+    written.report(&mut cx, &mut platform.apps);
     for app in &mut platform.apps {
         arguments::move_secrets(&mut cx, app);
     }
     jobs::fold(&mut cx, &mut platform.apps);
     storage::share(&mut cx, &mut platform.apps);
     limits::enforce(&mut cx, &mut platform);
+    if options.ha {
+        availability::protect(&mut cx, &mut platform);
+    }
     leftovers::report(&mut cx, &services);
     platform.secrets = cx.secrets.into_declared(cx.report, options.stores_secrets);
     platform
@@ -97,9 +108,13 @@ pub fn convert(project: &Project, options: &Options, report: &mut Report) -> Pla
 
 fn enabled_services<'a>(project: &'a Project, options: &Options, report: &mut Report) -> Vec<&'a Node> {
     let all = project.root.open_entries("services");
-    for name in options.keep.iter().filter(|name| project.definition("services", name).is_none()) {
+    let kept = options.keep.iter().map(|name| ("--keep", name));
+    let limited = options.memory.iter().filter_map(|option| Some(("--memory", option.service.as_ref()?)));
+    for (option, name) in
+        kept.chain(limited).filter(|(_, name)| project.definition("services", name).is_none())
+    {
         report.fail(
-            &Origin::named("--keep"),
+            &Origin::named(option),
             format!("there is no service `{name}`"),
             "name a service of the Compose file",
         );

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::import::compose::node::Node;
+use crate::import::model::Text;
 
 /// Leaves room for the suffixes of child services.
 const LEN_MAX: usize = 44;
@@ -92,6 +93,15 @@ impl Names {
     /// The service to which a host name of the project resolved.
     pub fn resolve(&self, host: &str) -> Option<&str> {
         self.hosts.get(&host.to_ascii_lowercase()).map(String::as_str)
+    }
+
+    /// The services that a text names as hosts, by their old or new names.
+    pub fn services_in(&self, text: &Text) -> Vec<&str> {
+        let hosts =
+            super::scan::hosts(&text.name, &text.value).into_iter().map(|host| &text.value[host.name]);
+        hosts
+            .filter_map(|host| self.resolve(host).or_else(|| self.taken.get(host).map(String::as_str)))
+            .collect()
     }
 
     /// Whether this was or is the name of a service.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::vocabulary::{self, Role};
 use super::{Context, ports, scan};
 use crate::import::compose::node::Node;
-use crate::import::model::{App, Place, Platform};
+use crate::import::model::{App, Place, Platform, Text};
 use crate::import::report::Origin;
 
 /// The enabled services that an application names in `depends_on` and `links`, each with its entry.
@@ -98,6 +98,9 @@ pub fn connect(cx: &mut Context<'_>, platform: &mut Platform) {
             }
         }
     }
+    for app in &platform.apps {
+        built_proxy(cx, app, &names);
+    }
     calls.sort_by_key(|call| call.port.is_none());
     for call in &calls {
         let Some(callee) = platform.apps.iter_mut().find(|app| app.name == call.service) else { continue };
@@ -132,7 +135,7 @@ pub fn connect(cx: &mut Context<'_>, platform: &mut Platform) {
 }
 
 /// Replaces the project's host names by the services' names in the spec.
-fn rename_hosts(cx: &Context<'_>, app: &mut App) -> Vec<Call> {
+fn rename_hosts(cx: &mut Context<'_>, app: &mut App) -> Vec<Call> {
     let (mut calls, variables, own) = (Vec::new(), app.env.clone(), app.name.clone());
     for (place, text) in app.texts_mut() {
         let key = if place == Place::File { "" } else { text.name.as_str() };
@@ -143,7 +146,12 @@ fn rename_hosts(cx: &Context<'_>, app: &mut App) -> Vec<Call> {
         let beside = beside.filter_map(|other| other.value.parse().ok()).find(|port| *port > 0);
         let mut edits = Vec::new();
         for host in scan::hosts(key, &text.value) {
-            let Some(service) = cx.names.resolve(&text.value[host.name.clone()]) else { continue };
+            let Some(service) = cx.names.resolve(&text.value[host.name.clone()]) else {
+                if place != Place::File && is_container(text, &host) {
+                    cx.report.todo(&text.origin, "names a host that is not a service of this project; import its Compose file too, or add the service to `uses`");
+                }
+                continue;
+            };
             let port = host.port.or(host.implied_port).or(beside);
             // Its own name alone is usually a label, or comes from a shared env_file.
             if service == own && host.port.or(host.implied_port).is_none() {
@@ -155,4 +163,48 @@ fn rename_hosts(cx: &Context<'_>, app: &mut App) -> Vec<Call> {
         text.value = scan::edit(&text.value, edits);
     }
     calls
+}
+
+/// Whether a host name is one that only Docker resolves.
+fn is_container(text: &Text, host: &scan::Host) -> bool {
+    let (before, name, after) =
+        (&text.value[..host.name.start], &text.value[host.name.clone()], &text.value[host.name.end..]);
+    let is_address = host.implied_port.is_some()
+        || before.ends_with('@')
+        || ["redis://", "amqp://", "mongodb://", "nats://", "sql://", "postgres://"]
+            .iter()
+            .any(|scheme| before.ends_with(scheme))
+        || host.port.is_some_and(|port| port >= 1024 || vocabulary::is_host(&text.name))
+        || text.name.to_ascii_uppercase().ends_with("_HOST") && !vocabulary::is_boolean(name);
+    let is_label = name.starts_with(|c: char| c.is_ascii_alphabetic())
+        && !name.contains('.')
+        && !after.starts_with('\0');
+    is_address
+        && (is_label && !["localhost", "null", "none"].contains(&name) || name.ends_with(".docker.internal"))
+}
+
+/// The backends of a proxy that is built from a Dockerfile are in its image.
+fn built_proxy(cx: &mut Context<'_>, app: &App, apps: &[String]) {
+    let Some(build) = cx.service(&app.origin).peek("build") else { return };
+    let names = format!(
+        "{} {} {} {}",
+        app.name,
+        app.image,
+        build.peek_text("context"),
+        build.peek_text("dockerfile")
+    );
+    let proxies =
+        ["TRAEFIK", "NGINX", "CADDY", "HAPROXY", "ENVOY", "HTTPD", "APACHE", "VARNISH", "PROXY", "GATEWAY"];
+    let others: Vec<&str> = apps
+        .iter()
+        .map(String::as_str)
+        .filter(|name| *name != app.name && app.used(name).is_none())
+        .collect();
+    if vocabulary::has_word(&names, &proxies) && !others.is_empty() {
+        let others = others.join(", ");
+        let message = format!(
+            "the configuration in its image is not read, and it cannot reach {others}; add each backend to `uses`, and declare the backend's `ports`"
+        );
+        cx.report.todo(&app.origin, message);
+    }
 }

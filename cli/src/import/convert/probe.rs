@@ -3,7 +3,6 @@
 use muster_model::spec::Span;
 use muster_model::time::Millis;
 
-use super::catalog::Known;
 use super::{Context, container};
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax;
@@ -12,7 +11,7 @@ use crate::import::model::{App, Check, Field, Probe, Setting};
 /// Muster's default for `update.deadline`.
 const DEADLINE_MS: u64 = 300_000;
 
-pub fn read(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
+pub fn read(cx: &mut Context<'_>, service: &Node, app: &mut App) {
     let Some(section) = service.open("healthcheck") else { return };
     let test = section.take("test");
     let words = match test {
@@ -45,25 +44,20 @@ pub fn read(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) 
             );
         }
     };
-    // An HTTP probe accepts no redirect, and asks for the member's address instead of `localhost`.
-    let checks_host =
-        app.env.iter().any(|text| text.name.contains("ALLOWED_HOSTS") && !text.value.contains('*'));
-    let request = simple
-        .as_deref()
-        .and_then(local_request)
-        .filter(|(_, path)| !(checks_host || known.redirects && path == "/"));
-    let (check, comment) = match request {
-        Some((port, path)) => {
-            app.listen(port);
-            (Check::Http { port, path }, Some("needs a 2xx response"))
-        }
-        None => (Check::Exec(container::with_options(argv, test)), None),
-    };
+    if let Some(port) = simple.as_deref().and_then(local_port) {
+        app.listen(port);
+    }
+    // An HTTP probe would differ from the command: it accepts no redirect, and does not come from localhost.
+    let check = Check::Exec(container::with_options(argv, test));
+    cx.report.changed(
+        &test.origin,
+        "becomes a probe: a member that fails it is not ready, and is restarted after a minute",
+    );
     let mut timing = |key, name, default: &str| {
         Field::new(name, container::span(cx, section.take(key)).unwrap_or_else(|| Setting::bare(default)))
     };
     let timing = vec![timing("interval", "every", "5s"), timing("timeout", "timeout", "30s")];
-    app.probe = Some(Probe { check, timing, comment });
+    app.probe = Some(Probe { check, timing, comment: None });
     if let Some(node) = section.take("start_period") {
         let allowed = container::milliseconds(cx, Some(node))
             .unwrap_or(0)
@@ -87,8 +81,8 @@ fn simple_command(script: &str) -> Option<Vec<String>> {
     if rest.contains(['|', '&', ';', '$', '`', '<', '>', '\n']) { None } else { syntax::split(rest) }
 }
 
-/// The port and path of a plain `curl` or `wget` of localhost.
-fn local_request(argv: &[String]) -> Option<(u16, String)> {
+/// The port of a plain `curl` or `wget` of localhost.
+fn local_port(argv: &[String]) -> Option<u16> {
     let (program, arguments) = argv.split_first()?;
     let (letters, flags, with_value): (&str, &[&str], &[&str]) = match program.rsplit('/').next()? {
         "curl" => (
@@ -117,12 +111,9 @@ fn local_request(argv: &[String]) -> Option<(u16, String)> {
         }
     }
     let rest = url?.strip_prefix("http://").unwrap_or(url?);
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let authority = rest.split('/').next()?;
     let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
-    let is_plain =
-        ["localhost", "127.0.0.1", "0.0.0.0"].contains(&host) && path.chars().all(|c| c.is_ascii_graphic());
-    let port = port.parse().ok().filter(|port| is_plain && *port > 0)?;
-    Some((port, if path.is_empty() { "/" } else { path }.to_owned()))
+    port.parse().ok().filter(|port| *port > 0 && ["localhost", "127.0.0.1", "0.0.0.0"].contains(&host))
 }
 
 #[cfg(test)]
@@ -130,10 +121,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_plain_request_to_localhost_becomes_an_http_probe() {
-        let request = |script| local_request(&simple_command(script)?);
-        assert_eq!(request("curl -fsS http://localhost:3000/up || exit 1"), Some((3000, "/up".to_owned())));
-        assert_eq!(request("wget -q --tries=1 -O /dev/null 127.0.0.1"), Some((80, "/".to_owned())));
+    fn only_a_plain_request_to_localhost_declares_a_port() {
+        let request = |script| local_port(&simple_command(script)?);
+        assert_eq!(request("curl -fsS http://localhost:3000/up || exit 1"), Some(3000));
+        assert_eq!(request("wget -q --tries=1 -O /dev/null 127.0.0.1"), Some(80));
         for script in [
             "curl -fL localhost",
             "curl localhost | grep ok",

@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 
+use super::purposes::Purposes;
 use super::scan::{self, Edit};
 use super::vocabulary::{self, Role};
 use super::{Context, image_of, names};
 use crate::import::compose::Project;
 use crate::import::compose::node::Node;
 use crate::import::marks;
-use crate::import::model::{App, File, Place, Platform, Secret, SecretFile, SecretSource, Text};
-use crate::import::report::{Origin, Report};
+use crate::import::model::{App, Database, File, Place, Platform, Secret, SecretFile, SecretSource, Text};
+use crate::import::report::{Level, Origin, Report};
 
 /// Shorter values are too likely to occur by chance to be replaced wherever they occur.
 const DISTINCT_LEN_MIN: usize = 6;
+/// The same for example values, which consist of common words.
+const DISTINCT_EXAMPLE_LEN_MIN: usize = 24;
 /// In these files, only a quoted value is a literal.
 const CODE_ENDINGS: [&str; 9] = [".py", ".js", ".mjs", ".ts", ".php", ".rb", ".lua", ".go", ".exs"];
 
@@ -23,6 +26,9 @@ pub struct Secrets {
     declared: BTreeMap<String, (Secret, Origin)>,
     /// Names of the secrets, by value.
     by_value: BTreeMap<String, String>,
+    /// Names of the secrets that replace each example value.
+    examples: BTreeMap<String, Vec<String>>,
+    purposes: Purposes,
     project_words: Vec<String>,
     /// The passwords of MinIO containers.
     store_keys: Vec<String>,
@@ -37,6 +43,8 @@ pub struct Found<'a> {
     pub value: &'a str,
     /// A random value cannot replace it.
     pub foreign: bool,
+    /// The apps that may have the same secret in a variable, the most likely first.
+    pub peers: &'a [String],
     pub origin: &'a Origin,
 }
 
@@ -75,6 +83,21 @@ impl Secrets {
         self.by_value.contains_key(value)
     }
 
+    /// Whether the text is just a secret that is reported at its place.
+    pub fn is_first_use(&self, text: &Text) -> bool {
+        let name = text.value.trim_matches('\0').strip_prefix("secret:");
+        name.and_then(|name| self.declared.get(name)).is_some_and(|(_, origin)| *origin == text.origin)
+    }
+
+    /// What makes two uses the same secret. An example value is shared only for one purpose.
+    fn identity(&self, found: &Found<'_>) -> String {
+        if self.is_placeholder(found.value.trim_end()) {
+            marks::reference(&self.purposes.of(found.peers, found.name, found.value)) + found.value
+        } else {
+            found.value.to_owned()
+        }
+    }
+
     /// The secrets of the spec. Tells the user how each gets its value.
     pub fn into_declared(self, report: &mut Report, are_stored: bool) -> Vec<Secret> {
         for (Secret { name, source, .. }, origin) in self.declared.values() {
@@ -85,9 +108,22 @@ impl Secrets {
                 ),
                 SecretSource::External(Some(_)) if are_stored => report.changed(origin, format!("moved to the secret `{name}`")),
                 SecretSource::External(Some(_)) => {
-                    report.todo(origin, format!("store this value with `muster secret set {name}`, or import with --store-secrets"));
+                    let message = format!("store this value with `muster secret set {name}`, or import with --store-secrets");
+                    report.todo(origin, message);
                 }
                 SecretSource::External(None) => report.todo(origin, format!("has no usable value; set it with `muster secret set {name}`")),
+            }
+        }
+        for names in self.examples.values() {
+            let mut secrets = names.iter().filter_map(|name| self.declared.get(name));
+            let Some((first, place)) = secrets.next() else { continue };
+            for (_, origin) in secrets {
+                let level = if origin.service == place.service { Level::Changed } else { Level::Todo };
+                let message = format!(
+                    "had the same example value as the secret `{}`, and now differs; if they must match, use one secret",
+                    first.name
+                );
+                report.note(level, origin, message);
             }
         }
         self.declared.into_values().map(|(secret, _)| secret).collect()
@@ -100,32 +136,38 @@ pub fn declare(cx: &mut Context<'_>, found: &Found<'_>) -> String {
     let is_gap = found.value.is_empty() || marks::has_marks(found.value) || is_example;
     // Empty values are the same secret only under the same name, and so are examples for outside accounts.
     let by_name = found.value.is_empty() || is_example && found.foreign;
-    let identity = if by_name { marks::unset(found.name) } else { found.value.to_owned() };
+    let identity = if by_name { marks::unset(found.name) } else { cx.secrets.identity(found) };
     let source = if !found.foreign && (is_gap || cx.secrets.generate_all) {
-        // Laravel's APP_KEY must have 32 characters, and some servers limit the length of passwords.
-        let bytes = if vocabulary::is_password(found.name) || found.name == "APP_KEY" { 16 } else { 32 };
+        // A key of 32 characters, like Laravel's APP_KEY, often must have that length, and some servers limit the length of passwords.
+        let bytes = if vocabulary::is_password(found.name)
+            || found.name == "APP_KEY"
+            || found.value.len() == 32 && !marks::has_marks(found.value)
+        {
+            16
+        } else {
+            32
+        };
         SecretSource::Generate { bytes, base64: found.name.ends_with("VAULT_KEY") }
     } else {
         SecretSource::External((!is_gap).then(|| found.value.to_owned()))
     };
-    insert(cx, identity, found.name, source, found.origin)
+    insert(cx, identity, found, source)
 }
 
 /// Declares an external secret with exactly this value, even if it looks like an example.
 pub fn keep(cx: &mut Context<'_>, name: &str, value: &str, origin: &Origin) -> String {
-    if value.is_empty() || marks::has_marks(value) {
-        return declare(cx, &Found { name, value, foreign: true, origin });
-    }
-    insert(cx, value.to_owned(), name, SecretSource::External(Some(value.to_owned())), origin)
+    keep_found(cx, &Found { name, value, foreign: true, peers: &[], origin })
 }
 
-fn insert(
-    cx: &mut Context<'_>,
-    identity: String,
-    hint: &str,
-    source: SecretSource,
-    origin: &Origin,
-) -> String {
+fn keep_found(cx: &mut Context<'_>, found: &Found<'_>) -> String {
+    if found.value.is_empty() || marks::has_marks(found.value) {
+        return declare(cx, found);
+    }
+    insert(cx, cx.secrets.identity(found), found, SecretSource::External(Some(found.value.to_owned())))
+}
+
+fn insert(cx: &mut Context<'_>, identity: String, found: &Found<'_>, source: SecretSource) -> String {
+    let (hint, origin) = (found.name, found.origin);
     let store = &mut cx.secrets;
     if let Some(name) = store.by_value.get(&identity) {
         return name.clone();
@@ -136,6 +178,9 @@ fn insert(
         name = names::valid(&format!("{}-{name}", origin.service), "secret");
     }
     let name = names::unique(&name, is_taken);
+    if store.is_placeholder(found.value) && !matches!(source, SecretSource::External(None)) {
+        store.examples.entry(found.value.to_owned()).or_default().push(name.clone());
+    }
     store.by_value.insert(identity, name.clone());
     store.declared.insert(
         name.clone(),
@@ -145,14 +190,31 @@ fn insert(
 }
 
 pub fn extract(cx: &mut Context<'_>, platform: &mut Platform) {
+    cx.secrets.purposes = Purposes::find(cx, &platform.apps);
     // Variables first: they give the secrets the best names.
     for app in &mut platform.apps {
+        reused_passwords(cx, app, &platform.databases);
         variables(cx, app);
         files(cx, app);
     }
-    for (place, text) in platform.apps.iter_mut().flat_map(App::texts_mut) {
-        embedded(cx, place, text);
+    for app in &mut platform.apps {
+        let own: Vec<String> =
+            std::iter::once(&app.name).chain(app.uses.iter().map(|used| &used.service)).cloned().collect();
+        for (place, text) in app.texts_mut() {
+            if place == Place::File {
+                redact_comments(cx, text);
+            }
+            let named = cx.names.services_in(text).into_iter().map(str::to_owned);
+            let peers: Vec<String> = named.chain(own.iter().cloned()).collect();
+            embedded(cx, place, text, &peers);
+        }
     }
+    let examples = cx
+        .secrets
+        .examples
+        .iter()
+        .filter(|(value, names)| value.len() >= DISTINCT_EXAMPLE_LEN_MIN && names.len() == 1);
+    let examples: Vec<_> = examples.map(|(value, names)| (value.clone(), marks::secret(&names[0]))).collect();
     let old_passwords = platform.databases.iter().flat_map(|database| &database.declared.passwords);
     let mut known: Vec<String> = cx.secrets.by_value.keys().chain(old_passwords).cloned().collect();
     known.retain(|value| {
@@ -162,14 +224,28 @@ pub fn extract(cx: &mut Context<'_>, platform: &mut Platform) {
     });
     known.sort_by_key(|value| std::cmp::Reverse(value.len()));
     for app in &mut platform.apps {
+        empty_variables(cx, app);
         let used = platform
             .databases
             .iter()
             .filter(|database| app.used(&database.name).is_some())
             .collect::<Vec<_>>();
-        for (_, text) in app.texts_mut() {
+        for (place, text) in app.texts_mut() {
+            for (value, secret) in &examples {
+                stray(cx, text, value, Some(secret.clone()));
+            }
             for value in &known {
-                let server = used.iter().find(|database| database.declared.passwords.contains(value));
+                // Only next to the server's name, or as a client's `-p`, is the value a login.
+                let is_login = |server: &str| {
+                    text.value
+                        .split(|c: char| !c.is_ascii_alphanumeric() && c != '-')
+                        .any(|word| word == server)
+                        || place == Place::Argument
+                            && (text.value.contains(&format!("-p{value}")) || text.name == "-a")
+                };
+                let server = used
+                    .iter()
+                    .find(|database| database.declared.passwords.contains(value) && is_login(&database.name));
                 stray(cx, text, value, server.map(|database| marks::uses(&database.name, "password")));
             }
             text.value = cx.project.fill(&text.value);
@@ -204,7 +280,7 @@ fn stray(cx: &mut Context<'_>, text: &mut Text, value: &str, reference: Option<S
     let places: Vec<usize> =
         masked.match_indices(value).map(|(at, _)| at).filter(|at| stands_alone(*at)).collect();
     if !places.is_empty() {
-        let found = Found { name: "password", value, foreign: true, origin: &text.origin };
+        let found = Found { name: "password", value, foreign: true, peers: &[], origin: &text.origin };
         let reference = reference.unwrap_or_else(|| marks::secret(&declare(cx, &found)));
         text.value = scan::edit(
             &text.value,
@@ -235,11 +311,13 @@ fn variables(cx: &mut Context<'_>, app: &mut App) {
         }
         let is_for_outside = is_for_outside(cx, &text.name, &all);
         let is_required = marks::unset_variables(&text.value).any(|name| cx.project.required.contains(name));
-        if value.is_empty()
-            && !is_required
-            && (is_for_outside || !vocabulary::is_mandatory(&text.name))
-            && !cx.secrets.by_value.contains_key(&text.value)
-        {
+        // The catalog adds, at the image's place, the secrets without which an image does not start.
+        let is_wanted = text.origin.key == "image"
+            || cx.secrets.generate_all
+                && marks::has_marks(&text.value)
+                && !is_for_outside
+                && vocabulary::is_mandatory(&text.name);
+        if value.is_empty() && !is_required && !is_wanted {
             continue;
         }
         // An S3 key is the project's own if its object store is part of it.
@@ -249,8 +327,74 @@ fn variables(cx: &mut Context<'_>, app: &mut App) {
             || vocabulary::is_foreign(&text.name) && !is_own_key
             || is_switch(&value)
             || is_path;
-        let found = Found { name: &text.name, value: &text.value, foreign, origin: &text.origin };
+        let found = Found {
+            name: &text.name,
+            value: &text.value,
+            foreign,
+            peers: std::slice::from_ref(&app.name),
+            origin: &text.origin,
+        };
         text.value = marks::secret(&declare(cx, &found));
+    }
+}
+
+/// An empty secret can turn a feature off, so it stays empty, unless its variable became a secret elsewhere.
+fn empty_variables(cx: &mut Context<'_>, app: &mut App) {
+    let written = cx.service(&app.origin).peek("environment");
+    app.env.retain_mut(|text| {
+        if !vocabulary::is_secret(&text.name) || !cx.project.fill(&text.value).is_empty() {
+            return true;
+        }
+        if let Some(secret) = cx.secrets.by_value.get(&text.value) {
+            text.value = marks::secret(secret);
+            return true;
+        }
+        if vocabulary::is_mandatory(&text.name) {
+            let option = if text.value.is_empty() { "" } else { ", or import with --generate-secrets" };
+            cx.report.todo(
+                &text.origin,
+                format!("has no value, as under Compose; if the app needs one, refer to a secret{option}"),
+            );
+        }
+        written.is_some_and(|variables| variables.peek(&text.name).is_some())
+    });
+}
+
+/// Reports the variables that have a database's password and were not recognized as its login.
+fn reused_passwords(cx: &mut Context<'_>, app: &App, databases: &[Database]) {
+    for text in app.env.iter().filter(|text| !text.value.is_empty()) {
+        let is_secret = vocabulary::is_secret(&text.name) || !cx.secrets.is_placeholder(&text.value);
+        for Database { name, .. } in
+            databases.iter().filter(|one| is_secret && one.declared.passwords.contains(&text.value))
+        {
+            let level = if vocabulary::is_password(&text.name) { Level::Todo } else { Level::Changed };
+            let message = format!(
+                "no longer equals the password of `{name}`; if it is a login to that server, write ${{uses:{name}.password}}"
+            );
+            cx.report.note(level, &text.origin, message);
+        }
+    }
+}
+
+/// A secret in a comment is not needed, but must not be in the spec either.
+fn redact_comments(cx: &mut Context<'_>, text: &mut Text) {
+    let pairs = scan::pairs(&text.value).into_iter().filter(|pair| is_secret_pair(Place::File, text, pair));
+    let passwords = scan::urls(&text.value).into_iter().filter_map(|url| url.password);
+    let found = pairs.map(|pair| pair.value).chain(passwords).filter(|range| {
+        let line = text.value[..range.start].rsplit('\n').next().unwrap_or_default().trim_start();
+        // In .npmrc, `//HOST/:_authToken` is a setting.
+        ["#", "//", ";", "-- "].iter().any(|start| line.starts_with(start))
+            && !line.starts_with("#define")
+            && !line.contains(":_")
+            && is_literal(&text.value[range.clone()])
+    });
+    let edits: Vec<Edit> = found.map(|range| (range, "<removed>".to_owned())).collect();
+    if !edits.is_empty() {
+        cx.report.changed(
+            &text.origin,
+            format!("passwords and keys in the comments of {} are removed", text.name),
+        );
+        text.value = scan::edit(&text.value, edits);
     }
 }
 
@@ -288,12 +432,21 @@ fn files(cx: &mut Context<'_>, app: &mut App) {
         // A secret that cannot be read exists somewhere else.
         let is_unread = file.value.is_none() && !cx.secrets.generate_all;
         let foreign = is_unread || value.contains('\n') || vocabulary::is_foreign(&file.source);
-        file.source = declare(cx, &Found { name: &file.source, value, foreign, origin: &file.origin });
+        file.source = declare(
+            cx,
+            &Found {
+                name: &file.source,
+                value,
+                foreign,
+                peers: std::slice::from_ref(&app.name),
+                origin: &file.origin,
+            },
+        );
     }
 }
 
 /// Passwords in URLs, and the values of secret keys and options.
-fn embedded(cx: &mut Context<'_>, place: Place, text: &mut Text) {
+fn embedded(cx: &mut Context<'_>, place: Place, text: &mut Text, peers: &[String]) {
     let mut edits = url_passwords(cx, place, text);
     let (value, origin) = (text.value.as_str(), &text.origin);
     let mut pairs: Vec<_> = scan::pairs(value)
@@ -317,8 +470,8 @@ fn embedded(cx: &mut Context<'_>, place: Place, text: &mut Text) {
         let (value, is_unknown) =
             (&value[range.clone()], place == Place::File || name.to_ascii_lowercase().contains("token"));
         let secret = match is_unknown || vocabulary::is_foreign(name) {
-            true => keep(cx, name, value, origin),
-            false => declare(cx, &Found { name, value, foreign: false, origin }),
+            true => keep_found(cx, &Found { name, value, foreign: true, peers, origin }),
+            false => declare(cx, &Found { name, value, foreign: false, peers, origin }),
         };
         edits.push((range, marks::secret(&secret)));
     }
@@ -350,8 +503,13 @@ fn url_passwords(cx: &mut Context<'_>, place: Place, text: &Text) -> Vec<Edit> {
         let is_generated = !foreign && (cx.secrets.generate_all || cx.secrets.is_placeholder(&decoded));
         let name =
             format!("{}_PASSWORD", if foreign && place == Place::Variable { &text.name } else { host });
-        let found =
-            Found { name: &name, value: if is_generated { &decoded } else { written }, foreign, origin };
+        let found = Found {
+            name: &name,
+            value: if is_generated { &decoded } else { written },
+            foreign,
+            peers: &[host.to_owned()],
+            origin,
+        };
         edits.push((range, marks::secret(&declare(cx, &found))));
     }
     edits

@@ -14,7 +14,7 @@ pub fn words(name: &str) -> Vec<String> {
     spaced.split_whitespace().map(str::to_owned).collect()
 }
 
-fn has_word(name: &str, wanted: &[&str]) -> bool {
+pub fn has_word(name: &str, wanted: &[&str]) -> bool {
     words(name).iter().any(|word| wanted.contains(&word.as_str()))
 }
 
@@ -69,7 +69,9 @@ pub fn role(name: &str, stem: &str) -> Option<Role> {
     match rest.strip_suffix("FILE").unwrap_or(rest) {
         "USER" | "USERNAME" | "LOGIN" | "UID" | "ACCESSKEY" | "ACCESSKEYID" | "ROOTUSER" => Some(Role::User),
         "PASSWORD" | "PASS" | "PASSWD" | "PWD" | "PW" | "HOSTPASSWORD" | "USERPASSWORD" | "USERPASS"
-        | "AUTH" | "SECRETKEY" | "SECRETACCESSKEY" | "ROOTPASSWORD" => Some(Role::Password),
+        | "AUTH" | "SECRETKEY" | "SECRETACCESSKEY" | "ACCESSKEYSECRET" | "ROOTPASSWORD" => {
+            Some(Role::Password)
+        }
         "NAME" | "DB" | "DATABASE" | "DBNAME" | "DATABASENAME" | "URLDATABASE" => Some(Role::Database),
         "PORT" | "HOSTPORT" | "URLPORT" => Some(Role::Port),
         _ => None,
@@ -89,12 +91,44 @@ pub const fn stems(engine: Engine) -> &'static [&'static str] {
 
 /// Whether a name mentions the engine or a database.
 pub fn mentions(name: &str, engine: Engine) -> bool {
-    has_word(name, stems(engine)) || stems(engine).iter().any(|stem| role(name, stem).is_some())
+    has_word(name, stems(engine))
+        || engine.is_sql() && has_word(name, &["DBPASS", "DBPASSWORD", "DBPASSWD", "DATASOURCE", "JDBC"])
+        || stems(engine).iter().any(|stem| role(name, stem).is_some())
 }
 
 pub fn is_password(name: &str) -> bool {
     let name = squeezed(name);
     ["PASSWORD", "PASSWD", "PASS", "PWD", "PW"].iter().any(|ending| name.ends_with(ending))
+}
+
+/// Whether a name can stand for the password of a login to the engine. Only an object store calls that a key.
+pub fn is_login_secret(name: &str, engine: Engine) -> bool {
+    const OTHER: [&str; 16] = [
+        "ENCRYPTION",
+        "ENCRYPT",
+        "CIPHER",
+        "SIGNING",
+        "JWT",
+        "SSL",
+        "TLS",
+        "KEYSTORE",
+        "TRUSTSTORE",
+        "SMTP",
+        "MAIL",
+        "LDAP",
+        "UI",
+        "CLICKHOUSE",
+        "MONGO",
+        "INFLUX",
+    ];
+    if engine == Engine::S3 && squeezed(name).ends_with("SECRETACCESSKEY") {
+        return true;
+    }
+    let fits = is_password(name)
+        || engine == Engine::S3 && squeezed(name).contains("SECRET")
+        || engine == Engine::Redis && squeezed(name).ends_with("AUTH");
+    fits && !has_word(name, &OTHER)
+        && (mentions(name, engine) || !has_word(name, &["ADMIN", "GUEST", "SUPERUSER"]))
 }
 
 /// Whether the value of such a name is a secret.
@@ -234,7 +268,7 @@ pub fn is_foreign(name: &str) -> bool {
     has_word(name, &WORDS)
 }
 
-/// Whether an empty value of this name is a gap to fill. Otherwise it turns a feature off.
+/// Whether an empty value of this name may be a gap to fill. Otherwise it turns a feature off.
 pub fn is_mandatory(name: &str) -> bool {
     !is_foreign(name)
         && !has_word(name, &["TOKEN", "REDIS", "LDAP", "PROXY", "TLS", "SSL"])

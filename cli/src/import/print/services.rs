@@ -1,7 +1,5 @@
 //! The fields of each service, in the order in which they are printed.
 
-use std::collections::BTreeSet;
-
 use muster_model::spec::Size;
 
 use crate::import::model::{
@@ -47,7 +45,9 @@ fn some<const N: usize>(entries: [(&str, Option<Setting>); N]) -> Setting {
 
 fn accounts(database: &Database) -> Vec<Field> {
     let named = |name: &String| Setting::map([("name", Setting::text(name))]);
-    let users: BTreeSet<&String> = database.owners.iter().map(|(_, owner)| owner).collect();
+    let user = |(name, createdb): (&String, &bool)| {
+        some([("name", Some(Setting::text(name))), ("createdb", createdb.then(|| Setting::bare(true)))])
+    };
     let owned = |(name, owner): &(String, String)| {
         Setting::map([("name", Setting::text(name)), ("owner", Setting::text(owner))])
     };
@@ -57,7 +57,7 @@ fn accounts(database: &Database) -> Vec<Field> {
         };
         database.extensions.iter().map(extension)
     });
-    let users = list("users", users.into_iter().map(named))
+    let users = list("users", database.users.iter().map(user))
         .map(|field| field.comment(format!("passwords are generated: muster conn {}", database.name)));
     let rest = [
         list("databases", database.owners.iter().map(owned)),
@@ -195,9 +195,6 @@ fn route(route: &Route) -> Setting {
 
 fn probe(probe: &Probe) -> Field {
     let check = match &probe.check {
-        Check::Http { port, path } => {
-            Field::new("http", Setting::map([("port", Setting::bare(port)), ("path", Setting::text(path))]))
-        }
         Check::Tcp { port } => Field::new("tcp", Setting::map([("port", Setting::bare(port))])),
         Check::Exec(argv) => Field::new("exec", Setting::map([("argv", arguments(argv))])),
     };

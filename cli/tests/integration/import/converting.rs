@@ -62,16 +62,16 @@ fn databases_become_kinds_and_apps_follow_their_new_names_and_logins() {
         (done.at("main-db/extensions/0/name"), done.at("cache/flavour")),
         (&json!("pg_trgm"), &json!("valkey"))
     );
-    assert_eq!(done.at("web/env/DATABASE_URL"), "${uses:main-db.url}");
-    assert_eq!(done.at("web/env/BROKER"), "redis://app:${uses:cache.password}@cache:6379/2");
+    assert_eq!(
+        done.at("web/env/DATABASE_URL"),
+        "postgres://shop:${uses:main-db.password}@main-db/shop?sslmode=disable"
+    );
+    assert_eq!(done.at("web/env/BROKER"), "redis://:${uses:cache.password}@cache:6379/2");
     assert_eq!(done.at("web/env/DB_TYPE"), "postgres");
     assert_eq!(done.at("web/networks"), &json!(["proxy", "dbnet", "cachenet"]));
     let login = ["PG_HOST", "PG_USER", "PG_PASS"].map(|name| done.at(&format!("worker/env/{name}")));
     assert_eq!(login, ["main-db", "shop", "${uses:main-db.password}"]);
     assert!(done.notes("left-out").contains(&"compose.yaml:5 Main_DB.command".to_owned()));
-
-    let ha = shop("compose.yaml --ha");
-    assert_eq!([ha.at("main-db/mode"), ha.at("cache/mode")], ["ha", "replicated"]);
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn calls_jobs_probes_volumes_and_privileges_are_carried_over() {
     );
     assert_eq!(
         done.at("web/probe"),
-        &json!({ "http": { "port": 8000, "path": "/up" }, "every": "90s", "timeout": "30s" })
+        &json!({ "exec": { "argv": ["/bin/sh", "-c", "curl -f http://localhost:8000/up || exit 1"] }, "every": "90s", "timeout": "30s" })
     );
     assert_eq!(
         done.at("worker/volumes"),
@@ -141,18 +141,18 @@ fn well_known_applications_get_the_variables_that_they_had_defaults_for() {
   redis: { image: redis }
   blog: { image: wordpress }
   cloud: { image: nextcloud, environment: { REDIS_HOST: redis } }
-  own: { image: example/own, environment: { CACHE_HOST: redis } }
+  own: { image: example/own, restart: always, environment: { CACHE_HOST: redis } }
   vectors: { image: 'tensorchord/pgvecto-rs:pg16', environment: { POSTGRES_PASSWORD: example } }
-  backup: { image: postgres, command: sh -c 'pg_dump -h vectors' }
+  backup: { image: postgres, restart: always, command: sh -c 'pg_dump -h vectors' }
 ";
-    let done = import(&[("compose.yaml", file)], "compose.yaml");
+    let done = import(&[("compose.yaml", file)], "compose.yaml --memory 1g");
     let expected = json!({
         "WORDPRESS_DB_HOST": "mysql", "WORDPRESS_DB_USER": "blog", "WORDPRESS_DB_PASSWORD": "${uses:mysql.password}", "WORDPRESS_DB_NAME": "blog",
     });
     assert_eq!((done.at("blog/env"), done.at("blog/volumes/0/path")), (&expected, &json!("/var/www/html")));
     assert_eq!(
         [done.at("cloud/env/REDIS_HOST_USER"), done.at("cloud/env/REDIS_HOST_PASSWORD")],
-        ["app", "${uses:redis.password}"]
+        [&json!(null), &json!("${uses:redis.password}")]
     );
     assert_eq!(
         [done.at("mysql/kind"), done.at("vectors/kind"), done.at("backup/kind")],
@@ -204,7 +204,12 @@ fn object_stores_and_queues_become_kinds() {
         .map(|name| done.at(&format!("web/env/{name}")));
     assert_eq!(
         values,
-        ["http://files:9000", "${uses:files.user}", "${uses:files.password}", "${uses:queue.url}"]
+        [
+            "http://files:9000",
+            "${uses:files.user}",
+            "${uses:files.password}",
+            "nats://app:${uses:queue.password}@queue:4222"
+        ]
     );
     done.hides(&["Zq81"]);
 }
@@ -299,7 +304,7 @@ fn secrets_are_found_without_a_telling_name() {
 }
 
 #[test]
-fn apps_that_shared_a_user_get_one_each() {
+fn apps_that_shared_a_user_keep_it() {
     let file = "services:
   db: { image: postgres, environment: { POSTGRES_USER: admin, POSTGRES_DB: spare } }
   one: { image: web, environment: { MAIN: 'postgres://admin:x@db/one', CACHE: 'postgres://admin:x@db/cache' } }
@@ -307,12 +312,12 @@ fn apps_that_shared_a_user_get_one_each() {
   three: { image: web, environment: { MAIN: 'postgres://admin:x@db/cache' } }
 ";
     let done = import(&[("compose.yaml", file)], "compose.yaml");
-    let owners = [("one", "admin"), ("cache", "admin"), ("two", "two"), ("spare", "admin")];
+    let owners = [("one", "admin"), ("cache", "admin"), ("two", "admin"), ("spare", "admin")];
     assert_eq!(
         done.at("db/databases"),
         &json!(owners.map(|(name, owner)| json!({ "name": name, "owner": owner })))
     );
-    assert_eq!([done.at("one/env/MAIN"), done.at("two/env/MAIN")], ["${uses:db.url}"; 2]);
+    assert_eq!(done.at("two/env/MAIN"), "postgres://admin:${uses:db.password}@db/two");
     assert_eq!(
         [done.at("one/env/CACHE"), done.at("three/env/MAIN")],
         ["postgres://admin:${uses:db.password}@db/cache"; 2]

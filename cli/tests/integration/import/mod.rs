@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod converting;
+mod meaning;
 mod reading;
+mod reference;
 mod routing;
 mod support;

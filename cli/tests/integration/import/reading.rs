@@ -18,7 +18,7 @@ fn files_are_merged_and_variables_follow_composes_precedence() {
         ("other.env", "TAG=3\nB=\nPASSED=\n"),
         ("web.env", "A=file\nC=file-${TAG}\n"),
     ];
-    let done = import(&files, "PASSED=shell .");
+    let done = import(&files, "PASSED=shell . --memory 1g");
     assert_eq!(done.spec["platform"], "shop-1");
     assert_eq!((done.at("web/image"), done.at("web/command")), (&json!("example/web:2"), &json!(["serve"])));
     assert_eq!(
@@ -61,7 +61,7 @@ fn extended_and_included_files_keep_their_own_paths() {
 fn missing_variables_and_files_are_reported_and_do_not_stop_the_import() {
     let file = "services:\n  web:\n    image: example/web:${TAG}\n    env_file: gone.env\n    ports: ['${PORT}:80']\n    environment:\n      \
         SITE: https://${DOMAIN:?needed}\n      SECRET_KEY: ${KEY:?needed}\n      SMTP_PASSWORD: ${SMTP:?needed}\n";
-    let done = import(&[("compose.yaml", file)], "compose.yaml");
+    let done = import(&[("compose.yaml", file)], "compose.yaml --memory 1g");
     assert_eq!(
         (done.at("web/image"), done.at("web/env/SITE")),
         (&json!("example/web"), &json!("https://unset-domain"))

@@ -132,7 +132,7 @@ fn the_host_option_puts_a_published_port_behind_the_gateway() {
     assert!(error(&two, "compose.yaml --host shop.example").contains("one of: a, b"));
     assert!(error(&two, "compose.yaml --acme-email ops@shop.example").contains("--host"));
     assert_eq!(
-        import(&two, "compose.yaml --host b:80=shop.example").notes("todo"),
+        import(&two, "compose.yaml --host b:80=shop.example --memory 1g").notes("todo"),
         ["compose.yaml:2 a.ports[0]"]
     );
 

@@ -23,6 +23,10 @@ const NOW: Timestamp = Timestamp(1_000_000);
 
 /// Runs the program without a context. Arguments with `=` and no `-` before them, as in `TAG=1`, set variables.
 pub fn run(files: &[(&str, &str)], arguments: &str) -> Output {
+    in_project(files, |directory| run_in(directory, arguments))
+}
+
+pub fn in_project<T>(files: &[(&str, impl AsRef<[u8]>)], work: impl FnOnce(&Path) -> T) -> T {
     let home = tempfile::tempdir().unwrap();
     let directory = home.path().join("Shop_1");
     for (name, content) in files {
@@ -30,10 +34,14 @@ pub fn run(files: &[(&str, &str)], arguments: &str) -> Output {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, content).unwrap();
     }
+    work(&directory)
+}
+
+fn run_in(directory: &Path, arguments: &str) -> Output {
     let words: Vec<&str> = arguments.split(' ').collect();
     let (variables, arguments) = words.split_at(words.iter().take_while(|word| word.contains('=')).count());
     let mut process = Process::new(env!("CARGO_BIN_EXE_muster"));
-    process.env_clear().env("MUSTER_CONTEXT", home.path().join("none.json"));
+    process.env_clear().env("MUSTER_CONTEXT", directory.join("none.json"));
     process.envs(variables.iter().filter_map(|word| word.split_once('=')));
     process.current_dir(directory).args(["import", "compose"]).args(arguments).output().unwrap()
 }
@@ -55,7 +63,11 @@ pub struct Import {
 
 /// Imports a project whose spec `plan` must accept.
 pub fn import(files: &[(&str, &str)], arguments: &str) -> Import {
-    let output = run(files, &format!("{arguments} -o json"));
+    in_project(files, |directory| import_in(directory, arguments))
+}
+
+pub fn import_in(directory: &Path, arguments: &str) -> Import {
+    let output = run_in(directory, &format!("{arguments} -o json"));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let json: Value = serde_json::from_slice(&output.stdout).unwrap();
     let text = json["spec"].as_str().unwrap();
@@ -86,6 +98,24 @@ impl Import {
                 )
             })
             .collect()
+    }
+
+    /// Whether a note of this level at `SERVICE.KEY` contains the text.
+    pub fn has_note(&self, level: &str, place: &str, text: &str) -> bool {
+        let (service, key) = place.split_once('.').unwrap_or((place, ""));
+        self.json["report"].as_array().unwrap().iter().any(|note| {
+            [&note["level"], &note["service"], &note["key"]] == [level, service, key]
+                && note["message"].as_str().unwrap().contains(text)
+        })
+    }
+
+    #[track_caller]
+    pub fn reports(&self, level: &str, place: &str, text: &str) {
+        assert!(
+            self.has_note(level, place, text),
+            "{level} {place} {text} in {}",
+            self.json["spec"].as_str().unwrap()
+        );
     }
 
     #[track_caller]

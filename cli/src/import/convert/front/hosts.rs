@@ -146,10 +146,15 @@ pub fn announce(cx: &mut Context<'_>, app: &mut App) {
             cx.report.changed(&app.origin, format!("{name} is set for the route to {}", route.host));
         }
     }
-    let is_local =
-        |value: &str| ["http://localhost", "http://127.0.0.1"].iter().any(|start| value.starts_with(start));
+    let is_local = |value: &str| {
+        let mut words = value.split(|c: char| !c.is_ascii_alphanumeric() && !".-".contains(c));
+        words.any(|word| ["localhost", "127.0.0.1"].contains(&word) || word.ends_with(".localhost"))
+    };
     let is_own_address = |name: &str| {
-        ["URL", "ORIGIN", "ORIGINS"].iter().any(|ending| name.to_ascii_uppercase().ends_with(ending))
+        let name = name.to_ascii_uppercase();
+        ["URL", "URI", "ORIGIN", "DOMAIN", "HOST", "SERVER_NAME", "FQDN", "SITE", "ISSUER"]
+            .iter()
+            .any(|word| name.contains(word))
     };
     for text in app.env.iter().filter(|text| is_asked && !text.value.contains(&route.host)) {
         if is_own_address(&text.name) && is_local(&text.value)
