@@ -62,7 +62,7 @@ fn lose(world: &mut World, host: &HostId) {
 }
 
 fn report(world: &mut World, change: impl FnOnce(&mut VolumeCopy)) -> Command {
-    let (member, row) = world.state.members_of(&name("wiki"))[&0];
+    let (member, row) = world.state.members_of(&name("wiki"))[&1];
     let mut copy = row.copy.clone().unwrap();
     change(&mut copy);
     let age = copy.received.stamp.map(|_| Millis(1_000));
@@ -124,7 +124,7 @@ fn plan_and_whatif_state_the_records_and_the_loss() {
     };
     let edge = loss(&world, "edge", point(&world).entry.hosts.first().unwrap());
     assert!(format!("{edge:?}").contains("203.0.113.50 moves"), "{edge:?}");
-    let host = world.state.members_of(&name("wiki"))[&0].1.host.clone();
+    let host = world.state.members_of(&name("wiki"))[&1].1.host.clone();
     assert!(!loss(&world, "wiki", &host).writes);
     report(&mut world, complete);
     assert!(loss(&world, "wiki", &host).writes);
@@ -139,7 +139,7 @@ fn a_move_to_a_full_disk_fails_before_anything_stops() {
         complete(copy);
         copy.sent.problem = Some(CopyProblem::NoSpace { needed: 2, available: 1 });
     });
-    let kind = OperationKind::Replace { slot: 0, confirm_lost: false };
+    let kind = OperationKind::Replace { slot: 1, confirm_lost: false };
     world.must(CommandKind::StartOperation { service: name("wiki"), kind, seen: None });
     let id = world.state.holder(&name("wiki")).unwrap().0;
     world.run_until("it ends", |state| state.operations[&id].outcome.is_some() || !all_ready(state));

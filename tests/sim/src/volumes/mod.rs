@@ -118,7 +118,7 @@ impl Run {
     }
 
     fn request_move(&mut self) {
-        let (service, kind) = (name(APP), OperationKind::Replace { slot: 0, confirm_lost: false });
+        let (service, kind) = (name(APP), OperationKind::Replace { slot: 1, confirm_lost: false });
         if request_refusal(&self.world.state, &service, &kind).is_none() {
             self.world.enter(CommandKind::StartOperation { service, kind, seen: None });
         }

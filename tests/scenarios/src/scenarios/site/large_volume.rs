@@ -32,7 +32,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
     let digest = shell(platform, "files", DIGEST)?;
     let plain = step("plain rsync", || plain_rsync(platform))?;
     let started = Instant::now();
-    step("move", || platform.cli.run(&["--yes", "service", "replace", "files/0"]))?;
+    step("move", || platform.cli.run(&["--yes", "service", "replace", "files/1"]))?;
     let moved = started.elapsed().as_secs_f64();
     ensure!(shell(platform, "files", DIGEST)? == digest, "the files differ after the move");
     let pause: f64 = shell(platform, "files", "grep -C1 stop /data/log | xargs | awk '{ print $3 - $1 }'")?

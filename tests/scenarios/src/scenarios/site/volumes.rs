@@ -42,7 +42,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
         Ok(place_of(platform, "files")?.0)
     };
     let first = place_of(platform, "files")?.0;
-    step("replace", || platform.cli.run(&["--yes", "service", "replace", "files/0"]))?;
+    step("replace", || platform.cli.run(&["--yes", "service", "replace", "files/1"]))?;
     let second = has_left(first.name(), 1)?;
     step("drain", || platform.cli.run(&["--yes", "host", "drain", second.name()]))?;
     let third = has_left(second.name(), 2)?;
@@ -61,10 +61,10 @@ pub fn run(platform: &Platform) -> Result<Value> {
             Ok(())
         })?;
         ensure!(
-            platform.cli.run(&["--yes", "service", "replace", "files/0"]).is_err(),
+            platform.cli.run(&["--yes", "service", "replace", "files/1"]).is_err(),
             "the loss needed no confirmation"
         );
-        platform.cli.run(&["--yes", "service", "replace", "files/0", "--confirm-lost"])?;
+        platform.cli.run(&["--yes", "service", "replace", "files/1", "--confirm-lost"])?;
         has_left(third.name(), 2)
     })?;
     third.start()?;

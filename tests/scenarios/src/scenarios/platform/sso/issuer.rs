@@ -49,7 +49,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
         visitor.log_in("alice", platform.cli.run(&["secret", "get", "password"])?.trim(), &url, &[])?;
     let code = request.split(['?', '&', ' ']).find(|word| word.starts_with("code=")).context("no code")?;
     let (form, ca) = (format!("grant_type=authorization_code&{code}&{client}"), platform.cli.run(&["ca"])?);
-    let profile = platform.cli.run(&["exec", "closed/0", "--", "php", "-r", REDEEM, "--", &form, &ca])?;
+    let profile = platform.cli.run(&["exec", "closed/1", "--", "php", "-r", REDEEM, "--", &form, &ca])?;
     ensure!(profile.contains("alice@example.test"), "{profile}");
     Ok(json!({}))
 }
