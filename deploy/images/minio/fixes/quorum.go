@@ -5,7 +5,6 @@ package cmd
 
 import (
 	"context"
-	"slices"
 	"time"
 )
 
@@ -29,8 +28,8 @@ func (er erasureObjects) getObjectFileInfo(
 	drives := er.getDisks()
 	missing := isErrObjectNotFound(err) || isErrVersionNotFound(err) || isErrBucketNotFound(err)
 	latestOfSeveral := err == nil && options.VersionID == "" && (options.Versioned || options.VersionSuspended)
-	maybeOutdated := latestOfSeveral && (found.Deleted || slices.ContainsFunc(drives, isDriveOffline))
-	if !missing && !maybeOutdated {
+	// A drive that has just failed can still count as online, so every such read is checked.
+	if !missing && !latestOfSeveral {
 		return found, copies, sources, err
 	}
 
