@@ -87,6 +87,7 @@ Operate
   drill        Inject a fault and measure downtime and lost writes
   host         Add, list, cordon, drain, reboot or remove hosts
   net          Check the mesh between hosts
+  entry        Move the floating address of a gateway
   image        Push, build or list images
   registry     Log in to private image registries
   coordinator  List or remove coordinators

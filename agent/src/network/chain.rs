@@ -152,6 +152,7 @@ mod tests {
              -A MUSTER-FWD -s 172.31.10.0/24 -d 172.31.10.0/24 -i mu-dbnet -o muster0 -j ACCEPT\n\
              -A MUSTER-FWD -s 172.31.10.0/24 -d 172.31.10.0/24 -i mu-dbnet -o mu-dbnet -j ACCEPT\n\
              -A MUSTER-FWD -m conntrack --ctstate DNAT --ctorigdst 169.254.64.0/18 -j ACCEPT\n\
+             -A MUSTER-FWD -i mu-+ -o mu-+ -m conntrack --ctstate DNAT -j ACCEPT\n\
              -I DOCKER-USER 1 -j MUSTER-FWD\nCOMMIT\n"
         );
     }

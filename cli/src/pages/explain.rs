@@ -46,7 +46,11 @@ pub fn losses(view: &WhatIfView, paint: Paint) -> String {
             loss.service.to_string(),
             loss.kind.to_string(),
             writes(loss),
-            word(loss.reads),
+            if loss.moves && loss.copies_left == 0 && loss.copies > 0 {
+                writes(loss)
+            } else {
+                word(loss.reads)
+            },
             left,
             if loss.bears_another { "tolerated" } else { "stops writes" }.to_owned(),
             if loss.repair.is_empty() { "-".to_owned() } else { clean(&loss.repair) },

@@ -120,8 +120,9 @@ impl Resolver {
     /// Checks that every authoritative server of the zone that responds has a challenge.
     ///
     /// # Errors
-    /// One lacks it, or none responds.
+    /// One lacks it, or none responds and the resolver lacks it.
     pub async fn check_served(&self, zone: &str, challenge: &DnsChallenge) -> Result<()> {
+        let is_value = |data: &RData| matches!(data, RData::TXT(text) if text.txt_data.concat() == challenge.value.as_bytes());
         let mut is_confirmed = false;
         for server in self.lookup(zone, RecordType::NS).await? {
             for address in self.lookup(&server.to_string(), RecordType::A).await? {
@@ -129,7 +130,7 @@ impl Resolver {
                 else {
                     continue;
                 };
-                let is_value = |data: &RData| matches!(data, RData::TXT(text) if text.txt_data.concat() == challenge.value.as_bytes());
+
                 ensure!(
                     found.iter().any(is_value),
                     "{server} does not have the TXT record {}",
@@ -138,7 +139,11 @@ impl Resolver {
                 is_confirmed = true;
             }
         }
-        ensure!(is_confirmed, "no name server of {zone} responds");
+        // A firewall may admit queries only to the resolver.
+        ensure!(
+            is_confirmed || self.lookup(&challenge.name, RecordType::TXT).await?.iter().any(is_value),
+            "no name server of {zone} responds, and the resolver lacks the TXT record"
+        );
         Ok(())
     }
 }

@@ -49,10 +49,10 @@ settings:
       enum:
         [AgentUnreachable, BackupArchiveGap, BackupArchiveLagging, BackupFailed, BackupLate, BackupUnverified, BackupVerificationFailed,
          CertificateExpiring, CoordinatorDown, CoordinatorQuorumAtRisk, CoordinatorQuorumLost, DiskFilling,
-         DiskFull, DockerDown, DrillFailed, DrillMissedThreshold, DrillOverdue,
+         DiskFull, DockerDown, DrillFailed, DrillMissedThreshold, DrillOverdue, EntryPointFailing,
          Failover, HostDown, HostInMaintenance, HostProblem, JobFailed, KeycloakClusterSplit, LogsDropped,
          MemberRestarting, NotificationsFailing, OperationNeedsOperator, ReplacementsHeld, ReplicationLag, ServiceAtRisk,
-         ServiceDegraded, ServiceDown, ServiceNotStarting, ServiceQuorumLost, TargetDown]
+         ServiceDegraded, ServiceDown, ServiceNotStarting, ServiceQuorumLost, StandbyStale, TargetDown]
   runbook_url:
     type: string
     minLength: 1

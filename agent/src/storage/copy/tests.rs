@@ -1,3 +1,5 @@
+//! Scans, the spool and the store together, on real directories.
+
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::PathBuf;

@@ -43,7 +43,7 @@ impl<'a> AllLinks<'a> {
             let service = &member.slot.service;
             shared.entry((service, revision)).or_insert_with(|| of_service(state, service, revision));
         }
-        shared.retain(|_, links| !links.is_empty());
+
         Self { state, shared, gateways: Gateways::of(state) }
     }
 
@@ -70,7 +70,9 @@ impl<'a> AllLinks<'a> {
         links.addresses.retain(|link| member.addresses.iter().any(|own| own.network == link.network));
         if let Some(hosts) = rendered(NAMES).and_then(|_| rendered(HOSTS)) {
             let content = renamed(&hosts.content, &links.addresses) + &self.gateways.host_lines(member);
-            links.files.push(FileSpec { content, ..hosts.clone() });
+            if !shared.is_empty() || content != hosts.content {
+                links.files.push(FileSpec { content, ..hosts.clone() });
+            }
         }
         links
     }

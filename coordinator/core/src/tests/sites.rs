@@ -116,7 +116,10 @@ fn a_rehearsal_never_takes_the_floating_address() {
 #[test]
 fn plan_and_whatif_state_the_records_and_the_loss() {
     let plan = json!(plan_of(&empty(), &site_spec(&floating()))).to_string();
-    assert!(plan.contains("set wiki.example.test: A 203.0.113.50") && plan.contains("3m30s"), "{plan}");
+    assert!(
+        plan.contains("set wiki.example.test: A 203.0.113.50") && plan.contains("at most 210s"),
+        "{plan}"
+    );
     let mut world = site(&floating());
     let loss = |world: &World, service: &str, host: &HostId| {
         let view = hosts_down(&world.state, std::slice::from_ref(host), world.now, &what_if::group());

@@ -123,9 +123,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         }
         Kind::RaiseFormat { to } => raise_format(state, *to, meta),
         Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
-        Kind::Service { service, seen, acts } => {
-            act_on(state, *seen, &[(service.clone(), acts.clone())], meta)?;
-        }
+        Kind::Service { service, seen, acts } => act_on_one(state, *seen, service, acts, meta)?,
         Kind::Services { seen, acts } => act_on(state, *seen, acts, meta)?,
         Kind::Observe(observation) => observe::observe(state, observation, meta)?,
         Kind::PublishPlan { host, counter, hash, dropped, told } => {
@@ -309,4 +307,14 @@ fn unknown(what: &str, name: impl ToString) -> Refusal {
 
 fn unfit(why: &Reason) -> Refusal {
     Refusal::Unfit(why.clone())
+}
+
+fn act_on_one(
+    state: &mut State,
+    seen: LogIndex,
+    service: &Name,
+    acts: &[Act],
+    meta: LogMeta,
+) -> Result<(), Refusal> {
+    act_on(state, seen, &[(service.clone(), acts.to_vec())], meta)
 }

@@ -4,97 +4,94 @@
 //! therefore produce the same ones: do not reword them.
 
 use crate::state::OperationKind;
-use crate::state::command::CommandKind;
+use crate::state::command::CommandKind as Kind;
 
-pub fn of(what: &CommandKind) -> String {
+pub fn of(what: &Kind) -> String {
     match what {
-        CommandKind::Init { name, .. } => format!("init platform {name}"),
-        CommandKind::RegisterHost(host) | CommandKind::RegisterFoundHost(host) => {
+        Kind::Init { name, .. } => format!("init platform {name}"),
+        Kind::RegisterHost(host) | Kind::RegisterFoundHost(host) => {
             format!("register host {} ({}) at {}", host.name, host.id, host.address)
         }
-        CommandKind::HostLiveness { host, liveness, .. } => format!("host {host} is {liveness:?}"),
-        CommandKind::HostSilence { host, silence } => format!("silence of host {host}: {silence:?}"),
-        CommandKind::HostImpaired { host, impaired, .. } => {
+        Kind::HostLiveness { host, liveness, .. } => format!("host {host} is {liveness:?}"),
+        Kind::HostSilence { host, silence } => format!("silence of host {host}: {silence:?}"),
+        Kind::HostImpaired { host, impaired, .. } => {
             format!("impairment of host {host}: {impaired:?}")
         }
-        CommandKind::HostFacts { host, .. } => format!("facts of host {host}"),
-        CommandKind::HostInventory { host, found: None } => format!("inventory of host {host} is settled"),
-        CommandKind::HostInventory { host, .. } => format!("inventory of host {host}"),
-        CommandKind::AdoptService(found) => {
+        Kind::HostFacts { host, .. } => format!("facts of host {host}"),
+        Kind::HostInventory { host, found: None } => format!("inventory of host {host} is settled"),
+        Kind::HostInventory { host, .. } => format!("inventory of host {host}"),
+        Kind::AdoptService(found) => {
             format!("adopt service {}, which was found with {} members", found.service, found.members.len())
         }
-        CommandKind::RemoveHost { host } => format!("removal of host {host}"),
-        CommandKind::SetScheduling { host, scheduling, outage } => {
+        Kind::RemoveHost { host } => format!("removal of host {host}"),
+        Kind::SetScheduling { host, scheduling, outage } => {
             let outage = if *outage { ", an outage is accepted" } else { "" };
             format!("scheduling of host {host}: {scheduling:?}{outage}")
         }
-        CommandKind::RestHost { host, .. } => format!("rest of host {host}"),
-        CommandKind::PinImage { service, pin, .. } => format!("pin image {} of service {service}", pin.image),
-        CommandKind::RaiseFormat { to } => format!("raise the state format to {to}"),
-        CommandKind::RemoveRegistryLogin { registry } => format!("log out of registry {registry}"),
-        CommandKind::ApplySpec { spec, yaml, at, .. }
-        | CommandKind::ApplyPinnedSpec { spec, yaml, at, .. } => {
+        Kind::RestHost { host, .. } => format!("rest of host {host}"),
+        Kind::PinImage { service, pin, .. } => format!("pin image {} of service {service}", pin.image),
+        Kind::RaiseFormat { to } => format!("raise the state format to {to}"),
+        Kind::RemoveRegistryLogin { registry } => format!("log out of registry {registry}"),
+        Kind::ApplySpec { spec, yaml, at, .. } | Kind::ApplyPinnedSpec { spec, yaml, at, .. } => {
             let grants = crate::model::host_mounts::audited(spec);
             format!("apply a spec of {} bytes, planned at {}{grants}", yaml.len(), at.map_or(0, |i| i.0))
         }
-        CommandKind::Service { service, acts, .. } => format!("{} steps on service {service}", acts.len()),
-        CommandKind::Observe(observation) => format!("report of host {}", observation.host),
-        CommandKind::PublishPlan { host, counter, .. } => format!("publish plan {counter} of host {host}"),
-        CommandKind::StartOperation {
-            service, kind: OperationKind::Replace { slot, confirm_lost }, ..
-        } => {
+        Kind::Service { service, acts, .. } => format!("{} steps on service {service}", acts.len()),
+        Kind::Observe(observation) => format!("report of host {}", observation.host),
+        Kind::PublishPlan { host, counter, .. } => format!("publish plan {counter} of host {host}"),
+        Kind::StartOperation { service, kind: OperationKind::Replace { slot, confirm_lost }, .. } => {
             let lost = if *confirm_lost { ", whose member is said to be lost for good" } else { "" };
             format!("replace of {service}/{slot}{lost}")
         }
-        CommandKind::StartOperation { service, kind: OperationKind::Procedure(procedure), .. } => {
+        Kind::StartOperation { service, kind: OperationKind::Procedure(procedure), .. } => {
             format!("{} of service {service}: {}", procedure.name, procedure.why)
         }
-        CommandKind::StartOperation { service, kind, .. } => format!("{} of service {service}", kind.name()),
-        CommandKind::Advance(advance) => format!("advance operation {}", advance.operation),
-        CommandKind::SteerOperation { operation, verb } => format!("{verb:?} operation {operation}"),
-        CommandKind::AnswerOperation { operation, .. } => format!("Continue operation {operation}"),
-        CommandKind::PutSecret { name, .. } => format!("put secret {name}"),
-        CommandKind::PlatformBackup(change) => super::platform_backup::summary(change),
-        CommandKind::RemoveSecret { name } => format!("remove secret {name}"),
-        CommandKind::RouteSecret { name, .. } => format!("change secret {name} of a gateway"),
-        CommandKind::CreateToken { role, .. } => format!("create a join token for a {role:?}"),
-        CommandKind::UseToken { role, user, .. } => format!("use a join token for a {role:?}, key {user}"),
-        CommandKind::RecordCertificate { serial, subject, .. } => {
+        Kind::StartOperation { service, kind, .. } => format!("{} of service {service}", kind.name()),
+        Kind::Advance(advance) => format!("advance operation {}", advance.operation),
+        Kind::SteerOperation { operation, verb } => format!("{verb:?} operation {operation}"),
+        Kind::AnswerOperation { operation, .. } => format!("Continue operation {operation}"),
+        Kind::PutSecret { name, .. } => format!("put secret {name}"),
+        Kind::PlatformBackup(change) => super::platform_backup::summary(change),
+        Kind::RemoveSecret { name } => format!("remove secret {name}"),
+        Kind::RouteSecret { name, .. } => format!("change secret {name} of a gateway"),
+        Kind::CreateToken { role, .. } => format!("create a join token for a {role:?}"),
+        Kind::UseToken { role, user, .. } => format!("use a join token for a {role:?}, key {user}"),
+        Kind::RecordCertificate { serial, subject, .. } => {
             format!("certificate {serial} for {subject}")
         }
-        CommandKind::RevokeCertificate { serial, why } => format!("revoke certificate {serial}: {why}"),
-        CommandKind::BeginCaRotation(_) => "begin a rotation of the CA".to_owned(),
-        CommandKind::FollowCa { follower, .. } => format!("{follower:?} follows the rotation of the CA"),
-        CommandKind::CaWithout { host } => format!("the rotation of the CA does not wait for host {host}"),
-        CommandKind::FinishCaRotation { .. } => "end the rotation of the CA".to_owned(),
-        CommandKind::NameCoordinator { node, name } => format!("coordinator {node} is called {name}"),
-        CommandKind::RaftGroup { .. } => "record the coordinators for drills".to_owned(),
-        CommandKind::RemoveCoordinator { node } => format!("remove coordinator {node}"),
-        CommandKind::Services { acts, .. } => format!("steps on {} services", acts.len()),
-        CommandKind::RemoveService { service, destroy } => {
+        Kind::RevokeCertificate { serial, why } => format!("revoke certificate {serial}: {why}"),
+        Kind::BeginCaRotation(_) => "begin a rotation of the CA".to_owned(),
+        Kind::FollowCa { follower, .. } => format!("{follower:?} follows the rotation of the CA"),
+        Kind::CaWithout { host } => format!("the rotation of the CA does not wait for host {host}"),
+        Kind::FinishCaRotation { .. } => "end the rotation of the CA".to_owned(),
+        Kind::NameCoordinator { node, name } => format!("coordinator {node} is called {name}"),
+        Kind::RaftGroup { .. } => "record the coordinators for drills".to_owned(),
+        Kind::RemoveCoordinator { node } => format!("remove coordinator {node}"),
+        Kind::Services { acts, .. } => format!("steps on {} services", acts.len()),
+        Kind::RemoveService { service, destroy } => {
             format!("remove service {service}, {} its data", if *destroy { "destroy" } else { "keep" })
         }
-        CommandKind::RequestBackup { service, change: crate::state::BackupChange::Request { .. } } => {
+        Kind::RequestBackup { service, change: crate::state::BackupChange::Request { .. } } => {
             format!("back up service {service}")
         }
-        CommandKind::RequestBackup { service, change: crate::state::BackupChange::DiscardLineage { id } } => {
+        Kind::RequestBackup { service, change: crate::state::BackupChange::DiscardLineage { id } } => {
             format!("delete backup lineage {id} of service {service}")
         }
-        CommandKind::RequestBackup { service, .. } => format!("verify a backup of service {service}"),
-        CommandKind::HoldForRestore { services } => format!("hold {} services for a restore", services.len()),
-        CommandKind::StartEmpty { service } => format!("start held service {service} empty"),
-        CommandKind::AddForRestore(new) => format!("add service {} for a {}", new.service, new.kind.name()),
-        CommandKind::DiscardKept { set } => format!("delete kept set {set}"),
-        CommandKind::DiscardDirectory { host, purge } => {
+        Kind::RequestBackup { service, .. } => format!("verify a backup of service {service}"),
+        Kind::HoldForRestore { services } => format!("hold {} services for a restore", services.len()),
+        Kind::StartEmpty { service } => format!("start held service {service} empty"),
+        Kind::AddForRestore(new) => format!("add service {} for a {}", new.service, new.kind.name()),
+        Kind::DiscardKept { set } => format!("delete kept set {set}"),
+        Kind::DiscardDirectory { host, purge } => {
             format!("delete the kept directory of member {} on host {host}", purge.member)
         }
-        CommandKind::DrillSchedule(change) => format!("step of scheduled drill {}", change.name),
-        CommandKind::RunJob { service } => format!("run job {service}"),
-        CommandKind::FreeBlocks { network, host } => {
+        Kind::DrillSchedule(change) => format!("step of scheduled drill {}", change.name),
+        Kind::RunJob { service } => format!("run job {service}"),
+        Kind::FreeBlocks { network, host } => {
             format!("free the blocks of host {host} in network {network}")
         }
-        CommandKind::GiveBlock { host, block } => format!("give block {} to host {host}", block.net),
-        CommandKind::ReleaseBrake => "release the brake".to_owned(),
-        CommandKind::Audit { action } => action.chars().take(1_000).collect(),
+        Kind::GiveBlock { host, block } => format!("give block {} to host {host}", block.net),
+        Kind::ReleaseBrake => "release the brake".to_owned(),
+        Kind::Audit { action } => action.chars().take(1_000).collect(),
     }
 }

@@ -91,7 +91,12 @@ pub fn fenced(state: &State, service: &Name) -> Option<Reason> {
 pub(super) fn gateway(state: &State, drill: &DrillSpec, now: Timestamp) -> Result<Aim, Reason> {
     let name = writer::main_request(state, drill)?.gateway;
     let facts = service_facts(state, name, now).ok_or_else(|| reason::no_members(name))?;
-    let ready: Vec<&MemberFacts> = facts.members.iter().filter(|member| parts::is_ready(member)).collect();
+    let mut ready: Vec<&MemberFacts> =
+        facts.members.iter().filter(|member| parts::is_ready(member)).collect();
+    // The hosts that the entry point leads to come first.
+    ready.sort_by_key(|member| {
+        state.services.get(name).is_none_or(|row| !row.entry.hosts.contains(&member.host))
+    });
     let [first, _, ..] = ready.as_slice() else { return Err(reason::single_gateway(name)) };
     let safe = ready.iter().find(|member| neighbours(state, &member.host, drill, now).is_none());
     Ok(Aim::at(&facts, safe.unwrap_or(first)))

@@ -23,6 +23,8 @@ const APPS: &str = r#"  shop:
     image: muster/busybox:1.35
     command: [sh, -c, "hostname -i >/tmp/index.html; seq 9999 >/tmp/long.txt; exec httpd -f -p 8080 -h /tmp"]
     replicas: 3
+    networks: [proxy, dbnet]
+    ports: [{ port: 8080 }]
     stop: { timeout: 1s }
     routes:
       - { host: shop.example.test, port: 8080, sticky: true, compress: true, redirect_https: false }
@@ -33,6 +35,7 @@ const APPS: &str = r#"  shop:
     image: muster/busybox:1.35
     command: [sleep, inf]
     networks: [dbnet]
+    uses: [{ service: shop }]
     stop: { timeout: 1s }
     env: { SHOP: "http://shop.example.test/" }
 "#;

@@ -22,11 +22,13 @@ const SPEC: &str = r#"  edge: { kind: gateway, replicas: 1, place: { hosts: [h1]
     image: muster/busybox:1.35
     command: [nc, -ll, -p, "8080", -e, sh, -c, 'printf "HTTP/1.0 200 OK\r\n\r\n%s" "$(sed "/^.$/q")"']
     routes: [{ host: shop.example.test, port: 8080 }]
-  closed:
+  client:
     kind: app
     image: muster/test-wordpress:6.1
     command: [sleep, inf]
-    networks: [dbnet]
+    networks: [proxy, dbnet]
+    # Stands in for public DNS.
+    files: [{ path: /etc/hosts, content: "@ADDRESS@ auth.example.test\n" }]
     place: { hosts: [h1] }
     oidc: { redirect_uris: ["https://shop.example.test/callback"] }
     env: { ISSUER: "${oidc:issuer}", CLIENT_SECRET: "${oidc:client-secret}" }
@@ -41,15 +43,21 @@ const REDEEM: &str = r"file_put_contents('/tmp/ca', $argv[2]);
     echo json_encode($get($urls->userinfo_endpoint, ['header' => 'Authorization: Bearer ' . $tokens->access_token]));";
 
 pub fn run(platform: &Platform) -> Result<Value> {
-    step("apply", || platform.apply(&crate::specs::platform(&platform.settings, &[SPEC.to_owned()])))?;
-    let visitor = Visitor::new(platform, platform.testbed.host("h1")?.address())?;
-    let client = format!("client_id=closed&redirect_uri={SHOP}/callback");
+    let address = platform.testbed.host("h1")?.address();
+    step("apply", || {
+        platform.apply(&crate::specs::platform(
+            &platform.settings,
+            &[SPEC.replace("@ADDRESS@", &address.to_string())],
+        ))
+    })?;
+    let visitor = Visitor::new(platform, address)?;
+    let client = format!("client_id=client&redirect_uri={SHOP}/callback");
     let url = format!("{ISSUER}/protocol/openid-connect/auth?{client}&response_type=code&scope=openid");
     let request =
         visitor.log_in("alice", platform.cli.run(&["secret", "get", "password"])?.trim(), &url, &[])?;
     let code = request.split(['?', '&', ' ']).find(|word| word.starts_with("code=")).context("no code")?;
     let (form, ca) = (format!("grant_type=authorization_code&{code}&{client}"), platform.cli.run(&["ca"])?);
-    let profile = platform.cli.run(&["exec", "closed/1", "--", "php", "-r", REDEEM, "--", &form, &ca])?;
+    let profile = platform.cli.run(&["exec", "client/1", "--", "php", "-r", REDEEM, "--", &form, &ca])?;
     ensure!(profile.contains("alice@example.test"), "{profile}");
     Ok(json!({}))
 }

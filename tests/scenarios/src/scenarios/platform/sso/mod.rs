@@ -42,7 +42,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "sso-issuer",
-        what: "an app without egress discovers the public issuer on its own host, and redeems a login there",
+        what: "an app in two networks discovers the public issuer on its own host, and redeems a login there",
         tier: Tier::Full,
         hosts: 3,
         images: &["keycloak", "oauth2-proxy", "traefik", "wordpress"],
