@@ -182,15 +182,23 @@ impl Sender {
         limit: Duration,
     ) -> Result<(), CopyProblem> {
         let (known, spools) = (Arc::clone(&self.known), self.shared.state_dir().join(SPOOL));
+        let (shared, containers) = (Arc::clone(&self.shared), activity.running.clone());
+        let announce = move |until: Instant| {
+            let state = &mut *shared.state();
+            state.frozen_until.retain(|id, _| state.seen.iter().any(|container| container.id == *id));
+            state.frozen_until.extend(containers.iter().map(|id| (id.clone(), until)));
+        };
         let (directory, started, length, saved) = blocking(move || {
             std::fs::create_dir_all(&spools)?;
             let (directory, _turn) = (tempfile::tempdir_in(spools)?, lock(&FREEZE));
             let started = Instant::now();
+            announce(started + limit);
             let freeze = source.writers.freeze(limit)?;
             let saved = scan(&known, &source).and_then(|scan| {
                 spool::save(&source.root, &scan.changes, directory.path(), started + limit).map(|()| scan)
             });
             let saved = if freeze.end() { saved } else { Err(CopyProblem::FreezeTooLong) };
+            announce(Instant::now());
             Ok((directory, started, started.elapsed(), saved))
         })
         .await?;

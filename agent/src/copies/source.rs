@@ -16,7 +16,7 @@ use crate::shared::{Shared, State};
 /// The containers that can write to a member's volumes. If two values are equal, none was started in between.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Activity {
-    running: Vec<String>,
+    pub running: Vec<String>,
     /// The turn of each member's last step.
     steps: BTreeMap<MemberId, u64>,
     may_start: bool,

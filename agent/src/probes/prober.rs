@@ -120,7 +120,20 @@ fn on_grid(origin: Instant, at: Instant, step: Duration) -> Instant {
 async fn question(shared: &Arc<Shared>, due: Due, origin: Instant, started: Instant) -> (Key, Instant) {
     let target = shared.target(due.key.0);
     let mut session = due.session.lock().await.take();
-    let answer = request::ask_again(shared.runtime.as_ref(), &target, &due.probe, &mut session).await;
+    let mut answer = request::ask_again(shared.runtime.as_ref(), &target, &due.probe, &mut session).await;
+    // A freeze for a standby copy recurs at a fixed interval, so it could fail the same check every time.
+    let is_frozen_after = |at: Instant| {
+        target
+            .container
+            .as_ref()
+            .is_some_and(|id| shared.state().frozen_until.get(id).is_some_and(|until| *until > at.into_std()))
+    };
+    if !answer.ok && is_frozen_after(started) {
+        while is_frozen_after(Instant::now()) {
+            tokio::time::sleep(SHORTEST).await;
+        }
+        answer = request::ask_again(shared.runtime.as_ref(), &target, &due.probe, &mut session).await;
+    }
     *due.session.lock().await = session.filter(|_| due.every <= FREQUENT);
     let took = started.elapsed();
     // Never after a failure: two attempts in quick succession would count one short outage twice.

@@ -135,6 +135,8 @@ pub struct State {
     pub disk: DiskHealth,
     /// This host's part in the copies of volumes.
     pub copies: CopyReports,
+    /// When the latest freeze for a standby copy ended, or will end at the latest, by container.
+    pub frozen_until: BTreeMap<String, std::time::Instant>,
     /// The leases that the kernel enforces.
     pub leases: BTreeMap<MemberId, Lease>,
     /// Members with a task under way.
@@ -286,6 +288,7 @@ impl Shared {
             packet_loss: BTreeMap::new(),
             disk: DiskHealth::default(),
             copies: CopyReports::default(),
+            frozen_until: BTreeMap::new(),
             leases: BTreeMap::new(),
             tasks_under_way: BTreeSet::new(),
             starting: BTreeMap::new(),

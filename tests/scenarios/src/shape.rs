@@ -21,6 +21,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("down", "nothing of it is left"),
     ("all-engines-host-loss", "its services stay"),
     ("sso-issuer", "its services stay"),
+    ("volume-large", "its copies stay"),
     ("direct-path", "its services stay"),
     ("hung-app", "its services stay"),
     ("partial-failure-drills", "its services stay"),

@@ -3,10 +3,11 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::volumes::{STANDBY, WRITER};
-use super::{SOON, fresh_standby, place_of, remove, shell};
+use super::{SOON, fresh_standby, place_of, shell};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::specs;
@@ -17,18 +18,20 @@ pub fn run(platform: &Platform) -> Result<Value> {
     let apply = |more| platform.apply(&specs::platform(&platform.settings, &[WRITER.to_owned() + more]));
     // Each directory has 1,000 files of 20 kB.
     let fill = |range: &str| {
-        let one =
-            "mkdir -p /data/tree/$d; head -c 20000000 /dev/urandom | split -a 3 -b 20000 - /data/tree/$d/";
-        shell(platform, "files", &format!("for d in $(seq {range}); do {one}; done; sync"))
+        let (host, data) = data_of(platform)?;
+        let one = "mkdir -p tree/$d; head -c 20000000 /dev/urandom | split -a 3 -b 20000 - tree/$d/";
+        let script = format!("cd {data}; umask 022; for d in $(seq {range}); do {one}; done; sync -f .");
+        ensure!(host.exec_within(&["sh", "-ec", &script], SOON)?.success(), "cannot create the files");
+        Ok(())
     };
     let freeze = || {
         fresh_standby(platform, "files")
             .and_then(|_| fresh_standby(platform, "files")?.freeze_ms.context("no freeze"))
     };
     apply(STANDBY)?;
-    let small = step("10,000 files", || fill("1 10").and_then(|_| freeze()))?;
-    let large = step("100,000 files", || fill("11 100").and_then(|_| freeze()))?;
+    let small = step("10,000 files", || fill("1 10").and_then(|()| freeze()))?;
     apply("")?;
+    step("100,000 files", || fill("11 100"))?;
     let digest = shell(platform, "files", DIGEST)?;
     let plain = step("plain rsync", || plain_rsync(platform))?;
     let started = Instant::now();
@@ -38,15 +41,15 @@ pub fn run(platform: &Platform) -> Result<Value> {
     let pause: f64 = shell(platform, "files", "grep -C1 stop /data/log | xargs | awk '{ print $3 - $1 }'")?
         .trim()
         .parse()?;
-    remove(platform, &["files"])?;
+    let large = step("their standby", || apply(STANDBY).and_then(|_| freeze()))?;
     Ok(json!({
         "move_s": moved, "rsync_s": plain, "ratio_after_10_s": (moved - 10.0) / plain, "pause_s": pause,
         "freeze_10000_ms": small, "freeze_100000_ms": large,
     }))
 }
 
-/// The seconds that `rsync -a` and a sync take to another host.
-fn plain_rsync(platform: &Platform) -> Result<f64> {
+/// The host of the volume, and its directory there.
+fn data_of(platform: &Platform) -> Result<(Host, String)> {
     let (source, container) = place_of(platform, "files")?;
     let data = source.docker(
         &[
@@ -57,6 +60,12 @@ fn plain_rsync(platform: &Platform) -> Result<f64> {
         ],
         SOON,
     )?;
+    Ok((source, data.trim().to_owned()))
+}
+
+/// The seconds that `rsync -a` and a sync take to another host.
+fn plain_rsync(platform: &Platform) -> Result<f64> {
+    let (source, data) = data_of(platform)?;
     let target =
         platform.hosts()?.into_iter().find(|host| host.name() != source.name()).context("no other host")?;
     let address =
@@ -72,10 +81,10 @@ fn plain_rsync(platform: &Platform) -> Result<f64> {
     let url = format!("rsync://{address}/plain/");
     wait("rsync's daemon", SOON, || exec(&source, &["rsync", &url]))?;
     let started = Instant::now();
-    ensure!(source.exec_within(&["rsync", "-a", data.trim(), &url], 5 * SOON)?.success(), "rsync failed");
+    ensure!(source.exec_within(&["rsync", "-a", &data, &url], 5 * SOON)?.success(), "rsync failed");
     exec(&target, &["sync", "-f", "/var/lib/plain"])?;
     let seconds = started.elapsed().as_secs_f64();
-    exec(&target, &["sh", "-ec", "kill $(cat /run/plain.pid); rm -r /var/lib/plain"])?;
+    exec(&target, &["sh", "-ec", "kill $(cat /run/plain.pid)"])?;
     target.unit_start("muster-agent")?;
     wait("the mesh", SOON, || platform.cli.run(&["net", "check"]))?;
     Ok(seconds)

@@ -40,6 +40,16 @@ pub const SCENARIOS: &[Scenario] = &[
         act: volumes::run,
     },
     Scenario {
+        name: "standby-upkeep",
+        what: "long freezes leave an app with an exec probe ready, and maintenance moves it to its standby",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
+        runs: 1,
+        medians: &[],
+        act: volumes::upkeep,
+    },
+    Scenario {
         name: "volume-large",
         what: "measures the move of 2 GB in 100,000 files beside plain rsync, and the freeze of a standby pass",
         tier: Tier::Full,

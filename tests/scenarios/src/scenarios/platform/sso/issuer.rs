@@ -20,7 +20,7 @@ const SPEC: &str = r#"  edge: { kind: gateway, replicas: 1, place: { hosts: [h1]
   web:
     kind: app
     image: muster/busybox:1.35
-    command: [nc, -ll, -p, "8080", -e, sh, -c, 'printf "HTTP/1.0 200 OK\r\n\r\n%s" "$(sed "/^.$/q")"']
+    command: [nc, -ll, -p, "8080", -e, sh, -c, 'read -r first; while read -r line && [ ${#line} -gt 1 ]; do :; done; printf "HTTP/1.0 200 OK\r\n\r\n%s" "$first"']
     routes: [{ host: shop.example.test, port: 8080 }]
   client:
     kind: app
