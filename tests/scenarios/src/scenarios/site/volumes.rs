@@ -99,6 +99,6 @@ pub fn upkeep(platform: &Platform) -> Result<Value> {
     ensure!(place_of(platform, "files")?.0.name() != host.name(), "the app has not moved");
     wait("its last writes", SOON, || shell(platform, "files", "grep kept /data/log; grep stop /data/log"))?;
     platform.cli.run(&["--yes", "host", "uncordon", host.name()])?;
-    remove(platform, &["files"])?;
+    wait("the move has ended", SOON, || remove(platform, &["files"]))?;
     Ok(json!({ "freeze_ms": freeze }))
 }
