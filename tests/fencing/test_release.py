@@ -26,7 +26,7 @@ def insert(entry: str) -> str:
     return f"INSERT INTO ledger VALUES ('{entry}')"
 
 
-class Release(Cluster):
+class Fenced(Cluster):
     def setUp(self) -> None:
         super().setUp()
         self.leader.sql(insert("before"))
@@ -87,12 +87,20 @@ class Release(Cluster):
         self.standby.let_go("lock")
         wait("the promotion", self.standby.is_primary)
 
+
+class Unmodified(Fenced):
+    """With Muster's launcher, the standby would not be promoted here."""
+
+    is_extended = False
+
     def test_without_the_put_of_sync_an_acknowledged_row_is_lost(self) -> None:
         client = self.race(rewrite=())
         self.assertEqual((client.communicate(timeout=60)[0], client.returncode), ("", 0))
         self.promote()
         self.assertEqual(self.standby.rows(), {"before"})
 
+
+class Release(Fenced):
     def test_with_the_put_of_sync_the_old_leader_acknowledges_nothing(self) -> None:
         client = self.race(rewrite=("sync",))
         self.promote()
