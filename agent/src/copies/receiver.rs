@@ -70,8 +70,10 @@ impl Receiver {
             Request::Transfer { sequence, bytes, files } => {
                 let prepared = self.prepare(sequence, bytes, files).await;
                 protocol::write(&mut stream, &prepared.as_ref().map(|(compares, _)| compares)).await?;
-                if let Ok((_, trees)) = prepared {
-                    self.transfer = Some(rsync::receive(self.shared.state_dir(), stream, &trees).await);
+                if let Ok((has_files, trees)) = prepared {
+                    let is_empty = sequence.is_none() && !has_files;
+                    self.transfer =
+                        Some(rsync::receive(self.shared.state_dir(), stream, &trees, is_empty).await);
                 }
                 Ok(())
             }

@@ -92,7 +92,7 @@ pub async fn send(
 }
 
 /// Receives into `incoming` below `trees`, and takes unchanged content from the other trees.
-pub async fn receive(state: &Path, mut stream: TcpStream, trees: &Path) -> io::Result<()> {
+pub async fn receive(state: &Path, mut stream: TcpStream, trees: &Path, is_empty: bool) -> io::Result<()> {
     let mut options = String::new();
     while !options.ends_with('\n') && options.len() < OPTIONS_LEN_MAX {
         options.push(stream.read_u8().await?.into());
@@ -103,9 +103,17 @@ pub async fn receive(state: &Path, mut stream: TcpStream, trees: &Path) -> io::R
         return Err(io::Error::other("the sender requested unexpected rsync options"));
     }
     let socket = descriptor(stream)?;
+    // For small files, searching the other trees and renaming take a third of rsync's time. A partial file does not get its
+    // modification time, so it does not count as received.
+    let writing = if is_empty {
+        ["--inplace", "--whole-file"]
+    } else {
+        ["--link-dest=/data/pending", "--link-dest=/data/current"]
+    };
     let child = confined(state, trees, "rw")?
         .args(["--server", options.trim_end(), "--numeric-ids", "--modify-window=-1"])
-        .args(["--link-dest=/data/pending", "--link-dest=/data/current", ".", "/data/incoming/"])
+        .args(writing)
+        .args([".", "/data/incoming/"])
         .stdin(socket.try_clone()?)
         .stdout(socket)
         .spawn()?;
